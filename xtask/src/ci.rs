@@ -67,13 +67,14 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         }),
         ("smoke", &|| steps::SMOKE.iter().try_for_each(|(name, _)| finish(name))),
         ("etcd-diff", &|| {
-            for name in ["etcd-programs", "redis-packages", "console"] {
+            start("redis-smoke", interop::built(&programs, "redis-smoke", &[]))?;
+            for name in ["etcd-programs", "console"] {
                 start(name, interop::built(&programs, name, &["--smoke"]))?;
             }
             interop::run_built(interop::built(&programs, "etcd-diff", clients))
         }),
         ("programs", &|| finish("etcd-programs")),
-        ("packages", &|| finish("redis-packages")),
+        ("redis", &|| finish("redis-smoke")),
         ("console", &|| finish("console")),
         // It begins when the tests have ended, because both use cargo.
         ("docs", &|| finish("docs")),
@@ -95,7 +96,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 fn install_programs() {
     // Tests use the first four; the others create networks for fault injection.
     packages::offer(&["etcd-client", "redis-server", "postgresql", "curl", "iproute2", "nftables"]);
-    for package in ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium"] {
+    for package in ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium", "tcl"] {
         packages::offer(&[package]);
     }
 }

@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 18] = [
+pub const INTEROP_TESTS: [Trial; 20] = [
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -45,20 +45,28 @@ pub const INTEROP_TESTS: [Trial; 18] = [
     },
     Trial {
         name: "redis-diff",
-        about: "send the same commands to Redis and to an endpoint, and compare the responses; deletes the endpoint's data",
+        about: "send the same commands to Redis and to a cluster, and compare the responses; `--shards` uses a keyspace with shards",
     },
     Trial {
         name: "redis-packages",
-        about: "run libraries that use Redis, unmodified, on three nodes; `--smoke` runs two of them, `--shards` uses a keyspace with shards",
+        about: "run libraries that use Redis, unmodified, on a cluster; `--shards` uses a keyspace with shards",
+    },
+    Trial {
+        name: "redis-smoke",
+        about: "run the short forms of `redis-diff`, `redis-packages` and `redis-suite`, with and without shards",
     },
     Trial {
         name: "redis-suite",
-        about: "run the tests of a Redis client library against Redis and an endpoint; deletes the endpoint's data",
+        about: "run Redis' own tests against Redis and a cluster; `--shards` uses a keyspace with shards, `--redis-py` runs the tests of that library",
     },
     Trial { name: "redis-speed", about: "compare Redis with one durable node, using `redis-benchmark`" },
     Trial {
         name: "faults",
         about: "test real clusters under faults, and check every history; `--system both` compares with etcd",
+    },
+    Trial {
+        name: "redis-failover",
+        about: "cut off or kill the leader, and check that clients of Redis Sentinel and Redis Cluster find the next one",
     },
     Trial {
         name: "redis-partition",

@@ -22,9 +22,11 @@ mod kafka;
 mod libraries;
 mod namespaces;
 mod process;
+mod redis_cluster;
 mod redis_diff;
-mod redis_endpoint;
+mod redis_differences;
 mod redis_packages;
+mod redis_smoke;
 mod redis_speed;
 mod redis_suite;
 mod soak;
@@ -36,7 +38,7 @@ use std::process::ExitCode;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 18] = [
+const COMMANDS: [(&str, Run); 20] = [
     ("chaos-clients", chaos_clients::run),
     ("compare", compare::run),
     ("console", console::run),
@@ -47,9 +49,11 @@ const COMMANDS: [(&str, Run); 18] = [
     ("kafka", kafka::run),
     ("redis-diff", redis_diff::run),
     ("redis-packages", redis_packages::run),
+    ("redis-smoke", redis_smoke::run),
     ("redis-suite", redis_suite::run),
     ("redis-speed", redis_speed::run),
     ("faults", faults::run),
+    ("redis-failover", faults::redis_failover::run),
     ("redis-partition", faults::redis_clients::run),
     ("scaling", faults::scaling::run),
     ("soak", soak::run),

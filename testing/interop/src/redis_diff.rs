@@ -1,85 +1,133 @@
-//! `cargo xtask redis-diff`: sends the same commands to Redis 7.0 and to another endpoint.
+//! `cargo xtask redis-diff`: sends the same commands to Redis 7.0 and to a cluster.
 //!
 //! Random sequences come from seeds (`quorate-redis-oracle`) and are sent with both versions of the protocol. Responses
 //! must have the same bytes. Where Redis leaves the response open, any allowed one is accepted, and counted with the
-//! reason. **The endpoint loses all its data.**
+//! reason. In the middle of some sequences, nodes are killed and restarted.
 
-use crate::redis_endpoint::Endpoint;
+use crate::redis_cluster::{Endpoint, TARGET_USAGE, Target};
+use crate::redis_differences::Differences;
 use quorate_redis_oracle::{Connection, Pair, Script, Server, compare, compare_clients, reason, sequence};
 use quorate_resp::Protocol;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 use xtask::packages;
 
 const USAGE: &str = "options:
-  --endpoint HOST:PORT   the server to compare with Redis; it loses all its data (a server with data in memory)
+  --endpoint HOST:PORT   compare this server instead of a new cluster; it loses all its data
   --sequences N          sequences for each version of the protocol (1000)
-  --seed N               seed of the first sequence (1)";
+  --seed N               seed of the first sequence (1)
+  --restarts N           in so many sequences, kill and restart nodes (6)";
+const PROTOCOLS: [Protocol; 2] = [Protocol::Resp2, Protocol::Resp3];
+/// The step before which nodes are restarted. Most keys exist then, and some writes still follow.
+const RESTART_STEP: usize = 15;
+/// How much later than its reply a notification may arrive from another node.
+const MESSAGE_DELAY: Duration = Duration::from_millis(30);
 
-struct Options {
-    endpoint: Option<Endpoint>,
+/// What to compare.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Options {
+    endpoint: Option<String>,
     sequences: u64,
     seed: u64,
+    restarts: u64,
+    /// Whether to compare what subscribers receive. That depends on short timeouts.
+    has_subscribers: bool,
 }
 
 impl Options {
+    /// The short form.
+    pub const SMOKE: Options =
+        Options { endpoint: None, sequences: 10, seed: 1, restarts: 1, has_subscribers: false };
+
     fn parse(arguments: &[String]) -> Result<Options, String> {
-        let mut options = Options { endpoint: None, sequences: 1_000, seed: 1 };
+        let mut options = Options { sequences: 1_000, restarts: 6, has_subscribers: true, ..Options::SMOKE };
+        let usage = format!("{USAGE}\n{TARGET_USAGE}");
         for pair in arguments.chunks(2) {
-            let [name, value] = pair else { return Err(format!("{} needs a value\n{USAGE}", pair[0])) };
+            let [name, value] = pair else { return Err(format!("{} needs a value\n{usage}", pair[0])) };
             let number = || value.parse().map_err(|_| format!("{name}: {value:?} must be a number"));
             match name.as_str() {
-                "--endpoint" => options.endpoint = Some(Endpoint::parse(value)?),
+                "--endpoint" => options.endpoint = Some(value.clone()),
                 "--sequences" => options.sequences = number()?,
                 "--seed" => options.seed = number()?,
-                other => return Err(format!("unknown option {other:?}\n{USAGE}")),
+                "--restarts" => options.restarts = number()?,
+                other => return Err(format!("unknown option {other:?}\n{usage}")),
             }
+        }
+        if options.endpoint.is_some() {
+            options.restarts = 0;
         }
         Ok(options)
     }
 }
 
+/// Starts a cluster, and compares it with Redis.
+///
+/// # Errors
+/// If something could not be prepared, or the differences that are not documented.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let (target, arguments) = Target::take(arguments);
+    let options = Options::parse(&arguments)?;
+    let redis = start_redis()?;
+    let endpoint =
+        Endpoint::open(root, &target, options.endpoint.as_deref(), &root.join("target/redis-diff"))?;
+    check(&redis, &endpoint, &options)
+}
+
+/// Starts the Redis to compare with.
+///
+/// # Errors
+/// If there is none of version 7.0.
+pub fn start_redis() -> Result<Server, String> {
+    packages::need(&["redis-server"])?;
+    Server::start().ok_or_else(|| "the installed redis-server is not of version 7.0".to_owned())
+}
+
 /// Compares the responses, and prints the allowed differences.
 ///
 /// # Errors
-/// If something could not be prepared, or the first unexpected difference.
-pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
-    let options = Options::parse(arguments)?;
-    packages::need(&["redis-server"])?;
-    let redis = Server::start().ok_or("the installed redis-server is not of version 7.0")?;
-    let endpoint = options.endpoint.map_or_else(|| Endpoint::in_memory(root), Ok)?;
-    let endpoint = endpoint.address();
-    let (mut compared, mut free) = (0, BTreeMap::<String, u64>::new());
-    for protocol in [Protocol::Resp2, Protocol::Resp3] {
-        script(&redis, endpoint, protocol)?;
-        compare_clients(redis.address(), endpoint, protocol)?;
-        let (mut theirs, mut ours) = (redis.connect(protocol), Connection::open(endpoint, protocol));
-        for seed in options.seed..options.seed + options.sequences {
-            let steps = sequence(seed);
+/// The differences that are not documented.
+pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(), String> {
+    let mut differences = Differences::new(endpoint.kind());
+    for protocol in PROTOCOLS {
+        let mut found = compare(Script::Connection, redis.address(), endpoint.address(), protocol);
+        if options.has_subscribers {
+            found.extend(compare_clients(redis.address(), endpoint.address(), protocol, MESSAGE_DELAY));
+        }
+        found.iter().for_each(|difference| differences.note(difference, &format!("{protocol:?}: ")));
+    }
+    let seeds = || options.seed..options.seed + options.sequences;
+    let total = options.sequences * PROTOCOLS.len() as u64;
+    let (mut compared, mut restarts, mut free) = (0, 0, BTreeMap::<String, u64>::new());
+    let runs = PROTOCOLS.into_iter().flat_map(|protocol| seeds().map(move |seed| (protocol, seed)));
+    for (number, (protocol, seed)) in (1..).zip(runs) {
+        let steps = sequence(seed);
+        let (mut theirs, mut ours) =
+            (redis.connect(protocol), Connection::open(endpoint.address(), protocol));
+        let mut pair = Pair::new(&mut theirs, protocol).beside(&mut ours);
+        let outcome = pair.run_some(&steps[..RESTART_STEP]);
+        if outcome.is_ok() && number * options.restarts >= (restarts + 1) * total {
+            endpoint.restart(restarts as usize)?;
+            pair.reconnect(Connection::open(endpoint.address(), protocol));
+            restarts += 1;
+        }
+        let outcome = outcome.and_then(|()| pair.run(&steps[RESTART_STEP..]));
+        if let Ok(differed) = &outcome {
             compared += steps.len();
-            let differed = Pair::new(&mut theirs, protocol).beside(&mut ours).run(&steps);
-            let differed = differed.map_err(|difference| {
-                let again = format!("cargo xtask redis-diff --seed {seed} --sequences 1");
-                format!("seed {seed}, {protocol:?}: {difference}\nrerun: {again}")
-            })?;
-            differed.into_iter().for_each(|command| *free.entry(command).or_default() += 1);
+            differed.iter().for_each(|command| *free.entry(command.clone()).or_default() += 1);
+        }
+        for text in pair.into_wrong_reads().into_iter().chain(outcome.err()) {
+            // The last three lines are the command and the two replies.
+            let last = text.rmatch_indices('\n').nth(2).map_or(0, |(at, _)| at + 1);
+            let context = format!("--seed {seed} --sequences 1, {protocol:?}: {}", &text[..last]);
+            differences.note(&text[last..], &context);
         }
     }
-    println!("{compared} responses of {endpoint} compared with Redis; allowed differences:");
+    println!("redis-diff: {compared} responses compared, with {restarts} restarts");
     for (command, count) in free {
-        println!("  {command:<12} {count:>6}  {}", reason(&command).unwrap_or_default());
+        println!("  allowed    {count:>5} times: {command}: {}", reason(&command).unwrap_or_default());
     }
-    Ok(())
-}
-
-/// Commands for the connection and the server.
-fn script(redis: &Server, endpoint: SocketAddr, protocol: Protocol) -> Result<(), String> {
-    let free = compare(Script::Connection, redis.address(), endpoint, protocol);
-    let free = free.map_err(|differences| format!("{protocol:?}:\n{differences}"))?;
-    println!("{protocol:?}: the commands for the connection have the same responses; allowed differences:");
-    free.into_iter().for_each(|(line, reason)| println!("  {line:<28} {reason}"));
-    Ok(())
+    endpoint.check_logs().and(differences.report())
 }
 
 #[cfg(test)]
@@ -95,7 +143,7 @@ mod tests {
         };
         assert_eq!(parse(""), Ok((false, 1_000, 1)));
         assert_eq!(parse("--endpoint 127.0.0.1:6379 --seed 7 --sequences 3"), Ok((true, 3, 7)));
-        for wrong in ["--seed", "--seed x", "--endpoint nowhere", "--fast yes"] {
+        for wrong in ["--seed", "--seed x", "--fast yes"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -13,24 +13,30 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server has to forget the subscriptions of a closed connection.
 const CLOSING: Duration = Duration::from_millis(100);
 
-/// Compares what the clients of both servers receive.
-///
-/// # Errors
-/// The lines after which a client receives different bytes.
-pub fn compare_clients(redis: SocketAddr, endpoint: SocketAddr, protocol: Protocol) -> Result<(), String> {
+/// Compares what the clients of both servers receive. Returns the differences, each with its commands first. The
+/// endpoint gets `delay` after each line to deliver messages that Redis does not send.
+#[must_use]
+pub fn compare_clients(
+    redis: SocketAddr,
+    endpoint: SocketAddr,
+    protocol: Protocol,
+    delay: Duration,
+) -> Vec<String> {
     let mut wrong = Vec::new();
     for block in SCRIPT.split("\n\n") {
         let (mut theirs, mut ours) = (Clients::new(redis, protocol), Clients::new(endpoint, protocol));
         for (number, line) in block.lines().filter(|line| !line.starts_with('#')).enumerate() {
-            let (theirs, ours) = (theirs.play(line, number), ours.play(line, number));
+            let theirs = theirs.play(line, number, &BTreeMap::new(), Duration::ZERO);
+            let ours = ours.play(line, number, &theirs, delay);
             if theirs != ours {
-                wrong.push(format!("{line}\n  redis:    {theirs:?}\n  endpoint: {ours:?}"));
+                let commands = line.split_once(' ').unwrap().1;
+                wrong.push(format!("{commands}\n  redis:    {theirs:?}\n  endpoint: {ours:?}"));
             }
         }
         drop((theirs, ours));
         [redis, endpoint].into_iter().for_each(until_unsubscribed);
     }
-    if wrong.is_empty() { Ok(()) } else { Err(format!("{protocol:?}:\n{}", wrong.join("\n"))) }
+    wrong
 }
 
 /// The clients of one server, by name.
@@ -45,8 +51,15 @@ impl<'a> Clients<'a> {
         Clients { server, protocol, open: BTreeMap::new() }
     }
 
-    /// A client sends one or more commands. Returns what has reached each client then.
-    fn play(&mut self, line: &'a str, number: usize) -> BTreeMap<&'a str, String> {
+    /// A client sends one or more commands. Returns what has reached each client then. In a cluster, messages
+    /// from other nodes can arrive after the reply, so this waits for as many bytes as are `expected`.
+    fn play(
+        &mut self,
+        line: &'a str,
+        number: usize,
+        expected: &BTreeMap<&str, String>,
+        delay: Duration,
+    ) -> BTreeMap<&'a str, String> {
         let (name, commands) = line.split_once(' ').unwrap();
         let (server, protocol) = (self.server, self.protocol);
         let client = self.open.entry(name).or_insert_with(|| connect(server, protocol));
@@ -59,7 +72,10 @@ impl<'a> Clients<'a> {
         let mut received = BTreeMap::new();
         let others = self.open.keys().copied().filter(|other| *other != name);
         for name in std::iter::once(name).chain(others).collect::<Vec<_>>() {
-            let (text, is_open) = until_marked(self.open.get_mut(name).unwrap(), &format!("end-{number}"));
+            let (stream, mark) = (self.open.get_mut(name).unwrap(), format!("end-{number}"));
+            until_received(stream, expected.get(name).map_or(0, |text| unmarked_len(text, &mark)));
+            thread::sleep(delay);
+            let (text, is_open) = until_marked(stream, &mark);
             received.insert(name, text);
             if !is_open {
                 self.open.remove(name);
@@ -96,10 +112,28 @@ fn connect(server: SocketAddr, protocol: Protocol) -> TcpStream {
     stream
 }
 
+/// The number of characters before the reply to a PING with this text. Each has at least one byte.
+fn unmarked_len(text: &str, mark: &str) -> usize {
+    let text = text.strip_suffix(&format!("${}\r\n{mark}\r\n", mark.len())).unwrap_or(text);
+    text.strip_suffix("*2\r\n$4\r\npong\r\n").unwrap_or(text).chars().count()
+}
+
+/// Waits until so many bytes have arrived, or for a timeout. It does not take them.
+fn until_received(stream: &TcpStream, len_bytes: usize) {
+    let (begun, mut received) = (Instant::now(), vec![0; len_bytes]);
+    while len_bytes > 0
+        && begun.elapsed() < TIMEOUT
+        && stream.peek(&mut received).is_ok_and(|len| (1..len_bytes).contains(&len))
+    {
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
 /// Everything up to the reply to a PING with this text, and whether the connection is still open.
 fn until_marked(stream: &mut TcpStream, mark: &str) -> (String, bool) {
     let _ = stream.write_all(format!("PING {mark}\r\n").as_bytes());
-    let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
+    // A message can follow the reply, and must stay unread.
+    let (mut received, mut chunk) = (Vec::new(), [0; 1]);
     let end = format!("{mark}\r\n");
     while !received.ends_with(end.as_bytes()) {
         match stream.read(&mut chunk) {

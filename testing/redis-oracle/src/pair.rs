@@ -19,6 +19,8 @@ pub struct Pair<'a> {
     endpoint: Option<&'a mut Connection>,
     /// Commands whose replies differed in a permitted way.
     free: Vec<String>,
+    /// The endpoint's wrong replies to reads. They do not end a sequence, because the data may still be equal.
+    wrong_reads: Vec<String>,
     protocol: Protocol,
     dataset: Dataset,
     replica: Dataset,
@@ -57,7 +59,16 @@ impl<'a> Pair<'a> {
     pub fn new(connection: &'a mut Connection, protocol: Protocol) -> Pair<'a> {
         assert_eq!(connection.send_request(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
         let (dataset, replica) = (Dataset::new(16), Dataset::new(16));
-        Pair { connection, endpoint: None, free: Vec::new(), protocol, dataset, replica, history: Vec::new() }
+        Pair {
+            connection,
+            endpoint: None,
+            free: Vec::new(),
+            wrong_reads: Vec::new(),
+            protocol,
+            dataset,
+            replica,
+            history: Vec::new(),
+        }
     }
 
     /// Also sends all commands to this endpoint, and empties it first.
@@ -72,8 +83,35 @@ impl<'a> Pair<'a> {
     /// permitted way.
     ///
     /// # Errors
-    /// The first difference that is not permitted, with all earlier commands.
-    pub fn run(mut self, steps: &[Step]) -> Result<Vec<String>, String> {
+    /// The first difference that is not permitted, with all earlier commands. The [wrong reads](Pair::into_wrong_reads) of
+    /// an endpoint are no error.
+    pub fn run(&mut self, steps: &[Step]) -> Result<Vec<String>, String> {
+        self.run_some(steps)?;
+        self.dataset.check_invariants();
+        if self.dataset.state_hash() != self.replica.state_hash() {
+            return Err(format!("the replica differs after\n{}", self.history.join("\n")));
+        }
+        Ok(std::mem::take(&mut self.free))
+    }
+
+    /// The reads for which the endpoint differed from Redis, each with all earlier commands.
+    #[must_use]
+    pub fn into_wrong_reads(self) -> Vec<String> {
+        self.wrong_reads
+    }
+
+    /// Replaces the connection to the endpoint, which keeps its data.
+    pub fn reconnect(&mut self, connection: Connection) {
+        if let Some(endpoint) = &mut self.endpoint {
+            **endpoint = connection;
+        }
+    }
+
+    /// Sends the first steps of a sequence. [`Pair::run`] sends the rest.
+    ///
+    /// # Errors
+    /// As [`Pair::run`].
+    pub fn run_some(&mut self, steps: &[Step]) -> Result<(), String> {
         // After a command with a random effect, the states are made equal before the next command is sent.
         for chunk in steps.split_inclusive(is_spop) {
             self.send(chunk);
@@ -84,11 +122,7 @@ impl<'a> Pair<'a> {
                 }
             }
         }
-        self.dataset.check_invariants();
-        if self.dataset.state_hash() != self.replica.state_hash() {
-            return Err(format!("the replica differs after\n{}", self.history.join("\n")));
-        }
-        Ok(self.free)
+        Ok(())
     }
 
     /// Sends steps in one pipeline.
@@ -169,7 +203,13 @@ impl<'a> Pair<'a> {
         }
         let array = |reply| match reply {
             Reply::Array(replies) => Ok(replies),
-            other => Err(format!("EXEC gave no array but {other:?}")),
+            other => {
+                let queued: Vec<String> = commands.iter().map(|args| shown(args)).collect();
+                Err(format!(
+                    "EXEC gave no array\nMULTI ; {}\nredis: an array\nours:  {other:?}",
+                    queued.join(" ; ")
+                ))
+            }
         };
         let theirs = array(self.connection.receive())?;
         let endpoint = self.endpoint.as_mut().map(|endpoint| array(endpoint.receive())).transpose()?;
@@ -214,11 +254,20 @@ impl<'a> Pair<'a> {
     ) -> Result<(), String> {
         self.compare(args, theirs, ours)?;
         let Some(endpoint) = endpoint else { return Ok(()) };
-        if endpoint != theirs {
-            self.compare(args, theirs, endpoint).map_err(|why| format!("the endpoint differs: {why}"))?;
+        if endpoint == theirs {
+            return Ok(());
+        }
+        let equal =
+            self.compare(args, theirs, endpoint).map_err(|why| format!("the endpoint differs: {why}"));
+        let possible = || {
             self.compare(args, endpoint, ours)
-                .map_err(|why| format!("the endpoint's reply is not possible: {why}"))?;
-            self.free.push(String::from_utf8_lossy(&args[0]).to_lowercase());
+                .map_err(|why| format!("the endpoint's reply is not possible: {why}"))
+        };
+        let is_read = Command::parse(args.to_vec(), 0).is_ok_and(|command| command.spec().only_reads());
+        match equal.and_then(|()| possible()) {
+            Ok(()) => self.free.push(String::from_utf8_lossy(&args[0]).to_lowercase()),
+            Err(difference) if is_read => self.wrong_reads.push(difference),
+            Err(difference) => return Err(difference),
         }
         Ok(())
     }
@@ -234,7 +283,7 @@ impl<'a> Pair<'a> {
                 String::from_utf8_lossy(&bytes[..bytes.len().min(600)]).escape_debug().to_string()
             };
             format!(
-                "{why}\n{}\nredis: {}\nboard: {}",
+                "{why}\n{}\nredis: {}\nours:  {}",
                 self.history.join("\n"),
                 text(&their_bytes),
                 text(&our_bytes)

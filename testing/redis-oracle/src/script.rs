@@ -22,17 +22,10 @@ impl Script {
     }
 }
 
-/// Compares the replies to each line. Returns the lines whose replies differed in a permitted way, with the reasons.
-///
-/// # Errors
-/// All differences that are not permitted.
-pub fn compare(
-    script: Script,
-    redis: SocketAddr,
-    endpoint: SocketAddr,
-    protocol: Protocol,
-) -> Result<Vec<(&'static str, &'static str)>, String> {
-    let (mut free, mut wrong) = (Vec::new(), Vec::new());
+/// Compares the replies to each line. Returns the differences that are not permitted, each with its line first.
+#[must_use]
+pub fn compare(script: Script, redis: SocketAddr, endpoint: SocketAddr, protocol: Protocol) -> Vec<String> {
+    let mut wrong = Vec::new();
     for block in script.lines().split("\n\n") {
         let (mut theirs, mut ours) =
             (Connection::open(redis, protocol), Connection::open(endpoint, protocol));
@@ -43,7 +36,7 @@ pub fn compare(
             let is_same_kind = std::mem::discriminant(&theirs) == std::mem::discriminant(&ours);
             match reason {
                 _ if theirs == ours => {}
-                Some(reason) if is_same_kind && !theirs.is_error() => free.push((line, reason)),
+                Some(_) if is_same_kind && !theirs.is_error() => {}
                 _ => wrong.push(format!(
                     "{line}\n  redis:    {}\n  endpoint: {}",
                     shown(&theirs),
@@ -52,7 +45,7 @@ pub fn compare(
             }
         }
     }
-    if wrong.is_empty() { Ok(free) } else { Err(wrong.join("\n")) }
+    wrong
 }
 
 fn shown(reply: &Reply) -> String {

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// How long a connection that should end may stay open.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a reply may take. A cluster may have to elect a leader first.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running `redis-server`.
 #[derive(Debug)]
@@ -98,7 +100,7 @@ impl Connection {
     pub fn open(address: SocketAddr, protocol: Protocol) -> Connection {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(END_TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).unwrap();
         let parser = ReplyParser::new(ReplyLimits::default());
         let mut connection = Connection { stream, parser };
         if protocol == Protocol::Resp3 {

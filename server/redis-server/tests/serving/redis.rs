@@ -6,15 +6,15 @@ use quorate_redis_oracle::{Script, Server as Redis, compare, compare_clients};
 use quorate_redis_server::Config;
 use quorate_resp::Protocol;
 use std::process::Command;
+use std::time::Duration;
 
 fn redis(settings: &[&str]) -> Option<Redis> {
     Redis::start_with(settings)
 }
 
 fn check(redis: &Redis, server: &Server, script: Script, protocol: Protocol) {
-    if let Err(differences) = compare(script, redis.address(), server.address, protocol) {
-        panic!("{script:?}, {protocol:?}:\n{differences}");
-    }
+    let differences = compare(script, redis.address(), server.address, protocol);
+    assert!(differences.is_empty(), "{script:?}, {protocol:?}:\n{}", differences.join("\n"));
 }
 
 #[test]
@@ -31,7 +31,8 @@ fn subscribers_are_served_as_by_redis() {
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         // A server may notice late that the subscribers of the first round have gone.
         let server = Server::open();
-        compare_clients(redis.address(), server.address, protocol).unwrap_or_else(|error| panic!("{error}"));
+        let differences = compare_clients(redis.address(), server.address, protocol, Duration::ZERO);
+        assert!(differences.is_empty(), "{protocol:?}:\n{}", differences.join("\n"));
     }
 }
 

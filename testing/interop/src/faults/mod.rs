@@ -18,6 +18,7 @@ mod members;
 mod network;
 mod options;
 pub mod redis_clients;
+pub mod redis_failover;
 mod report;
 pub mod scaling;
 mod scene;

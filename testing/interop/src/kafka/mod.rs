@@ -8,10 +8,12 @@
 //! **Invariants.** In the end, each player has exactly the sum of their scores. All events of a player are in the
 //! partition that a Java client would choose.
 
+mod nodes;
+
 use crate::cluster::{empty_dir, signal};
 use crate::libraries::Libraries;
 use crate::process::output;
-use crate::redis_packages::Cluster;
+use nodes::Nodes;
 use quorate_processes::{Process, postgres_database};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
@@ -59,7 +61,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     empty_dir(&data)?;
     output(Command::new(&binary).args(["init", "127.0.0.1", "--dir"]).arg(data.join("tls")))?;
     let brokers = Brokers::start(root, &libraries, &data)?;
-    let cluster = Cluster::start(&binary, &data.join("nodes"))?;
+    let cluster = Nodes::start(&binary, &data.join("nodes"))?;
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
     let mut pipeline = Pipeline { binary, data, database, brokers, cluster };
     pipeline.sql(&output(Command::new(&pipeline.binary).args(["relay", "--print-sql"]))?)?;
@@ -115,7 +117,7 @@ struct Pipeline {
     /// The URL of the database.
     database: String,
     brokers: Brokers,
-    cluster: Cluster,
+    cluster: Nodes,
 }
 
 impl Pipeline {

@@ -1,19 +1,16 @@
-//! `cargo xtask redis-packages`: runs libraries that use Redis, unmodified, on three nodes.
+//! `cargo xtask redis-packages`: runs libraries that use Redis, unmodified, on a cluster.
 //!
 //! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show. **Idea.** Each
 //! library does its main job once, in `packages.py` or `packages.js`; some also while the leader is killed.
-//! With `--shards`, they run on six nodes with a keyspace with shards, after the clients of Redis Cluster in
-//! `cluster.py` and `cluster.js`. `docs/redis-compatibility.md` lists the results.
+//! Before them, the clients of Redis Cluster in `cluster.py` and `cluster.js` use a cluster that redirects them.
+//! `docs/redis-compatibility.md` lists the results.
 
 mod jobs;
 
-use crate::cluster::{WITH_SHARDS, empty_dir};
 use crate::libraries::Libraries;
-use quorate_processes::{Process, free_address};
-use std::fs;
+use crate::redis_cluster::{Kind, RedisCluster, TARGET_USAGE, Target};
 use std::path::Path;
-use std::process::Command;
-use xtask::{binary, packages};
+use xtask::packages;
 
 const PYTHON: [&str; 15] = [
     "redis==8.2.1",
@@ -55,100 +52,61 @@ const JAVASCRIPT: [&str; 19] = [
     "socket.io-client@4.8.4",
     "@socket.io/redis-adapter@8.3.0",
 ];
-/// The functions in `packages.py` that run with `--smoke`, and what they need.
+/// A client of Redis Cluster with its own rules for commands that go to all primaries.
+const GLIDE: &str = "valkey-glide-sync==2.6.0";
+/// The functions in `packages.py` that the short form runs, and what they need.
 const SMOKE: ([&str; 2], [&str; 2]) = (["redis_py", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
-/// The text that the cluster prints when it is ready.
-const READY: &str = "redis-cli";
+const DIR: &str = "target/redis-packages";
+const PROGRAMS: &str = "testing/interop/src/redis_packages";
 
 const USAGE: &str = "options:
-  --binary FILE   test this binary instead of building one
-  --shards         use a keyspace with shards on six nodes, also with clients of Redis Cluster
-  --smoke         run only two libraries
-  --speed         measure BullMQ beside Redis instead";
+  --cluster-clients      run only the clients of Redis Cluster
+  --speed                measure BullMQ beside Redis instead";
 
-/// Runs the libraries with the binary given with `--binary`, or with one that it builds.
+/// Starts clusters, and runs the libraries.
 ///
 /// # Errors
 /// If something could not be prepared, or a library did not do its job.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
-    let (mode, arguments) = match arguments {
-        [rest @ .., mode] | [mode, rest @ ..]
-            if ["--shards", "--smoke", "--speed"].contains(&mode.as_str()) =>
-        {
-            (mode.as_str(), rest)
-        }
-        all => ("", all),
+    let (target, arguments) = Target::take(arguments);
+    let (dir, programs) = (root.join(DIR), root.join(PROGRAMS));
+    let has_packages = match &arguments[..] {
+        [] => true,
+        [mode] if mode == "--cluster-clients" => false,
+        [mode] if mode == "--speed" => return jobs::measure(&target.binary(root)?, &dir, &programs),
+        _ => return Err(format!("{USAGE}\n{TARGET_USAGE}")),
     };
-    let binary = match arguments {
-        [] => binary::build(root)?,
-        [option, binary] if option == "--binary" => binary.into(),
-        _ => return Err(USAGE.to_owned()),
-    };
-    let dir = root.join("target/redis-packages");
-    let programs = root.join("testing/interop/src/redis_packages");
-    if mode == "--speed" {
-        return jobs::measure(&binary, &dir, &programs);
-    }
-    if mode == "--smoke" {
-        let (names, packages) = SMOKE;
-        let libraries = match Libraries::install(&dir, &packages, &[]) {
-            Ok(libraries) => libraries,
-            Err(error) => {
-                quorate_processes::skip(format!("the libraries cannot be installed: {error}"));
-                return Ok(());
-            }
-        };
-        let cluster = Cluster::start(&binary, &dir.join("data"))?;
-        let arguments = cluster.ports.iter().cloned().chain(names.map(str::to_owned)).collect::<Vec<_>>();
-        return libraries.run_python(&programs.join("packages.py"), &arguments);
-    }
-    let libraries = Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?;
-    Libraries::install(&dir, &ARQ, &[])?;
-    let run = |name: &str, options: &[&str]| {
-        let cluster = Cluster::start_with(&binary, &dir.join(name), options)?;
-        let option = (!mode.is_empty()).then(|| mode.to_owned());
-        let arguments: Vec<_> = cluster.ports.iter().cloned().chain(option).collect();
-        libraries.run(&programs.join(format!("{name}.py")), &programs.join(format!("{name}.js")), &arguments)
-    };
-    if mode.is_empty() {
-        return run("packages", &[]);
-    }
+    let binary = target.binary(root)?;
     packages::need(&["redis-tools"])?;
-    let config = dir.join("keyspaces.toml").display().to_string();
-    fs::write(&config, WITH_SHARDS).map_err(|source| format!("cannot write {config}: {source}"))?;
-    let options = ["--nodes", "6", "--config", &config];
-    run("cluster", &[&options[..], &["--redis-followers", "redirect"]].concat())?;
-    run("packages", &options)
+    let libraries = Libraries::install(&dir, &[&PYTHON[..], &[GLIDE]].concat(), &JAVASCRIPT)?;
+    Libraries::install(&dir, &ARQ, &[])?;
+    let run = |name: &str, flags: &[&str]| {
+        let cluster = RedisCluster::start(&binary, &dir.join(name), target.kind, flags)?;
+        let [python, javascript] = ["py", "js"].map(|language| programs.join(name).with_extension(language));
+        libraries.run(&python, &javascript, &program_arguments(&cluster)).and(cluster.check_logs())
+    };
+    run("cluster", &["--redis-followers", "redirect"])?;
+    if has_packages { run("packages", &[]) } else { Ok(()) }
 }
 
-/// Nodes in separate processes, so that one can be killed; they are stopped when this is dropped.
-pub struct Cluster {
-    _process: Process,
-    /// For Redis clients, one for each node.
-    pub ports: Vec<String>,
+fn program_arguments(cluster: &RedisCluster) -> Vec<String> {
+    let shards = (cluster.kind() == Kind::Sharded).then(|| "--shards".to_owned());
+    cluster.ports().into_iter().chain(shards).collect()
 }
 
-impl Cluster {
-    /// Starts three nodes with empty data.
-    ///
-    /// # Errors
-    /// If the directory cannot be emptied.
-    pub fn start(binary: &Path, data: &Path) -> Result<Cluster, String> {
-        Cluster::start_with(binary, data, &[])
-    }
+/// Installs the libraries of the short form.
+///
+/// # Errors
+/// What could not be installed.
+pub fn install_smoke(root: &Path) -> Result<Libraries, String> {
+    Libraries::install(&root.join(DIR), &SMOKE.1, &[])
+}
 
-    /// Starts `quorate up` with more options.
-    fn start_with(binary: &Path, data: &Path, options: &[&str]) -> Result<Cluster, String> {
-        empty_dir(data)?;
-        let address = free_address();
-        let port = address.rsplit(':').next().unwrap_or_default();
-        let mut command = Command::new(binary);
-        command.args(["up", "--processes", "--redis-port", port, "--data"]).arg(data).args(options);
-        let mut process = Process::start(&mut command, &data.with_extension("log"));
-        let greeting = process.wait_for(READY);
-        let addresses =
-            greeting.split("Redis clients ").skip(1).filter_map(|rest| rest.split_whitespace().next());
-        let ports = addresses.filter_map(|address| Some(address.rsplit(':').next()?.to_owned())).collect();
-        Ok(Cluster { _process: process, ports })
-    }
+/// The short form: two libraries do their jobs.
+///
+/// # Errors
+/// If one fails.
+pub fn smoke(root: &Path, libraries: &Libraries, cluster: &RedisCluster) -> Result<(), String> {
+    let arguments = [program_arguments(cluster), SMOKE.0.map(str::to_owned).into()].concat();
+    libraries.run_python(&root.join(PROGRAMS).join("packages.py"), &arguments)
 }

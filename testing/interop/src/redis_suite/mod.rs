@@ -1,14 +1,14 @@
-//! `cargo xtask redis-suite`: runs the tests of a Redis client library, unmodified.
+//! `cargo xtask redis-suite`: runs Redis' own tests, or those of the client library redis-py, unmodified.
 //!
-//! **Problem.** The tests of a client library show what it needs of its server, but many of them need features that
-//! Quorate does not have. **Idea.** They run against Redis 7.0 and against Quorate. What passes with Redis must pass
-//! with Quorate, unless the table below explains the failure. The examples in the README of the library run first.
+//! **Problem.** These tests show what programs may expect, but many of them need features that Quorate does not have.
+//! **Idea.** They run against Redis 7.0 and against a cluster. What passes with Redis must pass with Quorate, unless a
+//! table explains the failure. The examples in the README of redis-py run before its tests.
 
 mod outcomes;
-mod own_tests;
+pub mod own_tests;
 
-use crate::redis_endpoint::Endpoint;
-use crate::redis_speed::{Running, Subject};
+use crate::redis_cluster::{Endpoint, TARGET_USAGE, Target};
+use crate::redis_diff::start_redis;
 use outcomes::{ABSENT, Outcomes, judge};
 use quorate_redis_oracle::Server;
 use std::fs;
@@ -16,7 +16,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use xtask::{binary, packages, steps};
+use xtask::{packages, steps};
 
 const PACKAGE: &str = "redis";
 const VERSION: &str = "8.2.1";
@@ -28,29 +28,45 @@ const FILES: [&str; 5] =
 /// A test that takes longer fails.
 const TEST_TIMEOUT_S: &str = "20";
 const USAGE: &str = "options:
-  --endpoint HOST:PORT  test this server, which loses its data (a server with data in memory)
-  --source DIR          run the tests in the source of Redis 7.0 instead, and count those that pass";
+  --endpoint HOST:PORT   test this server instead of a new cluster; it loses all its data
+  --source DIR           the source of Redis 7.0 (Debian's source package)
+  --unit NAME            run only this unit, such as unit/keyspace; can be repeated
+  --skip NAME            skip this test; /TEXT is a regular expression; can be repeated
+  --redis-py             run the tests of redis-py instead";
 const README: &str = include_str!("readme.py");
 
-/// Runs the suite against an endpoint, or against a server with data in memory.
+/// Starts a cluster, and runs a suite against it.
 ///
 /// # Errors
 /// If something could not be prepared, or the tests that failed unexpectedly.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
-    let (mut address, mut source) = (None, None);
-    for pair in arguments.chunks(2) {
-        match pair {
-            [option, value] if option == "--endpoint" => address = Some(value),
-            [option, value] if option == "--source" => source = Some(Path::new(value)),
-            _ => return Err(USAGE.to_owned()),
+    let (target, arguments) = Target::take(arguments);
+    let (mut address, mut source, mut is_library) = (None, None, false);
+    let (mut units, mut skipped) = (Vec::new(), Vec::new());
+    let mut arguments = arguments.iter().map(String::as_str);
+    let usage = || format!("{USAGE}\n{TARGET_USAGE}");
+    while let Some(option) = arguments.next() {
+        match option {
+            "--endpoint" => address = Some(arguments.next().ok_or_else(usage)?),
+            "--source" => source = Some(PathBuf::from(arguments.next().ok_or_else(usage)?)),
+            "--unit" => units.push(arguments.next().ok_or_else(usage)?),
+            "--skip" => skipped.push(arguments.next().ok_or_else(usage)?),
+            "--redis-py" => is_library = true,
+            _ => return Err(usage()),
         }
     }
-    if let Some(source) = source {
-        return run_own_tests(root, source, address.map(|address| Endpoint::parse(address)).transpose()?);
+    let redis = start_redis()?;
+    let endpoint = Endpoint::open(root, &target, address, &root.join("target/redis-suite/nodes"))?;
+    if is_library {
+        return run_library_tests(root, &redis, &endpoint);
     }
-    let endpoint = address.map_or_else(|| Endpoint::in_memory(root), |address| Endpoint::parse(address))?;
-    packages::need(&["redis-server", "python3-venv"])?;
-    let redis = Server::start().ok_or("the installed redis-server is not of version 7.0")?;
+    let source = source.map_or_else(|| own_tests::fetch(root), Ok)?;
+    let units = if units.is_empty() { &own_tests::UNITS[..] } else { &units };
+    own_tests::run(&source, units, &skipped, &redis, &endpoint)
+}
+
+fn run_library_tests(root: &Path, redis: &Server, endpoint: &Endpoint) -> Result<(), String> {
+    packages::need(&["python3-venv"])?;
     let suite = Suite::fetch(&root.join("target/redis-suite"))?;
     suite.readme(endpoint.address())?;
     let mut wrong = Vec::new();
@@ -69,18 +85,6 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     } else {
         Err(format!("these pass only with Redis 7.0:\n{}", wrong.join("\n")))
     }
-}
-
-/// Runs the tests in the source of Redis against an endpoint, or against a node that acknowledges from memory.
-fn run_own_tests(root: &Path, source: &Path, endpoint: Option<Endpoint>) -> Result<(), String> {
-    packages::need(&["redis-server", "tcl"])?;
-    let redis = Server::start().ok_or("the installed redis-server is not of version 7.0")?;
-    if let Some(endpoint) = endpoint {
-        return own_tests::run(source, redis.address(), endpoint.address());
-    }
-    let dir = root.join("target/redis-suite/node");
-    let node = Running::start(Subject::QuorateFromMemory, &binary::build(root)?, &dir)?;
-    own_tests::run(source, redis.address(), node.address())
 }
 
 /// The library with its tests, and a Python environment for it.

@@ -1,17 +1,24 @@
-//! `cargo xtask redis-suite --source DIR`: runs Redis' own tests, unmodified.
+//! Runs Redis' own tests, unmodified.
 //!
 //! They control a server of their own, or test an external one with fewer tests. Each unit runs by itself, because one
 //! that ends early would end the others.
 
-use quorate_redis_oracle::Connection;
+use crate::cluster::empty_dir;
+use crate::process::output;
+use crate::redis_cluster::Endpoint;
+use crate::redis_differences::Differences;
+use quorate_processes::free_port;
+use quorate_redis_oracle::{Connection, Server};
 use quorate_resp::Protocol;
 use quorate_types::Bytes;
+use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use xtask::packages;
 
 /// The units that have tests for an external server.
-const UNITS: [&str; 33] = [
+pub const UNITS: [&str; 33] = [
     "unit/type/string",
     "unit/type/incr",
     "unit/type/list",
@@ -48,46 +55,136 @@ const UNITS: [&str; 33] = [
 ];
 /// Excludes the tests that an external server cannot run, and those that take minutes.
 const TAGS: &str = "-needs:debug -slow -cluster -needs:repl";
-/// A unit that takes longer is stopped. The tests that passed until then count.
-const UNIT_TIMEOUT_S: &str = "120";
+/// Debian's Redis accepts the length that this test sends, and waits for the arguments.
+const WAITS_FOREVER: &str = "Out of range multibulk payload length";
+/// The units of the short form. They are fast, and do not depend on timing.
+pub const SMOKE_UNITS: [&str; 2] = ["unit/keyspace", "unit/type/incr"];
+/// A test that takes longer ends its unit. The tests that passed until then count.
+const TEST_TIMEOUT_S: &str = "300";
+/// Nodes are restarted after so many units.
+const UNITS_PER_RESTART: usize = 6;
+/// Debian 12 has Redis 7.0.
+const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main\n";
 
-/// Runs all units against both servers, and prints how many tests pass.
+/// Downloads Debian's source package of Redis, unless it is there. Returns the directory of the source. This changes no
+/// setting of the system, and needs no permissions.
 ///
 /// # Errors
-/// If they cannot be started.
-pub fn run(source: &Path, redis: SocketAddr, endpoint: SocketAddr) -> Result<(), String> {
+/// If `apt-get` fails.
+pub fn fetch(root: &Path) -> Result<PathBuf, String> {
+    let (source, dir) = (root.join("target/redis-suite/source"), root.join("target/redis-suite/download"));
+    if source.exists() {
+        return Ok(source);
+    }
+    let failed = |error| format!("cannot download the source of Redis to {}: {error}", dir.display());
+    empty_dir(&dir)?;
+    ["lists/partial", "source"]
+        .iter()
+        .try_for_each(|name| fs::create_dir_all(dir.join(name)))
+        .map_err(failed)?;
+    fs::write(dir.join("sources.list"), SOURCES).map_err(failed)?;
+    let places = [
+        ("Etc::sourcelist", "sources.list"),
+        ("Etc::sourceparts", "none"),
+        ("State::lists", "lists"),
+        ("Cache", ""),
+    ];
+    let places = places.map(|(setting, name)| format!("-oDir::{setting}={}", dir.join(name).display()));
+    for arguments in [&["update"][..], &["source", "--download-only", "redis"]] {
+        let mut apt = Command::new("apt-get");
+        output(apt.arg("-oAcquire::Retries=3").args(&places).args(arguments).current_dir(&dir))?;
+    }
+    let unpack = "tar xzf redis_7.0.*.orig.tar.gz --strip-components 1 -C source";
+    output(Command::new("sh").args(["-c", unpack]).current_dir(&dir))?;
+    fs::rename(dir.join("source"), &source).and_then(|()| fs::remove_dir_all(&dir)).map_err(failed)?;
+    Ok(source)
+}
+
+/// Runs units against both servers, and prints how many tests pass. `skipped` are names of tests, or regular
+/// expressions after a slash.
+///
+/// # Errors
+/// The tests that pass only with Redis, unless that is documented.
+pub fn run(
+    source: &Path,
+    units: &[&str],
+    skipped: &[&str],
+    redis: &Server,
+    endpoint: &Endpoint,
+) -> Result<(), String> {
+    packages::need(&["tcl"])?;
+    let source =
+        &source.canonicalize().map_err(|error| format!("cannot find {}: {error}", source.display()))?;
     println!("| unit | Redis 7.0 | Quorate |\n|---|---:|---:|");
-    let mut all = [0; 2];
-    for unit in UNITS {
-        let passed = [passed(source, unit, redis)?, passed(source, unit, endpoint)?];
-        println!("| {unit} | {} | {} |", passed[0], passed[1]);
-        all = [all[0] + passed[0], all[1] + passed[1]];
+    let (mut all, mut differences) = ([0; 2], Differences::new(endpoint.kind()));
+    for (number, unit) in units.iter().enumerate() {
+        if number > 0 && number.is_multiple_of(UNITS_PER_RESTART) {
+            endpoint.restart(number / UNITS_PER_RESTART)?;
+        }
+        let theirs = run_unit(source, unit, redis.address(), skipped)?;
+        let ours = match differences.skipped_tests() {
+            known if known.contains(unit) => format!("[exception]: {unit} is skipped"),
+            known => run_unit(source, unit, endpoint.address(), &[skipped, &known].concat())?,
+        };
+        let counts = [passed(&theirs).count(), passed(&ours).count()];
+        println!("| {unit} | {} | {} |", counts[0], counts[1]);
+        all = [all[0] + counts[0], all[1] + counts[1]];
+        lost(&theirs, &ours).iter().for_each(|test| differences.note(test, &format!("{unit}: ")));
     }
     println!("| all | {} | {} |", all[0], all[1]);
     if all[0] == 0 {
-        Err("no test passes with Redis: are its source and `tclsh` there?".to_owned())
-    } else {
-        Ok(())
+        return Err(format!("no test passes with Redis: is its source in {}?", source.display()));
     }
+    endpoint.check_logs().and(differences.report())
 }
 
-fn passed(source: &Path, unit: &str, server: SocketAddr) -> Result<usize, String> {
+/// Returns what the unit prints.
+fn run_unit(source: &Path, unit: &str, server: SocketAddr, skipped: &[&str]) -> Result<String, String> {
     // A test that fails can leave this limit behind, and all later ones would fail.
     let args = ["CONFIG", "SET", "maxmemory", "0"].map(Bytes::from);
     Connection::open(server, Protocol::Resp2).send_request(&args);
     let (host, port) = (server.ip().to_string(), server.port().to_string());
-    let mut command = Command::new("timeout");
-    command.args([UNIT_TIMEOUT_S, "./runtest", "--host", &host, "--port", &port, "--single", unit]);
+    let mut command = Command::new(source.join("runtest"));
+    command.args(["--host", &host, "--port", &port, "--single", unit, "--timeout", TEST_TIMEOUT_S]);
+    // It listens 32 ports below this one. With the default, two runs on one machine would collide.
+    let base_port = free_port().map_err(|error| format!("no free port: {error}"))?.saturating_add(32);
+    command.args(["--baseport", &base_port.to_string()]);
+    command.args(skipped.iter().chain([&WAITS_FOREVER]).flat_map(|name| ["--skiptest", name]));
     // One error would end the unit without `--durable`.
     command.args(["--singledb", "--durable", "--clients", "1", "--tags", TAGS]).current_dir(source);
     let output = command.output().map_err(|error| format!("cannot run {unit}: {error}"))?;
-    let text = plain(&String::from_utf8_lossy(&output.stdout));
-    let lines = |status: &'static str| text.lines().filter(move |line| line.starts_with(status));
-    ["[err]", "[exception]"]
-        .into_iter()
-        .flat_map(lines)
-        .for_each(|line| eprintln!("{server}, {unit}: {line}"));
-    Ok(lines("[ok]").count())
+    Ok(plain(&String::from_utf8_lossy(&output.stdout)))
+}
+
+/// The names of the tests that passed.
+fn passed(printed: &str) -> impl Iterator<Item = &str> {
+    let tests = printed.lines().filter_map(|line| line.strip_prefix("[ok]: "));
+    tests.map(|test| test.rsplit_once(" (").map_or(test, |(name, _time)| name))
+}
+
+/// The tests that passed only with Redis: each with its name, and the reason in the next line.
+fn lost(theirs: &str, ours: &str) -> Vec<String> {
+    let lines: Vec<&str> = ours.lines().collect();
+    // An error outside of a test ends its block, so the later tests of the block do not run.
+    let is_fatal = |line: &&str| {
+        line.starts_with("[exception]")
+            || line.contains("(IN PROGRESS)")
+            || (line.starts_with("[err]") && !line.contains(" in tests/"))
+    };
+    let fatal = lines.iter().copied().filter(is_fatal).collect::<Vec<_>>().join(" ");
+    let mut left: Vec<&str> = passed(ours).collect();
+    let describe = |name: &str| {
+        if let Some(position) = left.iter().position(|other| *other == name) {
+            left.swap_remove(position);
+            return None;
+        }
+        let start = format!("[err]: {name} in tests/");
+        Some(match lines.windows(2).find(|pair| pair[0].starts_with(&start)) {
+            Some(pair) => format!("{name}\n{}", pair[1]),
+            None => format!("{name}\nit did not run: {fatal}"),
+        })
+    };
+    passed(theirs).filter_map(describe).collect()
 }
 
 /// The text without the colors of a terminal.
@@ -102,5 +199,13 @@ mod tests {
     #[test]
     fn colors_are_removed() {
         assert_eq!(super::plain("[\u{1b}[0;32mok\u{1b}[0m]: some"), "[ok]: some");
+    }
+
+    #[test]
+    fn tests_that_pass_only_with_redis_are_found_with_their_reasons() {
+        let theirs =
+            "[ok]: a (x) (1 ms)\n[ok]: b (2 ms)\n[ok]: b (2 ms)\n[ok]: c (0 ms)\n[err]: d in tests/x.tcl\nno";
+        let ours = "[ok]: a (x) (7 ms)\n[ok]: b (9 ms)\n[err]: b in tests/x.tcl\nExpected 1\n[err]: broken";
+        assert_eq!(super::lost(theirs, ours), ["b\nExpected 1", "c\nit did not run: [err]: broken"]);
     }
 }
