@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 const TESTS: [&str; 2] = ["--workspace", "--locked"];
 /// The targets that are built for each change. Only `--full` runs the examples in the documentation.
 const DAILY: [&str; 4] = ["--lib", "--bins", "--tests", "--examples"];
+/// These mostly wait, so they run at the same time.
+const BESIDE_ETCD_DIFF: [(&str, &[&str]); 3] =
+    [("etcd-programs", &["--smoke"]), ("redis-smoke", &[]), ("console", &["--smoke"])];
 
 type Step<'a> = (&'a str, &'a dyn Fn() -> Result<(), String>);
 
@@ -67,9 +70,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         }),
         ("smoke", &|| steps::SMOKE.iter().try_for_each(|(name, _)| finish(name))),
         ("etcd-diff", &|| {
-            start("redis-smoke", interop::built(&programs, "redis-smoke", &[]))?;
-            for name in ["etcd-programs", "console"] {
-                start(name, interop::built(&programs, name, &["--smoke"]))?;
+            for (name, arguments) in BESIDE_ETCD_DIFF {
+                start(name, interop::built(&programs, name, arguments))?;
             }
             interop::run_built(interop::built(&programs, "etcd-diff", clients))
         }),

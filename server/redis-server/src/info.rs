@@ -54,8 +54,10 @@ pub struct ShardInfo {
 }
 
 impl ShardInfo {
+    /// Whether clients see the node as its primary, or as one of its replicas. A leader of other shards is neither.
     pub(crate) fn is_on(&self, node: &Node) -> bool {
-        self.replicas.is_empty() || self.replicas.contains(&node.id) || self.leader == Some(node.id)
+        let has_replica = self.replicas.is_empty() || self.replicas.contains(&node.id);
+        self.leader == Some(node.id) || (has_replica && !node.is_leader)
     }
 }
 

@@ -83,8 +83,8 @@ impl<'a> Pair<'a> {
     /// permitted way.
     ///
     /// # Errors
-    /// The first difference that is not permitted, with all earlier commands. The [wrong reads](Pair::into_wrong_reads) of
-    /// an endpoint are no error.
+    /// The first difference that is not permitted, with all earlier commands. The
+    /// [wrong reads](Pair::into_wrong_reads) of an endpoint are no error.
     pub fn run(&mut self, steps: &[Step]) -> Result<Vec<String>, String> {
         self.run_some(steps)?;
         self.dataset.check_invariants();

@@ -3,6 +3,9 @@
 //! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with the shards of the
 //! keyspace. A shard's slots belong to its leader, and the other nodes with a copy are its replicas. So clients can
 //! find the leader through any node, and save a hop for each command.
+//!
+//! **Invariant.** As in Redis Cluster, no node is both a primary and a replica. Clients keep one role for each node,
+//! and would skip such a primary when they ask all of them.
 
 use super::server::position;
 use crate::info::{Info, Node, ShardInfo};
@@ -61,7 +64,7 @@ fn first_and_last(slots: &RangeInclusive<u16>) -> [Reply; 2] {
     [slots.start(), slots.end()].map(|slot| Reply::Integer((*slot).into()))
 }
 
-/// The error of a node that must not describe the cluster. Its clients would stay with it, instead of asking another one.
+/// The error of a node that must not describe the cluster. Its clients would stay with it, instead of asking others.
 fn cut_off(info: &Info) -> Option<Reply> {
     let text = "CLUSTERDOWN this node reaches no majority, so it does not know the leaders: ask another node";
     info.is_in_minority.then(|| Reply::error(text))
@@ -172,11 +175,11 @@ mod tests {
             id,
             address: Address { host: "localhost".to_owned(), port: 6379 },
             is_me: id == 1,
-            is_leader: false,
+            is_leader: id == 6,
             is_connected: id != 5,
             position: None,
         };
-        let info = Info { nodes: (1..=5).map(node).collect(), ..Info::default() };
+        let info = Info { nodes: (1..=6).map(node).collect(), ..Info::default() };
         let check = |leader, replicas: &[u64], expect: &[u64]| {
             let shard = ShardInfo { slots: 0..=9, leader, replicas: replicas.to_vec() };
             assert_eq!(serving(&info, &shard).iter().map(|node| node.id).collect::<Vec<_>>(), expect);
@@ -185,5 +188,8 @@ mod tests {
         check(Some(4), &[], &[4, 1, 2, 3]);
         check(None, &[2, 3, 4], &[1, 2, 3, 4]);
         check(Some(5), &[3, 4, 5], &[1, 3, 4]);
+        // Node 6 leads a shard, so it is no replica of another one.
+        check(Some(6), &[2, 3, 6], &[6, 2, 3]);
+        check(Some(4), &[2, 4, 6], &[4, 2]);
     }
 }

@@ -39,6 +39,7 @@ assert cluster.mget_nonatomic(KEYS) == [b"2"] * len(KEYS)
 assert cluster.pipeline(transaction=True).incr("{tag}:a").incr("{tag}:b").execute() == [1, 1]
 assert cluster.evalsha(cluster.script_load("return redis.call('INCR', KEYS[1])"), 1, KEYS[0]) == 3
 # These go to every primary.
+assert len(cluster.get_primaries()) == PRIMARIES
 assert sorted(key.decode() for key in cluster.scan_iter("python:*", count=20)) == sorted(KEYS)
 assert sorted(key.decode() for key in cluster.keys("python:*", target_nodes=cluster.PRIMARIES)) == sorted(KEYS)
 assert cluster.dbsize(target_nodes=cluster.PRIMARIES) == len(KEYS) + 2

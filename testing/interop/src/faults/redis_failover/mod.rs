@@ -1,8 +1,8 @@
 //! `cargo xtask redis-failover`: client libraries must leave a leader that is cut off or killed.
 //!
-//! **Idea.** Three members run in network namespaces. Clients of Redis Sentinel or Redis Cluster increment counters, wait
-//! for list elements and subscribe (`clients.py`, `clients.js`). Then the leader is cut off from the other members, but
-//! not from the clients, or it is killed. Each client must work again, without help from the application.
+//! **Idea.** Three members run in network namespaces. Clients of Redis Sentinel or Redis Cluster increment counters,
+//! wait for list elements and subscribe (`clients.py`, `clients.js`). Then the leader is cut off from the other
+//! members, but not from the clients, or it is killed. Each client must work again, without help from the application.
 
 use super::members::{DECLARATIONS, Members, make_dirs};
 use super::network::{self, address};
