@@ -30,12 +30,12 @@ pub(crate) struct Backup {
     chunk: u64,
     /// The failed attempts at the barriers, or at the current shard.
     failures: u32,
-    state: State,
+    state: BackupRound,
 }
 
 /// What the current round is for.
 #[derive(Clone, Copy)]
-enum State {
+enum BackupRound {
     Begin,
     /// Checks that all shards have a leader, because one without it must not let the others pause.
     Probe,
@@ -50,27 +50,27 @@ type End = Poll<Result<BackupStep, BackupFailure>>;
 
 impl Backup {
     pub fn new() -> Backup {
-        Backup { barriers: Vec::new(), left: 0, reader: 0, chunk: 0, failures: 0, state: State::Begin }
+        Backup { barriers: Vec::new(), left: 0, reader: 0, chunk: 0, failures: 0, state: BackupRound::Begin }
     }
 
     /// Emits the steps of the backup, and returns the last one.
     pub fn advance(&mut self, context: &mut Context<'_>) -> End {
         match self.state {
-            State::Begin if context.shards().have_leaders => {
+            BackupRound::Begin if context.shards().have_leaders => {
                 // The leader executes every transaction, whatever level the keyspace has.
                 context.send_to_all(&ShardRequest::Transaction { watched: Vec::new(), commands: Vec::new() });
-                self.state = State::Probe;
+                self.state = BackupRound::Probe;
             }
-            State::Begin => (self.left, self.state) = (context.shards().count, State::Ready),
-            State::Probe => return self.on_probed(context),
-            State::Pause => self.on_paused(context),
-            State::Resume => return self.on_resumed(context),
-            State::Ready if self.left == 0 => {
+            BackupRound::Begin => (self.left, self.state) = (context.shards().count, BackupRound::Ready),
+            BackupRound::Probe => return self.on_probed(context),
+            BackupRound::Pause => self.on_paused(context),
+            BackupRound::Resume => return self.on_resumed(context),
+            BackupRound::Ready if self.left == 0 => {
                 coverage_points::BACKUP_READ.reach();
                 return Poll::Ready(Ok(BackupStep::Done));
             }
-            State::Ready => self.read(context),
-            State::Read => return self.on_read(context),
+            BackupRound::Ready => self.read(context),
+            BackupRound::Read => return self.on_read(context),
         }
         Poll::Pending
     }
@@ -91,7 +91,7 @@ impl Backup {
         for shard in 0..context.shards().count {
             context.release_later(shard, ShardRequest::Barrier(BarrierRequest::End { backup }));
         }
-        self.state = State::Pause;
+        self.state = BackupRound::Pause;
         Poll::Pending
     }
 
@@ -99,18 +99,18 @@ impl Backup {
         for call in context.take_calls().into_iter().filter(|call| call.outcome.is_ok()) {
             context.send(call.shard, ShardRequest::Barrier(BarrierRequest::Resume { upto: call.seen }));
         }
-        self.state = State::Resume;
+        self.state = BackupRound::Resume;
     }
 
     fn on_resumed(&mut self, context: &mut Context<'_>) -> End {
         let barrier = |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
         self.barriers = context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
         if self.barriers.len() == context.shards().count {
-            (self.left, self.failures, self.state) = (self.barriers.len(), 0, State::Ready);
+            (self.left, self.failures, self.state) = (self.barriers.len(), 0, BackupRound::Ready);
             return Poll::Pending;
         }
         context.release_all();
-        self.try_again(context, State::Begin, BackupFailure::NoMoment)
+        self.try_again(context, BackupRound::Begin, BackupFailure::NoMoment)
     }
 
     fn read(&mut self, context: &mut Context<'_>) {
@@ -124,14 +124,14 @@ impl Backup {
             None => ShardRequest::ReadRows { backup: reader, chunk },
         };
         context.send(shard, body);
-        self.state = State::Read;
+        self.state = BackupRound::Read;
     }
 
     fn on_read(&mut self, context: &mut Context<'_>) -> End {
         let failure = match context.take_outcome() {
             Ok(ShardResponse::Rows { rows, is_last }) => {
                 let (shard, is_first) = (self.left - 1, self.chunk == 0);
-                (self.chunk, self.state) = (self.chunk + 1, State::Ready);
+                (self.chunk, self.state) = (self.chunk + 1, BackupRound::Ready);
                 if is_last {
                     (self.left, self.chunk, self.failures) = (self.left - 1, 0, 0);
                     context.release_last();
@@ -145,10 +145,10 @@ impl Backup {
         };
         // The node that sent the chunks may be gone, and another one can have other rows.
         self.chunk = 0;
-        self.try_again(context, State::Ready, failure)
+        self.try_again(context, BackupRound::Ready, failure)
     }
 
-    fn try_again(&mut self, context: &mut Context<'_>, state: State, failure: BackupFailure) -> End {
+    fn try_again(&mut self, context: &mut Context<'_>, state: BackupRound, failure: BackupFailure) -> End {
         self.failures += 1;
         if self.failures == ATTEMPTS_MAX {
             return Poll::Ready(Err(failure));

@@ -24,11 +24,11 @@ pub(crate) struct Blocking {
     command: Command,
     is_unblocked: bool,
     is_disconnected: bool,
-    state: State,
+    state: BlockingRound,
 }
 
 /// What the current round is for.
-enum State {
+enum BlockingRound {
     Begin,
     /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader
     /// gets it.
@@ -39,11 +39,11 @@ enum State {
 
 impl Blocking {
     pub fn new(shard: usize, command: Command) -> Blocking {
-        Blocking { shard, command, is_unblocked: false, is_disconnected: false, state: State::Begin }
+        Blocking { shard, command, is_unblocked: false, is_disconnected: false, state: BlockingRound::Begin }
     }
 
     pub fn unblock(&mut self, context: &mut Context<'_>) {
-        if let (State::Waiting(call), false) = (&self.state, self.is_unblocked) {
+        if let (BlockingRound::Waiting(call), false) = (&self.state, self.is_unblocked) {
             context.out.push(Effect::Cancel(*call));
         }
         self.is_unblocked = true;
@@ -53,21 +53,21 @@ impl Blocking {
     pub fn disconnect(&mut self, context: &mut Context<'_>) -> bool {
         self.is_disconnected = true;
         self.unblock(context);
-        matches!(self.state, State::Waiting(_) | State::Requeue(_))
+        matches!(self.state, BlockingRound::Waiting(_) | BlockingRound::Requeue(_))
     }
 
     /// Returns the reply for the client.
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
         self.state = match &mut self.state {
-            State::Begin => match self.command.last_entries() {
+            BlockingRound::Begin => match self.command.last_entries() {
                 commands if commands.is_empty() => self.wait(context),
                 commands => {
                     // The leader executes every transaction, whatever level the keyspace has.
                     context.send(self.shard, ShardRequest::Transaction { watched: Vec::new(), commands });
-                    State::LastEntries
+                    BlockingRound::LastEntries
                 }
             },
-            State::LastEntries => {
+            BlockingRound::LastEntries => {
                 if let ShardResponse::Replies(replies) = context.take_outcome()?
                     && let [Reply::Array(entries)] = &replies[..]
                 {
@@ -75,9 +75,9 @@ impl Blocking {
                 }
                 self.wait(context)
             }
-            State::Waiting(_) => match context.take_outcome().map(only_reply) {
+            BlockingRound::Waiting(_) => match context.take_outcome().map(only_reply) {
                 Ok(reply) if self.is_disconnected && self.command.has_taken(&reply) => {
-                    State::Requeue(Requeue::new(context.shards(), self.command.clone(), reply))
+                    BlockingRound::Requeue(Requeue::new(context.shards(), self.command.clone(), reply))
                 }
                 // With an integer, the leader has put the element back.
                 Ok(Reply::Integer(_)) | Err(RequestFailure::NotApplied) if self.is_unblocked => {
@@ -85,7 +85,7 @@ impl Blocking {
                 }
                 outcome => return Poll::Ready(outcome),
             },
-            State::Requeue(requeue) => {
+            BlockingRound::Requeue(requeue) => {
                 ready!(requeue.advance(context));
                 return Poll::Ready(Ok(Reply::NullArray));
             }
@@ -93,10 +93,10 @@ impl Blocking {
         Poll::Pending
     }
 
-    fn wait(&self, context: &mut Context<'_>) -> State {
+    fn wait(&self, context: &mut Context<'_>) -> BlockingRound {
         let call = context.send(self.shard, ShardRequest::Commands(vec![self.command.clone()]));
         context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
-        State::Waiting(call)
+        BlockingRound::Waiting(call)
     }
 }
 

@@ -28,7 +28,7 @@ impl From<RequestFailure> for Stop {
 }
 
 /// A request of the current round.
-pub(crate) struct Call {
+pub(crate) struct RoundRequest {
     pub shard: usize,
     /// Until there is a response: the failure if none arrives in time.
     pub outcome: Result<ShardResponse, RequestFailure>,
@@ -43,7 +43,7 @@ pub(crate) struct Call {
 #[derive(Default)]
 pub(crate) struct Round {
     /// Their ids follow each other, and end before `next_id`.
-    calls: Vec<Call>,
+    calls: Vec<RoundRequest>,
     next_id: u64,
     pending: usize,
     /// Ends the round early with a response that it accepts.
@@ -162,7 +162,7 @@ impl Context<'_> {
         let give_up_at = if may_take_long { NEVER } else { deadline + GRACE };
         let (id, can_repeat) = (CallId(self.round.next_id), body.can_repeat());
         let outcome = Err(without_doubt(RequestFailure::TimedOut, can_repeat));
-        self.round.calls.push(Call {
+        self.round.calls.push(RoundRequest {
             shard,
             outcome,
             seen: LogIndex(0),
@@ -213,7 +213,7 @@ impl Context<'_> {
     }
 
     /// Takes the requests of the last round, in the order in which they were sent.
-    pub fn take_calls(&mut self) -> Vec<Call> {
+    pub fn take_calls(&mut self) -> Vec<RoundRequest> {
         self.round.is_enough = None;
         let calls = std::mem::take(&mut self.round.calls);
         if !self.shards().is_sharded {

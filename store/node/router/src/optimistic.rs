@@ -53,11 +53,11 @@ pub(crate) struct Optimistic {
     lock: Option<(LockId, u64)>,
     /// The versions of all keys in the current attempt.
     versions: Vec<Watched>,
-    state: State,
+    state: OptimisticRound,
 }
 
 /// What the current round is for.
-enum State {
+enum OptimisticRound {
     Begin,
     /// Watches the keys of a shard or of all. The keys of these shards are still to be locked.
     Watch(BTreeMap<usize, Vec<Key>>),
@@ -84,13 +84,13 @@ impl Optimistic {
             deadline,
             lock: None,
             versions: Vec::new(),
-            state: State::Begin,
+            state: OptimisticRound::Begin,
         }
     }
 
     /// Returns the reply to each command.
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Reply>, Stop>> {
-        let was_watching = matches!(self.state, State::Watch(_));
+        let was_watching = matches!(self.state, OptimisticRound::Watch(_));
         let mut progress = self.next(context);
         bug!(UnknownWriteRepeated, {
             if matches!(progress, Poll::Ready(Err(Stop::Failed(RequestFailure::TimedOut)))) {
@@ -118,29 +118,29 @@ impl Optimistic {
             context.release_all();
             return Poll::Ready(Err(RequestFailure::NotApplied.into()));
         }
-        self.state = if must_lock { self.lock(context) } else { State::Begin };
+        self.state = if must_lock { self.lock(context) } else { OptimisticRound::Begin };
         Poll::Pending
     }
 
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Reply>, Stop>> {
-        self.state = match std::mem::replace(&mut self.state, State::Begin) {
-            State::Begin => {
+        self.state = match std::mem::replace(&mut self.state, OptimisticRound::Begin) {
+            OptimisticRound::Begin => {
                 self.versions.clear();
                 context.watch(self.all_keys());
-                State::Watch(BTreeMap::new())
+                OptimisticRound::Watch(BTreeMap::new())
             }
-            State::Watch(left) => {
+            OptimisticRound::Watch(left) => {
                 self.versions.extend(context.take_responses()?.into_iter().flat_map(plan::watched));
                 if left.is_empty() { self.read(context)? } else { self.lock_next(context, left) }
             }
-            State::Read => {
+            OptimisticRound::Read => {
                 let values = |response| {
                     if let ShardResponse::Values(all) = response { all } else { unexpected(&response) }
                 };
                 let values = context.take_responses()?.into_iter().flat_map(values).collect();
                 self.dry_run(context, values)
             }
-            State::DryRun(values) => match context.take_response() {
+            OptimisticRound::DryRun(values) => match context.take_response() {
                 Ok(ShardResponse::DryRun(result)) if result.changes.is_empty() => {
                     return publish(context, result);
                 }
@@ -148,15 +148,15 @@ impl Optimistic {
                 Ok(other) => unexpected(&other),
                 Err(Stop::Refused(Refusal::MissingScript(name))) => {
                     script_search::begin(context, &name);
-                    State::Search(values, name)
+                    OptimisticRound::Search(values, name)
                 }
                 Err(stop) => return Poll::Ready(Err(stop)),
             },
-            State::Search(values, name) => {
+            OptimisticRound::Search(values, name) => {
                 script_search::end(context, &name, &mut self.commands).map_err(Stop::Failed)?;
                 self.dry_run(context, values)
             }
-            State::Write(mut commit, result) => {
+            OptimisticRound::Write(mut commit, result) => {
                 commit.replies(context)?;
                 return publish(context, result);
             }
@@ -177,7 +177,7 @@ impl Optimistic {
 
     /// Begins an attempt with locks. All routers and coordinators lock shards in ascending order, so none of them waits
     /// for another in a cycle.
-    fn lock(&mut self, context: &mut Context<'_>) -> State {
+    fn lock(&mut self, context: &mut Context<'_>) -> OptimisticRound {
         coverage_points::KEYS_LOCKED.reach();
         context.release_all();
         self.versions.clear();
@@ -187,15 +187,15 @@ impl Optimistic {
         self.lock_next(context, keys)
     }
 
-    fn lock_next(&self, context: &mut Context<'_>, mut left: BTreeMap<usize, Vec<Key>>) -> State {
+    fn lock_next(&self, context: &mut Context<'_>, mut left: BTreeMap<usize, Vec<Key>>) -> OptimisticRound {
         if let Some(((shard, keys), (id, duration_ms))) = left.pop_first().zip(self.lock) {
             context.release_later(shard, ShardRequest::Unlock { id });
             context.send(shard, ShardRequest::Lock { id, keys, duration_ms });
         }
-        State::Watch(left)
+        OptimisticRound::Watch(left)
     }
 
-    fn read(&self, context: &mut Context<'_>) -> Result<State, Stop> {
+    fn read(&self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
         let versions: BTreeMap<(u16, &Bytes), &Watched> =
             self.versions.iter().map(|version| ((version.database, &version.key), version)).collect();
         let mut is_unchanged =
@@ -213,22 +213,22 @@ impl Optimistic {
             bug!(ValuesReadUnwatched, watched.clear());
             context.send(shard, ShardRequest::ReadValues { watched, keys, len_max_bytes });
         }
-        Ok(State::Read)
+        Ok(OptimisticRound::Read)
     }
 
-    fn dry_run(&self, context: &mut Context<'_>, values: Vec<Command>) -> State {
+    fn dry_run(&self, context: &mut Context<'_>, values: Vec<Command>) -> OptimisticRound {
         let shard = plan::first_shard(context.shards(), &[], &self.commands);
         context.send(shard, ShardRequest::DryRun { values: values.clone(), commands: self.commands.clone() });
-        State::DryRun(values)
+        OptimisticRound::DryRun(values)
     }
 
-    fn write(&mut self, context: &mut Context<'_>, result: DryRun) -> State {
+    fn write(&mut self, context: &mut Context<'_>, result: DryRun) -> OptimisticRound {
         bug!(ChangesUnwatched, self.versions.clear());
         bug!(UndeclaredUnwatched, {
             self.versions.retain(|one| !self.undeclared.contains(&(one.database, one.key.clone())));
         });
         let lock = self.lock.map(|(id, _)| id);
-        State::Write(Commit::send(context, &self.versions, &result.changes, true, lock), result)
+        OptimisticRound::Write(Commit::send(context, &self.versions, &result.changes, true, lock), result)
     }
 }
 

@@ -28,11 +28,11 @@ pub(crate) struct Transaction {
     read_tries: u8,
     /// Whether the commands declare no key, and were not sent to the shard of a key that they use yet.
     may_move: bool,
-    state: State,
+    state: TransactionRound,
 }
 
 /// What the current round is for.
-enum State {
+enum TransactionRound {
     Begin(Plan),
     /// This shard has refused the commands.
     Refused(usize, Refusal),
@@ -50,34 +50,39 @@ enum State {
 
 /// The next state, or the reply to each command.
 enum Next {
-    State(State),
+    TransactionRound(TransactionRound),
     Done(Vec<Reply>),
 }
 
 impl Transaction {
-    fn new(state: State, watched: Vec<Watched>, commands: Vec<Command>, is_multi: bool) -> Transaction {
+    fn new(
+        state: TransactionRound,
+        watched: Vec<Watched>,
+        commands: Vec<Command>,
+        is_multi: bool,
+    ) -> Transaction {
         let may_move = watched.is_empty() && commands.iter().all(|command| command.keys().next().is_none());
         Transaction { watched, commands, is_multi, read_tries: 0, may_move, state }
     }
 
     pub fn multi(plan: Plan, watched: Vec<Watched>, commands: Vec<Command>) -> Transaction {
-        Transaction::new(State::Begin(plan), watched, commands, true)
+        Transaction::new(TransactionRound::Begin(plan), watched, commands, true)
     }
 
     pub fn command(plan: Plan, command: Command) -> Transaction {
-        Transaction::new(State::Begin(plan), Vec::new(), vec![command], false)
+        Transaction::new(TransactionRound::Begin(plan), Vec::new(), vec![command], false)
     }
 
     /// Continues a script that its shard has refused.
     pub fn refused(shard: usize, command: Command, refusal: Refusal) -> Transaction {
-        Transaction::new(State::Refused(shard, refusal), Vec::new(), vec![command], false)
+        Transaction::new(TransactionRound::Refused(shard, refusal), Vec::new(), vec![command], false)
     }
 
     /// Returns the reply for the client.
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
         context.limit_replies();
         Poll::Ready(match ready!(self.next(context)) {
-            Ok(Next::State(state)) => {
+            Ok(Next::TransactionRound(state)) => {
                 self.state = state;
                 return Poll::Pending;
             }
@@ -96,55 +101,61 @@ impl Transaction {
 
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Result<Next, Stop>> {
         let state = match &mut self.state {
-            State::Begin(plan) => {
+            TransactionRound::Begin(plan) => {
                 let plan = *plan;
                 self.begin(context, plan)
             }
-            State::Refused(shard, refusal) => {
+            TransactionRound::Refused(shard, refusal) => {
                 let (shard, refusal) = (*shard, refusal.clone());
                 self.on_refusal(context, shard, refusal)?
             }
-            State::Single(shard) => match context.take_outcome().map_err(Stop::Failed)? {
+            TransactionRound::Single(shard) => match context.take_outcome().map_err(Stop::Failed)? {
                 ShardResponse::Replies(replies) if self.is_multi => {
                     return Poll::Ready(of_multi(replies).map(Next::Done));
                 }
                 ShardResponse::Replies(replies) => return Poll::Ready(Ok(Next::Done(replies))),
                 ShardResponse::Stopped { refusal, .. } | ShardResponse::Refused(refusal) => {
-                    State::Refused(*shard, refusal)
+                    TransactionRound::Refused(*shard, refusal)
                 }
                 other => unexpected(&other),
             },
-            State::Search(shard, name) => {
+            TransactionRound::Search(shard, name) => {
                 script_search::end(context, name, &mut self.commands).map_err(Stop::Failed)?;
-                State::Begin(Plan::Single(*shard))
+                TransactionRound::Begin(Plan::Single(*shard))
             }
-            State::Versions => {
+            TransactionRound::Versions => {
                 let versions: Vec<Watched> =
                     context.take_responses()?.into_iter().flat_map(plan::watched).collect();
                 self.read(context, &versions)
             }
-            State::Read(fan_out, shards) => match read_replies(context) {
+            TransactionRound::Read(fan_out, shards) => match read_replies(context) {
                 Ok(replies) => {
                     coverage_points::SHARDS_READ.reach();
                     let replies = commit::merge(fan_out, shards.iter().copied().zip(replies));
                     return Poll::Ready(Ok(Next::Done(replies)));
                 }
                 Err(Stop::Refused(Refusal::Changed)) => {
-                    State::Begin(if self.read_tries < READ_TRIES_MAX { Plan::Read } else { Plan::Commit })
+                    TransactionRound::Begin(if self.read_tries < READ_TRIES_MAX {
+                        Plan::Read
+                    } else {
+                        Plan::Commit
+                    })
                 }
                 Err(stop) => return Poll::Ready(Err(stop)),
             },
-            State::Probe => {
+            TransactionRound::Probe => {
                 context.take_responses()?;
                 self.commit(context)
             }
-            State::Commit(commit) => return Poll::Ready(commit.replies(context).map(Next::Done)),
-            State::Optimistic(optimistic) => return optimistic.advance(context).map_ok(Next::Done),
+            TransactionRound::Commit(commit) => return Poll::Ready(commit.replies(context).map(Next::Done)),
+            TransactionRound::Optimistic(optimistic) => {
+                return optimistic.advance(context).map_ok(Next::Done);
+            }
         };
-        Poll::Ready(Ok(Next::State(state)))
+        Poll::Ready(Ok(Next::TransactionRound(state)))
     }
 
-    fn begin(&mut self, context: &mut Context<'_>, plan: Plan) -> State {
+    fn begin(&mut self, context: &mut Context<'_>, plan: Plan) -> TransactionRound {
         match plan {
             Plan::Single(shard) => {
                 let (watched, commands) = (self.watched.clone(), self.commands.clone());
@@ -154,42 +165,42 @@ impl Transaction {
                     ShardRequest::Commands(commands)
                 };
                 context.send(shard, body);
-                State::Single(shard)
+                TransactionRound::Single(shard)
             }
             Plan::Read => {
                 self.read_tries += 1;
                 bug!(ReadOnce, return self.read(context, &[]));
                 context.watch(self.commands.iter().flat_map(Command::database_keys));
-                State::Versions
+                TransactionRound::Versions
             }
             // It locks whole shards. If one did not respond, the others would stay locked until the deadline.
             Plan::Commit if self.commands.iter().any(|command| Scope::of(command) != Scope::Keys) => {
                 context.send_to_all(&ShardRequest::Watch(Vec::new()));
-                State::Probe
+                TransactionRound::Probe
             }
             Plan::Commit => self.commit(context),
             Plan::Optimistic => self.optimistic(context, Vec::new()),
         }
     }
 
-    fn read(&self, context: &mut Context<'_>, versions: &[Watched]) -> State {
+    fn read(&self, context: &mut Context<'_>, versions: &[Watched]) -> TransactionRound {
         let (fan_out, steps) = commit::split(context, versions, &self.commands);
         let shards = steps.keys().copied().collect();
         for (shard, Step { watched, commands }) in steps {
             context.send(shard, ShardRequest::Transaction { watched, commands });
         }
-        State::Read(fan_out, shards)
+        TransactionRound::Read(fan_out, shards)
     }
 
-    fn commit(&self, context: &mut Context<'_>) -> State {
+    fn commit(&self, context: &mut Context<'_>) -> TransactionRound {
         bug!(TransactionFannedOut, return self.read(context, &self.watched));
         // `MULTI` continues after an error, but half of a command must not take effect.
-        State::Commit(Commit::send(context, &self.watched, &self.commands, !self.is_multi, None))
+        TransactionRound::Commit(Commit::send(context, &self.watched, &self.commands, !self.is_multi, None))
     }
 
-    fn optimistic(&mut self, context: &Context<'_>, undeclared: Vec<(u16, Bytes)>) -> State {
+    fn optimistic(&mut self, context: &Context<'_>, undeclared: Vec<(u16, Bytes)>) -> TransactionRound {
         let (watched, commands) = (std::mem::take(&mut self.watched), std::mem::take(&mut self.commands));
-        State::Optimistic(Box::new(Optimistic::new(context, watched, commands, undeclared)))
+        TransactionRound::Optimistic(Box::new(Optimistic::new(context, watched, commands, undeclared)))
     }
 
     /// A shard has refused the commands, and has done nothing.
@@ -198,16 +209,16 @@ impl Transaction {
         context: &mut Context<'_>,
         shard: usize,
         refusal: Refusal,
-    ) -> Result<State, Stop> {
+    ) -> Result<TransactionRound, Stop> {
         Ok(match refusal {
             Refusal::MissingScript(name) => {
                 script_search::begin(context, &name);
-                State::Search(shard, name)
+                TransactionRound::Search(shard, name)
             }
             // All keys that it uses may be in that one shard.
-            Refusal::MissingKeys(keys) if std::mem::take(&mut self.may_move) => {
-                State::Begin(Plan::Single(keys.first().map_or(0, |(_, key)| context.shards().of(key))))
-            }
+            Refusal::MissingKeys(keys) if std::mem::take(&mut self.may_move) => TransactionRound::Begin(
+                Plan::Single(keys.first().map_or(0, |(_, key)| context.shards().of(key))),
+            ),
             Refusal::MissingKeys(keys) => {
                 coverage_points::UNDECLARED_KEYS.reach();
                 context.out.push(Effect::Warn(Warning::UndeclaredKeys));

@@ -260,26 +260,33 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             let wait = format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
             one(parse(&["BLPOP", &queue(*from), &wait]))
         }
+        other => together(for_ranking(other)),
+    }
+}
+
+/// Returns the commands of a call that reads or changes a ranking.
+fn for_ranking(call: &ApiCall) -> Vec<Command> {
+    match call {
         ApiCall::Score { ranking, player, score } => {
             let rest = [score.to_string(), player.to_string()];
-            together(ranked(*ranking, "ZADD", "LB.ADD", &[&rest[0], &rest[1]], true))
+            ranked(*ranking, "ZADD", "LB.ADD", &[&rest[0], &rest[1]], true)
         }
         ApiCall::IncrementScore { ranking, player, by } => {
             let rest = [by.to_string(), player.to_string()];
-            together(ranked(*ranking, "ZINCRBY", "ZINCRBY", &[&rest[0], &rest[1]], true))
+            ranked(*ranking, "ZINCRBY", "ZINCRBY", &[&rest[0], &rest[1]], true)
         }
         ApiCall::RemovePlayer { ranking, player } => {
-            together(ranked(*ranking, "ZREM", "ZREM", &[&player.to_string()], false))
+            ranked(*ranking, "ZREM", "ZREM", &[&player.to_string()], false)
         }
         ApiCall::Rank { ranking, player } => {
-            together(ranked(*ranking, "ZREVRANK", "LB.RANK", &[&player.to_string()], false))
+            ranked(*ranking, "ZREVRANK", "LB.RANK", &[&player.to_string()], false)
         }
         ApiCall::Top { ranking: DECLARED, count } => {
-            together(ranked(DECLARED, "", "LB.TOP", &[&count.to_string()], false))
+            ranked(DECLARED, "", "LB.TOP", &[&count.to_string()], false)
         }
         ApiCall::Top { ranking, count } => {
             let last = (count - 1).to_string();
-            together(ranked(*ranking, "ZREVRANGE", "", &["0", &last, "WITHSCORES"], false))
+            ranked(*ranking, "ZREVRANGE", "", &["0", &last, "WITHSCORES"], false)
         }
         other => unreachable!("{other:?} is only for the default keyspace"),
     }

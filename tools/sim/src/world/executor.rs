@@ -14,7 +14,7 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage};
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
-use quorate_types::{Bytes, GroupId, NodeId, Time};
+use quorate_types::{Bytes, GroupId, NodeId, RequestFailure, Time};
 use std::collections::BTreeMap;
 
 impl World {
@@ -174,16 +174,10 @@ impl World {
                     self.kv(id).on_readable(sequence);
                 }
             }
-            Effect::Fail { sequence, .. } if caches::is_read(sequence) => {
-                self.on_cache_read(id, sequence, None);
-            }
+            Effect::Fail { sequence, failure } => self.on_failure(id, sequence, failure),
             Effect::Respond { sequence, response } if caches::is_read(sequence) => {
                 self.on_cache_read(id, sequence, Some(&response));
             }
-            Effect::Fail { sequence, failure } if Requests::is_of_redis(sequence) => {
-                self.redis().on_response(sequence, Err(failure));
-            }
-            Effect::Fail { sequence, failure } => self.kv(id).on_failed(sequence, failure),
             Effect::ReadSnapshot { group, request } => {
                 let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
                 let read = Local::ReadSnapshot { group, request };
@@ -213,6 +207,17 @@ impl World {
                     format!("node {id} finds that its state differs from its leader's at {index}"),
                 );
             }
+        }
+    }
+
+    /// Passes the failure of a request to its sender.
+    fn on_failure(&mut self, id: NodeId, sequence: u64, failure: RequestFailure) {
+        if caches::is_read(sequence) {
+            self.on_cache_read(id, sequence, None);
+        } else if Requests::is_of_redis(sequence) {
+            self.redis().on_response(sequence, Err(failure));
+        } else {
+            self.kv(id).on_failed(sequence, failure);
         }
     }
 

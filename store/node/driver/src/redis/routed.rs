@@ -20,10 +20,10 @@ use tokio::sync::oneshot;
 pub(super) struct Routed<'a> {
     keyspace: &'a Keyspace,
     /// `None` only while it is dropped.
-    state: Option<State>,
+    state: Option<RouterState>,
 }
 
-struct State {
+struct RouterState {
     router: Router,
     quorum: Quorum,
     unblocked: Option<oneshot::Receiver<()>>,
@@ -53,10 +53,10 @@ impl<'a> Routed<'a> {
     ) -> Self {
         let (router, (effects, pending, unsent)) =
             (Router::new(keyspace.routing.clone(), session), Default::default());
-        Routed { keyspace, state: Some(State { router, quorum, unblocked, effects, pending, unsent }) }
+        Routed { keyspace, state: Some(RouterState { router, quorum, unblocked, effects, pending, unsent }) }
     }
 
-    fn state(&mut self) -> &mut State {
+    fn state(&mut self) -> &mut RouterState {
         self.state.as_mut().expect("it is not dropped")
     }
 
@@ -97,7 +97,7 @@ impl Drop for Routed<'_> {
     }
 }
 
-impl State {
+impl RouterState {
     fn step(&mut self, keyspace: &Keyspace, now: Time, input: Input) -> Option<Effect> {
         self.router.step(now, input, &mut self.effects);
         let mut for_caller = None;
