@@ -453,17 +453,24 @@ mod tests {
         }
 
         fn step(&mut self, node: usize, work: impl FnOnce(&mut ChangeFeed, Time, &mut Outbox)) {
-            let (mut out, from) = (Vec::new(), NodeId(node as u64));
+            let mut out = Vec::new();
             work(&mut self.nodes[node], self.now, &mut out);
-            for (NodeId(to), message) in out {
-                if self.cut.is_none_or(|cut| cut != node && cut != to as usize) {
-                    self.step(to as usize, |feed, now, out| {
-                        match decode_whole(message.encoded().into()).unwrap() {
-                            FeedMessage::Poll(poll) => feed.on_poll(now, from, poll, out),
-                            FeedMessage::Response(response) => feed.on_response(now, from, response, out),
-                        }
-                    });
+            self.deliver(node, out);
+        }
+
+        fn deliver(&mut self, node: usize, messages: Outbox) {
+            for (NodeId(to), message) in messages {
+                let (from, to, mut out) = (NodeId(node as u64), to as usize, Vec::new());
+                if self.cut.is_some_and(|cut| cut == node || cut == to) {
+                    continue;
                 }
+                match decode_whole(message.encoded().into()).unwrap() {
+                    FeedMessage::Poll(poll) => self.nodes[to].on_poll(self.now, from, poll, &mut out),
+                    FeedMessage::Response(response) => {
+                        self.nodes[to].on_response(self.now, from, response, &mut out);
+                    }
+                }
+                self.deliver(to, out);
             }
         }
 
@@ -531,6 +538,7 @@ mod tests {
     fn a_replaced_leader_confirms_nothing() {
         let invalidated = || {
             let mut cluster = Cluster::new();
+            cluster.pass(1_000);
             cluster.apply(&[2], at(2, 6), "a");
             cluster.lead(2, true);
             cluster.cut = Some(2);
