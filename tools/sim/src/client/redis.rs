@@ -400,6 +400,12 @@ impl Step {
                 [Reply::Array(all)] if all[..] == [Reply::OK] => End::done(Value::Nil),
                 other => panic!("{call:?} got the response {other:?}"),
             }),
+            // A cache can evict a leaderboard between the command that declares it and the next one.
+            (Step::Only, ApiCall::Score { .. }, Response::Replies(replies))
+                if knows.is_cache && matches!(replies[..], [_, Reply::Error(_)]) =>
+            {
+                Next::End(End::failed(Why::Message("the leaderboard was evicted")))
+            }
             (Step::Only, _, Response::Replies(replies)) => Next::End(end(call, &replies)),
             (step, _, body) => panic!("{call:?} got the response {body:?} in step {step:?}"),
         }
