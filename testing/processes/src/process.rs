@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "what cannot continue has failed, and the place says why")]
 
 use std::fs::{File, read};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::sleep;
@@ -14,12 +15,34 @@ const POLL: Duration = Duration::from_millis(5);
 /// How much of its log a failed test shows.
 const SHOWN_LOG_LINES: usize = 30;
 
-/// A running process. It is killed when this is dropped.
+/// A running process. It is killed when this is dropped, or when the test itself is killed.
 pub struct Process {
     child: Child,
+    /// `None` once the process has exited, because another one can get its ID.
+    watchdog: Option<Watchdog>,
     log: PathBuf,
     /// How much of the log [`Process::wait_for`] has returned.
     seen_bytes: usize,
+}
+
+/// A shell that kills a process when its own input ends. Only the test has the other end of this pipe, and the system
+/// closes it however the test ends.
+struct Watchdog(Child);
+
+impl Watchdog {
+    fn start(id: u32) -> Watchdog {
+        let mut shell = Command::new("/bin/sh");
+        // A signal to the group of the test must not reach it.
+        shell.args(["-c", &format!("read line; kill -s KILL {id}")]).process_group(0);
+        Watchdog(shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }
 
 impl Process {
@@ -32,7 +55,7 @@ impl Process {
         let seen_bytes = file.metadata().unwrap().len() as usize;
         command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
         let child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-        Process { child, log: log.to_owned(), seen_bytes }
+        Process { watchdog: Some(Watchdog::start(child.id())), child, log: log.to_owned(), seen_bytes }
     }
 
     /// Waits until it has printed a line with `part`. Returns all lines since the last call.
@@ -69,7 +92,9 @@ impl Process {
     /// # Panics
     /// If the system does not know the process.
     pub fn has_exited(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_some()
+        let has_exited = self.child.try_wait().unwrap().is_some();
+        self.watchdog.take_if(|_| has_exited);
+        has_exited
     }
 
     /// Sends a signal, named without its `SIG`.
@@ -109,6 +134,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         // This fails only if it has already exited.
         let _ = self.child.kill();
+        self.watchdog = None;
         let _ = self.child.wait();
         if std::thread::panicking() {
             let log = read(&self.log).unwrap_or_default();
@@ -117,5 +143,21 @@ impl Drop for Process {
             let shown = &lines[lines.len().saturating_sub(SHOWN_LOG_LINES)..];
             eprintln!("the end of {}:\n{}\n", self.log.display(), shown.join("\n"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Process;
+    use std::os::unix::process::ExitStatusExt;
+    use std::path::Path;
+    use std::process::Command;
+
+    #[test]
+    fn a_process_dies_with_its_test() {
+        let mut process = Process::start(Command::new("sleep").arg("100"), Path::new("/dev/null"));
+        // This is all that the system does when it kills the test.
+        drop(process.watchdog.as_mut().unwrap().0.stdin.take());
+        assert_eq!(process.wait().signal(), Some(9));
     }
 }
