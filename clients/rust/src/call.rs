@@ -20,7 +20,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use crate::error::{Delivery, delivery};
+use crate::error::{Delivery, delivery, is_cut_off};
 use crate::once::{self, Allocation, Number, Once};
 use crate::{Config, Error, Routing, config, pb};
 
@@ -271,7 +271,9 @@ impl Core {
             let delivery = delivery(&status);
             let may_repeat = match delivery {
                 Delivery::Refused => false,
-                Delivery::NeverSent => true,
+                Delivery::NeverSent => {
+                    self.config.waits_for_majority || self.channels.len() > 1 || !is_cut_off(&status)
+                }
                 Delivery::NoResponse => may_go_on && is_transient(&status),
             };
             if delivery != Delivery::Refused {

@@ -47,6 +47,8 @@ pub struct Config {
     /// Whether to repeat a write without a response. Servers with numbered writes apply it once. With other servers, it
     /// is sent only once.
     pub exactly_once: bool,
+    /// Whether to repeat a call if the only endpoint responds that it cannot reach a majority.
+    pub waits_for_majority: bool,
     /// TLS options. With them, endpoints without a scheme mean `https://`. Without them, `https://` endpoints are
     /// verified with the system's authorities.
     pub tls: Option<TlsOptions>,
@@ -65,6 +67,7 @@ impl Config {
             keyspace: None,
             session: None,
             exactly_once: true,
+            waits_for_majority: true,
             tls: None,
             user: None,
         }

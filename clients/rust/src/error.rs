@@ -131,9 +131,7 @@ pub(crate) fn delivery(status: &Status) -> Delivery {
     match status.code() {
         // etcd rejects this before it proposes anything, but with the code for unexpected errors.
         Code::Unknown if status.message().ends_with("too many requests") => Delivery::Refused,
-        Code::Unavailable if status.message().contains("cannot reach a majority, so nothing was done") => {
-            Delivery::NeverSent
-        }
+        _ if is_cut_off(status) => Delivery::NeverSent,
         Code::Unavailable
         | Code::DeadlineExceeded
         | Code::Cancelled
@@ -142,6 +140,12 @@ pub(crate) fn delivery(status: &Status) -> Delivery {
         | Code::Aborted => Delivery::NoResponse,
         _ => Delivery::Refused,
     }
+}
+
+/// Whether the server has refused a call because it reaches no majority.
+pub(crate) fn is_cut_off(status: &Status) -> bool {
+    status.code() == Code::Unavailable
+        && status.message().contains("cannot reach a majority, so nothing was done")
 }
 
 #[cfg(test)]

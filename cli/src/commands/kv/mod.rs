@@ -48,7 +48,10 @@ impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
         let json = self.json;
         block_on(async {
-            let client = self.connection.client()?;
+            // With --timeout, the user has said how long to wait.
+            let (endpoints, waits) = (self.connection.endpoints(), self.connection.timeout.is_some());
+            let client =
+                self.connection.connect_with(&endpoints, |config| config.waits_for_majority = waits)?;
             match self.command {
                 Command::Put(args) => args.run(&client, json).await,
                 Command::Get(args) => args.run(&client, json).await,

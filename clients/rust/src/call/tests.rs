@@ -142,3 +142,15 @@ async fn the_newest_session_token_is_carried_on() {
     assert_eq!(core.call(READ, (), send).await.expect("a response"), "s1");
     assert_eq!(core.session().as_deref(), Some("s1"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_need_not_wait_for_its_only_endpoint_to_reach_a_majority() {
+    let cut_off = || Status::unavailable("this member cannot reach a majority, so nothing was done");
+    for (endpoints, waits, expect) in [(1, false, 1), (1, true, MAX_ATTEMPTS), (2, false, MAX_ATTEMPTS)] {
+        let mut core = core(endpoints, HOUR);
+        core.config.waits_for_majority = waits;
+        let (error, sent) = check(WRITE, &core, cut_off).await;
+        assert!(matches!(error, Error::Unavailable { .. }), "{error}");
+        assert_eq!(sent, expect);
+    }
+}
