@@ -11,10 +11,11 @@ use crate::grpc::{Reply, Status};
 use crate::member_option::MemberOption;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, Outcome, Refusal};
-use quorate_membership::{Member, MemberCommand, MemberRefusal, Members};
+use quorate_membership::{Member, MemberCommand, MemberRefusal, Members, is_same_address};
 use quorate_node::declaration::Level;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::{GroupId, NodeId, Revision};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -45,6 +46,7 @@ pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Resu
     if list.present.values().any(|member| member.peer_urls.is_empty()) {
         return Err(error::no_peer_address());
     }
+    check_client_ports(&call, &list, None, &peer_urls)?;
     // The number is so large that a duplicate is practically impossible. The log would reject it.
     let random =
         getrandom::u64().map_err(|_| Status::internal("the operating system provides no random numbers"))?;
@@ -137,6 +139,12 @@ pub(super) async fn member_update(call: Rpc, request: pb::MemberUpdateRequest) -
             });
         }
     };
+    check_client_ports(
+        &call,
+        call.served.keyspace.local_view().members(),
+        Some(NodeId(request.id)),
+        &peer_urls,
+    )?;
     let list = change(&call, MemberCommand::Update { id: NodeId(request.id), peer_urls }).await?;
     let header = Some(call.header(Revision(0)));
     Reply::new(&pb::MemberUpdateResponse { header, members: members(&call, &list) })
@@ -214,10 +222,43 @@ fn checked_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
         let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
         let parts = address.and_then(|address| address.trim_end_matches('/').rsplit_once(':'));
         parts.is_some_and(|(host, port)| {
-            !host.is_empty() && !host.contains(['/', '?', '#']) && port.parse::<u16>().is_ok()
+            !host.is_empty()
+                && !host.contains(['/', '?', '#'])
+                && !is_unusual_ipv4(host)
+                && port.parse::<u16>().is_ok()
         })
     };
     if urls.is_empty() || !urls.iter().all(is_valid) { Err(error::bad_member_urls()) } else { Ok(urls) }
+}
+
+/// Whether resolvers take a host for an IPv4 address, although it is not four decimal numbers: `10.9.6`, `012.9.0.6`
+/// and `0xa090006` are all 10.9.0.6. Such a spelling would hide that a member has the address.
+fn is_unusual_ipv4(host: &str) -> bool {
+    let is_number = |label: &str| match label.strip_prefix("0x") {
+        Some(digits) => digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
+        None => label.bytes().all(|digit| digit.is_ascii_digit()),
+    };
+    host.to_ascii_lowercase().split('.').all(is_number) && host.parse::<Ipv4Addr>().is_err()
+}
+
+/// Refuses peer URLs at which a member other than `own` serves clients.
+fn check_client_ports(
+    call: &Rpc,
+    list: &Members,
+    own: Option<NodeId>,
+    urls: &[String],
+) -> Result<(), Status> {
+    for member in list.present.values().filter(|member| Some(member.id) != own) {
+        let mut ports = shown(call, member).client_ur_ls;
+        ports.extend(call.server.handle.redis_address(member.id));
+        if let Some(url) = urls.iter().find(|url| ports.iter().any(|port| is_same_address(port, url))) {
+            return Err(Status::failed_precondition(format!(
+                "the member {} serves clients at {url}; nothing was changed. Give the address of --listen-peer",
+                member.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The members for clients. Before there is a list, these are the members that this node was started with.
@@ -259,6 +300,10 @@ mod tests {
         check("http://10.0.0.1:2380", true);
         check("https://[::1]:2380", true);
         check("http://host:2380/", true);
+        check("http://1.example:2380", true);
+        for host in ["10.9.6", "012.9.0.6", "0xA.9.0.6", "168361990", "10.9.0.6."] {
+            check(&format!("http://{host}:2380"), false);
+        }
         check("http://host", false);
         check("host:2380", false);
         check("http://:2380", false);

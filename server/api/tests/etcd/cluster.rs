@@ -208,3 +208,21 @@ async fn a_member_without_a_keyspace_replaces_nobody() {
     cluster.nodes.push((node, front));
     cluster.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_address_is_no_peer_address() {
+    let cluster = Cluster::start().await;
+    cluster.leader().await;
+    let advertise_client_urls = vec!["https://10.9.0.2:2379".to_owned()];
+    let options = quorate_api::ServerOptions { advertise_client_urls, ..Default::default() };
+    let front = super::serve_with(cluster.handles().remove(0), options).await;
+    let mut client = pb::cluster_client::ClusterClient::new(front.channel().await);
+    while cluster.handles()[0].keyspace("default").unwrap().local_view().members().present.is_empty() {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    let peer_ur_ls = vec!["http://10.9.0.2:2379".to_owned()];
+    let refused = client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: true }).await.unwrap_err();
+    assert!(refused.message().contains("serves clients at http://10.9.0.2:2379"), "{refused}");
+    front.close().await;
+    cluster.close().await;
+}
