@@ -4,7 +4,7 @@
 import { Refused, attempt, button, call, rangeOf } from "./api.js";
 import { editable, escaped, fromText, unescaped } from "./bytes.js";
 import { bytes, clock, count, find, html } from "./draw.js";
-import { CHANGED, arg, bytesOf, etcd, etcdIf, hasLeader, isDenied, readable, redis, redisIf, searchRedis, siblings } from "./keys.js";
+import { CHANGED, arg, bytesOf, etcd, etcdIf, hasLeader, isDenied, readable, redis, redisIf, searchRedis, siblings, unchanged } from "./keys.js";
 import { request, showUser, user } from "./session.js";
 
 /** @typedef {import("./api.js").Pair} Pair */
@@ -28,10 +28,13 @@ const PAGE = 100;
 const LIVE_ROWS_MAX = 2000;
 /** Longer values are shown in part, and cannot be edited here. */
 const VALUE_MAX = 100_000;
+/** A collection with more elements is not read as a whole, because that would delay other clients. */
+const COMPARED_MAX = 100_000;
 /** Longer names and elements are shown in part. */
 const CELL_MAX = 1000;
 /** The fields of a hash that holds siblings have names of this form. */
 const SIBLING = /^[\w-]{16}$/;
+const SIZE_ONLY = ". The page could not read all of it, so it notices only changes of its size";
 const NOT_ATOMIC = "This keyspace has no conditional writes. The page checks the key just before it writes, "
   + "but it can miss a write that happens at the same time, or that this node has not received yet.";
 /** @type {Keyspace[]} */
@@ -314,15 +317,15 @@ async function openEtcd(key) {
   detail(key, info, nodes, isWhole ? [save, remove] : [remove]);
 }
 
-/** For each type: its name, what it consists of, the command that counts that, the one that reads its start, and its columns.
- * @type {Record<string, { name: string, unit: string, size: string, read: (string | number)[], titles: string[] }>} */
+/** For each type: its name, what it consists of, the command that counts that, those that read its start and all of it, and its columns.
+ * @type {Record<string, { name: string, unit: string, size: string, read: (string | number)[], all: (string | number)[], titles: string[] }>} */
 const TYPES = {
-  string: { name: "string", unit: "byte", size: "STRLEN", read: ["GETRANGE", 0, VALUE_MAX], titles: [] },
-  list: { name: "list", unit: "element", size: "LLEN", read: ["LRANGE", 0, PAGE - 1], titles: ["Position", "Element"] },
-  set: { name: "set", unit: "member", size: "SCARD", read: ["SSCAN", 0, "COUNT", PAGE], titles: ["Member"] },
-  zset: { name: "sorted set", unit: "member", size: "ZCARD", read: ["ZREVRANGE", 0, PAGE - 1, "WITHSCORES"], titles: ["Member", "Score"] },
-  hash: { name: "hash", unit: "field", size: "HLEN", read: ["HSCAN", 0, "COUNT", PAGE], titles: ["Field", "Value"] },
-  stream: { name: "stream", unit: "entry", size: "XLEN", read: ["XREVRANGE", "+", "-", "COUNT", PAGE], titles: ["ID", "Fields"] },
+  string: { name: "string", unit: "byte", size: "STRLEN", read: ["GETRANGE", 0, VALUE_MAX], all: ["GET"], titles: [] },
+  list: { name: "list", unit: "element", size: "LLEN", read: ["LRANGE", 0, PAGE - 1], all: ["LRANGE", 0, -1], titles: ["Position", "Element"] },
+  set: { name: "set", unit: "member", size: "SCARD", read: ["SSCAN", 0, "COUNT", PAGE], all: ["SMEMBERS"], titles: ["Member"] },
+  zset: { name: "sorted set", unit: "member", size: "ZCARD", read: ["ZREVRANGE", 0, PAGE - 1, "WITHSCORES"], all: ["ZREVRANGE", 0, -1, "WITHSCORES"], titles: ["Member", "Score"] },
+  hash: { name: "hash", unit: "field", size: "HLEN", read: ["HSCAN", 0, "COUNT", PAGE], all: ["HGETALL"], titles: ["Field", "Value"] },
+  stream: { name: "stream", unit: "entry", size: "XLEN", read: ["XREVRANGE", "+", "-", "COUNT", PAGE], all: ["XRANGE", "-", "+"], titles: ["ID", "Fields"] },
 };
 
 /** What is deleted together with a hash that has the rules of a leaderboard.
@@ -340,14 +343,17 @@ async function openRedis(key) {
   if (type === "none") throw missing(key);
   const kind = TYPES[type];
   if (!kind) throw new Refused(`Values of the type ${type} are not shown here.`);
+  // The digest is taken first, so that it is not newer than what the page shows.
+  const isCompared = type === "string" || (await redis(key, [kind.size, name]))[0] <= COMPARED_MAX;
+  const whole = isCompared ? await unchanged(key, [kind.all[0], name, ...kind.all.slice(1)]).catch(() => undefined) : undefined;
   const [size, found] = await redis(key, [kind.size, name], [kind.read[0], name, ...kind.read.slice(1)]);
   /** @type {import("./keys.js").Comparison[]} */
-  const compare = [{ command: ["TYPE", name], result: type }, { command: [kind.size, name], result: size }];
+  const compare = [{ command: ["TYPE", name], result: type }, { command: [kind.size, name], result: size }, ...whole ? [whole] : []];
   const content = `a ${kind.name} with ${counted(size, kind.unit)}`;
   const info = `A${content.slice(1)}, in database ${key.database}. ${ttl < 0 ? "It does not expire" : `It expires ${expiry(ttl)}`}.`;
   const rows = type === "string" ? [] : rowsOf(type, found);
   const scores = type === "hash" && rows.some(([field]) => field === "leaderboard") ? await scoresOf(key) : "";
-  const remove = deleteButton(key, content + scores, () => redisIf(key, compare, ["DEL", name]));
+  const remove = deleteButton(key, content + scores + (whole ? "" : SIZE_ONLY), () => redisIf(key, compare, ["DEL", name]));
   if (type === "string") {
     const { nodes, read, isWhole } = editor(bytesOf(found));
     compare.push({ command: ["GETRANGE", name, 0, VALUE_MAX], result: found });

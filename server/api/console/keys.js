@@ -35,6 +35,10 @@ export const redis = async (place, ...commands) => results(await call(path(place
 /** @param {Key} key @param {RequestInit} options */
 export const siblings = (key, options = {}) => send(path(key, `siblings/${hex(key.name, "%")}`), options);
 
+/** A comparison that holds while a read returns the same as now. Only a digest of the result is sent.
+ * @param {Key} key @param {Command} command */
+export const unchanged = async (key, command) => ({ command, result: (await call(path(key, "commands"), { digest: command })).result });
+
 /** Runs a command if the comparisons hold. Without a leader, another write can come in between.
  * @param {Key} key @param {Comparison[]} compare @param {Command} command @param {string} refusal */
 export async function redisIf(key, compare, command, refusal = CHANGED) {
@@ -44,9 +48,10 @@ export async function redisIf(key, compare, command, refusal = CHANGED) {
     });
     return results(outcomes);
   }
-  const found = await redis(key, ...compare.map(({ command }) => command));
-  const isSame = compare.every(({ result }, at) => found[at] !== null && bytesOf(found[at]) === bytesOf(/** @type {any} */ (result)));
-  if (!isSame) throw new Refused(refusal);
+  for (const { command, result } of compare) {
+    const found = Object(result).digest ? (await unchanged(key, command)).result : (await redis(key, command))[0];
+    if (JSON.stringify(found) !== JSON.stringify(result)) throw new Refused(refusal);
+  }
   return redis(key, command);
 }
 

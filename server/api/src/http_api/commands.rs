@@ -2,7 +2,8 @@
 //!
 //! The body is a command as a JSON array, such as `["GET", "greeting"]`, or an array of commands. They run one after
 //! the other, with the permissions of the token's user. The body can also be a conditional transaction: its commands
-//! take effect together, and only if some reads return what the client expects.
+//! take effect together, and only if some reads return what the client expects. A digest can stand for a long
+//! result.
 
 use super::redis_command::{bounded_json, failed};
 use crate::redis::RedisSession;
@@ -14,8 +15,10 @@ use quorate_http::{Response, json_error};
 use quorate_redis_data::Command;
 use quorate_resp::{Reply, double_text};
 use quorate_types::Bytes;
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::io;
 use std::time::Duration;
 
 const COMMANDS_MAX: usize = 1_000;
@@ -28,6 +31,14 @@ enum Body {
     Many(Vec<Vec<Arg>>),
     One(Vec<Arg>),
     Conditional(Conditional),
+    Digest(Digest),
+}
+
+/// A command of whose result the client needs only the digest.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Digest {
+    digest: Vec<Arg>,
 }
 
 #[derive(Deserialize)]
@@ -86,6 +97,16 @@ pub(super) async fn respond(
         Ok(Body::One(args)) => {
             let (status, result) = run(server, session, database, args).await;
             return bounded_json(server, status, &result);
+        }
+        Ok(Body::Digest(Digest { digest })) => {
+            return match run(server, session, database, digest).await {
+                (StatusCode::OK, Outcome(reply)) => bounded_json(
+                    server,
+                    StatusCode::OK,
+                    &json!({ "result": { "digest": digest_of(&reply) } }),
+                ),
+                (status, error) => bounded_json(server, status, &error),
+            };
         }
         Err(_) => {
             let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
@@ -152,8 +173,32 @@ async fn run_if(
     Ok(bounded_json(server, StatusCode::OK, &replies.into_iter().map(Outcome).collect::<Vec<_>>()))
 }
 
-/// Whether a reply is this string, number or `null`.
+/// Hashes what is written.
+struct Hasher(Context);
+
+impl io::Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The SHA-256 of a reply as JSON, in base64.
+fn digest_of(reply: &Reply) -> String {
+    let mut hasher = Hasher(Context::new(&SHA256));
+    serde_json::to_writer(&mut hasher, &Json(reply)).expect("a hasher takes everything");
+    STANDARD.encode(hasher.0.finish())
+}
+
+/// Whether a reply is this string, number or `null`, or has this digest.
 fn is_same(reply: &Reply, expected: &Value) -> bool {
+    if let Some(digest) = expected.get("digest") {
+        return *digest == digest_of(reply);
+    }
     match (reply, Arg::deserialize(expected)) {
         (Reply::Memoized(memoized), _) => is_same(memoized.reply(), expected),
         (Reply::Null | Reply::NullArray, _) => expected.is_null(),

@@ -228,6 +228,19 @@ async function asksBeforeDeleting(data) {
   await data.openKey("redis", "board");
   await data.remove(true);
   deepEqual(await data.redis(["EXISTS", "board"]), 0);
+  const many = Array.from({ length: 150 }, (_, at) => `e${at}`);
+  for (const [create, ...changes] of [
+    [["RPUSH", "same-list", ...many], ["LSET", "same-list", "149", "other"]],
+    [["HSET", "same-hash", "a", "1"], ["HSET", "same-hash", "a", "2"]],
+    [["SADD", "same-set", "a", "b"], ["SREM", "same-set", "a"], ["SADD", "same-set", "c"]],
+    [["ZADD", "same-zset", "1", "a"], ["ZADD", "same-zset", "2", "a"]],
+  ]) {
+    await data.redis(create);
+    await data.openKey("redis", create[1]);
+    for (const change of changes) await data.redis(change);
+    await data.remove(true);
+    deepEqual(await data.redis(["DEL", create[1]]), 1, `${create[1]} was deleted although it had changed`);
+  }
   await data.redis(["LB.CREATE", "weekly"]);
   await data.redis(["LB.ADD", "weekly", "1", "ann"]);
   await data.search("redis", "weekly");
@@ -393,7 +406,11 @@ async function main(browser) {
   console.log("console: shows the cluster, and asks for a password when access control is on");
 }
 
-puppeteer.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] }).then(async (browser) => {
+// This script ends with the test that has started it. Chromium ends when its pipe closes.
+const parent = process.ppid;
+setInterval(() => process.ppid === parent || process.exit(1), 500).unref();
+
+puppeteer.launch({ executablePath: "/usr/bin/chromium", pipe: true, args: ["--no-sandbox"] }).then(async (browser) => {
   await main(browser).finally(() => browser.close());
 }).catch((error) => {
   console.error(error);
