@@ -34,9 +34,10 @@ const FORM = `
 /** Shows only a form. When somebody has signed in, the page starts again. */
 export function signIn() {
   if (document.getElementById("sign-in")) return;
-  sessionStorage.removeItem(KEY);
   const main = /** @type {HTMLElement} */ (document.querySelector("main"));
   main.innerHTML = FORM;
+  if (session()) find("refusal").textContent = "Your session has ended. If you sign in while this node reaches no majority, you can see only the overview.";
+  sessionStorage.removeItem(KEY);
   const form = /** @type {HTMLFormElement} */ (find("sign-in"));
   form.querySelector("input")?.focus();
   form.onsubmit = async (event) => {

@@ -8,6 +8,9 @@
 //! The caller is the user of its token. Without a token, and if client certificates are required, it is the common name
 //! of the certificate. Calls through the JSON API have no certificate, because that API does not pass it on.
 //!
+//! The token of a login without a majority shows the status of the cluster. For any other call, a majority must
+//! confirm its user first. The other HTTP APIs refuse it.
+//!
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
 
 use crate::access::{Caller, Right, rights};
@@ -26,6 +29,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tonic::Status;
 
+pub(crate) const LOGIN_REQUIRED: &str =
+    "authentication is required: send a token, or a name and a password, in the header Authorization\n";
 const TOKEN: &str = "token";
 const BEARER: &str = "Bearer ";
 const BASIC: &str = "Basic ";
@@ -92,8 +97,16 @@ async fn caller(call: &Rpc, method: Method, headers: &HeaderMap) -> Result<Optio
         let newest = users.view(Freshness::Linearizable, call.options).await;
         view = newest.map_err(|failure| call.failed(failure))?;
     }
+    let mut identified = identify(&call.server, call.peer_identity.as_deref(), token, view.auth());
+    if identified.is_err() && unconfirmed(&call.server, token, view.auth()).is_some() {
+        if !matches!(method, Method::Status | Method::MemberList) {
+            let newest = users.view(Freshness::Linearizable, call.options).await;
+            view = newest.map_err(|failure| call.failed(failure))?;
+        }
+        identified = unconfirmed(&call.server, token, view.auth()).map(Some).ok_or_else(error::invalid_token);
+    }
     let auth = view.auth();
-    let caller = match identify(&call.server, call.peer_identity.as_deref(), token, auth) {
+    let caller = match identified {
         // The stream is accepted, but each watch on it is refused. As with etcd, clients then log in again.
         Err(_) if method == Method::Watch && call.is_of_default_keyspace() => {
             return Ok(Some(Caller::unknown(auth.revision())));
@@ -104,6 +117,18 @@ async fn caller(call: &Rpc, method: Method, headers: &HeaderMap) -> Result<Optio
     let needs = if call.is_of_default_keyspace() { right.needs() } else { &[Need::Root] };
     view.permit(by.as_ref(), needs).map_err(|refused| error::read(&refused))?;
     Ok(caller)
+}
+
+/// The user of a token from a login without a majority.
+fn unconfirmed(server: &Server, token: Option<&str>, auth: &Auth) -> Option<Caller> {
+    server.tokens.unconfirmed_caller(token?, auth, SystemTime::now())
+}
+
+/// Whether the client may see the status, the health and the overview. A login without a majority is enough.
+pub(crate) async fn may_see_health(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> bool {
+    may_see_cluster(server, headers, extensions).await
+        || unconfirmed(server, token(headers), server.default_keyspace().keyspace.local_view().auth())
+            .is_some()
 }
 
 /// Whether the client may see a page that describes the cluster: every user may, and everybody while access control is
@@ -120,13 +145,14 @@ pub(crate) async fn may_see_cluster(server: &Server, headers: &HeaderMap, extens
 }
 
 /// Whether a client that [may see the cluster](may_see_cluster) has the root role. It does not check the password
-/// again.
+/// again. Without a leader, a password may be out of date, and does not count.
 pub(crate) fn is_root(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> bool {
     let Some((name, _)) = name_and_password(headers) else {
         return may(server, headers, extensions, &[Need::Root]);
     };
     let view = server.default_keyspace().keyspace.local_view();
-    !view.auth().is_enabled() || view.auth().user(&name).is_some_and(|user| user.roles.contains(ROOT))
+    let has_role = view.auth().user(&name).is_some_and(|user| user.roles.contains(ROOT));
+    !view.auth().is_enabled() || has_role && server.default_keyspace().has_leader()
 }
 
 /// Whether the client of an HTTP request has these permissions in the default keyspace. While access control is
@@ -168,7 +194,7 @@ fn identify(
 }
 
 /// The credentials in the header `Authorization: Basic`.
-fn name_and_password(headers: &HeaderMap) -> Option<(String, String)> {
+pub(crate) fn name_and_password(headers: &HeaderMap) -> Option<(String, String)> {
     let encoded = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix(BASIC)?;
     let text = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
     text.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))

@@ -1,8 +1,10 @@
 //! Tokens of the type `simple`: signed by one member, and verified by all.
 //!
 //! ```text
-//! base64url( version u8 = 1 | issued, unix ms varint | since varint | revision varint | user | HMAC-SHA-256 of all before )
+//! base64url( kind u8 | issued, unix ms varint | since varint | revision varint | user | HMAC-SHA-256 of all before )
 //! ```
+//!
+//! The kind is 1, or 2 if no majority has confirmed the login.
 //!
 //! A token expires some time after its issue, or after its last use on a member. Each member keeps up to [`USES_MAX`]
 //! last uses in memory; other tokens expire after their issue.
@@ -17,7 +19,8 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-const VERSION: u8 = 1;
+const CONFIRMED: u8 = 1;
+const UNCONFIRMED: u8 = 2;
 const TAG_LEN_BYTES: usize = 32;
 /// How many last uses a member remembers.
 const USES_MAX: usize = 1 << 16;
@@ -31,6 +34,8 @@ pub(super) struct TokenContent {
     /// The revision of users and roles at that time.
     pub(super) revision: u64,
     pub(super) name: String,
+    /// Whether a majority has confirmed the password.
+    pub(super) is_confirmed: bool,
 }
 
 type Tag = [u8; TAG_LEN_BYTES];
@@ -56,7 +61,7 @@ impl SimpleTokens {
     /// Issues a token with this content.
     pub(super) fn issue(auth: &Auth, content: &TokenContent) -> String {
         let mut bytes = Vec::with_capacity(64 + content.name.len());
-        bytes.put_u8(VERSION);
+        bytes.put_u8(if content.is_confirmed { CONFIRMED } else { UNCONFIRMED });
         bytes.put_varint(content.issued_ms);
         bytes.put_varint(content.since);
         bytes.put_varint(content.revision);
@@ -105,10 +110,10 @@ fn parts(token: &str) -> Option<Parts> {
     let mut reader = Reader::new(Bytes::copy_from_slice(body));
     let mut numbers =
         || Ok::<_, DecodeError>((reader.u8()?, reader.varint()?, reader.varint()?, reader.varint()?));
-    let (version, issued_ms, since, revision) = numbers().ok()?;
+    let (kind, issued_ms, since, revision) = numbers().ok()?;
     let name = str::from_utf8(&reader.rest()).ok()?.to_owned();
-    let content = TokenContent { issued_ms, since, revision, name };
-    (version == VERSION).then(|| Parts { content, body: body.to_vec(), tag: *tag })
+    let content = TokenContent { issued_ms, since, revision, name, is_confirmed: kind == CONFIRMED };
+    matches!(kind, CONFIRMED | UNCONFIRMED).then(|| Parts { content, body: body.to_vec(), tag: *tag })
 }
 
 #[cfg(test)]
@@ -141,7 +146,7 @@ mod tests {
     }
 
     fn content() -> TokenContent {
-        TokenContent { issued_ms: 1_000_000, since: 3, revision: 300, name: "ann".into() }
+        TokenContent { issued_ms: 1_000_000, since: 3, revision: 300, name: "ann".into(), is_confirmed: true }
     }
 
     #[test]

@@ -9,17 +9,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::Status;
 
 /// Issues and verifies tokens.
-pub(crate) enum Tokens {
-    Simple(SimpleTokens),
-    Jwt(JwtTokens),
+pub(crate) struct Tokens {
+    simple: SimpleTokens,
+    /// If it is set, only unconfirmed logins get simple tokens. Other programs would trust a JWT.
+    jwt: Option<JwtTokens>,
 }
 
 impl Tokens {
     pub(crate) fn new(options: &AuthOptions) -> Self {
-        match &options.tokens {
-            TokenKind::Simple => Tokens::Simple(SimpleTokens::new(options.token_ttl)),
-            TokenKind::Jwt(keys) => Tokens::Jwt(JwtTokens::new(keys.clone())),
-        }
+        let jwt = match &options.tokens {
+            TokenKind::Simple => None,
+            TokenKind::Jwt(keys) => Some(JwtTokens::new(keys.clone())),
+        };
+        Tokens { simple: SimpleTokens::new(options.token_ttl), jwt }
     }
 
     /// Issues a token for an existing user.
@@ -27,44 +29,51 @@ impl Tokens {
     /// # Errors
     /// If this member has no key to sign with.
     pub(crate) fn issue(&self, auth: &Auth, name: &str, now: SystemTime) -> Result<String, Status> {
-        match self {
-            Tokens::Simple(_) => {
-                let since = auth.user(name).map_or(0, |user| user.since);
-                let content = TokenContent {
-                    issued_ms: unix_ms(now),
-                    since,
-                    revision: auth.revision(),
-                    name: name.to_owned(),
-                };
-                Ok(SimpleTokens::issue(auth, &content))
-            }
-            Tokens::Jwt(tokens) => tokens.issue(name, auth.revision(), unix_ms(now) / 1000),
+        match &self.jwt {
+            None => Ok(simple_token(auth, name, now, true)),
+            Some(jwt) => jwt.issue(name, auth.revision(), unix_ms(now) / 1000),
         }
     }
 
-    /// The user of `token`. Nobody, if the token is forged or expired, or its user has changed.
+    /// Issues a token for a login that no majority has confirmed. Only [`Tokens::unconfirmed_caller`] accepts it.
+    pub(crate) fn issue_unconfirmed(auth: &Auth, name: &str, now: SystemTime) -> String {
+        simple_token(auth, name, now, false)
+    }
+
+    /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has changed.
     pub(crate) fn caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
-        let admitted_at = auth.revision();
-        let caller = match self {
-            Tokens::Simple(tokens) => {
-                let content = tokens.check(token, auth, unix_ms(now))?;
-                Caller { name: content.name, admitted_at, bound_to: None, since: Some(content.since) }
-            }
-            Tokens::Jwt(tokens) => {
-                let claims = tokens.check(token)?;
-                Caller { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None }
-            }
-        };
-        caller.is_current(auth).then_some(caller)
+        let Some(jwt) = &self.jwt else { return self.simple_caller(token, auth, now, true) };
+        let (claims, admitted_at) = (jwt.check(token)?, auth.revision());
+        Some(Caller { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None })
+    }
+
+    /// The user of a token from [`Tokens::issue_unconfirmed`]. Unless `auth` is the newest, this user may have been
+    /// deleted, or have another password.
+    pub(crate) fn unconfirmed_caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
+        self.simple_caller(token, auth, now, false)
+    }
+
+    fn simple_caller(&self, token: &str, auth: &Auth, now: SystemTime, is_confirmed: bool) -> Option<Caller> {
+        let content = self.simple.check(token, auth, unix_ms(now))?;
+        let (admitted_at, since) = (auth.revision(), Some(content.since));
+        let caller = Caller { name: content.name, admitted_at, bound_to: None, since };
+        (content.is_confirmed == is_confirmed && caller.is_current(auth)).then_some(caller)
     }
 
     /// The revision of users and roles that the issuer of `token` knew. The signature is not verified.
     pub(crate) fn revision_hint(&self, token: &str) -> Option<u64> {
-        match self {
-            Tokens::Simple(_) => SimpleTokens::revision_hint(token),
-            Tokens::Jwt(_) => JwtTokens::revision_hint(token),
+        match self.jwt {
+            None => SimpleTokens::revision_hint(token),
+            Some(_) => JwtTokens::revision_hint(token),
         }
     }
+}
+
+fn simple_token(auth: &Auth, name: &str, now: SystemTime, is_confirmed: bool) -> String {
+    let (since, revision) = (auth.user(name).map_or(0, |user| user.since), auth.revision());
+    let content =
+        TokenContent { issued_ms: unix_ms(now), since, revision, name: name.to_owned(), is_confirmed };
+    SimpleTokens::issue(auth, &content)
 }
 
 fn unix_ms(now: SystemTime) -> u64 {

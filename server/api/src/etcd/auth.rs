@@ -4,8 +4,10 @@
 //! disabling it twice, also writes to the log. The response is the same as in etcd.
 //!
 //! Deviation: a node that reaches no majority checks a password against its own copy of the users, because operators
-//! must get in during an outage. If the password was changed meanwhile, every node that knows this refuses the token.
+//! must get in during an outage. The user may have been deleted meanwhile, so the token is *unconfirmed*: without a
+//! majority, it shows only the state of the cluster (see `admission`).
 
+use crate::access::Tokens;
 use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Reply, Status};
@@ -101,6 +103,9 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
         tracing::info!(user = request.name, "login failed: wrong password");
         return Err(if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() });
     }
-    let token = call.server.tokens.issue(auth, &request.name, SystemTime::now())?;
+    let token = match is_newest {
+        true => call.server.tokens.issue(auth, &request.name, SystemTime::now())?,
+        false => Tokens::issue_unconfirmed(auth, &request.name, SystemTime::now()),
+    };
     Reply::new(&pb::AuthenticateResponse { header: Some(call.header(view.revision())), token })
 }

@@ -3,7 +3,7 @@
 //! The pages contain no data, so everybody gets them. They send the token of the user in a header, so no other page can
 //! use the session.
 
-use super::extract::{Authenticated, Node, Page};
+use super::extract::{Node, Observer, Page};
 use crate::admission;
 use crate::console::Overview;
 use crate::grpc::Body;
@@ -88,7 +88,7 @@ async fn newest(server: &Arc<Server>, is_root: bool) -> Bytes {
     if is_root { for_root.clone() } else { for_others.clone() }
 }
 
-pub(super) async fn overview(Authenticated(server): Authenticated, parts: Parts) -> Page {
+pub(super) async fn overview(Observer(server): Observer, parts: Parts) -> Page {
     let is_root = admission::is_root(&server, &parts.headers, &parts.extensions);
     Page(response(StatusCode::OK, JSON, newest(&server, is_root).await))
 }
@@ -105,7 +105,7 @@ pub(super) fn stream(server: Arc<Server>, request: &Request<RequestBody>) -> Res
                 () = tokio::time::sleep(INTERVAL) => {}
                 () = stopping.raised() => return None,
             }
-            if !admission::may_see_cluster(&server, &credentials.0, &credentials.1).await {
+            if !admission::may_see_health(&server, &credentials.0, &credentials.1).await {
                 return None;
             }
         }

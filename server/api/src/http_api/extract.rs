@@ -34,9 +34,25 @@ impl FromRequestParts<()> for Authenticated {
         if admission::may_see_cluster(&server, &parts.headers, &parts.extensions).await {
             return Ok(Authenticated(server));
         }
-        let text = "authentication is required: send a token, or a name and a password, in the header Authorization\n";
-        Err(Page(text_response(StatusCode::UNAUTHORIZED, text)))
+        Err(Page(unauthorized()))
     }
+}
+
+/// Like [`Authenticated`], but also accepts a login that no majority has confirmed.
+pub(super) struct Observer(pub(super) Arc<Server>);
+
+impl FromRequestParts<()> for Observer {
+    type Rejection = Page;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Observer, Page> {
+        let Ok(Node(server)) = Node::from_request_parts(parts, &()).await;
+        let may_see = admission::may_see_health(&server, &parts.headers, &parts.extensions).await;
+        if may_see { Ok(Observer(server)) } else { Err(Page(unauthorized())) }
+    }
+}
+
+fn unauthorized() -> Response {
+    text_response(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED)
 }
 
 /// A response with its whole body, so that its memory can be counted.

@@ -67,7 +67,7 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> 
         counted_if(is_load, json_api::respond(server, request)).await
     } else if request.uri().path() == console::STREAM
         && request.method() == Method::GET
-        && admission::may_see_cluster(&server, request.headers(), request.extensions()).await
+        && admission::may_see_health(&server, request.headers(), request.extensions()).await
     {
         console::stream(server, &request)
     } else {

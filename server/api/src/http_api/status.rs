@@ -1,6 +1,6 @@
 //! `/v1/status`, `/v1/statuses` and `/v1/health`. Every user may see them, but only root sees the names of keys.
 
-use super::extract::{Authenticated, Page};
+use super::extract::{Observer, Page};
 use crate::admission;
 use crate::monitor;
 use http::StatusCode;
@@ -13,7 +13,7 @@ fn page(value: &impl serde::Serialize) -> Page {
 }
 
 /// The status of this node.
-pub(super) async fn own(Authenticated(server): Authenticated, parts: Parts) -> Page {
+pub(super) async fn own(Observer(server): Observer, parts: Parts) -> Page {
     let mut status = monitor::status(&server).await;
     if !admission::is_root(&server, &parts.headers, &parts.extensions) {
         status.hide_keys();
@@ -22,7 +22,7 @@ pub(super) async fn own(Authenticated(server): Authenticated, parts: Parts) -> P
 }
 
 /// The statuses of this node, and then of the members that respond to it.
-pub(super) async fn all(Authenticated(server): Authenticated, parts: Parts) -> Page {
+pub(super) async fn all(Observer(server): Observer, parts: Parts) -> Page {
     let collected = monitor::collect(&server).await;
     let mut all = vec![monitor::status(&server).await];
     all.extend(collected.others.iter().cloned());
@@ -32,7 +32,7 @@ pub(super) async fn all(Authenticated(server): Authenticated, parts: Parts) -> P
     page(&all)
 }
 
-pub(super) async fn health(Authenticated(server): Authenticated, parts: Parts) -> Page {
+pub(super) async fn health(Observer(server): Observer, parts: Parts) -> Page {
     let mut health = monitor::collect(&server).await.health.clone();
     if !admission::is_root(&server, &parts.headers, &parts.extensions) {
         health.hide_keys();

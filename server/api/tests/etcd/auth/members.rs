@@ -48,18 +48,35 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_log_in_without_a_majority() {
+async fn a_login_without_a_majority_shows_only_the_state_of_the_cluster() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;
     let front = serve_with(cluster.handles().remove(0), options(TTL)).await;
     let mut client = auth(&front).await;
     guard(&mut client).await;
-    cluster.lose_majority().await;
     let ann = log_in(&mut client, "ann").await;
+    cluster.lose_majority().await;
+    let root = log_in(&mut client, "root").await;
     let mut kv = pb::kv_client::KvClient::new(front.channel().await);
     let local = |key| by(&ann, pb::RangeRequest { serializable: true, ..get(key) });
     kv.range(local("a")).await.unwrap();
     check(kv.range(local("z")).await, Code::PermissionDenied, DENIED);
+    let refused = kv.range(by(&root, pb::RangeRequest { serializable: true, ..get("a") })).await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(front.channel().await);
+    maintenance.status(by(&root, pb::StatusRequest {})).await.unwrap();
+    let header = format!("authorization: {root}\r\n");
+    for (path, status) in [
+        ("/v1/status", 200),
+        ("/v1/health", 200),
+        ("/v1/overview", 200),
+        ("/v1/keyspaces/any/keys/a", 401),
+        ("/v1/locks", 401),
+        ("/v1/slow-requests", 401),
+    ] {
+        let response = crate::json_api::send(front.address, &format!("GET {path}"), &header, "").await;
+        assert_eq!(response.status, status, "{path}: {}", response.body);
+    }
     // Another node may know a newer password, so the client should try it.
     let wrong = pb::AuthenticateRequest { name: "ann".into(), password: "x".into() };
     let refused = client.authenticate(wrong).await.unwrap_err();
