@@ -107,11 +107,13 @@ fn a_node_with_an_initial_password_never_serves_without_a_login() {
     };
     let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
 
-    // Alone, the first node has no leader. It responds only to health checks.
+    // Alone, the first node has no leader. It responds only to health checks, and tells root what it waits for.
     let mut first = start_node(0);
     first.wait_for("until access control is on");
     let early = [send(&clients[0], &get("/v1/status")), send(&redis[0], "ECHO before-the-login\r\n")];
     assert_eq!(start_of(send(&metrics[0], &get("/livez"))), "HTTP/1.1 200");
+    let status = run(&["status", "--endpoints", &clients[0], "--user", "root:first", "--timeout", "30s"]);
+    assert!(String::from_utf8_lossy(&status.stdout).contains("n2 was never started"), "{status:?}");
     let second = start_node(1);
     assert_eq!(early.map(start_of), ["HTTP/1.1 401", "-NOAUTH Auth"]);
 

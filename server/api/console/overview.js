@@ -18,6 +18,7 @@ import { showShards } from "./shards.js";
  * @property {number} requests_per_s
  * @property {number} keys
  * @property {number} len_bytes
+ * @property {number[]} uncounted_shards
  * @property {import("./shards.js").Shard[]} shards
  */
 /** @typedef {{ rates: number[], median_us: number, p99_us: number, staleness_us: number | null }} KeyspaceRow */
@@ -64,15 +65,18 @@ const row = (...cells) => html("tr", ...cells.map(([kind, ...content]) => tag("t
 /** @param {KeyspaceHealth & KeyspaceRow} keyspace */
 function keyspaceRow(keyspace) {
   const stale = keyspace.staleness_us ? ` Reads are up to ${latency(keyspace.staleness_us)} old.` : "";
+  const omitted = keyspace.uncounted_shards.length;
+  const omission = omitted ? ` Its size omits ${counted(omitted, "shard")} whose nodes do not respond.` : "";
+  const atLeast = omitted ? "≥ " : "";
   return row(
     ["name", tag("a", { href: `data.html#${encodeURIComponent(keyspace.name)}` }, keyspace.name)],
     ["level", html("span", keyspace.level)],
-    [`state ${look(keyspace.severity)}`, html("span", keyspace.summary), html("small", keyspace.tolerance.summary + stale)],
+    [`state ${look(keyspace.severity)}`, html("span", keyspace.summary), html("small", keyspace.tolerance.summary + stale + omission)],
     ["rate", chart(keyspace.rates), count(keyspace.requests_per_s)],
     ["n", latency(keyspace.median_us)],
     ["n", latency(keyspace.p99_us)],
-    ["n", count(keyspace.keys)],
-    ["n", bytes(keyspace.len_bytes)],
+    ["n", atLeast + count(keyspace.keys)],
+    ["n", atLeast + bytes(keyspace.len_bytes)],
   );
 }
 

@@ -15,7 +15,7 @@ import { bytes, count, counted, find, html, someOf, svg, tag, update } from "./d
  * @property {number} len_bytes
  * @property {number} requests_per_s
  */
-/** @typedef {{ name: string, shards: Shard[] }} Keyspace */
+/** @typedef {{ name: string, shards: Shard[], uncounted_shards: number[] }} Keyspace */
 /** @typedef {{ name: string, state: string }} Member */
 
 const [NUMBERS_HEIGHT, BAR_HEIGHT] = [28, 30];
@@ -63,11 +63,12 @@ function markOf({ leader, replicas, lags, moving_to }, { name, state }) {
   return Object.hasOwn(lags, name) ? "lags" : "keeps";
 }
 
-/** @param {Shard} shard */
-function describe({ number, leader, replicas, lags, moving_to, accepts_writes, keys, len_bytes, requests_per_s }) {
+/** @param {Shard} shard @param {Keyspace} keyspace */
+function describe({ number, leader, replicas, lags, moving_to, accepts_writes, keys, len_bytes, requests_per_s }, { uncounted_shards }) {
   const replica = (/** @type {string} */ name) =>
     name === leader ? `${name} (leader)` : Object.hasOwn(lags, name) ? `${name} (lags by ${count(lags[name])})` : name;
-  const size = `${counted(keys, "key")}, ${bytes(len_bytes)}, ${counted(requests_per_s, "request")} per second`;
+  const held = uncounted_shards.includes(number) ? "size unknown" : `${counted(keys, "key")}, ${bytes(len_bytes)}`;
+  const size = `${held}, ${counted(requests_per_s, "request")} per second`;
   const move = moving_to.length ? ` It moves to ${moving_to.join(", ")}.` : "";
   return `Shard ${number}: ${size}. It is on ${replicas.map(replica).join(", ")}.${move}${accepts_writes ? "" : " It accepts no writes."}`;
 }
@@ -158,7 +159,7 @@ function draw() {
     const scrolls = { class: "scrolls", tabindex: "0", role: "group", "aria-label": label, "data-keyspace": keyspace.name };
     return tag("article", { class: "card map" }, title(keyspace),
       tag("div", { class: "matrix" }, labels(keyspace.shards, nodes, row, names), tag("div", scrolls, columns(keyspace, nodes, row, room - names))),
-      tag("p", { class: shard ? "" : "quiet" }, shard ? describe(shard) : hint));
+      tag("p", { class: shard ? "" : "quiet" }, shard ? describe(shard, keyspace) : hint));
   }));
 }
 

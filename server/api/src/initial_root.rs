@@ -4,16 +4,28 @@
 //! The node itself creates the user `root` and enables access control. Each step has no effect if it was done before.
 //! So all members can do this at the same time, and after a crash.
 //! **Invariant.** An existing `root` keeps its password.
+//!
+//! Until then, requests wait at the [`Gate`]. Only the initial password shows what the node is waiting for.
 
+use crate::admission::{LOGIN_REQUIRED, name_and_password};
 use crate::etcd::auth::draw_secret;
-use crate::passwords::PASSWORD_LEN_MAX_BYTES;
-use quorate_driver::{Freshness, Keyspace, RequestOptions};
+use crate::passwords::{PASSWORD_LEN_MAX_BYTES, PASSWORD_TIMEOUT};
+use crate::server::Server;
+use http::{HeaderMap, StatusCode};
+use quorate_driver::{Freshness, Keyspace, RequestOptions, without_client};
 use quorate_kv::{AuthCommand, Command, Envelope, ROOT};
 use quorate_types::Bytes;
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
 
 /// The pause after an attempt that has failed, usually because there is no leader.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The pages that the initial password shows before access control is on.
+const STATUS_PAGES: [&str; 3] = ["/v1/status", "/v1/statuses", "/v1/health"];
+/// Further requests are refused, instead of waiting at the gate.
+const WAITING_MAX: usize = 1024;
 
 /// Why a password cannot be the initial one.
 #[derive(Debug, thiserror::Error)]
@@ -26,8 +38,62 @@ pub enum InitialRootError {
 
 /// The user `root` of a cluster that has none yet.
 pub struct InitialRoot {
-    password_hash: Bytes,
+    gate: Arc<Gate>,
     secret: Bytes,
+}
+
+/// Holds back the requests of clients until access control is on. It never closes again.
+pub struct Gate {
+    password_hash: Bytes,
+    is_open: watch::Sender<bool>,
+    waiting: Semaphore,
+}
+
+impl fmt::Debug for Gate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gate").finish_non_exhaustive()
+    }
+}
+
+impl Gate {
+    pub(crate) fn is_closed(&self) -> bool {
+        !*self.is_open.borrow()
+    }
+
+    /// Returns when a request may be handled.
+    ///
+    /// # Errors
+    /// The status and the text for the client.
+    pub(crate) async fn pass(
+        &self,
+        server: &Server,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Result<(), (StatusCode, &'static str)> {
+        let closed =
+            (StatusCode::SERVICE_UNAVAILABLE, "this node serves no client until access control is on\n");
+        let _permit = self.waiting.try_acquire().map_err(|_| closed)?;
+        if STATUS_PAGES.contains(&path) {
+            if self.is_root(server, headers).await {
+                return Ok(());
+            }
+            // A cluster that has started can have other users.
+            if !server.handle.awaited_members().is_empty() {
+                return Err((StatusCode::UNAUTHORIZED, LOGIN_REQUIRED));
+            }
+        }
+        let (mut is_open, mut stopping) = (self.is_open.subscribe(), server.stopping());
+        tokio::select! {
+            _ = is_open.wait_for(|is_open| *is_open) => Ok(()),
+            () = stopping.raised() => Err(closed),
+        }
+    }
+
+    async fn is_root(&self, server: &Server, headers: &HeaderMap) -> bool {
+        let Some((name, password)) = name_and_password(headers) else { return false };
+        let hash = (name == ROOT).then(|| self.password_hash.clone());
+        server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT).await.unwrap_or(false)
+    }
 }
 
 impl InitialRoot {
@@ -41,19 +107,31 @@ impl InitialRoot {
         }
         let hash = bcrypt::hash(password, bcrypt_cost).map_err(|_| InitialRootError::NoRandomNumbers)?;
         let secret = draw_secret().map_err(|_| InitialRootError::NoRandomNumbers)?;
-        Ok(InitialRoot { password_hash: hash.into(), secret })
+        let (is_open, waiting) = (watch::Sender::new(false), Semaphore::new(WAITING_MAX));
+        Ok(InitialRoot { gate: Arc::new(Gate { password_hash: hash.into(), is_open, waiting }), secret })
+    }
+
+    /// The gate for [`ServerOptions`](crate::ServerOptions). [`InitialRoot::enable_access_control`] opens it.
+    #[must_use]
+    pub fn gate(&self) -> Arc<Gate> {
+        self.gate.clone()
     }
 
     /// Returns when access control is on in this node's copy of `users`, the default keyspace. Requests are checked
     /// against that copy.
     pub async fn enable_access_control(self, users: Keyspace) {
+        without_client(self.enable(&users)).await;
+        self.gate.is_open.send_replace(true);
+    }
+
+    async fn enable(&self, users: &Keyspace) {
         let is_on = || users.local_view().auth().is_enabled();
         if is_on() {
             return;
         }
         tracing::info!("clients have to wait until access control is on; this needs a leader");
         while !is_on() {
-            if self.attempt(&users).await.is_none() {
+            if self.attempt(users).await.is_none() {
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -68,7 +146,10 @@ impl InitialRoot {
             return Some(());
         }
         for step in [
-            AuthCommand::UserAdd { name: ROOT.to_owned(), password_hash: Some(self.password_hash.clone()) },
+            AuthCommand::UserAdd {
+                name: ROOT.to_owned(),
+                password_hash: Some(self.gate.password_hash.clone()),
+            },
             AuthCommand::UserGrantRole { user: ROOT.to_owned(), role: ROOT.to_owned() },
             AuthCommand::Enable { secret: self.secret.clone() },
         ] {

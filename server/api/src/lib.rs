@@ -62,7 +62,7 @@ pub use access::{AuthOptions, AuthOptionsError, JwtKeys, TokenKind};
 pub use connections::Connections;
 pub use counters::Counters;
 pub use http_api::METRICS;
-pub use initial_root::{InitialRoot, InitialRootError};
+pub use initial_root::{Gate, InitialRoot, InitialRootError};
 pub use listener::{ServeError, serve};
 pub use monitor_state::Monitor;
 pub use options::{COMPATIBILITY_VERSION, Port, ServerOptions, WRITE_OVERHEAD_LEN_BYTES};

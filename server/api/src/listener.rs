@@ -6,8 +6,9 @@ use crate::counters::Method;
 use crate::etcd;
 use crate::grpc::{self, Body, Status};
 use crate::http_api;
+use crate::initial_root::Gate;
 use crate::monitor;
-use crate::options::ServerOptions;
+use crate::options::{Port, ServerOptions};
 use crate::response::{PendingResponse, refuse};
 use crate::server::Server;
 use crate::tls::{Handshakes, PeerIdentity};
@@ -17,6 +18,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
+use quorate_http::text_response;
 use quorate_redis_server::Threads;
 use quorate_tls::{ClientListener, Incomplete, NewConnection};
 use std::convert::Infallible;
@@ -204,25 +206,42 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             request.extensions_mut().insert(self.peer.clone());
         }
         let server = self.server.clone();
-        let is_grpc = request.version() == Version::HTTP_2
-            && request
-                .headers()
-                .get(header::CONTENT_TYPE)
-                .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        let port = server.options.port;
-        Infallibly(match Method::of(request.uri().path()) {
-            _ if is_grpc && !port.takes_calls() => {
-                refused_grpc("this port serves only HTTP; gRPC is on another port".to_owned())
-            }
-            Some(method) if is_grpc => {
-                etcd::dispatch(server, method, request.map(grpc::Incoming::Connection))
-            }
-            None if is_grpc => {
-                let path = request.uri().path().trim_start_matches('/');
-                refused_grpc(format!("Quorate does not support {path} yet"))
-            }
-            _ => Box::pin(http_api::respond(server, request)),
+        let gate = server.options.gate.as_ref().filter(|gate| gate.is_closed());
+        Infallibly(match gate.filter(|_| server.options.port != Port::Metrics).cloned() {
+            Some(gate) => Box::pin(handle_later(server, gate, request)),
+            None => handle(server, request),
         })
+    }
+}
+
+fn is_grpc(request: &Request<Incoming>) -> bool {
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    request.version() == Version::HTTP_2
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+fn handle(server: Arc<Server>, request: Request<Incoming>) -> PendingResponse {
+    let is_grpc = is_grpc(&request);
+    match Method::of(request.uri().path()) {
+        _ if is_grpc && !server.options.port.takes_calls() => {
+            refused_grpc("this port serves only HTTP; gRPC is on another port".to_owned())
+        }
+        Some(method) if is_grpc => etcd::dispatch(server, method, request.map(grpc::Incoming::Connection)),
+        None if is_grpc => {
+            let path = request.uri().path().trim_start_matches('/');
+            refused_grpc(format!("Quorate does not support {path} yet"))
+        }
+        _ => Box::pin(http_api::respond(server, request)),
+    }
+}
+
+/// Handles a request once it has passed the gate.
+async fn handle_later(server: Arc<Server>, gate: Arc<Gate>, request: Request<Incoming>) -> Response<Body> {
+    let (is_grpc, (parts, body)) = (is_grpc(&request), request.into_parts());
+    match gate.pass(&server, parts.uri.path(), &parts.headers).await {
+        Ok(()) => handle(server, Request::from_parts(parts, body)).await,
+        Err((_, text)) if is_grpc => refuse(&Status::unavailable(text.trim_end())),
+        Err((status, text)) => text_response(status, text).map(|body| Body::Whole(Some(body))),
     }
 }
 

@@ -114,6 +114,8 @@ pub struct ServerOptions {
     pub host_whitelist: Option<Vec<String>>,
     /// How users are authenticated, if access control is enabled.
     pub auth: AuthOptions,
+    /// Holds back clients until the node has turned on access control.
+    pub gate: Option<Arc<crate::Gate>>,
     /// How long open calls may continue after a shutdown has started.
     pub shutdown_grace: Duration,
 }
@@ -146,6 +148,7 @@ impl Default for ServerOptions {
             console: true,
             host_whitelist: None,
             auth: AuthOptions::default(),
+            gate: None,
             shutdown_grace: Duration::from_secs(2),
         }
     }

@@ -1,7 +1,7 @@
 //! The node's own store as the record store of sagas. Their records are ordinary keys of the default keyspace.
 
 use crate::error;
-use quorate_driver::{Freshness, Handle, Keyspace, RequestOptions, counted_if};
+use quorate_driver::{Freshness, Handle, Keyspace, RequestOptions, counted_if, without_client};
 use quorate_kv::{
     Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, Envelope, KeyRange, KeyValue,
     Operation, OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, Refusal, TxnRequest,
@@ -187,13 +187,13 @@ impl RecordStore for NodeRecordStore {
         let random = getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
         let id = LeaseId(((random >> 1) as i64).max(1));
         let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX);
-        counted_if(false, self.execute(Command::LeaseGrant { id, ttl_s })).await?;
+        without_client(self.execute(Command::LeaseGrant { id, ttl_s })).await?;
         Ok(id.0)
     }
 
     async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
         let (_, outcome) =
-            counted_if(false, self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] })).await?;
+            without_client(self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] })).await?;
         Ok(matches!(outcome, Outcome::LeaseRenewed { ttls_s } if ttls_s.first().copied().flatten().is_some()))
     }
 }

@@ -64,7 +64,9 @@ fn summarized(
 fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]) -> NodeHealth {
     let name = member.listed.name.as_str();
     let is_about = |finding: &&Finding| {
-        [&finding.subject.node, &finding.subject.peer].iter().any(|node| node.as_deref() == Some(name))
+        let is_of_many = finding.kind == Kind::NodeDown && finding.subject.node.is_none();
+        is_of_many && member.state == NodeState::Down
+            || [&finding.subject.node, &finding.subject.peer].iter().any(|node| node.as_deref() == Some(name))
     };
     let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
     let lag = shards.filter_map(|shard| shard.behind.get(name)).map(|behind| behind.lag).sum();
@@ -93,6 +95,8 @@ fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
         tolerance: tolerance(cluster, keyspace),
         keys: shards.iter().map(|shard| shard.keys).sum(),
         len_bytes: shards.iter().map(|shard| shard.len_bytes).sum(),
+        uncounted_shards: keyspace
+            .numbers(|shard| shard.newest.replica.is_none() && shard.nodes().count() > 0),
         requests_per_s: keyspace.requests_per_s(),
         shards,
     }

@@ -44,6 +44,7 @@ quorate_types::named! {
         NoLeader = "no-leader",
         TooFewReplicas = "too-few-replicas",
         RegionHoldsMajority = "region-holds-majority",
+        ClientsPaused = "clients-paused",
         HotShard = "hot-shard",
         HotKey = "hot-key",
         HistoryNotCompacted = "history-not-compacted",

@@ -74,6 +74,8 @@ pub struct KeyspaceHealth {
     /// Each key counts once, however many replicas it has.
     pub keys: u64,
     pub len_bytes: u64,
+    /// The shards that are missing in `keys` and `len_bytes`, because no node that keeps them has sent its status.
+    pub uncounted_shards: Vec<u32>,
     pub requests_per_s: u64,
     /// One entry if the keyspace is not sharded.
     pub shards: Vec<ShardHealth>,

@@ -34,6 +34,10 @@ pub struct NodeStatus {
     pub access_control: bool,
     /// Whether other machines can reach its client URLs.
     pub is_exposed: bool,
+    /// The `host:port` that it advertises to Redis clients.
+    pub redis_address: Option<String>,
+    /// While `CLIENT PAUSE` is in effect.
+    pub pause: Option<PauseStatus>,
     /// All members, including this node, sorted by name.
     pub members: Vec<MemberStatus>,
     /// Sorted by name.
@@ -64,6 +68,14 @@ impl NodeStatus {
     pub(crate) fn started_unix_s(&self) -> u64 {
         self.unix_s.saturating_sub(self.uptime_ms / 1000)
     }
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PauseStatus {
+    pub left_ms: u64,
+    /// Whether reads wait, too.
+    pub has_reads: bool,
 }
 
 /// A member, as the reporting node sees it.

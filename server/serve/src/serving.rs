@@ -1,7 +1,7 @@
 //! Common parts of `up` and `serve`: front ends, and when to stop.
 
 use crate::redis_port::RedisPort;
-use quorate_api::{AuthOptions, Port, RedisStore, ServerOptions, serve};
+use quorate_api::{AuthOptions, RedisStore, ServerOptions, serve};
 use quorate_command::failure::Failure;
 use quorate_driver::{Handle, NodeFailure};
 use quorate_node::declaration::Declarations;
@@ -36,7 +36,7 @@ pub fn no_threads(error: io::Error) -> Failure {
 /// Running front ends.
 pub struct Served {
     stop: watch::Sender<bool>,
-    /// Whether clients may be served. Until then, their connections wait in the kernel's backlog.
+    /// Whether Redis clients may be served. Until then, their connections wait in the kernel's backlog.
     is_open: watch::Receiver<bool>,
     tasks: JoinSet<Result<(), Failure>>,
     nodes: Vec<Handle>,
@@ -54,7 +54,8 @@ impl Served {
         Self::start_when(watch::channel(true).1, fronts)
     }
 
-    /// Like [`Served::start`], but serves only metrics and health checks until `is_open` is true.
+    /// Like [`Served::start`], but serves no Redis client until `is_open` is true. The others wait at the gate in
+    /// their options.
     pub(crate) fn start_when(
         is_open: watch::Receiver<bool>,
         fronts: impl IntoIterator<Item = (Handle, ClientSockets, ServerOptions)>,
@@ -65,11 +66,8 @@ impl Served {
             nodes.push(node.clone());
             let listener = ClientListener::new(sockets)
                 .map_err(|error| Failure::new(format!("cannot listen for clients: {error}")))?;
-            let (mut stopped, is_open) = (stopped.clone(), is_open.clone());
+            let mut stopped = stopped.clone();
             tasks.spawn(async move {
-                if options.port != Port::Metrics && !opens(is_open).await {
-                    return Ok(());
-                }
                 let stop = async move {
                     let _ = stopped.wait_for(|stop| *stop).await;
                 };

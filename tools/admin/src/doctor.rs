@@ -48,7 +48,9 @@ impl Args {
         if self.connection.endpoints.is_empty() && !is_elsewhere {
             self.connection.endpoints.extend(machine.endpoint());
         }
-        let survey = block_on(async { Ok(Survey::take(&self.connection).await) })?;
+        let survey = block_on(async {
+            Ok(Survey::take(&self.connection).await.with_redis_ports(&self.connection).await)
+        })?;
         report.add("backups", machine.backups());
         match self.json {
             true => print_json(&report.to_json(&survey.health))?,

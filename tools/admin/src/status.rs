@@ -42,8 +42,7 @@ impl Args {
             print_json(&json!(survey))?;
         }
         if !survey.is_known() {
-            let advice = "Start a cluster with `quorate up`, or name its nodes with --endpoints. \
-                          A new cluster with users responds only once all its members have started.";
+            let advice = "Start a cluster with `quorate up`, or name its nodes with --endpoints.";
             return Err(Failure::Unreachable(format!("{} {advice}", survey.health.summary)));
         }
         if !self.json {
@@ -64,7 +63,15 @@ fn print(survey: &Survey) {
         println!("\ncluster version {version} (all nodes run this version or newer)");
     }
     let caches = survey.health.keyspaces.iter().filter_map(|keyspace| cache(survey, &keyspace.name));
-    caches.for_each(|line| println!("{line}"));
+    caches.chain(survey.health.keyspaces.iter().filter_map(omission)).for_each(|line| println!("{line}"));
+}
+
+/// Which shards the size of a keyspace omits.
+fn omission(keyspace: &KeyspaceHealth) -> Option<String> {
+    let (name, omitted, all) = (&keyspace.name, keyspace.uncounted_shards.len(), keyspace.shards.len());
+    (omitted > 0).then(|| {
+        format!("KEYS and DATA of {name} omit {omitted} of {all} shards: no node that keeps them responds")
+    })
 }
 
 fn or_dash(value: Option<String>) -> String {
@@ -106,6 +113,7 @@ fn state(node: &NodeHealth, error: Option<&str>) -> String {
 fn keyspace_rows(health: &Health) -> Vec<[String; 8]> {
     let row = |keyspace: &KeyspaceHealth| {
         let shards = &keyspace.shards;
+        let at_least = if keyspace.uncounted_shards.is_empty() { "" } else { "at least " };
         [
             keyspace.name.clone(),
             keyspace.level.name().to_owned(),
@@ -114,8 +122,8 @@ fn keyspace_rows(health: &Health) -> Vec<[String; 8]> {
                 moving => format!("{} ({moving} moving)", shards.len()),
             },
             leaders(keyspace),
-            grouped(keyspace.keys),
-            bytes(keyspace.len_bytes),
+            format!("{at_least}{}", grouped(keyspace.keys)),
+            format!("{at_least}{}", bytes(keyspace.len_bytes)),
             grouped(shards.iter().flat_map(|shard| shard.lags.values()).sum()),
             keyspace.tolerance.summary.clone(),
         ]

@@ -23,6 +23,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::net::TcpStream;
 
 /// How long each node may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,6 +59,14 @@ impl Endpoint {
             Ok(status) => Endpoint { endpoint, status: Some(status), error: None },
             Err(error) => Endpoint { endpoint, status: None, error: Some(error) },
         }
+    }
+
+    /// The TCP port of its node for Redis clients, unless that serves only another machine than this one.
+    fn redis_address(&self) -> Option<&str> {
+        let is_local =
+            |address: &str| ["127.", "[::1]", "localhost:", "unix"].iter().any(|of| address.starts_with(of));
+        let redis = self.status.as_ref()?.redis_address.as_deref().filter(|redis| !redis.contains('/'))?;
+        (!is_local(redis) || is_local(address(&self.endpoint))).then_some(redis)
     }
 
     fn is_of(&self, node: &NodeHealth) -> bool {
@@ -102,12 +111,22 @@ impl Survey {
             (of.status.is_none(), of.status.as_ref().map(|status| status.name.clone()), of.endpoint.clone())
         });
         relayed.retain(|status| !responding.contains(&status.node_id));
-        let direct = endpoints.iter().filter_map(|of| of.status.as_ref());
-        let statuses: Vec<NodeStatus> = direct.chain(&relayed).cloned().collect();
-        let unreached =
-            |of: &Endpoint| Some(Unreached { endpoint: of.endpoint.clone(), error: of.error.clone()? });
-        let health = assess(&statuses, &endpoints.iter().filter_map(unreached).collect::<Vec<_>>());
-        Survey { health, endpoints, relayed }
+        Survey { health: health_of(&endpoints, &relayed, Vec::new()), endpoints, relayed }
+    }
+
+    /// Also connects to the Redis ports of the nodes that have responded. A node cannot see a firewall in front of it.
+    pub(crate) async fn with_redis_ports(self, connection: &ConnectionArgs) -> Survey {
+        let limit = connection.timeout.unwrap_or(TIMEOUT);
+        let try_port = async |address: &str| {
+            let error = match tokio::time::timeout(limit, TcpStream::connect(address)).await {
+                Ok(connected) => connected.err()?.to_string(),
+                Err(_) => "no response in time".to_owned(),
+            };
+            Some(Unreached { endpoint: address.to_owned(), error })
+        };
+        let tried = join_all(self.endpoints.iter().filter_map(Endpoint::redis_address).map(&try_port)).await;
+        let health = health_of(&self.endpoints, &self.relayed, tried.into_iter().flatten().collect());
+        Survey { health, ..self }
     }
 
     /// One for each node that has responded, directly or through another one.
@@ -138,6 +157,15 @@ impl Survey {
         let Some((_, endpoint)) = responding.max() else { return Vec::new() };
         page(connection, endpoint, "/v1/statuses").await.unwrap_or_default()
     }
+}
+
+/// `unreached` has the other addresses that were tried in vain.
+fn health_of(endpoints: &[Endpoint], relayed: &[NodeStatus], mut unreached: Vec<Unreached>) -> Health {
+    let direct = endpoints.iter().filter_map(|of| of.status.as_ref());
+    let statuses: Vec<NodeStatus> = direct.chain(relayed).cloned().collect();
+    let failed = |of: &Endpoint| Some(Unreached { endpoint: of.endpoint.clone(), error: of.error.clone()? });
+    unreached.extend(endpoints.iter().filter_map(failed));
+    assess(&statuses, &unreached)
 }
 
 /// Whether the sender of a status has run after the `earlier` ones were collected.
@@ -224,8 +252,34 @@ async fn page<T: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
-    use super::is_newer;
+    use super::{Endpoint, Survey, is_newer};
+    use clap::Parser;
+    use quorate_command::connection::ConnectionArgs;
     use quorate_health::NodeStatus;
+    use quorate_health::status::MemberStatus;
+    use std::net::TcpListener;
+
+    #[derive(Parser)]
+    struct Options {
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    }
+
+    #[tokio::test]
+    async fn a_closed_redis_port_is_found() {
+        let check = async |endpoint: &str, redis: &str, expect: &str| {
+            let members = vec![MemberStatus { name: "n1".to_owned(), ..Default::default() }];
+            let status = NodeStatus { redis_address: Some(redis.to_owned()), members, ..Default::default() };
+            let endpoint = Endpoint { endpoint: endpoint.to_owned(), status: Some(status), error: None };
+            let connection = Options::parse_from(["doctor"]).connection;
+            let survey = Survey::new(vec![endpoint], Vec::new()).with_redis_ports(&connection).await;
+            assert!(survey.health.summary.starts_with(expect), "{}", survey.health.summary);
+        };
+        let open = TcpListener::bind("127.0.0.1:0").unwrap();
+        check("127.0.0.1:2379", &open.local_addr().unwrap().to_string(), "Everything works").await;
+        check("127.0.0.1:2379", "127.0.0.1:1", "n1 runs, but its Redis port cannot be reached").await;
+        check("10.0.0.1:2379", "127.0.0.1:1", "Everything works").await;
+    }
 
     #[test]
     fn a_relayed_status_counts_only_if_it_has_changed() {

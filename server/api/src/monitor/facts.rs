@@ -8,7 +8,7 @@ use crate::sagas::Sagas;
 use crate::server::Server;
 use quorate_driver::{Handle, Keyspace, Member, MemberState, is_exposed};
 use quorate_health::status::{
-    CertificateStatus, ConnectionStatus, DiskStatus, MemberStatus, MemoryStatus, SagaStatus,
+    CertificateStatus, ConnectionStatus, DiskStatus, MemberStatus, MemoryStatus, PauseStatus, SagaStatus,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_node::RefusalCause;
@@ -44,7 +44,13 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         failure,
         awaited_members: names.all(handle.awaited_members()),
         cut_off_ms: handle.cut_off_for().map(ms),
-        access_control: default.auth().is_enabled(),
+        access_control: default.auth().is_enabled()
+            || options.gate.as_ref().is_some_and(|gate| gate.is_closed()),
+        redis_address: handle.redis_address(handle.node_id()).filter(|address| !address.is_empty()),
+        pause: handle.pubsub().pause_left(false).map(|left| PauseStatus {
+            left_ms: ms(left),
+            has_reads: handle.pubsub().pause_left(true).is_some(),
+        }),
         is_exposed: options.monitor.is_exposed.get() == Some(&true),
         members: of_members(handle, members, &names),
         keyspaces: handle.keyspaces().map(of_keyspace).collect(),

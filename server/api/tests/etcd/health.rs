@@ -3,10 +3,11 @@
 use super::cluster::Cluster;
 use super::outside::http_get;
 use super::{Fixture, put, serve_with};
-use quorate_api::ServerOptions;
+use quorate_api::{InitialRoot, ServerOptions};
 use quorate_driver::Quorate;
 use quorate_health::{Health, Kind, NodeState, NodeStatus};
 use quorate_node::declaration::Declarations;
+use quorate_redis_data::pubsub::Pause;
 use quorate_redis_server::Memory;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
@@ -69,4 +70,54 @@ async fn keys_are_sampled() {
     let status = until(fixture.front.address, "/v1/status", |status| busiest(status).is_some()).await;
     assert_eq!(busiest(&status).unwrap().key.as_deref(), Some("often"));
     fixture.close().await;
+}
+
+#[tokio::test]
+async fn a_pause_of_redis_clients_is_a_finding() {
+    let node = Quorate::open_with(None, Declarations::default().with_redis().unwrap()).unwrap();
+    let front = serve_with(node.handle().clone(), ServerOptions::default()).await;
+    let is_paused =
+        |health: &Health| health.findings.iter().any(|finding| finding.kind == Kind::ClientsPaused);
+    node.handle().pubsub().set_pause(Pause { left_ms: 3_600_000, only_writes: true }).await;
+    let health = until(front.address, "/v1/health", is_paused).await;
+    assert!(health.summary.starts_with("CLIENT PAUSE holds back Redis writes on embedded"), "{health:?}");
+    node.handle().pubsub().set_pause(Pause::default()).await;
+    until(front.address, "/v1/health", |health| !is_paused(health)).await;
+    front.close().await;
+    node.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_root() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().await;
+    cluster.lose_majority().await;
+    let handle = cluster.handles().remove(0);
+    let (default, root) = (handle.keyspace("default").unwrap(), InitialRoot::new("first", 4).unwrap());
+    default.status().wait_for(|status| status.leader.is_none()).await.unwrap();
+    let front =
+        serve_with(handle, ServerOptions { gate: Some(root.gate()), ..ServerOptions::default() }).await;
+    let enabling = tokio::spawn(root.enable_access_control(default));
+    // `root:first` and `root:other`.
+    let [first, other] =
+        ["cm9vdDpmaXJzdA==", "cm9vdDpvdGhlcg=="].map(|of| format!("authorization: Basic {of}\r\n"));
+    let get = async |line, header| crate::json_api::send(front.address, line, header, "").await;
+    let status =
+        async || serde_json::from_str::<NodeStatus>(&get("GET /v1/status", &first).await.body).unwrap();
+    let observed = async {
+        let observed_ms = status().await.uptime_ms + 1500;
+        while status().await.uptime_ms < observed_ms {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        status().await
+    };
+    tokio::select! {
+        status = observed => assert_eq!(status.keyspaces[0].refusals, [], "no client has sent a request"),
+        _ = get("GET /v1/status", "") => panic!("a stranger got a response"),
+        _ = get("GET /v1/status", &other) => panic!("a wrong password got a response"),
+        _ = get("GET /v1/locks", &first) => panic!("another page got a response"),
+    }
+    enabling.abort();
+    front.close().await;
+    cluster.close().await;
 }

@@ -12,16 +12,19 @@ use crate::tolerance::tolerance;
 const FORMING_MS: u64 = 5_000;
 /// A node opens its client port within this time after its start.
 const OPENING_MS: u64 = 10_000;
-/// If a node hears none of more members than this, they are not reported one by one.
-const DOWN_WHILE_ALONE_MAX: usize = 4;
+/// If more members than this are down, they are not reported one by one.
+const DOWN_SINGLY_MAX: usize = 4;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     let alone = alone(cluster, keyspaces);
-    let lists_down = alone.is_none() || cluster.in_state(NodeState::Down).count() <= DOWN_WHILE_ALONE_MAX;
+    let lists_down = cluster.in_state(NodeState::Down).count() <= DOWN_SINGLY_MAX;
+    if !lists_down && alone.is_none() {
+        out.push(many_down(cluster, keyspaces));
+    }
     out.extend(alone.into_iter().chain(forming(cluster, keyspaces)));
     for (name, member) in &cluster.members {
         out.extend(match member.state {
-            NodeState::Up => client_port(cluster, name, member),
+            NodeState::Up => client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member)),
             NodeState::Down => lists_down.then(|| down(cluster, keyspaces, name, member)),
             NodeState::Restarting => Some(restarting(cluster, keyspaces, name, member)),
             NodeState::Failed => failed(keyspaces, name, member),
@@ -31,8 +34,12 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             }
         });
     }
-    let is_known =
-        |endpoint: &&Unreached| cluster.members.values().any(|member| endpoint.is_of(member.listed));
+    let is_known = |endpoint: &&Unreached| {
+        cluster
+            .members
+            .values()
+            .any(|member| endpoint.is_of(member.listed) || is_redis_port(endpoint, member))
+    };
     let unknown: Vec<&Unreached> = cluster.unreached.iter().filter(|endpoint| !is_known(endpoint)).collect();
     if !unknown.is_empty() {
         let endpoints = list(unknown.iter().map(|unreached| &unreached.endpoint));
@@ -56,33 +63,33 @@ pub fn nobody_responds(unreached: &[Unreached]) -> Finding {
             "`quorate init` writes this file: addresses, authority, password",
         )
         .fix("systemctl status quorate", "on the machine of a node: shows whether it runs")
-        .fix(
-            "journalctl -u quorate",
-            "a new cluster with users responds only once all its members have started",
-        )
 }
 
 fn keeps(shard: &Shard<'_>, name: &str) -> bool {
     shard.nodes().any(|node| node == name)
 }
 
-/// What the absence of a member means for the keyspaces that it keeps.
-fn absence(finding: Finding, cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Finding {
-    let is_kept = |keyspace: &Keyspace<'_>| keyspace.shards.iter().any(|shard| keeps(shard, name));
+/// What the absence of members means for the keyspaces that they keep.
+fn absence(finding: Finding, cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], absent: &[&str]) -> Finding {
+    let is_affected = |shard: &Shard<'_>| absent.iter().any(|name| keeps(shard, name));
+    let is_kept = |keyspace: &Keyspace<'_>| keyspace.shards.iter().any(is_affected);
+    let (its, it_returns) = if absent.len() == 1 { ("Its", "it returns") } else { ("Their", "they return") };
     let stopped = names(keyspaces, |keyspace| {
-        keyspace.shards.iter().any(|shard| keeps(shard, name) && !shard.has_quorum(cluster))
+        keyspace.shards.iter().any(|shard| is_affected(shard) && !shard.has_quorum(cluster))
     });
     let at_risk =
         names(keyspaces, |keyspace| is_kept(keyspace) && tolerance(cluster, keyspace).nodes == Some(0));
     let is_down = finding.kind == Kind::NodeDown;
     let mut impact = match (&stopped[..], &at_risk[..]) {
-        ([], []) => "Its clients must use other nodes. All keyspaces can lose a further node.".to_owned(),
-        ([], _) => format!("Its clients must use other nodes. One more failure can stop {}.", list(&at_risk)),
+        ([], []) => format!("{its} clients must use other nodes. All keyspaces can lose a further node."),
+        ([], _) => {
+            format!("{its} clients must use other nodes. One more failure can stop {}.", list(&at_risk))
+        }
         _ => format!("Too few nodes are left for {}.", list(&stopped)),
     };
     let merging = names(keyspaces, |keyspace| is_kept(keyspace) && !keyspace.declaration.level.has_leader());
     if is_down && !merging.is_empty() {
-        impact += &format!(" Until it returns, the others keep all tombstones of {}.", list(merging));
+        impact += &format!(" Until {it_returns}, the others keep all tombstones of {}.", list(merging));
     }
     match is_down && !stopped.is_empty() {
         true => Finding { severity: Severity::Critical, ..finding }.affecting(stopped),
@@ -97,7 +104,19 @@ fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &
         .node(name)
         .since(cluster.ago(member.silent_ms))
         .fix("systemctl restart quorate", format!("on {name}; if it runs, repair its network"));
-    absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, name)
+    absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name])
+}
+
+/// One finding that names all members that are down.
+fn many_down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Finding {
+    let down: Vec<&str> = cluster.in_state(NodeState::Down).map(|(name, _)| name).collect();
+    let silent_ms = cluster.in_state(NodeState::Down).map(|(_, member)| member.silent_ms).max().unwrap_or(0);
+    let problem =
+        format!("{} of {} nodes do not respond: {}.", down.len(), cluster.members.len(), down.join(", "));
+    let finding = Finding::new(Kind::NodeDown, Severity::Warning, problem)
+        .since(cluster.ago(silent_ms))
+        .fix("systemctl restart quorate", "on each of them; if they run, repair their network");
+    absence(or_replace(finding, "NAME", "for each machine that is lost"), cluster, keyspaces, &down)
 }
 
 fn restarting(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
@@ -106,7 +125,7 @@ fn restarting(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, mem
             .node(name)
             .since(cluster.ago(member.silent_ms))
             .fix("systemctl start quorate", format!("on {name}, before you stop another node"));
-    absence(finding, cluster, keyspaces, name)
+    absence(finding, cluster, keyspaces, &[name])
 }
 
 /// `None` if a replica differs, which has its own finding.
@@ -207,4 +226,18 @@ fn client_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option
         .impact(format!("Clients on this machine cannot use {name}."))
         .fix("ss -ltnp", format!("on {name}: compare with its client URL, then check the firewall"));
     Some(finding)
+}
+
+fn is_redis_port(unreached: &Unreached, member: &Member<'_>) -> bool {
+    member.status.is_some_and(|status| status.redis_address.as_ref() == Some(&unreached.endpoint))
+}
+
+/// A member that runs, and whose Redis port the caller could not reach.
+fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<Finding> {
+    let Unreached { endpoint, error } = cluster.unreached.iter().find(|of| is_redis_port(of, member))?;
+    let problem = format!("{name} runs, but its Redis port cannot be reached at {endpoint}: {error}.");
+    let finding = Finding::new(Kind::ClientPortUnreachable, Severity::Warning, problem)
+        .node(name)
+        .impact(format!("Redis clients on this machine cannot use {name}."));
+    Some(finding.fix("ss -ltnp", format!("on {name}: compare with this address, then check the firewall")))
 }

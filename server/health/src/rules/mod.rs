@@ -44,7 +44,7 @@ fn recover_instead_of_replacing(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>
     let is_blocked = |keyspace: &Keyspace<'_>| {
         let is_needed = |shard: &&Shard<'_>| {
             keyspace.name == DEFAULT_KEYSPACE
-                || shard.nodes().any(|node| finding.subject.node.as_deref() == Some(node))
+                || shard.nodes().any(|node| finding.subject.node.as_deref().is_none_or(|name| name == node))
         };
         keyspace.declaration.level.has_leader()
             && keyspace.shards.iter().filter(is_needed).any(|shard| !shard.has_quorum(cluster))

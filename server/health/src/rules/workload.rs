@@ -1,12 +1,12 @@
-//! Uneven load, and background work that falls behind.
+//! Paused clients, uneven load, and background work that falls behind.
 
-use super::warning_if;
+use super::{names, warning_if};
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::Keyspace;
 use crate::status::SagaStatus;
 use crate::text::{bytes, counted, list, time};
-use quorate_node::declaration::DEFAULT_KEYSPACE;
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
 use std::collections::BTreeMap;
 
 /// With fewer requests, no shard and no key is hot.
@@ -27,7 +27,23 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         let found = [hot_shards(keyspace), hot_key(keyspace), history(keyspace), leases(cluster, keyspace)];
         out.extend(found.into_iter().flatten().map(|finding| finding.keyspace(keyspace.name)));
     }
+    out.extend(pause(cluster, keyspaces));
     sagas(cluster, out);
+}
+
+/// `CLIENT PAUSE` reaches all nodes, so it gets one finding.
+fn pause(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
+    let paused =
+        || cluster.statuses.iter().filter_map(|(name, status)| Some((*name, status.pause.as_ref()?)));
+    let left = time(paused().map(|(_, pause)| pause.left_ms).max()?);
+    let what = if paused().any(|(_, pause)| pause.has_reads) { "reads and writes" } else { "writes" };
+    let nodes = list(paused().map(|(name, _)| name));
+    let redis = names(keyspaces, |keyspace| keyspace.declaration.data == Data::Redis);
+    let problem = format!("CLIENT PAUSE holds back Redis {what} on {nodes} for another {left}.");
+    let finding = Finding::new(Kind::ClientsPaused, Severity::Critical, problem).keyspaces(&redis).impact(
+        format!("The {what} to {} wait, until the pause ends or their clients give up.", list(&redis)),
+    );
+    Some(finding.fix("redis-cli CLIENT UNPAUSE", "on any node: ends the pause on all of them"))
 }
 
 fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {

@@ -1,7 +1,7 @@
 //! Each fault gives its finding, and no other.
 
 use super::{GB, NOW_S, PLAYERS, World, name};
-use crate::status::{CatchUp, CertificateStatus, KeyLoad, RefusalCause};
+use crate::status::{CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause};
 use crate::{Kind, Unreached, assess};
 use quorate_node::declaration::{Level, MemorySize};
 use std::collections::BTreeSet;
@@ -36,6 +36,11 @@ const CASES: &[Case] = &[
         |world| (world.kill(3, 9), world.views(3).for_each(|of| of.has_started = false)).0,
         "warning member-never-started n3",
     ),
+    (
+        |world| (unreach(world, "h:6379"), world.node(2).redis_address = Some("h:6379".to_owned())).0,
+        "warning client-port-unreachable n2",
+    ),
+    (|world| world.node(2).pause = Some(PauseStatus::default()), "critical clients-paused players"),
     (initial_member_missing, "critical member-never-started n3"),
     (|world| world.cut(1, 2), "warning link-broken n1 n2"),
     (|world| (world.cut(1, 2), world.cut(2, 1)).0, "warning link-broken n2 n1; warning link-broken n1 n2"),
@@ -296,4 +301,26 @@ fn the_removal_of_a_leader_is_no_problem() {
     world.shards(1, 1).for_each(|shard| shard.moving_to = [3, 4, 5].map(name).into());
     world.node(4).keyspaces[1].shards[1].replica.as_mut().unwrap().applied_index = 0;
     assert_eq!(world.findings(), "note member-catching-up n4 players");
+}
+
+#[test]
+fn many_members_that_are_down_give_one_finding() {
+    let mut world = World::new(30, &[]);
+    (21..=27).for_each(|node| world.kill(node, 9));
+    assert_eq!(world.findings(), "warning node-down");
+    let health = world.health();
+    assert_eq!(health.summary, "7 of 30 nodes do not respond: n21, n22, n23, n24, n25, n26, n27.");
+    assert_eq!(health.nodes.iter().filter(|node| node.severity.is_some()).count(), 7);
+    (11..=20).for_each(|node| world.kill(node, 9));
+    assert_eq!(world.findings(), "critical node-down; critical no-leader default");
+    assert!(!world.health().findings[0].fix.contains("member replace"));
+}
+
+#[test]
+fn a_count_of_keys_names_the_shards_that_it_omits() {
+    let mut world = World::new(5, &[PLAYERS]);
+    assert_eq!(world.health().keyspaces[1].uncounted_shards, [0; 0]);
+    world.statuses.truncate(1);
+    let players = &world.health().keyspaces[1];
+    assert_eq!((players.keys, &players.uncounted_shards[..]), (40, &[1, 2][..]));
 }

@@ -24,12 +24,18 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     static IS_COUNTED: bool;
+    static IS_OWN: ();
 }
 
 /// Runs work whose requests count as load only if `is_counted`. So observers and background work do not appear in
-/// rates, latencies and hot keys. Refusals always count, so no caller can hide a failure.
+/// rates, latencies and hot keys. Refusals still count, so no client can hide a failure.
 pub fn counted_if<F: Future>(is_counted: bool, work: F) -> impl Future<Output = F::Output> {
     IS_COUNTED.scope(is_counted, work)
+}
+
+/// Runs work of the node itself, for which no client waits. Its requests count neither as load nor as refusals.
+pub fn without_client<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    IS_OWN.scope((), counted_if(false, work))
 }
 
 /// Whether the requests of the current task count as load. A new task does not inherit it.
@@ -57,6 +63,9 @@ impl Keyspace {
     /// Counts requests that this node could not execute, although their clients did nothing wrong. Front ends call this
     /// for those that they refuse themselves.
     pub fn count_refusals(&self, cause: RefusalCause, requests: usize) {
+        if IS_OWN.try_with(|()| ()).is_ok() {
+            return;
+        }
         self.outcomes().refused(requests);
         self.activity().refusals[cause as usize].fetch_add(requests as u64, Ordering::Relaxed);
     }

@@ -86,7 +86,7 @@ mod wait_times;
 mod waiters;
 mod watch_stream;
 
-pub use activity::{counted_if, is_counted};
+pub use activity::{counted_if, is_counted, without_client};
 pub use actors::help_before_sleep;
 pub use clock::set_clock_ahead;
 pub use config::{CrashLoopOptions, NodeConfig, StorageOptions, Timing, node_id};
