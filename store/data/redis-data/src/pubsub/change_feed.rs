@@ -247,7 +247,21 @@ impl ChangeFeed {
     pub(crate) fn on_loaded(&mut self, group: GroupId, at: Position, is_deleted: bool) {
         self.replicas.entry(group).or_default().is_deleted = is_deleted;
         self.replace_journal(group, at);
+        if let Some(following) = &mut self.following {
+            // Its keyspace can be newer than the first client.
+            let confirmed_at = self.now.max(following.needed_at);
+            following.shards.entry(group).or_insert(Progress { confirmed_at, ..Progress::default() });
+        }
         self.hear_own(group);
+    }
+
+    /// The replica has failed, or its keyspace was purged. The node hears of no more changes of this shard.
+    pub(crate) fn on_closed(&mut self, group: GroupId) {
+        self.journals_len_bytes -=
+            self.replicas.remove(&group).map_or(0, |replica| replica.journal.len_bytes());
+        if self.following.as_mut().and_then(|following| following.shards.remove(&group)).is_some() {
+            self.readers.invalidate_cached();
+        }
     }
 
     /// The replica has applied entries up to `index` while the feed was not active. They are all of one term.
@@ -532,6 +546,18 @@ mod tests {
         cluster.nodes[0].on_loaded(SHARD, at(1, 7), true);
         cluster.apply(&[1], at(1, 9), "d");
         assert_eq!(cluster.invalidated(), "cd");
+    }
+
+    #[test]
+    fn a_shard_is_followed_from_when_it_is_opened_until_it_is_closed() {
+        let (mut cluster, new) = (Cluster::new(), GroupId(256));
+        cluster.nodes[0].on_loaded(new, at(1, 1), false);
+        assert_eq!(cluster.invalidated(), "*");
+        let changed = Changed::new(Term(1), Some(vec!["a".into()]));
+        cluster.step(0, |feed, _, out| feed.on_applied(new, LogIndex(2), changed, out));
+        cluster.nodes[0].on_closed(new);
+        cluster.pass(10_000);
+        assert_eq!(cluster.invalidated(), "a*", "a closed shard does not count as silent");
     }
 
     #[test]

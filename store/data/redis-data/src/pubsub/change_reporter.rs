@@ -75,9 +75,10 @@ impl ChangeReporter {
     }
 }
 
-/// A replica that has failed confirms nothing anymore.
+/// A replica that has failed or was closed confirms nothing anymore.
 impl Drop for ChangeReporter {
     fn drop(&mut self) {
         self.set_leads(false);
+        self.tracked.unregister(self.group, &self.applied);
     }
 }

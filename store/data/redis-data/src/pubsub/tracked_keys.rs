@@ -85,6 +85,15 @@ impl TrackedKeys {
         self.shared.hold().applied.entry(group).or_default().clone()
     }
 
+    /// Removes a replica, unless another one has registered for the same shard.
+    pub(crate) fn unregister(&self, group: GroupId, own: &Arc<AtomicU64>) {
+        let Shared { feed, applied } = &mut *self.shared.hold();
+        if Arc::strong_count(own) == 2 {
+            applied.remove(&group);
+            feed.on_closed(group);
+        }
+    }
+
     pub(crate) fn is_active(&self) -> bool {
         self.is_active.load(Ordering::SeqCst)
     }
