@@ -9,8 +9,8 @@ use quorate_command::connection::DATA_DIR;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_command::output::counted;
-use quorate_driver::{Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
-use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
+use quorate_driver::{ChangeError, Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
+use quorate_node::declaration::{Change, DEFAULT_KEYSPACE, Declarations};
 use quorate_redis_server::Memory;
 use quorate_serve::maintenance::MaintenanceArgs;
 use quorate_serve::open_files::OpenFiles;
@@ -166,6 +166,11 @@ impl Args {
         let mut served = self.start_front_ends(&handles, clients, redis, &memory, files)?;
         let started = Instant::now();
         let leader = wait_for_leader(&handles).await?;
+        if let Some(file) = &self.config {
+            apply(&handles[0], &declarations)
+                .await
+                .map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
+        }
         let _published = self.publish(&members, config.as_deref())?;
         self.greet(&members, &redis_ports, &leader, started.elapsed());
         if let Some(network) = &network {
@@ -475,6 +480,18 @@ fn members(cluster: &ClusterFile, clients: &[TcpListener]) -> Result<Vec<Member>
     clients.iter().enumerate().map(member).collect()
 }
 
+/// Creates or alters the keyspaces that differ from those of an earlier run.
+async fn apply(node: &Handle, declarations: &Declarations) -> Result<(), ChangeError> {
+    for keyspace in declarations.iter() {
+        if node.keyspace(&keyspace.name).is_some() {
+            node.change_keyspace(|_| Ok(Change::Alter { keyspace: keyspace.clone() })).await?;
+        } else {
+            node.create_keyspace(keyspace).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Waits until all nodes agree on a leader of the default keyspace, and returns its name.
 async fn wait_for_leader(nodes: &[Handle]) -> Result<String, Failure> {
     let deadline = tokio::time::Instant::now() + LEADER_TIMEOUT;
@@ -487,6 +504,9 @@ async fn wait_for_leader(nodes: &[Handle]) -> Result<String, Failure> {
             Ok(Ok(status)) => leader = status.leader,
             _ => return Err(Failure::new(format!("no leader was elected within {LEADER_TIMEOUT:?}"))),
         }
+        node.sync_catalog()
+            .await
+            .map_err(|failure| Failure::new(format!("the keyspaces are not ready: {failure}")))?;
     }
     let name =
         |id| nodes[0].members().iter().find(|member| member.id == id).map(|member| member.name.clone());

@@ -232,6 +232,14 @@ impl Engine for LaggingEngine {
         }
         Ok(staged)
     }
+
+    fn remove(&self, is_removed: &dyn Fn(&str) -> bool) -> Result<(), TableError> {
+        let Slots { live, staged, slots, .. } = &mut *self.state.hold();
+        for spaces in [live, staged] {
+            spaces.retain(|space, slot| !(is_removed(space) && slots.remove(slot).is_some()));
+        }
+        Ok(())
+    }
 }
 
 /// Where a handle's commits go.

@@ -141,6 +141,12 @@ pub trait Engine: Send + Sync {
     /// # Errors
     /// [`TableError`]; then after a restart `space` has either the old or the new tables, whole.
     fn promote(&self, space: &str, staged: Box<dyn Tables>) -> Result<Box<dyn Tables>, TableError>;
+
+    /// Deletes the spaces for which `is_removed` returns true. Nothing may commit to them any more.
+    ///
+    /// # Errors
+    /// [`TableError`]. Parts of these spaces remain, as after a crash. The call can be repeated.
+    fn remove(&self, is_removed: &dyn Fn(&str) -> bool) -> Result<(), TableError>;
 }
 
 /// The advice for an operator if a member's data is lost or damaged. If the member started empty with its old identity,

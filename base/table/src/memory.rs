@@ -269,6 +269,13 @@ impl Engine for MemoryEngine {
         spaces.live.insert(space.to_owned(), slot);
         Ok(staged)
     }
+
+    fn remove(&self, is_removed: &dyn Fn(&str) -> bool) -> Result<(), TableError> {
+        let mut spaces = self.spaces.hold();
+        spaces.live.retain(|space, _| !is_removed(space));
+        spaces.staged.retain(|space, _| !is_removed(space));
+        Ok(())
+    }
 }
 
 #[cfg(test)]

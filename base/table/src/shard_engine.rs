@@ -96,6 +96,11 @@ impl Engine for ShardEngine {
         self.cleared(old)?;
         Ok(staged)
     }
+
+    /// The rows of a shard are deleted with the space of its keyspace.
+    fn remove(&self, _: &dyn Fn(&str) -> bool) -> Result<(), TableError> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

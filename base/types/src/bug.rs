@@ -172,8 +172,6 @@ bugs! {
     VoteBeforeMembership, "vote-before-membership", "A learner gets a vote before it knows that it is a member, so it may delete its data.";
     UnneededElsewhere, "unneeded-elsewhere", "A node without a copy of a group does not notify its removed members that they were removed.";
     FormerMemberPromoted, "former-member-promoted", "A former member gets a vote again without being a learner first, although it may have deleted its data.";
-    AddedBeforeRecorded, "added-before-recorded", "A member is added before the first voters of a restored group are recorded, and becomes one of them.";
-    UnlistedGroupSpread, "unlisted-group-spread", "A leader adds all nodes to its group because its old list of members lacks the group.";
     ReadWaitsForDeletedCopy, "read-waits-for-deleted-copy", "A read keeps waiting for a copy to catch up that its node has deleted.";
     DeletedCopyServed, "deleted-copy-served", "A node serves Redis reads from a copy that it has deleted.";
     EntriesWithoutData, "entries-without-data", "A node that has deleted its copy of a group applies entries again without a snapshot.";
@@ -207,8 +205,14 @@ bugs! {
     OwnClockTrusted, "own-clock-trusted", "A replica decides by its own wall clock which keys have expired.";
     FormerMemberIgnored, "former-member-ignored", "A removed member that did not get the entry about its removal never learns of it.";
     // First start.
-    RestoredGroupUnrecorded, "restored-group-unrecorded", "The first voters of a keyspace that began with a backup are not recorded.";
     LostDirectoryVotes, "lost-directory-votes", "A member that lost its data directory votes under its old identity.";
+    // Catalog.
+    CatalogUnsynced, "catalog-unsynced", "A node puts a catalog in force before it has it on disk.";
+    OldCatalogFollowed, "old-catalog-followed", "A new member serves the keyspaces of old catalogs while it replays the log.";
+    LateCatalogChange, "late-catalog-change", "A change of the catalog is applied although another one came first.";
+    StrongerUnawaited, "stronger-unawaited", "A change to a stronger guarantee does not wait for all members.";
+    OldLevelKept, "old-level-kept", "A replica keeps serving reads at the level that its keyspace had before.";
+    MemoryUnrecorded, "memory-unrecorded", "A node begins to acknowledge from memory without recording that a crash leaves a gap.";
     // Tables.
     TombstonesDroppedEarly, "tombstones-dropped-early", "A merge removes tombstones although older files contain their rows.";
     GarbageIgnored, "garbage-ignored", "Replaced and deleted rows start no merge, so their files stay.";

@@ -24,6 +24,10 @@ pub enum RequestFailure {
     DiskFailed,
     /// Nothing was done: this replica differs from the leader's, so it serves no requests.
     Corrupt,
+    /// Nothing was done: the keyspace was dropped or has another name now.
+    NoKeyspace,
+    /// Nothing was done: the keyspace is declared read-only.
+    ReadOnly,
     /// The node is shutting down. A write in progress **may have been done**.
     Stopped,
 }
@@ -40,6 +44,8 @@ crate::layout! {
         8 = TooFewReplicas,
         9 = Loading,
         10 = NoMajority,
+        11 = NoKeyspace,
+        12 = ReadOnly,
     }
 }
 
@@ -67,6 +73,8 @@ impl fmt::Display for RequestFailure {
             RequestFailure::Corrupt => {
                 "the data of this replica differs from the leader's, so it does not serve requests"
             }
+            RequestFailure::NoKeyspace => "the keyspace was dropped or swapped; nothing was done",
+            RequestFailure::ReadOnly => "the keyspace is read-only; nothing was done",
             RequestFailure::Stopped => "the node is shutting down",
         })
     }

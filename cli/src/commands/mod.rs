@@ -23,7 +23,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use quorate_admin::{bench, doctor, import, init, member, saga, snapshot, status};
+use quorate_admin::{bench, doctor, import, init, keyspace, member, saga, snapshot, status};
 use quorate_command::failure::{EXIT_CODES, Failure};
 use quorate_lab::{demo, up};
 use quorate_serve::{etcd, node, sidecar, variables};
@@ -58,6 +58,7 @@ enum Command {
     Chaos(chaos::Args),
     Experiment(experiment::Args),
     Diagnose(diagnose::Args),
+    Keyspace(keyspace::Args),
     Member(member::Args),
     Snapshot(snapshot::Args),
     Import(import::Args),
@@ -119,6 +120,7 @@ impl Cli {
             Command::Chaos(args) => args.run(),
             Command::Experiment(args) => args.run(),
             Command::Diagnose(args) => args.run(),
+            Command::Keyspace(args) => args.run(),
             Command::Member(args) => args.run(),
             Command::Snapshot(args) => args.run(),
             Command::Import(args) => args.run(),

@@ -10,6 +10,8 @@ use tokio::time::sleep;
 
 /// How many nodes a cluster has.
 pub const NODES: usize = 3;
+/// In the arguments for all nodes, it stands for another free address on each one.
+pub const FREE_ADDRESS: &str = "FREE_ADDRESS";
 /// How long a cluster may take to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -48,7 +50,8 @@ impl Cluster {
             let data = dir.path().join(name(at));
             let own = ["--name", &name(at), "--data", data.to_str().unwrap(), "--listen-client", &endpoint];
             let all = ["serve", "--cluster", &members, "--cluster-token", "e2e"];
-            let arguments = [&all[..], &own, arguments].concat().into_iter().map(str::to_owned).collect();
+            let filled = |text: &str| if text == FREE_ADDRESS { free_address() } else { text.to_owned() };
+            let arguments = [&all[..], &own, arguments].concat().into_iter().map(filled).collect();
             Node { endpoint, arguments, log: dir.path().join(name(at) + ".log"), process: None }
         };
         let nodes = (0..NODES).map(node).collect();
@@ -94,6 +97,11 @@ impl Cluster {
     /// Where one node serves clients.
     pub fn endpoint(&self, at: usize) -> &str {
         &self.nodes[at].endpoint
+    }
+
+    /// The value of a flag of one node.
+    pub fn option(&self, at: usize, flag: &str) -> &str {
+        self.nodes[at].arguments.iter().skip_while(|argument| *argument != flag).nth(1).unwrap()
     }
 
     /// All client endpoints, as a command-line argument.

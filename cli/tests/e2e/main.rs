@@ -20,6 +20,7 @@ mod full_disk;
 mod history;
 mod imports;
 mod json_api;
+mod keyspaces;
 mod lab;
 mod load;
 mod maintenance;

@@ -84,7 +84,7 @@ fn up_resumes_its_data_and_guards_it() {
         "[[keyspace]]\nname = \"players\"\nlevel = \"linearizable\"\ndata = \"redis\"\nselect = 1\n";
     let more = std::fs::read_to_string(&keyspaces).unwrap() + players;
     std::fs::write(&keyspaces, more).unwrap();
-    refused(&format!("up {arguments} --config {}", keyspaces.display()), "it would hide the keys");
+    refused(&format!("up {arguments} --config {}", keyspaces.display()), "would hide the keys");
 
     let (process, _) = up(dir.path(), &arguments);
     let found = printed(&format!("kv get greeting --endpoints {endpoint} --keyspace orders"));
@@ -103,14 +103,12 @@ fn check_backup(endpoint: &str, dir: &Path) {
         saved.as_array().unwrap().iter().filter_map(|one| one["keyspace"].as_str()).collect();
     assert_eq!(names, ["default", "orders", "redis"]);
     let node = format!("--data restored --cluster n1={peer} --cluster-token other");
-    let said = printed_in(dir, &format!("snapshot restore backup {node}"));
-    assert!(said.contains("must declare the keyspaces in backup/keyspaces.toml"), "{said}");
-    let (data, config) = (dir.join("restored"), dir.join("backup/keyspaces.toml"));
+    printed_in(dir, &format!("snapshot restore backup {node}"));
+    let data = dir.join("restored");
     let node = node.replace("restored", data.to_str().unwrap());
     // On Kubernetes, a node must be able to join again if it loses its data, and a restored one has the same options.
     let serve = format!(
-        "serve {node} --cluster-state existing --join {peer} --listen-client {client} --listen-redis {redis} --config {}",
-        config.display()
+        "serve {node} --cluster-state existing --join {peer} --listen-client {client} --listen-redis {redis}"
     );
     let mut process = start(&serve.split(' ').collect::<Vec<_>>(), &dir.join("restored.log"));
     process.wait_for("ready");

@@ -18,6 +18,7 @@ clusterDomain: cluster.local
 listenAddress: 0.0.0.0
 
 # The same fields as in [[keyspace]]. `default` (etcd clients) and `redis` (Redis clients) exist without being listed.
+# They count only for a new cluster. Later, use `quorate keyspace`.
 keyspaces: []
 #  - {name: catalog, level: sequential}
 #  - {name: carts, level: causal, data: redis, select: 1}

@@ -5,6 +5,7 @@ import { Refused, attempt, button, call, rangeOf } from "./api.js";
 import { editable, escaped, fromText, unescaped } from "./bytes.js";
 import { bytes, clock, count, find, html } from "./draw.js";
 import { CHANGED, arg, bytesOf, etcd, etcdIf, hasLeader, isDenied, readable, redis, redisIf, searchRedis, siblings, unchanged } from "./keys.js";
+import { manage } from "./keyspaces.js";
 import { request, showUser, user } from "./session.js";
 
 /** @typedef {import("./api.js").Pair} Pair */
@@ -477,14 +478,18 @@ function selectKeyspace() {
   const numbers = selected().databases;
   find("database").replaceChildren(new Option("all", ""), ...numbers.map((number) => new Option(String(number))));
   find("databases").hidden = numbers.length < 2;
-  list();
+  return list();
+}
+
+async function loadKeyspaces() {
+  keyspaces = (await call("/v1/keyspaces")).keyspaces;
+  find("keyspace").replaceChildren(...keyspaces.map(({ name, level }) => new Option(`${name} (${level})`, name)));
 }
 
 async function start() {
-  keyspaces = (await call("/v1/keyspaces")).keyspaces;
+  await loadKeyspaces();
   find("data").hidden = false;
   showUser();
-  find("keyspace").replaceChildren(...keyspaces.map(({ name, level }) => new Option(`${name} (${level})`, name)));
   const [wanted, ...rest] = decodeURIComponent(location.hash.slice(1)).split("/");
   if (keyspaces.some(({ name }) => name === wanted)) input("keyspace").value = wanted;
   input("prefix").value = rest.join("/");
@@ -501,4 +506,9 @@ find("more").onclick = () => listing && showPage(listing);
 find("stop").onclick = () => listing && (listing.isStopped = true);
 find("add").onclick = add;
 find("slow-requests").ontoggle = () => attempt(showSlow);
+manage(selected, async (name) => {
+  await loadKeyspaces();
+  input("keyspace").value = name;
+  await selectKeyspace();
+});
 attempt(start);

@@ -5,7 +5,7 @@ import { Refused, call, rangeOf, results, send } from "./api.js";
 import { escaped, fromText, hex } from "./bytes.js";
 
 /** @typedef {import("./bytes.js").Bytes} Bytes */
-/** @typedef {{ name: string, level: string, data: string, databases: number[] }} Keyspace */
+/** @typedef {{ name: string, id: number, level: string, data: string, databases: number[] }} Keyspace */
 /** @typedef {{ keyspace: Keyspace, database: number, name: Bytes }} Key */
 /** @typedef {(string | number | { base64: string })[]} Command */
 /** @typedef {{ command: Command, result: unknown }} Comparison a read, and the result that it must have */

@@ -70,6 +70,13 @@ async fn admit(
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Rpc, Status> {
+    if let Some(name) = headers.get(crate::call::KEYSPACE).and_then(|name| name.to_str().ok())
+        && !method.is_about_cluster()
+        && server.handle.keyspace(name).is_none()
+    {
+        // The keyspace may be newer than the catalog of this node.
+        Box::pin(server.handle.sync_catalog()).await.map_err(|failure| error::failure(failure, false))?;
+    }
     let mut call = Rpc::read(server, method, headers)?;
     call.await_leader().await?;
     call.peer_identity = extensions.get().and_then(|PeerIdentity(name)| name.clone());

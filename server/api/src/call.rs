@@ -351,7 +351,7 @@ impl Rpc {
             let too_large = || self.refused(RefusalCause::Disk, error::delete_too_large(limit));
             self.wait_for_deletes(deleted.ok_or_else(too_large)?).await?;
         }
-        let quota = self.server.handle.quota();
+        let quota = self.served.keyspace.quota();
         let Err(refused) = quota.admit(&view, command) else { return Ok(()) };
         if let Some(alarm) = quota.alarm_after_refusal(&view, self.server.handle.node_id()) {
             self.served.raise_once(alarm, self.options).await;
@@ -478,15 +478,15 @@ fn redis_keyspace(server: &Server, name: &HeaderValue) -> Option<Keyspace> {
 }
 
 fn find(server: &Server, name: &HeaderValue) -> Result<Arc<Served>, Status> {
-    let found = name.to_str().ok().and_then(|name| server.keyspace(name));
-    found.cloned().ok_or_else(|| {
+    let found = name.to_str().ok().and_then(|name| server.keyspaces().get(name).cloned());
+    found.ok_or_else(|| {
         if redis_keyspace(server, name).is_some() {
             return Status::failed_precondition(format!(
                 "keyspace {name:?} contains Redis data: use the Redis protocol, or HTTP (/v1/keyspaces/NAME/keys/KEY)"
             ));
         }
-        let declared: Vec<&str> =
-            server.handle.declarations().iter().map(|declared| declared.name.as_str()).collect();
+        let declarations = server.handle.declarations();
+        let declared: Vec<&str> = declarations.iter().map(|declared| declared.name.as_str()).collect();
         Status::not_found(format!(
             "there is no keyspace {name:?}; the declared ones are {}",
             declared.join(", ")

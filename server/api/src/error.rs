@@ -75,6 +75,7 @@ fn member_refusal(refusal: MemberRefusal) -> Status {
         MemberRefusal::NotALearner => (Code::FailedPrecondition, "can only promote a learner member"),
         MemberRefusal::LastVoter => return not_enough_started(),
         MemberRefusal::LastReplica => return last_replica(),
+        MemberRefusal::CatalogChanged => (Code::Aborted, "the catalog has changed: try again"),
         MemberRefusal::TooLarge => (Code::InvalidArgument, "request is too large"),
     };
     status(code, text)
@@ -109,6 +110,13 @@ pub(crate) fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
         // Other members can serve the request.
         RequestFailure::Corrupt => {
             (Code::Unavailable, "this member's data differs from the leader's, so it serves nothing")
+        }
+        // The next attempt finds the keyspace that has the name now, or learns that there is none.
+        RequestFailure::NoKeyspace => {
+            (Code::Unavailable, "the keyspace was dropped or swapped, so nothing was done")
+        }
+        RequestFailure::ReadOnly => {
+            (Code::FailedPrecondition, "the keyspace is read-only, so nothing was done")
         }
         RequestFailure::Stopped => return stopped(),
     };
@@ -227,15 +235,6 @@ pub(crate) fn still_copying(keyspace: &str) -> Status {
     let text = format!(
         "re-configuration failed: new members are still copying the keyspace {keyspace:?}; try again later. If it takes long, \
          check that their configuration declares this keyspace"
-    );
-    status(Code::FailedPrecondition, &text)
-}
-
-/// The keyspace would have fewer copies, although there seem to be enough members.
-pub(crate) fn lacks_keyspace(member: &str, keyspace: &str) -> Status {
-    let text = format!(
-        "re-configuration failed: the configuration of member {member:?} does not declare the keyspace {keyspace:?}, so it \
-         replaces no other member; start it with the same configuration as the others, or remove it first. --accept-lost-data skips this check"
     );
     status(Code::FailedPrecondition, &text)
 }

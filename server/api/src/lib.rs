@@ -61,7 +61,7 @@ mod write_batching;
 pub use access::{AuthOptions, AuthOptionsError, JwtKeys, TokenKind};
 pub use connections::Connections;
 pub use counters::Counters;
-pub use http_api::METRICS;
+pub use http_api::{KeyspaceInfo, KeyspaceList, KeyspacePhase, METRICS};
 pub use initial_root::{Gate, InitialRoot, InitialRootError};
 pub use listener::{ServeError, serve};
 pub use monitor_state::Monitor;

@@ -16,18 +16,18 @@ use crate::renewals::Renewals;
 use crate::sagas::NodeRecordStore;
 use crate::slow_log::SlowLog;
 use crate::tls::PeerIdentity;
-use quorate_driver::{Handle, Keyspace, RequestOptions};
+use quorate_driver::{Handle, Keyspace, RequestOptions, Timing};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::ClusterVersion;
 use quorate_node::ShardStatus;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
-use quorate_types::{LogIndex, Term};
+use quorate_types::{Lock, LogIndex, Term};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
 /// Maximum number of concurrent backups. Further ones are rejected.
 const SNAPSHOTS_MAX: usize = 2;
@@ -71,12 +71,16 @@ pub(crate) struct Server {
     pub(crate) idempotency: Arc<quorate_idempotency::Keys<NodeRecordStore>>,
     pub(crate) limits: Arc<NodeLimits>,
     pub(crate) overviews: Arc<Overviews>,
-    /// The keyspaces with Redis data, if there are any.
-    pub(crate) redis: Option<RedisStore>,
+    /// The keyspaces with Redis data.
+    pub(crate) redis: RedisStore,
     default: Arc<Served>,
-    keyspaces: Arc<BTreeMap<String, Arc<Served>>>,
+    /// Access it with [`Server::keyspaces`].
+    keyspaces: Arc<Mutex<Keyspaces>>,
     stopping: watch::Sender<bool>,
 }
+
+/// A [generation](Handle::generation), and its keyspaces with etcd keys by name.
+type Keyspaces = (u64, Arc<BTreeMap<String, Arc<Served>>>);
 
 /// A keyspace with the state of this front end.
 pub(crate) struct Served {
@@ -86,6 +90,14 @@ pub(crate) struct Served {
     status: watch::Receiver<ShardStatus>,
     /// Whether this front end is raising an alarm.
     is_raising: AtomicBool,
+    /// The task that updates `leadership`.
+    observer: AbortHandle,
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.observer.abort();
+    }
 }
 
 /// Dropped when the alarm is active or could not be raised.
@@ -100,19 +112,8 @@ impl Drop for AlarmGuard<'_> {
 impl Server {
     /// A front end of `handle`'s node. `tasks` gets its background tasks.
     pub(crate) fn new(handle: Handle, options: ServerOptions, tasks: &mut JoinSet<()>) -> Arc<Self> {
-        let timing = handle.timing();
-        let mut keyspaces = BTreeMap::new();
-        for keyspace in handle.keyspaces().filter(|keyspace| keyspace.data() == Data::Keys) {
-            let leadership = Arc::new(Leadership::new());
-            let (renewals, gathering) = Renewals::new(keyspace.clone());
-            let status = keyspace.status();
-            tasks.spawn(gathering);
-            let (following, seen) = (leadership.clone(), status.clone());
-            tasks.spawn(async move { following.follow(seen, &timing).await });
-            let name = keyspace.name().to_owned();
-            keyspaces.insert(name, Arc::new(Served::new(keyspace, leadership, renewals, status)));
-        }
-        let default = keyspaces.get(DEFAULT_KEYSPACE).expect("every node has the default keyspace").clone();
+        let default = Arc::new(Served::new(handle.default_keyspace(), handle.timing()));
+        let keyspaces = BTreeMap::from([(DEFAULT_KEYSPACE.to_owned(), default.clone())]);
         let reads = Budget::new(options.read_budget_len_bytes);
         let responses = Budget::new(options.response_budget_len_bytes);
         let messages = Budget::new(options.response_budget_len_bytes);
@@ -132,9 +133,7 @@ impl Server {
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
         let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(&handle))));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
-        if let Some(redis) = redis.clone() {
-            tasks.spawn(redis.measure_for_caches(options.memory.clone()));
-        }
+        tasks.spawn(redis.clone().measure_for_caches(options.memory.clone()));
         Arc::new(Server {
             handle,
             options: Arc::new(options),
@@ -160,7 +159,7 @@ impl Server {
             limits: Arc::default(),
             redis,
             default,
-            keyspaces: Arc::new(keyspaces),
+            keyspaces: Arc::new(Mutex::new((0, Arc::new(keyspaces)))),
             stopping,
         })
     }
@@ -212,13 +211,27 @@ impl Server {
         self.default_keyspace().keyspace.local_view().members().version
     }
 
-    pub(crate) fn keyspace(&self, name: &str) -> Option<&Arc<Served>> {
-        self.keyspaces.get(name)
-    }
-
-    /// All keyspaces with their names.
-    pub(crate) fn keyspaces(&self) -> impl Iterator<Item = (&str, &Arc<Served>)> {
-        self.keyspaces.iter().map(|(name, served)| (name.as_str(), served))
+    /// The keyspaces with etcd keys by name, as of the newest catalog on this node.
+    pub(crate) fn keyspaces(&self) -> Arc<BTreeMap<String, Arc<Served>>> {
+        let (mut known, generation) = (self.keyspaces.hold(), self.handle.generation());
+        if known.0 != generation {
+            let served = |keyspace: Keyspace| {
+                let name = keyspace.name().to_owned();
+                let kept = known
+                    .1
+                    .get(&name)
+                    .filter(|served| served.keyspace.id() == keyspace.id() && !served.keyspace.is_retired());
+                (name, kept.cloned().unwrap_or_else(|| Arc::new(Served::new(keyspace, self.handle.timing()))))
+            };
+            let all = self
+                .handle
+                .keyspaces()
+                .filter(|keyspace| keyspace.data() == Data::Keys)
+                .map(served)
+                .collect();
+            *known = (generation, Arc::new(all));
+        }
+        known.1.clone()
     }
 
     /// The client of this connection tries to log in as `user`.
@@ -238,13 +251,14 @@ impl Server {
 }
 
 impl Served {
-    fn new(
-        keyspace: Keyspace,
-        leadership: Arc<Leadership>,
-        renewals: Renewals,
-        status: watch::Receiver<ShardStatus>,
-    ) -> Self {
-        Served { keyspace, leadership, renewals, status, is_raising: AtomicBool::new(false) }
+    /// Starts its tasks. They end when it is dropped.
+    fn new(keyspace: Keyspace, timing: Timing) -> Self {
+        let (leadership, status) = (Arc::new(Leadership::new()), keyspace.status());
+        let (renewals, gathering) = Renewals::new(keyspace.clone());
+        tokio::spawn(gathering);
+        let (following, seen) = (leadership.clone(), status.clone());
+        let observer = tokio::spawn(async move { following.follow(seen, &timing).await }).abort_handle();
+        Served { keyspace, leadership, renewals, status, is_raising: AtomicBool::new(false), observer }
     }
 
     /// Raises an alarm and waits until it is active, unless another call is doing this. If it fails, the next rejected

@@ -54,7 +54,6 @@ quorate_types::named! {
         CertificateExpires = "certificate-expires",
         ClockWrong = "clock-wrong",
         VersionsDiffer = "versions-differ",
-        DeclarationsDiffer = "declarations-differ",
         AccessControlOff = "access-control-off",
         OpenFiles = "open-files",
         TooManyConnections = "too-many-connections",

@@ -7,6 +7,7 @@ use crate::cluster::{DOWN_MS, STARTING_MS, is_cut_off};
 use crate::finding::{Finding, Kind, Severity};
 use crate::status::{KeyLoad, KeyspaceStatus, NodeStatus, Onset, RefusalCause, RefusalStatus};
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
 
 /// The period of rates and refusals.
 const RECENT_MS: u64 = 10_000;
@@ -47,6 +48,8 @@ pub enum Change {
 pub struct Tracker {
     /// Oldest first. The first one is the base for the counters of the others.
     observations: VecDeque<Observation>,
+    /// The keyspaces of the last observation. The lists of all observations are in this order.
+    keyspaces: Vec<Identity>,
     /// For each keyspace and shard: the leader, and the uptime at which it was first seen.
     leaders: Vec<Vec<(Option<String>, u64)>>,
     last_backup_unix_s: Option<u64>,
@@ -59,6 +62,13 @@ pub struct Tracker {
     findings: Vec<Finding>,
 }
 
+/// The name, the id and the number of shards of a keyspace.
+type Identity = (String, u32, usize);
+
+fn identity(keyspace: &KeyspaceStatus) -> Identity {
+    (keyspace.name.clone(), keyspace.declaration.id.0, keyspace.shards.len())
+}
+
 struct Observation {
     uptime_ms: u64,
     counters: Counters,
@@ -68,7 +78,7 @@ struct Observation {
 
 impl Tracker {
     /// Records the current state, and [completes](Tracker::complete) its status. Returns how the findings have changed
-    /// that this node can see by itself. All statuses must have the same keyspaces and shards.
+    /// that this node can see by itself.
     pub fn observe(&mut self, status: &mut NodeStatus, counters: Counters) -> Vec<Change> {
         self.record(status, counters);
         let mut findings = self.assessed(status);
@@ -124,10 +134,13 @@ impl Tracker {
         }
         let period_ms = last.uptime_ms.saturating_sub(first.uptime_ms).max(1000);
         let earlier = self.observations.iter().rfind(|of| of.uptime_ms + EARLIER_MS <= status.uptime_ms);
-        for (at, keyspace) in status.keyspaces.iter_mut().enumerate() {
+        let positions = self.positions();
+        for keyspace in &mut status.keyspaces {
+            // It can be newer than the last observation.
+            let Some(&at) = positions.get(&identity(keyspace)) else { continue };
             let [before, after] = [first, last].map(|of| &of.counters.keyspaces[at].requests);
             for (number, shard) in keyspace.shards.iter_mut().enumerate() {
-                shard.requests_per_s = (after[number] - before[number]) * 1000 / period_ms;
+                shard.requests_per_s = after[number].saturating_sub(before[number]) * 1000 / period_ms;
                 let (leader, since_ms) = &self.leaders[at][number];
                 let lasted_ms =
                     if *leader == shard.leader { status.uptime_ms.saturating_sub(*since_ms) } else { 0 };
@@ -141,7 +154,36 @@ impl Tracker {
         }
     }
 
+    fn positions(&self) -> BTreeMap<&Identity, usize> {
+        self.keyspaces.iter().zip(0..).collect()
+    }
+
+    /// Adapts the past to other keyspaces. The counters of a new one start at their current values.
+    fn rearrange(&mut self, status: &NodeStatus, counters: &Counters) {
+        let keyspaces: Vec<Identity> = status.keyspaces.iter().map(identity).collect();
+        if keyspaces == self.keyspaces {
+            return;
+        }
+        let positions = self.positions();
+        let before: Vec<Option<usize>> = keyspaces.iter().map(|one| positions.get(one).copied()).collect();
+        for old in &mut self.observations {
+            let moved = before.iter().zip(&counters.keyspaces).map(|(before, now)| match *before {
+                Some(at) => (take(&mut old.counters.keyspaces[at]), take(&mut old.commit_indexes[at])),
+                None => {
+                    let start = KeyspaceCounters { requests: now.requests.clone(), ..Default::default() };
+                    (start, vec![0; now.requests.len()])
+                }
+            });
+            (old.counters.keyspaces, old.commit_indexes) = moved.unzip();
+        }
+        let mut leaders = take(&mut self.leaders);
+        let of_keyspace = |before: &Option<usize>| before.and_then(|at| leaders.get_mut(at).map(take));
+        self.leaders = before.iter().map(of_keyspace).map(Option::unwrap_or_default).collect();
+        self.keyspaces = keyspaces;
+    }
+
     fn record(&mut self, status: &NodeStatus, counters: Counters) {
+        self.rearrange(status, &counters);
         let uptime_ms = status.uptime_ms;
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
             self.last_backup_unix_s = Some(status.unix_s);

@@ -54,6 +54,10 @@ impl fmt::Display for CommandFailure {
             CommandFailure::Failed(RequestFailure::TooFewReplicas) => {
                 "CLUSTERDOWN this node reaches fewer nodes than the keyspace declares, or the client demands, so nothing was done: try again, or use another node"
             }
+            CommandFailure::Failed(RequestFailure::NoKeyspace) => {
+                "ERR no keyspace has this database, so nothing was done: `quorate keyspace list` shows the keyspaces, also dropped ones"
+            }
+            CommandFailure::Failed(RequestFailure::ReadOnly) => "READONLY the keyspace is read-only, so nothing was done",
             CommandFailure::Failed(RequestFailure::Loading) => {
                 "LOADING this node is new and still copies the data, so nothing was done: use another node"
             }

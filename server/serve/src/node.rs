@@ -58,9 +58,9 @@ Each flag is also a variable, and a setting in the file. Flags override variable
   name = \"catalog\"
   level = \"sequential\"
 
-Start all initial members with the same cluster, token and keyspaces. Later, change the members with `quorate member`: add a new member there before it joins.")]
+Start all initial members with the same cluster, token and keyspaces. Later, change the members with `quorate member`: add a new member there before it joins. The keyspaces in the file count only for a new cluster: change them with `quorate keyspace`.")]
 pub struct Args {
-    /// A TOML file with any of these settings and `[[keyspace]]` declarations
+    /// A TOML file with any of these settings, and the `[[keyspace]]` declarations of a new cluster
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -293,11 +293,14 @@ fn open_ports(
     let line = format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
     let status = default.status();
     let enabling = initial_root.map(|root| root.enable_access_control(default));
+    let node = node.clone();
     let opening = async move {
         if let Some(enabling) = enabling {
             enabling.await;
         }
         open.send_replace(true);
+        // A new cluster gets its keyspaces from its first leader.
+        let _ = node.generations().wait_for(|_| node.declarations().version() > 0).await;
     };
     announce(status, opening, line)
 }

@@ -88,7 +88,7 @@ impl Served {
         port: RedisPort,
         tls: Option<Acceptor>,
     ) -> Result<(), Failure> {
-        let Some(redis) = RedisStore::new(node, AuthOptions::default().bcrypt_cost) else { return Ok(()) };
+        let redis = RedisStore::new(node, AuthOptions::default().bcrypt_cost);
         let RedisPort { sockets, config, .. } = port;
         let listener = ClientListener::new(sockets)
             .map_err(|error| Failure::new(format!("cannot listen for Redis clients: {error}")))?;

@@ -11,6 +11,7 @@ pub mod doctor;
 mod findings;
 pub mod import;
 pub mod init;
+pub mod keyspace;
 pub mod member;
 pub mod saga;
 pub mod snapshot;

@@ -188,7 +188,10 @@ mod tests {
             replica: Some(ReplicaStatus { keys: 10, len_bytes: 100, ..Default::default() }),
             ..Default::default()
         };
-        let declaration = Keyspace::of_canonical_line("players linearizable disk redis groups 2").unwrap();
+        let declaration = Keyspace {
+            shards: Some(2),
+            ..Keyspace::plain("players", quorate_node::declaration::Data::Redis)
+        };
         let shards = vec![shard("n1"), shard("n2")];
         NodeStatus {
             name: name.to_owned(),

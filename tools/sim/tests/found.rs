@@ -28,3 +28,16 @@ fn found_bugs_stay_fixed() {
     }
     assert!(count > 0);
 }
+
+/// These found bugs in mechanisms that no longer exist, so there is no bug to inject.
+#[test]
+fn other_scenarios_that_once_failed_pass() {
+    for text in [
+        include_str!("regressions/added-before-recorded.toml"),
+        include_str!("regressions/restored-group-unrecorded.toml"),
+        include_str!("regressions/unlisted-group-spread.toml"),
+    ] {
+        let scenario = Scenario::from_toml(text).expect("a valid scenario");
+        assert_eq!(run(&scenario, false).violation, None, "{}", scenario.note);
+    }
+}

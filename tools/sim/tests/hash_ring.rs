@@ -6,7 +6,7 @@
 //!
 //! Source: DeCandia et al.: "Dynamo" (2007), §4.2 and §6.2, strategy 2.
 
-use quorate_membership::{Member, MemberCommand, Members};
+use quorate_membership::{Member, Members};
 use quorate_types::{GroupId, NodeId, StateHash};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,14 +126,10 @@ fn each_region_has_a_copy_first() {
 fn the_fullest_node_of_a_ring_has_more_than_with_the_even_placement() {
     for count in [8, 20, 60] {
         let member = |id: u64| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:2380"));
-        let groups = (256..256 + SHARDS as u32).map(GroupId).collect();
-        let nodes = (1..=count).map(NodeId).collect();
-        let start = MemberCommand::StartReplicas {
-            groups,
-            nodes,
-            replication_factor: Some(REPLICATION_FACTOR as u8),
-        };
-        let list = Members::of((1..=count).map(member), 1).apply(&start).expect("allowed");
+        let groups: Vec<_> = (256..256 + SHARDS as u32).map(GroupId).collect();
+        let nodes: Vec<_> = (1..=count).map(NodeId).collect();
+        let mut list = Members::of((1..=count).map(member), 1);
+        list.start_replicas(&groups, &nodes, Some(REPLICATION_FACTOR as u8));
         let even = fullest(list.replicas.values().flat_map(|placement| placement.target.iter().copied()));
         let members = members(count, 1);
         let ring = Ring::new(&members);

@@ -234,19 +234,25 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 9] = [
+const TOO_RARE: [Bug; 6] = [
     Bug::ElectionDuringVote,
-    Bug::AddedBeforeRecorded,
-    Bug::UnlistedGroupSpread,
     Bug::UnneededElsewhere,
     Bug::ElectionsWithoutBackoff,
     Bug::StaleTime,
     Bug::AcknowledgeAfterFailure,
-    Bug::RestoredGroupUnrecorded,
     Bug::FormerMemberIgnored,
 ];
 /// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
 const STAGED: [Bug; 2] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks];
+/// No test searches for these yet. Most need a keyspace that is altered, and simulated clusters only create keyspaces.
+const NOT_SEARCHED: [Bug; 6] = [
+    Bug::CatalogUnsynced,
+    Bug::OldCatalogFollowed,
+    Bug::LateCatalogChange,
+    Bug::StrongerUnawaited,
+    Bug::OldLevelKept,
+    Bug::MemoryUnrecorded,
+];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next one by
 /// `quorate-redis-data`, three by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
@@ -429,7 +435,7 @@ fn every_known_bug_is_hunted() {
             || STAGED.contains(bug)
             || ELSEWHERE.contains(bug)
     };
-    assert!(Bug::ALL.iter().all(is_hunted));
+    assert_eq!(Bug::ALL.iter().copied().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), NOT_SEARCHED);
 }
 
 #[test]

@@ -183,7 +183,7 @@ fn check_write_response(on: &[u64], expect: Option<Invariant>) {
         let restored = Restored { snapshot, ..Restored::default() };
         let mut node = Node::new();
         let group = Group::new(DEFAULT_GROUP, Raft::new(Config::new(id), restored, Time(0), 1));
-        node.add(Shard::Raft(Box::new(group)));
+        node.add(Time(0), Shard::Raft(Box::new(group)), &mut Vec::new());
         oracle.on_started(Time(0), id, &node, kv().applied().0, &kv().view());
         if on.contains(&id.0) {
             let write = LogWrite { reset: None, hard_state: None, entries: vec![entry.clone()] };

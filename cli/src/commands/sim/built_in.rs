@@ -12,7 +12,6 @@ const ALL: &[(&str, &str)] = &[
     scenario!("examples", "failover"),
     scenario!("scenarios", "accept-without-promise"),
     scenario!("scenarios", "acknowledge-after-failure"),
-    scenario!("scenarios", "added-before-recorded"),
     scenario!("scenarios", "earlier-outcome-assumed"),
     scenario!("scenarios", "election-during-vote"),
     scenario!("scenarios", "elections-without-backoff"),
@@ -22,11 +21,9 @@ const ALL: &[(&str, &str)] = &[
     scenario!("scenarios", "lagging-replica-awaited"),
     scenario!("scenarios", "promise-before-sync"),
     scenario!("scenarios", "recover-without-disk"),
-    scenario!("scenarios", "restored-group-unrecorded"),
     scenario!("scenarios", "second-read-ignores-locks"),
     scenario!("scenarios", "stale-time"),
     scenario!("scenarios", "truncate-before-transfer"),
-    scenario!("scenarios", "unlisted-group-spread"),
     scenario!("scenarios", "unneeded-elsewhere"),
 ];
 

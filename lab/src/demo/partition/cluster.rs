@@ -71,6 +71,11 @@ impl Cluster {
 
     /// Waits until the first region has all leaders, so that no other region needs an election when one is cut off.
     async fn lead_from_first_region(&self) {
+        for node in &self.nodes {
+            while node.handle().sync_catalog().await.is_err() {
+                sleep(HANDOVER_POLL).await;
+            }
+        }
         let first = self.nodes[0].handle();
         for keyspace in KEYSPACES.iter().filter_map(|keyspace| first.keyspace(keyspace.name)) {
             if !keyspace.level().has_leader() {

@@ -50,6 +50,7 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
             "PUT redis/siblings/s",
             "GET redis/siblings/s?reads=N",
             "POST redis/commands",
+            "POST redis/alter",
         ],
         "/console/*" => &["GET ", "GET ../../N"],
         "/livez/*" | "/readyz/*" => &["GET ", "GET ?verbose&exclude=N"],

@@ -44,6 +44,7 @@ pages! {
     "services.html" => "services.html": HTML,
     "services.js" => "services.js": JAVASCRIPT,
     "keys.js" => "keys.js": JAVASCRIPT,
+    "keyspaces.js" => "keyspaces.js": JAVASCRIPT,
     "bytes.js" => "bytes.js": JAVASCRIPT,
     "api.js" => "api.js": JAVASCRIPT,
     "lab.html" => "lab.html": HTML,

@@ -67,14 +67,6 @@ pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Resu
 pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -> Result<Reply, Status> {
     let id = NodeId(request.id);
     let list = call.view(false).await?.members().clone();
-    if let Some((member, group)) = list.lacking_replacement(id).filter(|_| !request.accept_lost_data) {
-        let mut keyspaces = call.server.handle.declarations().iter();
-        let keyspace = keyspaces.find(|keyspace| keyspace.shards().contains(&group));
-        return Err(error::lacks_keyspace(
-            &member.name,
-            keyspace.map_or("?", |keyspace| keyspace.name.as_str()),
-        ));
-    }
     let handle = &call.server.handle;
     Removal::of(handle, &list, id).check(handle, call.member_option == Some(MemberOption::Force))?;
     if list.is_last_replica(id) {
@@ -105,8 +97,8 @@ fn accepts_writes_alone(call: &Rpc, list: &Members, id: NodeId) -> Option<String
     let has_data = |group: &GroupId| {
         list.replicas.get(group).is_some_and(|placement| placement.replicas.current.contains_key(&id))
     };
-    let mut keyspaces = call.server.handle.declarations().iter();
-    let keyspace = keyspaces.find(|keyspace| {
+    let declarations = call.server.handle.declarations();
+    let keyspace = declarations.iter().find(|keyspace| {
         (keyspace.level == Level::Causal || keyspace.writes == Some(1))
             && keyspace.shards().iter().any(has_data)
     });

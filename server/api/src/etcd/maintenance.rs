@@ -39,7 +39,7 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
         is_learner: !status.members.is_voter(call.server.handle.node_id()),
         storage_version: COMPATIBILITY_LEVEL.to_owned(),
         // 0 means no quota.
-        db_size_quota: len_bytes(call.server.handle.quota().len_bytes),
+        db_size_quota: len_bytes(call.served.keyspace.quota().len_bytes),
         downgrade_info: Some(pb::DowngradeInfo::default()),
     };
     let id = |id: SessionId| HeaderValue::try_from(id.to_string()).expect("digits");

@@ -55,8 +55,9 @@ impl<'a> Removal<'a> {
             return Ok(());
         }
         let (mut affected, mut silent, mut copying) = (Vec::new(), BTreeSet::new(), None);
+        let declarations = handle.declarations();
         for keyspace in handle.keyspaces() {
-            let Some(declared) = handle.declarations().get(keyspace.name()) else { continue };
+            let Some(declared) = declarations.get(keyspace.name()) else { continue };
             let mut numbers = Vec::new();
             for (number, shard) in keyspace.shards().enumerate() {
                 let status = shard.status().borrow().clone();
@@ -137,7 +138,7 @@ fn describe(keyspace: &Keyspace, numbers: &[usize]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Configuration, GroupId, Members, NodeId, Removal};
-    use quorate_membership::{Member, MemberCommand};
+    use quorate_membership::{GroupPlacement, InitialVoters, Member};
 
     const LED: GroupId = GroupId(256);
     const EVENTUAL: GroupId = GroupId(1 << 20);
@@ -146,15 +147,11 @@ mod tests {
     fn lacking(id: u64, down: &[u64], known: &[u64], writes: u8) -> [Option<Vec<u64>>; 2] {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let mut list = Members::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
-        let (nodes, replication_factor) = (ids(&[1, 2, 3]), Some(3));
-        let (voters, first_candidate) = (nodes.clone(), NodeId(1));
-        for command in [
-            MemberCommand::StartGroups { groups: vec![LED], voters, first_candidate, replication_factor },
-            MemberCommand::StartReplicas { groups: vec![EVENTUAL], nodes, replication_factor },
-        ] {
-            list = list.apply(&command).unwrap();
-        }
-        list.groups.get_mut(&LED).unwrap().placement.as_mut().unwrap().nodes = (1..=3).map(NodeId).collect();
+        let (voters, leader) = (ids(&[1, 2, 3]), NodeId(1));
+        list.start_replicas(&[EVENTUAL], &voters, Some(3));
+        let placement =
+            Some(GroupPlacement { replication_factor: 3, nodes: voters.iter().copied().collect(), leader });
+        list.groups.insert(LED, InitialVoters { first_candidate: leader, voters, placement });
         let responding = (1..=7).filter(|id| !down.contains(id)).map(NodeId).collect();
         let removal = Removal::new(&list, NodeId(id), responding);
         let voters = removal.lacks_voters(LED, &Configuration::of_voters(ids(known)));

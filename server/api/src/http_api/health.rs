@@ -54,7 +54,7 @@ impl Check {
 
 /// Whether any keyspace has an alarm of this type.
 fn has_alarm(server: &Server, kind: AlarmKind) -> bool {
-    server.keyspaces().any(|(_, served)| served.keyspace.local_view().has_alarm(kind))
+    server.keyspaces().values().any(|served| served.keyspace.local_view().has_alarm(kind))
 }
 
 /// The first active alarm that is not excluded.
@@ -67,12 +67,11 @@ fn alarm(server: &Server, query: &Query) -> Option<String> {
 
 /// Reads from every keyspace. A replica that differs from its leader rejects even a local read.
 ///
-/// A keyspace that never had a leader is skipped. During a rolling upgrade, it exists only on members that know its
-/// declaration, and the upgrade would wait for the others forever.
+/// A keyspace that never had a leader is skipped, because it was just created.
 async fn read(server: &Server, freshness: Freshness) -> Result<(), Status> {
     let is_default = |served: &Arc<Served>| Arc::ptr_eq(served, server.default_keyspace());
     let counts = |served: &Arc<Served>| is_default(served) || served.has_begun();
-    for (_, served) in server.keyspaces().filter(|(_, served)| counts(served)) {
+    for served in server.keyspaces().values().filter(|served| counts(served)) {
         let view = served.keyspace.view(freshness, RequestOptions::default()).await;
         view.map_err(|failure| error::failure(failure, false))?;
     }

@@ -4,35 +4,23 @@
 //! the guarantees that the keyspace declares for Redis clients. With the header `quorate-session`, they hold for the
 //! client's session on all nodes.
 
-use super::extract::{Authenticated, Node, Page};
+use super::extract::{Node, Page};
 use super::redis_command::{self, as_json, bounded_json, failed, with_token};
 use super::{body_of, commands, siblings, to_parse};
 use axum::extract::Request;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, json_error, json_response, parsed_len_bytes};
-use quorate_node::declaration::{DATABASES_MAX, Data, Declarations, Keyspace, Level};
+use quorate_http::{Query, json_error, parsed_len_bytes};
+use quorate_node::declaration::{DATABASES_MAX, Data, Declarations, Level};
 use quorate_redis_server::{Quorum, Session};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
-use serde_json::json;
 use std::time::Duration;
 
-const PREFIX: &str = "/v1/keyspaces/";
+pub(super) const PREFIX: &str = "/v1/keyspaces/";
 
 /// How many nodes have what the request wrote. A causal keyspace accepts writes even if that is only one.
 const COPIES_HEADER: &str = "quorate-copies";
-
-/// `GET /v1/keyspaces`: what a client must know to address the keys of each keyspace.
-pub(super) async fn list(Authenticated(server): Authenticated) -> Page {
-    let declarations = server.handle.declarations();
-    let describe = |Keyspace { name, level, data, .. }: &Keyspace| {
-        let databases: Vec<u16> = databases(declarations, name).map(|(number, _)| number).collect();
-        json!({ "name": name, "level": level, "data": data, "databases": databases })
-    };
-    let keyspaces: Vec<_> = declarations.iter().map(describe).collect();
-    Page(json_response(StatusCode::OK, &json!({ "keyspaces": keyspaces })))
-}
 
 /// Handles a request whose path starts with [`PREFIX`].
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
@@ -54,8 +42,11 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         )));
     };
     let quorum = quorum(Query::of(&uri)).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
+    // The keyspace may be newer than the catalog of this node.
+    let found = server.handle.find_keyspace(keyspace).await;
+    found.map_err(|failure| json_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string()))?;
     let declarations = server.handle.declarations();
-    let (database, level) = database(declarations, keyspace, Query::of(&uri).value("database"))
+    let (database, level) = database(&declarations, keyspace, Query::of(&uri).value("database"))
         .map_err(|text| json_error(StatusCode::NOT_FOUND, &text))?;
     if quorum != Quorum::default() && level.has_leader() {
         let text = format!(

@@ -62,7 +62,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     let Ok(database) = query.value("database").unwrap_or("0").parse() else {
         return Err(Page(json_error(StatusCode::BAD_REQUEST, "the number of the database is invalid")));
     };
-    if server.redis.as_ref().is_some_and(|redis| database >= redis.databases()) {
+    if database >= server.redis.databases() {
         return Err(Page(json_error(StatusCode::BAD_REQUEST, "this database does not exist")));
     }
     let reply = session.run(&server.options.memory, command.args, database).await;

@@ -4,6 +4,7 @@
 #![expect(clippy::result_large_err, reason = "an error is the response for the client")]
 
 mod access;
+mod catalog;
 mod commands;
 mod console;
 mod extract;
@@ -19,6 +20,7 @@ mod siblings;
 mod status;
 mod vars;
 
+pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use metrics::METRICS;
 
 use crate::admission;

@@ -76,7 +76,7 @@ pub(super) async fn with_token(
 /// A session with the permissions of the token's user. It continues the client's session, if the header has a token.
 ///
 /// # Errors
-/// The response, if the client must authenticate itself, if its session is invalid, or if there is no Redis data.
+/// The response, if the client must authenticate itself, or if its session is invalid.
 pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSession, Response> {
     let view = server.default_keyspace().keyspace.local_view();
     let caller = match admission::token(headers) {
@@ -94,12 +94,7 @@ pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSessi
         let text = "authentication is required: send a token in the header Authorization";
         return Err(json_error(StatusCode::UNAUTHORIZED, text));
     }
-    let Some(redis) = &server.redis else {
-        let text = "this needs a keyspace with Redis data, and none is declared. For etcd keys, use /v3/kv/range \
-                    and /v3/kv/put";
-        return Err(json_error(StatusCode::NOT_FOUND, text));
-    };
-    let mut session = redis.session_of(caller.as_deref());
+    let mut session = server.redis.session_of(caller.as_deref());
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
         session.resume_from(&seen.map_err(|bad| json_error(StatusCode::BAD_REQUEST, &bad.to_string()))?);

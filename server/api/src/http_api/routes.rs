@@ -4,7 +4,7 @@
 //! its prefix, and authenticates the client before it says whether a path exists.
 
 use super::extract::{Authenticated, Node, Page};
-use super::{console, health, keys, leaderboards, locks, metrics, services, status, vars};
+use super::{catalog, console, health, leaderboards, locks, metrics, services, status, vars};
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::slow_log;
 use axum::Router;
@@ -17,8 +17,8 @@ use quorate_types::Bytes;
 /// All routes. A path that ends with `*` is a prefix. The search for amplification reads this list, too.
 pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
     vec![
-        ("/v1/keyspaces", page(keys::list)),
-        ("/v1/keyspaces/*", any(keys::respond)),
+        ("/v1/keyspaces", page(catalog::list).post(catalog::create)),
+        ("/v1/keyspaces/*", any(catalog::respond)),
         ("/v1/leaderboards/*", any(leaderboards::respond)),
         ("/v1/sagas", any(services::saga)),
         ("/v1/sagas/*", any(services::saga)),

@@ -8,7 +8,8 @@ use crate::sagas::Sagas;
 use crate::server::Server;
 use quorate_driver::{Handle, Keyspace, Member, MemberState, is_exposed};
 use quorate_health::status::{
-    CertificateStatus, ConnectionStatus, DiskStatus, MemberStatus, MemoryStatus, PauseStatus, SagaStatus,
+    CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceStatus, MemberStatus, MemoryStatus, PauseStatus,
+    SagaStatus,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_node::RefusalCause;
@@ -113,7 +114,7 @@ fn disk(handle: &Handle) -> DiskStatus {
 fn memory(server: &Server) -> MemoryStatus {
     let limit = &server.options.memory;
     // Otherwise, only requests measure it.
-    server.redis.iter().for_each(|redis| limit.poll(|| redis.usage()));
+    limit.poll(|| server.redis.usage());
     MemoryStatus {
         resident_bytes: Process::current().memory().ok().map(|memory| memory.resident_bytes),
         limit_bytes: machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min(),
@@ -131,13 +132,17 @@ fn sagas(sagas: &Sagas) -> SagaStatus {
     }
 }
 
-pub(super) fn take_counters(server: &Server) -> Counters {
+/// The counters for the keyspaces in `status`. The catalog may have changed since then.
+pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
     let refused = server.options.connections.take_refused() as usize;
     server.default_keyspace().keyspace.count_refusals(RefusalCause::Connections, refused);
-    let of_keyspace = |keyspace: Keyspace| KeyspaceCounters {
-        requests: keyspace.request_counts(),
-        refusals: keyspace.take_refusals(),
-        sampled_keys: keyspace.take_sampled_keys(),
+    let of_keyspace = |of: &KeyspaceStatus| match server.handle.keyspace(&of.name) {
+        Some(keyspace) if keyspace.id() == of.declaration.id => KeyspaceCounters {
+            requests: keyspace.request_counts(),
+            refusals: keyspace.take_refusals(),
+            sampled_keys: keyspace.take_sampled_keys(),
+        },
+        _ => KeyspaceCounters { requests: vec![0; of.shards.len()], ..KeyspaceCounters::default() },
     };
     let syncs = server.handle.meters().log_sync.counted();
     let mut handled = server.counters.all_handled();
@@ -146,7 +151,7 @@ pub(super) fn take_counters(server: &Server) -> Counters {
         syncs: syncs.count,
         sync_us: syncs.sum.as_micros() as u64,
         backups: backups.map_or(0, |(_, _, count)| count),
-        keyspaces: server.handle.keyspaces().map(of_keyspace).collect(),
+        keyspaces: status.keyspaces.iter().map(of_keyspace).collect(),
     }
 }
 

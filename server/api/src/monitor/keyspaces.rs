@@ -11,7 +11,7 @@ use quorate_node::declaration::Data;
 use quorate_types::{LogIndex, NodeId};
 
 pub(super) fn status(handle: &Handle, keyspace: &Keyspace, list: &Members, names: &Names) -> KeyspaceStatus {
-    let declaration = handle.declarations().get(keyspace.name()).expect("every keyspace is declared");
+    let declaration = &*keyspace.declaration();
     let of_shard = |shard: Keyspace| match keyspace.level().has_leader() {
         true => with_leader(&shard, handle.node_id(), list, names),
         false => without_leader(&shard, handle.node_id(), list, names),
@@ -45,7 +45,7 @@ fn history(handle: &Handle, keyspace: &Keyspace) -> HistoryStatus {
         revision: view.revision().0,
         compacted_revision: view.compacted().0,
         is_compacted_automatically: handle.auto_compaction() != AutoCompaction::Off,
-        quota_bytes: Some(handle.quota().len_bytes).filter(|len_bytes| *len_bytes > 0),
+        quota_bytes: Some(keyspace.quota().len_bytes).filter(|len_bytes| *len_bytes > 0),
         has_space_alarm: view.has_alarm(AlarmKind::NoSpace),
         has_corruption_alarm: view.has_alarm(AlarmKind::Corrupt),
         lease_overdue_ms: overdue_ns / 1_000_000,

@@ -32,7 +32,8 @@ pub(crate) async fn observe(server: Arc<Server>) {
 }
 
 fn observe_once(server: &Server) {
-    let (mut status, counters) = (facts::status(server), facts::take_counters(server));
+    let mut status = facts::status(server);
+    let counters = facts::take_counters(server, &status);
     let changes = server.options.monitor.tracker.hold().observe(&mut status, counters);
     for change in changes {
         match change {

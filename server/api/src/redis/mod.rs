@@ -5,6 +5,7 @@
 //! Redis data. Each connection has a session that remembers its user and what it has seen. **Invariant.** Nothing is
 //! decided here that replicas must agree on, and only [`quorate_kv::View::permit`] decides about permissions.
 
+mod databases;
 mod dump;
 mod own_shards;
 mod reach;
@@ -19,7 +20,7 @@ use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_backup::Exported;
 use quorate_consensus::raft;
 use quorate_driver::{BackupFailure, Handle, Keyspace};
-use quorate_node::declaration::{DATABASES_MAX, DEFAULT_KEYSPACE, Data, Durability, Level, slots};
+use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level, slots};
 use quorate_node::{RedisStatus, RefusalCause, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched};
@@ -30,14 +31,16 @@ use quorate_redis_server::{
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
 use quorate_types::{Bytes, NodeId};
+use quorate_types::{Lock, RequestFailure};
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use waiting::Waiting;
 
+use databases::Databases;
 pub(crate) use dump::{DumpError, dump};
 pub use session::RedisSession;
 
@@ -54,9 +57,8 @@ struct Inner {
     handle: Handle,
     /// The keyspace with users and roles.
     rules: Keyspace,
-    keyspaces: Vec<Keyspace>,
-    /// The position of the keyspace for each database number.
-    keyspace_indexes: Vec<usize>,
+    /// Access it with [`Inner::databases`].
+    databases: Mutex<Arc<Databases>>,
     passwords: Passwords,
     waiting: Waiting,
     slow: SlowLog,
@@ -67,12 +69,22 @@ struct Inner {
 }
 
 impl Inner {
-    fn keyspace_index(&self, database: u16) -> usize {
-        self.keyspace_indexes[usize::from(database)]
+    /// As of the newest catalog on this node.
+    fn databases(&self) -> Arc<Databases> {
+        let mut databases = self.databases.hold();
+        if databases.generation != self.handle.generation() {
+            *databases = Arc::new(Databases::of(&self.handle));
+        }
+        databases.clone()
+    }
+
+    /// The keyspace whose state the clients of a database see. If it has none, that is the default one.
+    fn shown(&self, database: u16) -> Keyspace {
+        self.databases().get(database).unwrap_or(&self.rules).clone()
     }
 
     fn count_refusal(&self, database: u16, cause: RefusalCause) {
-        self.keyspaces[self.keyspace_index(database)].count_refusals(cause, 1);
+        self.shown(database).count_refusals(cause, 1);
     }
 
     /// Another node's address for Redis clients, if it has one.
@@ -113,11 +125,13 @@ impl Inner {
     }
 
     fn usage(&self) -> Vec<ShardUsage> {
-        self.keyspaces.iter().flat_map(Keyspace::redis_usage).collect()
+        // Dropped keyspaces need memory, too.
+        let keyspaces = self.handle.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
+        keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
     }
 
     fn evicts(&self, database: u16) -> bool {
-        let eviction = self.handle.declarations().selected(database).and_then(|keyspace| keyspace.eviction());
+        let eviction = self.databases().get(database).and_then(|keyspace| keyspace.declaration().eviction());
         eviction.is_some_and(|eviction| eviction.policy.evicts())
     }
 }
@@ -129,36 +143,24 @@ fn visible_shards(keyspace: &Keyspace) -> Vec<ShardStatus> {
 }
 
 impl RedisStore {
-    /// The store of a node; `None` if no keyspace has Redis data. Checking a password costs `bcrypt_cost`, an exponent
+    /// The store of a node. Checking a password costs `bcrypt_cost`, an exponent
     /// of two.
-    ///
-    /// # Panics
-    /// If the node has no default keyspace.
     #[must_use]
-    pub fn new(handle: &Handle, bcrypt_cost: u32) -> Option<RedisStore> {
-        let keyspaces: Vec<Keyspace> =
-            handle.keyspaces().filter(|keyspace| keyspace.data() == Data::Redis).collect();
-        let declarations = handle.declarations();
-        let keyspace_index = |number| {
-            let name = &declarations.selected(number)?.name;
-            keyspaces.iter().position(|keyspace| keyspace.name() == name)
-        };
-        let keyspace_indexes: Vec<usize> = (0..DATABASES_MAX).map_while(keyspace_index).collect();
-        let rules = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
+    pub fn new(handle: &Handle, bcrypt_cost: u32) -> RedisStore {
+        let (rules, databases) = (handle.default_keyspace(), Mutex::new(Arc::new(Databases::of(handle))));
         let (passwords, waiting) = (Passwords::new(bcrypt_cost), Waiting::default());
         let handle = handle.clone();
         let inner = Inner {
             handle,
             rules,
-            keyspaces,
-            keyspace_indexes,
+            databases,
             passwords,
             waiting,
             slow: SlowLog::new(SLOW_CALL),
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
             redirects: AtomicUsize::new(0),
         };
-        (!inner.keyspace_indexes.is_empty()).then(|| RedisStore { inner: Arc::new(inner) })
+        RedisStore { inner: Arc::new(inner) }
     }
 
     /// Serves Redis clients on `listener` until `shutdown` completes.
@@ -195,10 +197,13 @@ impl RedisStore {
 impl RedisStore {
     /// Measures the memory regularly if there are caches. They also grow on a node without clients.
     pub(crate) async fn measure_for_caches(self, memory: Memory) {
-        if (0..DATABASES_MAX).any(|database| self.inner.evicts(database)) {
-            loop {
+        let mut generations = self.inner.handle.generations();
+        loop {
+            if (0..DATABASES_MAX).any(|database| self.inner.evicts(database)) {
                 memory.poll(|| self.usage());
                 tokio::time::sleep(Memory::INTERVAL).await;
+            } else if generations.changed().await.is_err() {
+                return;
             }
         }
     }
@@ -277,7 +282,7 @@ impl Store for RedisStore {
     }
 
     fn databases(&self) -> u16 {
-        u16::try_from(self.inner.keyspace_indexes.len()).expect("numbers have 16 bits")
+        DATABASES_MAX
     }
 
     async fn unblock(&self, client: u64) -> bool {
@@ -325,7 +330,7 @@ impl Store for RedisStore {
     }
 
     fn reports_changes(&self, database: u16) -> bool {
-        self.inner.keyspaces[self.inner.keyspace_index(database)].level().has_leader()
+        self.inner.shown(database).level().has_leader()
     }
 
     fn rules_revision(&self) -> u64 {
@@ -348,7 +353,8 @@ impl Store for RedisStore {
         let busy =
             |_| Reply::error("TRYAGAIN this node is already sending other dump files: try again later");
         let permit = self.inner.dumps.clone().try_acquire_owned().map_err(busy)?;
-        let keyspace = &self.inner.keyspaces[self.inner.keyspace_index(database)];
+        let keyspace = self.inner.handle.selected(database);
+        let keyspace = &keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
         let scratch = self.inner.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
         match dump(keyspace, scratch, || true).await {
             Ok(Exported { file, len_bytes }) => Ok(DumpFile { file, len_bytes, permit }),
@@ -368,17 +374,24 @@ impl Store for RedisStore {
     }
 
     fn is_cut_off(&self, database: u16) -> bool {
-        let (handle, keyspace) =
-            (&self.inner.handle, &self.inner.keyspaces[self.inner.keyspace_index(database)]);
+        let (handle, keyspace) = (&self.inner.handle, &self.inner.shown(database));
         handle.failure().borrow().is_some() || reach::lacks_leaders(handle, keyspace)
     }
 
     fn reads_without_leader(&self, database: u16) -> bool {
-        self.inner.keyspaces[self.inner.keyspace_index(database)].level() != Level::Linearizable
+        self.inner.shown(database).level() != Level::Linearizable
     }
 
     async fn info(&self, database: u16) -> Info {
-        let keyspace = &self.inner.keyspaces[self.inner.keyspace_index(database)];
+        if self.inner.databases().keyspaces.is_empty() {
+            // A new cluster gets its keyspaces right after its first leader.
+            let _ = tokio::time::timeout(
+                self.inner.handle.timing().election_max,
+                self.inner.handle.sync_catalog(),
+            )
+            .await;
+        }
+        let (keyspace, all) = (&self.inner.shown(database), self.inner.databases());
         let has_leader = keyspace.level().has_leader();
         let shards = visible_shards(keyspace);
         let shard = |(shard, status): (usize, &ShardStatus)| ShardInfo {
@@ -391,18 +404,17 @@ impl Store for RedisStore {
             Durability::Disk => Synced::First,
             Durability::Memory => Synced::Soon,
         };
-        let sizes: Vec<_> = self.inner.keyspaces.iter().map(Keyspace::database_sizes).collect();
-        let size = |(number, keyspace_index): (u16, &usize)| {
-            let size = sizes[*keyspace_index].get(usize::from(number)).filter(|size| size.keys > 0)?;
+        let sizes: Vec<_> = all.keyspaces.iter().map(Keyspace::database_sizes).collect();
+        let size = |number: u16| {
+            let size = sizes.get(all.index(number))?.get(usize::from(number)).filter(|size| size.keys > 0)?;
             Some(DatabaseInfo { number, keys: size.keys as u64, expiring: size.expiring as u64 })
         };
-        let databases = (0..).zip(&self.inner.keyspace_indexes).filter_map(size).collect();
-        let statuses: Vec<RedisStatus> = self.inner.keyspaces.iter().map(Keyspace::redis_status).collect();
+        let databases = (0..DATABASES_MAX).filter_map(size).collect();
+        let statuses: Vec<RedisStatus> = all.keyspaces.iter().map(Keyspace::redis_status).collect();
         let total = |count: fn(&RedisStatus) -> u64| statuses.iter().map(count).sum();
         let hits = total(|status| status.lookups.hits);
         let lookups = Lookups { hits, misses: total(|status| status.lookups.misses) };
-        let evictions =
-            (0..DATABASES_MAX).map(|number| self.inner.handle.declarations().selected(number)?.eviction());
+        let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
         let topics = |kind| self.broker(|broker| broker.topics(kind).count());
         Info {
             node: self.inner.handle.name().to_owned(),

@@ -5,9 +5,8 @@
 //! each response. So they are recorded only from the moment when the client requests a token: before that, it cannot
 //! continue on another node. **Invariant.** What was seen never shrinks.
 
-use super::Inner;
 use crate::session::{self, Seen};
-use quorate_driver::{Keyspace, RequestFailure, SeenUpdates};
+use quorate_driver::{Handle, Keyspace, RequestFailure, SeenUpdates};
 use quorate_node::declaration::Level;
 use quorate_types::LogIndex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +32,28 @@ impl SeenKeyspaces {
             has_token: false,
             used: BTreeSet::new(),
             resumed: Seen::default(),
+        }
+    }
+
+    /// The list of keyspaces has changed. What was seen of those that are gone is forgotten.
+    pub fn rearrange(&mut self, before: &[Keyspace], now: &[Keyspace]) {
+        let moved = |position: usize| now.iter().position(|keyspace| keyspace.id() == before[position].id());
+        let positions = std::mem::replace(&mut self.positions, vec![LogIndex(0); now.len()]);
+        for (position, seen) in positions.into_iter().enumerate() {
+            moved(position).into_iter().for_each(|position| self.positions[position] = seen);
+        }
+        let updates = std::mem::take(&mut self.updates).into_iter();
+        self.updates = updates.filter_map(|(position, updates)| Some((moved(position)?, updates))).collect();
+        self.used = self.used.iter().filter_map(|position| moved(*position)).collect();
+        for (position, keyspace) in now.iter().enumerate() {
+            // The token of the session can be newer than the catalog of this node was.
+            if before.iter().all(|known| known.name() != keyspace.name()) {
+                self.positions[position] =
+                    self.positions[position].max(self.resumed.position(keyspace.name()));
+                if let Some(updates) = self.resumed.updates(keyspace.name()) {
+                    session::merge(self.updates.entry(position).or_default(), updates);
+                }
+            }
         }
     }
 
@@ -83,10 +104,10 @@ impl SeenKeyspaces {
     }
 
     /// The session continues another one, which has seen this.
-    pub fn resume(&mut self, store: &Inner, seen: &Seen) {
+    pub fn resume(&mut self, handle: &Handle, keyspaces: &[Keyspace], seen: &Seen) {
         self.has_token = true;
-        store.handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.name(), seen));
-        for (position, keyspace) in store.keyspaces.iter().enumerate() {
+        handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.name(), seen));
+        for (position, keyspace) in keyspaces.iter().enumerate() {
             self.note_position(position, seen.position(keyspace.name()));
             if let Some(updates) = seen.updates(keyspace.name()) {
                 self.note_updates(position, updates);

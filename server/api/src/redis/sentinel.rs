@@ -16,7 +16,7 @@ const CHANNEL: Bytes = Bytes::from_static(b"+switch-master");
 pub(super) async fn announce_leaders(store: Arc<Inner>) {
     let mut last: Option<Address> = None;
     loop {
-        let nodes = store.nodes(&visible_shards(&store.keyspaces[store.keyspace_index(0)]));
+        let nodes = store.nodes(&visible_shards(&store.shown(0)));
         if let Some(new) = sentinel_master(&nodes).map(|master| master.address.clone())
             && last.as_ref() != Some(&new)
         {

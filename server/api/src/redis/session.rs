@@ -1,6 +1,7 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
 use super::Inner;
+use super::databases::{self, Databases};
 use super::own_shards::own_shards;
 use super::rights::{self, Rules};
 use super::seen::SeenKeyspaces;
@@ -8,7 +9,7 @@ use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use crate::session::Seen;
 use quorate_driver::{Keyspace, RedisOptions, ReplyBudget, RequestFailure, RoutedResponse};
 use quorate_kv::{Auth, By};
-use quorate_node::declaration::Level;
+use quorate_node::declaration::{DATABASES_MAX, Level};
 use quorate_redis_data::pubsub::Topic;
 use quorate_redis_data::{Command, Request, ResourceLimit, Response, Watched};
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Login, Quorum, Session};
@@ -31,6 +32,8 @@ pub struct RedisSession {
     login: Option<Login>,
     /// The number of login attempts that have not succeeded, for [`Claim`].
     login_attempts: AtomicU64,
+    /// As of the last request. `seen` refers to the positions of its keyspaces.
+    databases: Arc<Databases>,
     seen: SeenKeyspaces,
     /// The client's quorum, which overrides the declared one in keyspaces without a leader.
     quorum: Quorum,
@@ -47,7 +50,8 @@ impl RedisSession {
 
     /// A session for this user, and for a client that never blocks.
     pub(super) fn of(store: Arc<Inner>, user: Option<&str>) -> RedisSession {
-        let seen = SeenKeyspaces::new(store.keyspaces.len());
+        let databases = store.databases();
+        let seen = SeenKeyspaces::new(databases.keyspaces.len());
         let login = user.and_then(|name| login(store.rules.local_view().auth(), name));
         RedisSession {
             store,
@@ -55,6 +59,7 @@ impl RedisSession {
             address: Ipv4Addr::UNSPECIFIED.into(),
             login,
             login_attempts: AtomicU64::new(0),
+            databases,
             seen,
             quorum: Quorum::default(),
             max_staleness: None,
@@ -84,13 +89,51 @@ impl RedisSession {
 
     /// What the session has seen of a database, if its keyspace has no leader and other nodes may lack any of it.
     pub(crate) fn seen_updates(&self, database: u16) -> Seen {
-        let keyspace_index = self.store.keyspace_index(database);
-        self.seen.of_leaderless(keyspace_index, self.store.keyspaces[keyspace_index].name())
+        let keyspace_index = self.databases.index(database);
+        let name = self.databases.get(database).map_or("", Keyspace::name);
+        self.seen.of_leaderless(keyspace_index, name)
     }
 
     /// The session continues another one, which has seen this.
     pub(crate) fn resume_from(&mut self, seen: &Seen) {
-        self.seen.resume(&self.store, seen);
+        self.follow_catalog();
+        self.seen.resume(&self.store.handle, &self.databases.keyspaces, seen);
+    }
+
+    /// Uses the newest catalog of this node.
+    fn follow_catalog(&mut self) {
+        if self.databases.generation != self.store.handle.generation() {
+            let before = std::mem::replace(&mut self.databases, self.store.databases());
+            self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
+        }
+    }
+
+    /// Whether the catalog of this node may be too old to decide which keyspace gets `request`.
+    fn needs_catalog(&self, request: &Request) -> bool {
+        // Database 0 changes hands only when all members know it.
+        self.databases.at_risk(request) > 1
+            || request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
+    }
+
+    async fn update_catalog(&mut self, request: &Request) -> Result<(), RequestFailure> {
+        if request.commands().iter().any(|command| self.databases.get(command.database()).is_none()) {
+            self.store.handle.sync_catalog().await?;
+        } else {
+            self.are_still_selected(self.databases.at_risk(request)).await?;
+        }
+        self.follow_catalog();
+        Ok(())
+    }
+
+    /// Whether the databases with these bits are still in the keyspaces that this session knows.
+    async fn are_still_selected(&self, bits: u16) -> Result<bool, RequestFailure> {
+        for number in databases::numbers(bits) {
+            let Some(keyspace) = self.databases.get(number) else { continue };
+            if !self.store.handle.is_still_selected(number, keyspace).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Executes a request in one keyspace, which shows at least what the session has seen there.
@@ -99,8 +142,9 @@ impl RedisSession {
         keyspace_index: usize,
         request: Request,
     ) -> Result<Response, CommandFailure> {
-        let keyspace = &self.store.keyspaces[keyspace_index];
-        let (level, is_read) = (keyspace.level(), request.is_read());
+        let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
+        let (level, is_read, at_risk) =
+            (keyspace.level(), request.is_read(), self.databases.at_risk(&request));
         let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
         let max_staleness = self.max_staleness.filter(|_| is_read);
         if max_staleness.is_some() && !level.has_leader() {
@@ -129,6 +173,12 @@ impl RedisSession {
             self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
         }
         let RoutedResponse { mut body, seen, failures } = response.map_err(explain)?;
+        let may_have_moved =
+            at_risk > 1 || at_risk > 0 && self.databases.generation != self.store.handle.generation();
+        if may_have_moved && Box::pin(self.are_still_selected(at_risk)).await != Ok(true) {
+            // The write may be in a database that another keyspace hides now.
+            return Err(RequestFailure::TimedOut.into());
+        }
         self.seen.note_position(keyspace_index, seen);
         if let Response::Replies(replies) = &mut body {
             failures.into_iter().for_each(|(position, failure)| replies[position] = explain(failure).reply());
@@ -146,10 +196,12 @@ impl RedisSession {
             self.store.count_refusal(command.database(), quorate_node::RefusalCause::Disk);
             return Err(CommandFailure::DiskAlmostFull.reply());
         }
-        let keyspace_index = |number| self.store.keyspace_indexes.get(usize::try_from(number).ok()?);
-        let here = self.store.keyspace_index(command.database());
+        let keyspace_index = |number| {
+            Some(self.databases.index(u16::try_from(number).ok().filter(|number| *number < DATABASES_MAX)?))
+        };
+        let here = self.databases.index(command.database());
         match command.other_database().and_then(keyspace_index) {
-            Some(there) if *there != here => Err(Reply::error(
+            Some(there) if there != here => Err(Reply::error(
                 "ERR that database is in another keyspace: read the value and write it there instead",
             )),
             _ => Ok(()),
@@ -161,7 +213,7 @@ impl RedisSession {
         // A command is refused later, and must count only once.
         let lacks_space = command.spec().may_take_memory() && self.store.handle.disk_is_low();
         !lacks_space
-            && self.store.keyspace_index(command.database()) == keyspace_index
+            && self.databases.index(command.database()) == keyspace_index
             && self.admit(rules, command).is_ok()
     }
 
@@ -172,7 +224,7 @@ impl RedisSession {
         rules: &Rules<'_>,
         commands: Vec<Command>,
     ) -> Result<Response, CommandFailure> {
-        let keyspace_index = self.store.keyspace_index(commands.first().map_or(0, Command::database));
+        let keyspace_index = self.databases.index(commands.first().map_or(0, Command::database));
         if commands.iter().all(|command| self.is_for(keyspace_index, rules, command)) {
             return self.execute_in(keyspace_index, Request::Commands(commands)).await;
         }
@@ -186,7 +238,7 @@ impl RedisSession {
                 replies.push(refusal);
                 continue;
             }
-            let keyspace_index = self.store.keyspace_index(first.database());
+            let keyspace_index = self.databases.index(first.database());
             let mut chunk = vec![first];
             while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, rules, next)) {
                 chunk.push(next);
@@ -227,8 +279,8 @@ impl RedisSession {
             return Ok(Response::Replies(vec![refusal]));
         }
         let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
-        let mut keyspace_indexes = databases.map(|database| self.store.keyspace_index(database));
-        let keyspace_index = keyspace_indexes.next().unwrap_or(0);
+        let mut keyspace_indexes = databases.map(|database| self.databases.index(database));
+        let keyspace_index = keyspace_indexes.next().unwrap_or(self.databases.index(0));
         if keyspace_indexes.any(|other| other != keyspace_index) {
             let text = "ERR a transaction cannot use databases of different keyspaces";
             return Ok(Response::Replies(vec![Reply::error(text)]));
@@ -277,7 +329,9 @@ impl Session for RedisSession {
     }
 
     fn leader_elsewhere(&self, (database, key): (u16, &Bytes), is_read: bool) -> Option<Address> {
-        let keyspace = self.store.keyspaces[self.store.keyspace_index(database)].route(key);
+        let is_current = self.databases.generation == self.store.handle.generation();
+        let newest = (!is_current).then(|| self.store.databases());
+        let keyspace = newest.as_ref().unwrap_or(&self.databases).get(database)?.route(key);
         let may_be_stale = keyspace.level() != Level::Linearizable || self.max_staleness.is_some();
         if is_read && may_be_stale {
             return None;
@@ -316,11 +370,11 @@ impl Session for RedisSession {
     }
 
     async fn wait_for_replicas(&mut self, database: u16, copies: usize, timeout: Option<Duration>) -> usize {
-        let keyspace_index = self.store.keyspace_index(database);
+        let keyspace_index = self.databases.index(database);
         let until = timeout.map(|timeout| Instant::now() + timeout);
         loop {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-            let keyspace = &self.store.keyspaces[keyspace_index];
+            let Some(keyspace) = self.databases.keyspaces.get(keyspace_index) else { return 0 };
             let copied = keyspace.wait_for_replicas(self.seen.position(keyspace_index), copies, left).await;
             let is_over = left.is_some_and(|left| left.is_zero()) || keyspace.level().has_leader();
             match copied {
@@ -340,7 +394,8 @@ impl Session for RedisSession {
     }
 
     async fn token(&mut self) -> Result<Bytes, CommandFailure> {
-        let seen = self.seen.for_token(&self.store.keyspaces).await?;
+        self.follow_catalog();
+        let seen = self.seen.for_token(&self.databases.keyspaces).await?;
         Ok(Bytes::copy_from_slice(seen.token(self.store.handle.cluster_id()).as_bytes()))
     }
 
@@ -358,10 +413,14 @@ impl Session for RedisSession {
         }
         if let Request::Requeue { command, .. } = &request {
             // This needs no permission: the user may have lost it, and must not keep what was taken.
-            return self.execute_in(self.store.keyspace_index(command.database()), request).await;
+            return self.execute_in(self.databases.index(command.database()), request).await;
         }
         while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
             tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
+        }
+        self.follow_catalog();
+        if self.needs_catalog(&request) {
+            Box::pin(self.update_catalog(&request)).await?;
         }
         let view = self.store.rules.local_view();
         let rules = Rules { view: &view, by: self.by(view.auth())? };
@@ -369,8 +428,7 @@ impl Session for RedisSession {
             Request::Commands(commands) => self.execute_commands(&rules, commands).await,
             Request::Watch(keys) => {
                 rules.may_watch(keys.iter().map(|(_, key)| key))?;
-                let keyspace_index =
-                    keys.first().map_or(0, |(database, _)| self.store.keyspace_index(*database));
+                let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
                 self.execute_in(keyspace_index, Request::Watch(keys)).await
             }
             Request::Transaction { watched, commands } => {

@@ -170,9 +170,9 @@ async fn streams_that_need_a_leader_end_without_one() {
     }
 }
 
-/// The new node does not declare the keyspace `catalogue`, so it never has its data.
+/// The configuration of the new node does not declare the keyspace `catalogue`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_a_keyspace_replaces_nobody() {
+async fn a_new_member_gets_its_keyspaces_from_the_catalog() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start().await;
     cluster.leader().await;
@@ -200,10 +200,9 @@ async fn a_member_without_a_keyspace_replaces_nobody() {
 
     let remove = |id: NodeId| pb::MemberRemoveRequest { id: id.0, ..Default::default() };
     let old = cluster.nodes[2].0.handle().node_id();
-    let refused = client.member_remove(remove(old)).await.unwrap_err();
-    let expect = "member \"d\" does not declare the keyspace \"catalogue\"";
-    assert!(refused.message().contains(expect), "{refused}");
-    client.member_remove(remove(new.id)).await.unwrap();
+    let mut status = node.handle().find_keyspace("catalogue").await.unwrap().unwrap().status();
+    status.wait_for(|status| status.members.is_voter(new.id) && !status.members.is_joint()).await.unwrap();
+    drop(status);
     client.member_remove(remove(old)).await.unwrap();
     cluster.nodes.push((node, front));
     cluster.close().await;

@@ -46,7 +46,15 @@ async fn invalid_paths_and_options_are_refused() {
         let response = send(fixture.front.address, line, "", "").await;
         assert_eq!(response.status, status, "{line}: {}", response.body);
     };
-    check("GET /v1/keyspaces/my-carts", 404).await;
+    check("GET /v1/keyspaces/my-carts/unknown", 404).await;
+    check("GET /v1/keyspaces/missing", 404).await;
+    check("GET /v1/keyspaces/my-carts/drop", 405).await;
+    check("POST /v1/keyspaces/my-carts/drop?keep_s=0", 400).await;
+    check("POST /v1/keyspaces/my-carts/drop?id=7", 404).await;
+    check("POST /v1/keyspaces/my-carts/alter?id=7", 409).await;
+    check("POST /v1/keyspaces/default/drop", 400).await;
+    check("POST /v1/keyspaces", 400).await;
+    check("GET /v1/keyspaces/my-carts", 200).await;
     check("GET /v1/keyspaces/my-carts/keys/", 404).await;
     check("GET /v1/keyspaces/my-carts/keys/a?reads=0", 400).await;
     check("PUT /v1/keyspaces/my-carts/keys/a?writes=1", 200).await;
@@ -183,7 +191,7 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     assert!(has_default(&token));
     let (token, _) = http("PUT /v1/keyspaces/my-carts/keys/a", &token).await;
     assert!(has_default(&token));
-    let redis = RedisStore::new(fixture.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(fixture.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let client = |id| quorate_redis_server::Client {
         id,

@@ -195,7 +195,7 @@ async fn send_in(session: &mut RedisSession, database: u16, line: &str) -> Reply
 #[tokio::test]
 async fn a_leaderboard_with_shards_replies_like_others() {
     let fixture = Fixture::with(KEYSPACES).await;
-    let redis = RedisStore::new(fixture.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(fixture.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let mut session = redis.session(&Client {
         id: 1,

@@ -28,7 +28,7 @@ fn start_nodes() -> Vec<(Running, RedisStore)> {
             ..NodeConfig::default()
         });
         let node = node.unwrap();
-        let store = RedisStore::new(node.handle(), 4).unwrap();
+        let store = RedisStore::new(node.handle(), 4);
         (node, store)
     };
     members.iter().map(node).collect()

@@ -18,12 +18,11 @@ const BACKUP_S: u64 = 2 * DAY_S;
 /// A node needs more if many clients connect. It logs a warning below the same limit.
 const OPEN_FILES_MIN: u64 = 8192;
 
-pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
+pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     for (name, status) in &cluster.statuses {
         out.extend([certificate(cluster, name, status), open_files(name, status)].into_iter().flatten());
     }
     out.extend(cluster.members.keys().filter_map(|name| clock(cluster, name)));
-    out.extend(keyspaces.iter().filter_map(|keyspace| declarations(cluster, keyspace.name)));
     out.extend([versions(cluster), access_control(cluster), backups(cluster)].into_iter().flatten());
 }
 
@@ -101,23 +100,6 @@ fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
     .since(since_s)
     .impact("What is new in the newest version stays off until all nodes have it.")
     .fix("apt-get install ./quorate_*.deb && systemctl restart quorate", "on one node after the other");
-    Some(finding)
-}
-
-fn declarations(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
-    let (lines, since_s) = difference(cluster, |status| match status.keyspace(name) {
-        Some(keyspace) => format!("\"{}\"", keyspace.declaration.canonical_line()),
-        None => "missing".to_owned(),
-    })?;
-    let problem = format!("The nodes declare the keyspace {name} differently: {lines}.");
-    let finding = Finding::new(Kind::DeclarationsDiffer, Severity::Warning, problem)
-        .keyspace(name)
-        .since(since_s)
-        .impact("What clients can rely on depends on the node that they use.")
-        .fix(
-            "systemctl restart quorate",
-            "after you have copied the [[keyspace]] sections from a node that is right",
-        );
     Some(finding)
 }
 

@@ -3,7 +3,7 @@
 use super::{GB, NOW_S, PLAYERS, World, name};
 use crate::status::{CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause};
 use crate::{Kind, Unreached, assess};
-use quorate_node::declaration::{Level, MemorySize};
+use quorate_node::declaration::MemorySize;
 use std::collections::BTreeSet;
 
 const DAY_S: u64 = 86_400;
@@ -101,11 +101,6 @@ const CASES: &[Case] = &[
     (|world| world.node(1).members[1].clock_ahead_ms = Some(2_500), ""),
     (|world| world.node(2).version = "1.1.0".to_owned(), "note versions-differ"),
     (|world| (age(world, DAY_S), world.node(2).version = "1.1.0".to_owned()).0, "warning versions-differ"),
-    (
-        |world| world.node(2).keyspaces[1].declaration.level = Level::Sequential,
-        "warning declarations-differ players",
-    ),
-    (|world| world.node(2).keyspaces.truncate(1), "warning declarations-differ players"),
     (|world| world.node(2).is_exposed = true, "note access-control-off"),
     (|world| world.node(2).connections.open_files_max = Some(1024), "note open-files n2"),
     (|world| world.node(2).connections.open = 950, "warning too-many-connections n2"),
@@ -154,7 +149,10 @@ fn limit_players(world: &mut World, max_bytes: u64) {
 }
 
 fn full_cache(world: &mut World) {
-    *world = World::new(3, &["cache linearizable disk redis eviction allkeys-lru maxmemory 900"]);
+    *world = World::new(
+        3,
+        &["cache level = 'linearizable', data = 'redis', eviction = 'allkeys-lru', maxmemory = 900"],
+    );
     for node in 1..=3 {
         world.replica(node, 1).can_evict = true;
         (world.node(node).memory.max_bytes, world.node(node).memory.is_full) = (Some(GB), true);
@@ -217,7 +215,8 @@ fn each_kind_has_a_case_whole_sentences_and_a_section_in_the_guide() {
 #[test]
 fn one_cause_gives_one_finding_among_thirty_nodes() {
     let check = |fault: fn(&mut World), expect: &str| {
-        let mut world = World::new(30, &["players linearizable disk redis replicas 3 groups 200"]);
+        let mut world =
+            World::new(30, &["players level = 'linearizable', data = 'redis', replicas = 3, shards = 200"]);
         fault(&mut world);
         assert_eq!(world.findings(), expect);
     };

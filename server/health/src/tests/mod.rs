@@ -14,8 +14,8 @@ use quorate_node::declaration::{Data, Keyspace};
 
 const NOW_S: u64 = 1_800_000_000;
 const GB: u64 = 1_000_000_000;
-const DEFAULT: &str = "default linearizable disk";
-const PLAYERS: &str = "players linearizable disk redis replicas 3 groups 6";
+const DEFAULT: &str = "default level = 'linearizable'";
+const PLAYERS: &str = "players level = 'linearizable', data = 'redis', replicas = 3, shards = 6";
 
 /// Nodes are numbered from 1. Shard `s` is led by node `s + 1`, and kept by that one and the next ones.
 #[derive(Clone)]
@@ -48,7 +48,9 @@ fn shard(me: &str, voters: Vec<String>, has_leader: bool) -> ShardStatus {
 }
 
 fn keyspace(me: &str, nodes: usize, line: &str) -> KeyspaceStatus {
-    let declaration = Keyspace::of_canonical_line(line).unwrap();
+    let (name_of_keyspace, settings) = line.split_once(' ').unwrap();
+    let file = format!("keyspace = [{{ name = {name_of_keyspace:?}, {settings} }}]");
+    let declaration = Keyspace::parse_all(&file).unwrap().remove(0);
     let replicas = declaration.replicas.map_or(nodes, usize::from).min(nodes);
     let voters = |first: usize| (first..first + replicas).map(|at| name(at % nodes + 1)).collect();
     let shards = 0..declaration.shards().len();

@@ -2,8 +2,8 @@
 
 use super::{PLAYERS, World, name};
 
-const CAUSAL: &str = "carts causal disk redis";
-const EVENTUAL: &str = "visits eventual disk redis replicas 3 shards 6";
+const CAUSAL: &str = "carts level = 'causal', data = 'redis'";
+const EVENTUAL: &str = "visits level = 'eventual', data = 'redis', replicas = 3, shards = 6";
 
 #[test]
 fn a_keyspace_can_lose_what_its_weakest_shard_can() {

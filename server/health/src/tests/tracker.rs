@@ -129,3 +129,25 @@ fn a_restarted_follower_catches_up_even_if_its_status_is_missing() {
     assert_eq!(node.run(19, |_| {}), "+note member-catching-up n3 default; -node-restarting");
     assert_eq!(node.run(1, |_| {}), "+warning member-lags n3 default; -member-catching-up");
 }
+
+#[test]
+fn keyspaces_come_and_go() {
+    let mut node = Node::new();
+    node.run(20, |counters| counters.keyspaces[0].requests[0] += 5);
+    let mut new = node.status.keyspaces[0].clone();
+    (new.name, new.shards[0].requests_per_s) = ("added".to_owned(), 0);
+    node.status.keyspaces.insert(0, new);
+    node.counters
+        .keyspaces
+        .insert(0, KeyspaceCounters { requests: vec![900], ..KeyspaceCounters::default() });
+    let rates =
+        |node: &Node| node.status.keyspaces.iter().map(|of| of.shards[0].requests_per_s).collect::<Vec<_>>();
+    node.tracker.complete(&mut node.status);
+    assert_eq!(rates(&node), [0, 5]);
+    node.run(1, |counters| counters.keyspaces[1].requests[0] += 5);
+    assert_eq!(rates(&node), [0, 5]);
+    node.status.keyspaces.remove(0);
+    node.counters.keyspaces.remove(0);
+    node.run(1, |counters| counters.keyspaces[0].requests[0] += 5);
+    assert_eq!(rates(&node), [5]);
+}

@@ -83,6 +83,11 @@ pub struct MergedData {
 }
 
 impl MergedData {
+    /// The keyspace has another level now.
+    pub fn set_level(&mut self, level: &'static str) {
+        self.level = level;
+    }
+
     /// An empty replica. `level` is the declared consistency level, for error messages.
     ///
     /// # Panics

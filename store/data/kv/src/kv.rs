@@ -234,6 +234,11 @@ impl Kv {
         AuthChange { auth: &mut self.indexes.auth, rows: &mut self.store.rows }
     }
 
+    /// Sets the list of a store that is restored from a backup. The next [`Kv::commit`] stores it.
+    pub fn import_members(&mut self, list: quorate_membership::Members) {
+        members::replace(&mut self.indexes.members, &mut self.store.rows, list);
+    }
+
     pub(crate) fn import_lease(&mut self, id: LeaseId, granted_ttl_s: i64, remaining_ttl_s: i64) {
         self.indexes.leases.add(&mut self.store, id, granted_ttl_s, remaining_ttl_s);
     }

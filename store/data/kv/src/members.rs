@@ -24,11 +24,18 @@ pub(crate) fn apply(
     command: &MemberCommand,
 ) -> Result<Outcome, Refusal> {
     let list = members.apply(command).map_err(Refusal::Members)?;
-    let before = members.rows_unlike(&list);
+    replace(members, rows, list);
+    Ok(Outcome::Members(members.clone()))
+}
+
+pub(crate) fn replace(members: &mut Arc<Members>, rows: &mut StagedRows, list: Members) {
+    let mut before = members.rows_unlike(&list);
     for (key, row) in list.rows_unlike(members) {
-        let old = before.get(&key).map(|old| &old[..]);
-        rows.replace(row::META, key, old, Some(row));
+        let old = before.remove(&key);
+        rows.replace(row::META, key, old.as_deref(), Some(row));
+    }
+    for (key, old) in before {
+        rows.replace(row::META, key, Some(&old), None);
     }
     *members = Arc::new(list);
-    Ok(Outcome::Members(members.clone()))
 }

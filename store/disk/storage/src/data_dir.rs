@@ -4,24 +4,22 @@
 //! that starts with another node's log can vote twice. So a directory is locked while it is open, and a small file with
 //! a checksum identifies its owner. Any other node is rejected before it has changed anything.
 //!
-//! **Invariant:** once written, the identity never changes, except for the declarations and the bootstrap record.
+//! **Invariant:** once written, the identity never changes, except for the bootstrap record.
 //!
 //! ```text
 //! identity file     offset  bytes
 //!                        0      8  "QUORDIR\n"
 //!                        8      4  format version, little endian; its meaning never changes
 //!                       12      4  CRC-32C of all bytes from 16 on
-//!                       16      …  cluster id, node id (varints), name, declarations (varint length, UTF-8)
+//!                       16      …  cluster id, node id (varints), name (varint length, UTF-8)
 //!                                  the bootstrap record, as `bootstrap_record` has it
 //! ```
 
 use crate::bootstrap_record::BootstrapRecord;
 use crate::disk::{Disk, DiskError, DiskLock, read_file, replace_file};
-use crate::gaps::Gaps;
 use quorate_table::REPLACE_MEMBER;
 use quorate_types::codec::{Codec, DecodeError, Reader};
-use quorate_types::{Bytes, ClusterId, GroupId, NodeId, Term};
-use std::collections::BTreeMap;
+use quorate_types::{Bytes, ClusterId, NodeId};
 use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 8] = b"QUORDIR\n";
@@ -46,8 +44,6 @@ pub struct Identity {
     pub node: NodeId,
     /// The name of the member.
     pub name: String,
-    /// The keyspace declarations that the data was written with, as text that only the caller interprets.
-    pub declarations: String,
     /// The progress of the cluster's first start.
     pub bootstrap: BootstrapRecord,
 }
@@ -57,8 +53,6 @@ pub struct Identity {
 pub struct DataDir {
     path: PathBuf,
     identity: Option<Identity>,
-    /// The record of possible gaps that this run has written.
-    gaps: Option<Gaps>,
     _lock: DiskLock,
 }
 
@@ -81,7 +75,7 @@ impl DataDir {
                 None
             }
         };
-        Ok(DataDir { path: dir(), identity, gaps: None, _lock: lock })
+        Ok(DataDir { path: dir(), identity, _lock: lock })
     }
 
     /// The identity; `None` for a new directory.
@@ -90,8 +84,7 @@ impl DataDir {
         self.identity.as_ref()
     }
 
-    /// Writes `identity` to a new directory, durably. For an existing one, checks that cluster, node and name match;
-    /// its declarations are not changed.
+    /// Writes `identity` to a new directory, durably. For an existing one, checks that cluster, node and name match.
     ///
     /// # Errors
     /// [`DataDirError`]; the directory is unchanged.
@@ -112,18 +105,6 @@ impl DataDir {
         Ok(())
     }
 
-    /// Replaces the declarations, durably.
-    ///
-    /// # Errors
-    /// [`DataDirError`]; the directory has the old or the new declarations.
-    ///
-    /// # Panics
-    /// If the directory has no identity yet.
-    pub fn set_declarations(&mut self, disk: &dyn Disk, declarations: &str) -> Result<(), DataDirError> {
-        let own = self.identity.clone().expect("an established directory");
-        self.write(disk, Identity { declarations: declarations.to_owned(), ..own })
-    }
-
     /// Replaces the bootstrap record, durably.
     ///
     /// # Errors
@@ -134,40 +115,6 @@ impl DataDir {
     pub fn set_bootstrap(&mut self, disk: &dyn Disk, bootstrap: BootstrapRecord) -> Result<(), DataDirError> {
         let own = self.identity.clone().expect("an established directory");
         self.write(disk, Identity { bootstrap, ..own })
-    }
-
-    /// The last run's record of logs that are acknowledged before they are synced.
-    ///
-    /// # Errors
-    /// [`DataDirError::Disk`].
-    pub fn gaps(&self, disk: &dyn Disk) -> Result<Gaps, DataDirError> {
-        Ok(Gaps::read(disk, &self.path)?)
-    }
-
-    /// Records, durably, that such logs are written from now on, and from which term on each is complete. Does nothing
-    /// without such logs.
-    ///
-    /// # Errors
-    /// [`DataDirError::Disk`]; the directory has the old or the new record.
-    pub fn begin(
-        &mut self,
-        disk: &dyn Disk,
-        complete_since: BTreeMap<GroupId, Term>,
-    ) -> Result<(), DataDirError> {
-        if !complete_since.is_empty() {
-            let gaps = Gaps::running(complete_since);
-            gaps.write(disk, &self.path)?;
-            self.gaps = Some(gaps);
-        }
-        Ok(())
-    }
-
-    /// Records a clean shutdown: everything acknowledged is on disk. Closes the directory.
-    ///
-    /// # Errors
-    /// [`DataDirError::Disk`]; the next run may assume that this one did not shut down cleanly.
-    pub fn end(self, disk: &dyn Disk) -> Result<(), DataDirError> {
-        Ok(self.gaps.as_ref().map_or(Ok(()), |gaps| gaps.after_end().write(disk, &self.path))?)
     }
 
     /// The directories of the log and the tables in the data directory `path`. Each may be on its own disk.
@@ -199,7 +146,6 @@ fn encode(identity: &Identity) -> Vec<u8> {
     let mut file = vec![0; HEADER_BYTES];
     (identity.cluster, identity.node).encode(&mut file);
     identity.name.encode(&mut file);
-    identity.declarations.encode(&mut file);
     identity.bootstrap.encode(&mut file);
     let crc = crc32c::crc32c(&file[HEADER_BYTES..]);
     file[..8].copy_from_slice(MAGIC);
@@ -228,10 +174,10 @@ fn decode(dir: &Path, file: &[u8]) -> Result<Identity, DataDirError> {
 fn decode_body(body: Bytes) -> Result<Identity, DecodeError> {
     let mut reader = Reader::new(body);
     let (cluster, node) = reader.read()?;
-    let (name, declarations) = reader.read()?;
+    let name = reader.read()?;
     let bootstrap = reader.read()?;
     reader.finish()?;
-    Ok(Identity { cluster, node, name, declarations, bootstrap })
+    Ok(Identity { cluster, node, name, bootstrap })
 }
 
 /// Why a data directory cannot be used.

@@ -6,7 +6,7 @@
 //! unclean shutdown.
 //!
 //! ```text
-//! gaps file   `runs` or `ended`, then one line `GROUP TERM` for each such log
+//! gaps file   `runs` or `ended`, then one line `GROUP TERM memory` or `GROUP TERM disk` for each such log
 //! ```
 
 use crate::disk::{Disk, DiskError, read_file, replace_file};
@@ -16,100 +16,84 @@ use std::fmt::Write;
 use std::path::Path;
 
 const GAPS_FILE: &str = "gaps";
-const RUNS: &str = "runs";
-const ENDED: &str = "ended";
+/// The words for false and true.
+const ENDED: [&str; 2] = ["runs", "ended"];
+const IN_MEMORY: [&str; 2] = ["disk", "memory"];
 
-/// The known state of the logs that are acknowledged before they are synced.
+/// The known state of the logs that are, or were, acknowledged before they are synced.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Gaps {
-    ended: bool,
-    /// From which term on each log is complete; 0 if it never had a gap.
-    complete_since: BTreeMap<GroupId, Term>,
+    /// Whether the run shut down cleanly: everything that it acknowledged is on disk.
+    pub ended: bool,
+    pub logs: BTreeMap<GroupId, Gap>,
+}
+
+/// The state of one log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Gap {
+    /// From which term on the log is complete; 0 if it never had a gap.
+    pub complete_since: Term,
+    /// Whether entries are acknowledged before they are synced, so that a crash leaves a new gap.
+    pub is_in_memory: bool,
 }
 
 impl Gaps {
-    /// Whether the log of `group` was acknowledged before it was synced when the last run started, or may have had a
-    /// gap then.
-    #[must_use]
-    pub fn has(&self, group: GroupId) -> bool {
-        self.complete_since.contains_key(&group)
+    /// The record in the data directory `dir`; `None` if no run has written one.
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Gaps>, DiskError> {
+        let content = read_file(disk, &dir.join(GAPS_FILE))?;
+        Ok(content.map(|content| str::from_utf8(&content).ok().and_then(parse).unwrap_or_default()))
     }
 
-    /// Whether the last run shut down cleanly.
-    #[must_use]
-    pub fn ended(&self) -> bool {
-        self.ended
-    }
-
-    /// From which term on the log of `group` was complete when the last run started; 0 if unknown.
-    #[must_use]
-    pub fn noted(&self, group: GroupId) -> Term {
-        self.complete_since.get(&group).copied().unwrap_or_default()
-    }
-
-    /// From which term on the log of `group`, whose current term is `term`, is complete: a later term if entries may be
-    /// missing now.
-    #[must_use]
-    pub fn complete_since(&self, group: GroupId, term: Term) -> Term {
-        if self.ended { self.noted(group) } else { term.next() }
-    }
-
-    pub(crate) fn running(complete_since: BTreeMap<GroupId, Term>) -> Gaps {
-        Gaps { ended: false, complete_since }
-    }
-
-    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Gaps, DiskError> {
-        let content = read_file(disk, &dir.join(GAPS_FILE))?.unwrap_or_default();
-        Ok(String::from_utf8(content).ok().and_then(|text| parse(&text)).unwrap_or_default())
-    }
-
-    pub(crate) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        let mut text = if self.ended { ENDED } else { RUNS }.to_owned();
-        for (group, term) in &self.complete_since {
-            let _ = write!(text, "\n{} {}", group.0, term.0);
+    /// Replaces the record in `dir`, durably.
+    ///
+    /// # Errors
+    /// [`DiskError`]; the directory has the old or the new record.
+    pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        let mut text = ENDED[usize::from(self.ended)].to_owned();
+        for (group, Gap { complete_since, is_in_memory }) in &self.logs {
+            let _ =
+                write!(text, "\n{} {} {}", group.0, complete_since.0, IN_MEMORY[usize::from(*is_in_memory)]);
         }
         replace_file(disk, &dir.join(GAPS_FILE), text.as_bytes())
-    }
-
-    pub(crate) fn after_end(&self) -> Gaps {
-        Gaps { ended: true, complete_since: self.complete_since.clone() }
     }
 }
 
 fn parse(text: &str) -> Option<Gaps> {
+    let flag = |words: [&str; 2], word: &str| words.contains(&word).then(|| word == words[1]);
     let mut lines = text.lines();
-    let ended = match lines.next()? {
-        ENDED => true,
-        RUNS => false,
-        _ => return None,
-    };
-    let complete_since = lines.map(|line| {
-        let (group, term) = line.split_once(' ')?;
-        Some((GroupId(group.parse().ok()?), Term(term.parse().ok()?)))
+    let ended = flag(ENDED, lines.next()?)?;
+    let logs = lines.map(|line| {
+        let mut words = line.split(' ');
+        let (group, complete_since) =
+            (GroupId(words.next()?.parse().ok()?), Term(words.next()?.parse().ok()?));
+        Some((group, Gap { complete_since, is_in_memory: flag(IN_MEMORY, words.next()?)? }))
     });
-    Some(Gaps { ended, complete_since: complete_since.collect::<Option<_>>()? })
+    Some(Gaps { ended, logs: logs.collect::<Option<_>>()? })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{GAPS_FILE, Gaps};
-    use crate::disk::{Disk, FaultyDisk};
+    use super::{GAPS_FILE, Gap, Gaps};
+    use crate::{Disk, FaultyDisk};
     use quorate_types::{GroupId, Term};
     use std::collections::BTreeMap;
     use std::path::Path;
 
     #[test]
-    fn only_a_run_that_shut_down_cleanly_left_no_new_gap() {
+    fn only_a_whole_record_proves_a_clean_shutdown() {
         let (disk, dir) = (FaultyDisk::new(1), Path::new("/data"));
         disk.create_dir(dir).unwrap();
-        let found = || Gaps::read(&disk, dir).unwrap().complete_since(GroupId(7), Term(9));
-        assert_eq!(found(), Term(10), "nobody knows how it ended");
-        let gaps = Gaps { ended: false, complete_since: BTreeMap::from([(GroupId(7), Term(5))]) };
-        gaps.write(&disk, dir).unwrap();
-        assert_eq!(found(), Term(10));
-        gaps.after_end().write(&disk, dir).unwrap();
-        assert_eq!(found(), Term(5), "an older gap is still reported");
-        disk.create(&dir.join(GAPS_FILE)).unwrap().write_at(0, b"ended\n7 x").unwrap();
-        assert_eq!(found(), Term(10));
+        assert_eq!(Gaps::read(&disk, dir).unwrap(), None);
+        for (ended, is_in_memory) in [(false, true), (true, false)] {
+            let logs = BTreeMap::from([(GroupId(7), Gap { complete_since: Term(5), is_in_memory })]);
+            let gaps = Gaps { ended, logs };
+            gaps.write(&disk, dir).unwrap();
+            assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(gaps));
+        }
+        disk.install(&dir.join(GAPS_FILE), b"ended\n7 5 mem");
+        assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(Gaps::default()));
     }
 }

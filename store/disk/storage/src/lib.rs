@@ -25,7 +25,7 @@ pub use bootstrap_record::BootstrapRecord;
 pub use data_dir::{DataDir, DataDirError, Identity};
 pub use disk::{Disk, DiskError, DiskFile, DiskLock, FaultyDisk, RealDisk};
 pub use free_space::FreeSpace;
-pub use gaps::Gaps;
+pub use gaps::{Gap, Gaps};
 pub use quorate_table::REPLACE_MEMBER;
 pub use tables::{DiskEngine, TableOptions};
 pub use wal::{

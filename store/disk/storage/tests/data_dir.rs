@@ -11,12 +11,10 @@ const DIR: &str = "/data";
 const CHILD_DIR: &str = "QUORATE_TEST_DATA_DIR";
 
 fn identity() -> Identity {
-    let declarations = "[keyspace.orders]\nconsistency = \"linearizable\"\n".to_owned();
     Identity {
         cluster: ClusterId(0xabc),
         node: NodeId(3),
         name: "berlin-1".to_owned(),
-        declarations,
         bootstrap: BootstrapRecord::new(DirectoryId(7), [NodeId(4), NodeId(5)]),
     }
 }
@@ -28,20 +26,13 @@ fn established(disk: &dyn Disk, path: &Path) -> DataDir {
 }
 
 #[test]
-fn an_identity_is_kept_and_declarations_can_change() {
+fn an_identity_is_kept() {
     let disk = FaultyDisk::new(1);
     drop(established(&disk, Path::new(DIR)));
     disk.power_cycle(Survivors::Nothing);
     let mut dir = DataDir::open(&disk, Path::new(DIR)).expect("it is ours");
     assert_eq!(dir.identity(), Some(&identity()));
-    let other_text = Identity { declarations: "ignored".to_owned(), ..identity() };
-    dir.establish(&disk, &other_text).expect("declarations need not agree");
-    assert_eq!(dir.identity(), Some(&identity()));
-    dir.set_declarations(&disk, "new").expect("the disk works");
-    drop(dir);
-    disk.power_cycle(Survivors::Nothing);
-    let dir = DataDir::open(&disk, Path::new(DIR)).expect("it is ours");
-    assert_eq!(dir.identity().map(|own| own.declarations.as_str()), Some("new"));
+    dir.establish(&disk, &identity()).expect("it is the same");
     assert_eq!(
         (dir.log_dir(), dir.tables_dir()),
         (Path::new(DIR).join("log"), Path::new(DIR).join("tables"))

@@ -46,7 +46,7 @@ pub fn is_counted() -> bool {
 
 impl Keyspace {
     fn activity(&self) -> &Activity {
-        &self.shards[0].group.activity
+        &self.hosted.shards[0].group.activity
     }
 
     /// Counts requests that have ended now.
@@ -92,7 +92,8 @@ impl Keyspace {
         if !is_counted() {
             return;
         }
-        let before = self.shards[shard].group.activity.requests.fetch_add(requests as u64, Ordering::Relaxed);
+        let before =
+            self.hosted.shards[shard].group.activity.requests.fetch_add(requests as u64, Ordering::Relaxed);
         for key in (0..requests).filter(|at| is_sampled(before + *at as u64)).filter_map(key_of) {
             match self.activity().keys.try_lock() {
                 Ok(mut keys) if keys.len() < SAMPLES_MAX => keys.push((shard as u32, printable(key))),
@@ -104,7 +105,7 @@ impl Keyspace {
     /// The number of requests of this node's clients to each shard, since its start.
     #[must_use]
     pub fn request_counts(&self) -> Vec<u64> {
-        self.shards.iter().map(|shard| shard.group.activity.requests.load(Ordering::Relaxed)).collect()
+        self.hosted.shards.iter().map(|shard| shard.group.activity.requests.load(Ordering::Relaxed)).collect()
     }
 
     /// The number of refused requests since the last call.
@@ -148,7 +149,7 @@ fn cause_of(failure: RequestFailure, took: Duration) -> Option<RefusalCause> {
         RequestFailure::Loading => Some(RefusalCause::Loading),
         RequestFailure::Overloaded => Some(RefusalCause::Overloaded),
         RequestFailure::DiskFailed | RequestFailure::Corrupt => Some(RefusalCause::NodeFailed),
-        RequestFailure::Stopped => None,
+        RequestFailure::Stopped | RequestFailure::NoKeyspace | RequestFailure::ReadOnly => None,
     }
 }
 

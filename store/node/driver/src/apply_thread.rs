@@ -1,10 +1,12 @@
-//! An apply thread runs the state machine of one group. So a command that takes long delays no other keyspace.
+//! The state machine of a group runs on a thread of the [pool](crate::pool) while it has work.
+//! So a command that takes long delays no other keyspace.
 
 use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
 use crate::membership::MembersChanged;
+use crate::pool::{Pool, Task};
 use crate::runner::Runner;
 use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::traced::traced;
@@ -13,10 +15,11 @@ use crate::waiters::Completion;
 use quorate_consensus::raft::Entry;
 use quorate_node::{EntryGuard, EntrySummary, Input, Machine, MachineEffect, MachineInput, ToMachine};
 use quorate_redis_data::ShardRequest;
-use quorate_types::{GroupId, Time, TraceContext};
+use quorate_types::{GroupId, Lock, Time, TraceContext};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum number of jobs that are combined into one.
@@ -24,8 +27,6 @@ const MAX_JOINED: usize = 1024;
 /// Each command of a pipeline or transaction with a script counts as this many requests. So the machine's own thread
 /// runs a long one: another thread would have to undo it after a few milliseconds.
 const SCRIPT_WEIGHT: usize = 8;
-/// Maximum time that the thread sleeps.
-const IDLE: Duration = Duration::from_secs(1);
 
 /// An input for the state machine.
 pub struct ApplyJob {
@@ -43,22 +44,22 @@ impl ApplyJob {
     }
 }
 
-/// The jobs of a state machine. `None` stops its thread.
+/// The jobs of a state machine. `None` stops it.
 pub type Jobs = JobQueue<Option<ApplyJob>>;
 
 #[derive(Clone)]
 pub struct ApplySender {
-    jobs: Arc<Jobs>,
-    machine: Arc<dyn Actor>,
+    machine: Arc<SharedMachine>,
+    actor: Arc<dyn Actor>,
 }
 
 impl ApplySender {
-    /// With a `runner`, jobs wake that instead of the machine's own thread.
+    /// With a `runner`, jobs wake that instead of a thread for the machine alone.
     pub fn new(machine: Arc<SharedMachine>, runner: Option<&Arc<Runner>>) -> ApplySender {
-        let jobs = machine.jobs.clone();
-        match runner {
-            Some(runner) => ApplySender { jobs, machine: runner.wrap(machine) },
-            None => ApplySender { jobs, machine },
+        let actor: Arc<dyn Actor> = machine.clone();
+        ApplySender {
+            machine,
+            actor: runner.map_or_else(|| actor.clone(), |runner| runner.wrap(actor.clone())),
         }
     }
 
@@ -71,14 +72,20 @@ impl ApplySender {
             }
             _ => 1,
         };
-        self.jobs.push(Some(job));
-        actors::notify(&self.machine, requests);
+        self.machine.jobs.push(Some(job));
+        actors::notify(&self.actor, requests);
     }
 
-    /// Stops the thread after it has executed the earlier jobs.
+    /// Stops the machine after it has executed the earlier jobs.
     pub fn stop(&self) {
-        self.jobs.push(None);
-        self.jobs.wake();
+        self.machine.jobs.push(None);
+        self.machine.wake();
+    }
+
+    /// Drops the machine with its data and its jobs. Waits until a running script has noticed that.
+    pub fn close(&self) {
+        self.machine.jobs.put_back(None);
+        self.machine.end();
     }
 }
 
@@ -95,32 +102,66 @@ fn weight(request: &ShardRequest) -> usize {
 }
 
 /// A state machine that other threads can run, too.
-#[derive(Default)]
 pub struct SharedMachine {
     pub jobs: Arc<Jobs>,
-    /// `None` before its thread has started, and after it has stopped.
+    group: GroupId,
+    pool: Arc<Pool>,
+    this: Weak<SharedMachine>,
+    /// [`IDLE`], [`RUNNING`] or [`WOKEN`].
+    state: AtomicU8,
+    /// When its timer in the pool expires, if it is set.
+    timer: Mutex<Option<Time>>,
+    /// `None` before it has started, and after it has stopped.
     applier: Mutex<Option<Applier>>,
 }
 
+/// The machine has no thread of the pool.
+const IDLE: u8 = 0;
+const RUNNING: u8 = 1;
+/// It has a thread or waits for one, and must look at its jobs again.
+const WOKEN: u8 = 2;
+
 impl SharedMachine {
-    /// Runs on the thread of the state machine until the node stops.
-    pub fn run(&self, applier: Applier) {
-        self.jobs.open();
-        self.set(Some(applier));
-        actors::run_on_own_thread(&self.jobs, || self.run_on_own_thread());
-        self.set(None);
+    pub fn new(group: GroupId, pool: Arc<Pool>) -> Arc<SharedMachine> {
+        Arc::new_cyclic(|this| {
+            let (jobs, timer, applier) = Default::default();
+            SharedMachine {
+                jobs,
+                group,
+                pool,
+                this: this.clone(),
+                state: AtomicU8::new(IDLE),
+                timer,
+                applier,
+            }
+        })
     }
 
-    fn set(&self, applier: Option<Applier>) {
+    pub fn start(&self, mut applier: Applier) {
+        applier.wakes_at = applier.next_deadline().unwrap_or(Time(u64::MAX));
+        let wakes_at = applier.wakes_at;
+        *self.applier.hold() = Some(applier);
+        self.set_timer(wakes_at);
+    }
+
+    fn end(&self) {
         // After a panic, the node has failed, and nothing here can be trusted.
-        if let Ok(mut locked) = self.applier.lock() {
-            *locked = applier;
+        let applier = self.applier.lock().ok().and_then(|mut applier| applier.take());
+        self.jobs.close();
+        drop(applier);
+    }
+
+    /// Wakes the machine at this time or earlier.
+    fn set_timer(&self, at: Time) {
+        let mut timer = self.timer.hold();
+        if at < timer.unwrap_or(Time(u64::MAX)) {
+            self.pool.set_timer(self.group, timer.replace(at), at, self.this.clone());
         }
     }
 
-    /// Executes one job. Returns how long the machine has nothing to do unless it gets another one. `None`: it must
+    /// Executes one job. Returns until when the machine has nothing to do unless it gets another one. `None`: it must
     /// stop.
-    fn run_on_own_thread(&self) -> Option<Duration> {
+    fn run_on_own_thread(&self) -> Option<Time> {
         let mut applier = self.applier.lock().expect("if another thread panics here, so does this one");
         let applier = applier.as_mut()?;
         if let Some(job) = self.jobs.pop() {
@@ -132,9 +173,36 @@ impl SharedMachine {
             actors::wake_notified();
             applier.step(ApplyJob::new(MachineInput::Tick));
         }
-        let now = applier.clock.now();
-        applier.wakes_at = applier.next_deadline().unwrap_or(now + IDLE).min(now + IDLE);
-        Some(applier.wakes_at.since(now))
+        applier.wakes_at = applier.next_deadline().unwrap_or(Time(u64::MAX));
+        Some(applier.wakes_at)
+    }
+}
+
+impl Task for SharedMachine {
+    fn run(&self) {
+        loop {
+            self.state.store(RUNNING, Ordering::SeqCst);
+            let Some(wakes_at) = self.run_on_own_thread() else {
+                actors::wake_notified();
+                return self.end();
+            };
+            if self.jobs.len() > 0 {
+                actors::wake_notified();
+                continue;
+            }
+            actors::run_notified(InlinePolicy::Short);
+            self.set_timer(wakes_at);
+            if self.jobs.len() == 0
+                && self.state.compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+            {
+                return;
+            }
+        }
+    }
+
+    fn on_timer(&self) {
+        *self.timer.hold() = None;
+        self.wake();
     }
 }
 
@@ -168,25 +236,29 @@ impl Actor for SharedMachine {
     }
 
     fn wake(&self) {
-        self.jobs.wake();
+        if self.state.swap(WOKEN, Ordering::SeqCst) == IDLE
+            && let Some(this) = self.this.upgrade()
+        {
+            self.pool.push(this);
+        }
     }
 }
 
 /// A state machine and the group that it reports to.
-pub struct Hosted {
+pub struct HostedMachine {
     pub machine: Machine,
     pub guard: EntryGuard,
     /// The part that other threads can see.
     pub group: Arc<GroupShared>,
 }
 
-/// The state of the thread.
+/// A state machine with its surroundings.
 pub struct Applier {
     /// `None` once it has failed.
-    pub hosted: Option<Hosted>,
+    pub hosted: Option<HostedMachine>,
     pub inbox: Inbox,
     pub clock: Clock,
-    /// The inboxes of all groups of this node.
+    /// The inboxes of all shards of its keyspace.
     pub inboxes: Arc<BTreeMap<GroupId, Inbox>>,
     /// Shared by all threads of the node.
     pub shared: Arc<NodeShared>,
@@ -195,7 +267,7 @@ pub struct Applier {
     /// Empty between two steps.
     pub effects: Vec<MachineEffect>,
     pub inline_runs: InlineRuns,
-    /// When its own thread wakes up by itself.
+    /// When its timer wakes it at the latest.
     pub wakes_at: Time,
 }
 
@@ -210,7 +282,7 @@ fn replaces_tables(input: &MachineInput) -> bool {
 impl Applier {
     /// Whether a thread with other work can process this input inline.
     fn can_run_inline(&self, now: Time, input: &MachineInput, help: InlinePolicy) -> bool {
-        let Some(Hosted { machine, .. }) = &self.hosted else { return false };
+        let Some(HostedMachine { machine, .. }) = &self.hosted else { return false };
         let is_short = match (help, input) {
             (InlinePolicy::Short, MachineInput::Apply { .. }) => machine.only_commits(),
             (InlinePolicy::Short, _) => false,
@@ -274,7 +346,7 @@ impl Applier {
         }
         if let Err(failure) = hosted.machine.step(now, job.input, effects) {
             let failure = NodeFailure::Machine {
-                keyspace: hosted.group.name.as_str().into(),
+                keyspace: hosted.group.name().into(),
                 detail: failure.to_string().into(),
             };
             self.shared.fail(failure);
@@ -341,10 +413,10 @@ impl Applier {
                 }
                 MachineEffect::PublishMessages { messages } => self.shared.pubsub.publish_later(messages),
                 MachineEffect::ExpiryPostponed { lease, limit_len_bytes } => {
-                    log_postponed(&group.name, lease, limit_len_bytes);
+                    log_postponed(&group.name(), lease, limit_len_bytes);
                 }
                 MachineEffect::Skipped { index, source } => {
-                    tracing::error!(keyspace = &*group.name, %index, error = %source, "skipped a log entry \
+                    tracing::error!(keyspace = group.name(), %index, error = %source, "skipped a log entry \
                          that cannot be read");
                 }
             }

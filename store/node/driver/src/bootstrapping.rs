@@ -67,12 +67,8 @@ impl Bootstrapping {
         self.changed.notified().await;
     }
 
-    /// Releases the data directory. With `is_clean`, also records that the node shut down cleanly.
-    pub fn end(&self, is_clean: bool) {
-        if let Some(state) = self.state.hold().take().filter(|_| is_clean)
-            && let Err(error) = state.end()
-        {
-            tracing::warn!(%error, "cannot record that the node shut down cleanly");
-        }
+    /// Releases the data directory.
+    pub fn end(&self) {
+        *self.state.hold() = None;
     }
 }

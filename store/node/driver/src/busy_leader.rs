@@ -170,7 +170,7 @@ impl Supervisor for BusyLeader {
         match others {
             _ if *must_stop => {}
             None => {
-                let is_on_own_thread = self.jobs.is_own_thread();
+                let is_on_own_thread = crate::pool::is_worker();
                 *must_stop = now - *began_at > if is_on_own_thread { SHORT_MAX } else { INLINE_RUN_MAX };
             }
             Some(others) if now - *polled_at > POLL_INTERVAL => {

@@ -43,6 +43,7 @@ pub struct NodeConfig {
     /// Allows listening for peers on addresses other than loopback without certificates or a secret. Then anyone who
     /// can reach the address has full access to all data.
     pub trusts_peer_network: bool,
+    /// The keyspaces of a new cluster. Only those of its first leader count. A running cluster has them in its catalog.
     pub declarations: Declarations,
     pub storage: StorageOptions,
     pub timing: Timing,

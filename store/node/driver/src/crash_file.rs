@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 const NAME: &str = "running";
 /// The size of each line. It divides the size of a page, so a line is written completely or not at all.
@@ -36,14 +36,14 @@ pub struct CrashFile {
     has_crashed: bool,
     keeps_crashing: bool,
     names: BTreeMap<NodeId, String>,
-    shards: BTreeMap<GroupId, ShardLine>,
+    shards: Mutex<BTreeMap<GroupId, Arc<ShardLine>>>,
 }
 
 #[derive(Debug)]
 struct ShardLine {
     number: usize,
-    /// The keyspace and the shard, for messages.
-    label: String,
+    /// The keyspace and the shard, for messages. Set when the shard is opened.
+    label: OnceLock<String>,
     /// The entry at which the node has died, until it is past it.
     suspect: Mutex<Option<Suspect>>,
 }
@@ -53,6 +53,12 @@ struct Suspect {
     crashes: u32,
     id: EntryId,
     description: String,
+}
+
+impl ShardLine {
+    fn report(&self) -> Option<String> {
+        Some(report(self.suspect.hold().as_ref()?, self.label.get()?))
+    }
 }
 
 impl Suspect {
@@ -77,11 +83,14 @@ impl CrashFile {
         let mut lines = text.lines();
         let started_s = lines.next().and_then(|line| line.trim().parse::<u64>().ok());
         let suspects = lines.filter_map(Suspect::parse).filter(|suspect| !avoided.contains(&suspect.id));
-        let mut suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
+        let suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
         let is_recent = started_s.is_some_and(|started_s| started_s.abs_diff(now_s) < LOOP_TIME_S);
         let keeps_crashing = is_recent || !suspects.is_empty();
-        let shards = config.declarations.iter().flat_map(labels).zip(1..).map(|((group, label), number)| {
-            (group, ShardLine { number, label, suspect: Mutex::new(suspects.remove(&group)) })
+        let shards = suspects.into_iter().zip(1..).map(|((group, suspect), number)| {
+            (
+                group,
+                Arc::new(ShardLine { number, label: OnceLock::new(), suspect: Mutex::new(Some(suspect)) }),
+            )
         });
         CrashFile {
             path,
@@ -90,7 +99,7 @@ impl CrashFile {
             has_crashed: content.is_some(),
             keeps_crashing,
             names: config.members.iter().map(|member| (member.id, member.name.clone())).collect(),
-            shards: shards.collect(),
+            shards: Mutex::new(shards.collect()),
         }
     }
 
@@ -106,8 +115,7 @@ impl CrashFile {
 
     /// A report for the operator about each entry at which the node has died.
     pub fn reports(&self) -> Vec<String> {
-        let report = |shard: &ShardLine| Some(report(shard.suspect.hold().as_ref()?, &shard.label));
-        self.shards.values().filter_map(report).collect()
+        self.shards.hold().values().filter_map(|shard| shard.report()).collect()
     }
 
     /// The node has shut down cleanly. The file stays if the node has not got past an entry yet.
@@ -154,13 +162,23 @@ impl EntryRecorder for CrashFile {
         }
         if self.has_crashed {
             self.write(0, &self.now_s.to_string());
-            self.shards.values().for_each(|shard| self.rest(shard));
+            self.shards.hold().values().for_each(|shard| self.rest(shard));
         }
-        self.reports().iter().for_each(|report| tracing::error!("{report}"));
+    }
+
+    fn on_open(&self, keyspace: &Keyspace) {
+        let mut shards = self.shards.hold();
+        for (group, label) in labels(keyspace).filter(|_| self.has_crashed) {
+            let number = shards.len() + 1;
+            let new = || Arc::new(ShardLine { number, label: OnceLock::new(), suspect: Mutex::default() });
+            let shard = shards.entry(group).or_insert_with(new);
+            shard.label.get_or_init(|| label);
+            shard.report().iter().for_each(|report| tracing::error!("{report}"));
+        }
     }
 
     fn enter(&self, id: EntryId, summary: &dyn Fn() -> EntrySummary) {
-        let Some(shard) = self.shards.get(&id.group()) else { return };
+        let Some(shard) = self.shards.hold().get(&id.group()).cloned() else { return };
         let known =
             shard.suspect.hold().as_ref().filter(|suspect| suspect.id == id).map(|suspect| suspect.crashes);
         let crashes = known.unwrap_or(0).saturating_add(1);
@@ -172,11 +190,11 @@ impl EntryRecorder for CrashFile {
     }
 
     fn leave(&self, id: EntryId, is_applied: bool) {
-        let Some(shard) = self.shards.get(&id.group()) else { return };
+        let Some(shard) = self.shards.hold().get(&id.group()).cloned() else { return };
         if let Some(suspect) = shard.suspect.hold().take_if(|suspect| is_applied && id.includes(suspect.id)) {
             tracing::warn!(entry = %suspect.id, "the node is past the log entry of its last crash: do not skip it");
         }
-        self.rest(shard);
+        self.rest(&shard);
     }
 }
 
@@ -217,6 +235,7 @@ mod tests {
     fn run(dir: &Path, now_s: u64, applied: &[u64], last: Option<u64>) -> CrashFile {
         let file = CrashFile::read(&NodeConfig::default(), dir, &[], now_s);
         file.start();
+        NodeConfig::default().declarations.iter().for_each(|keyspace| file.on_open(keyspace));
         for index in applied {
             file.enter(entry(*index), &EntrySummary::default);
             file.leave(entry(*index), true);

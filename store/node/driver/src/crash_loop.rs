@@ -6,7 +6,7 @@
 use crate::config::NodeConfig;
 use crate::crash_file::CrashFile;
 use crate::start_error::StartError;
-use quorate_node::declaration::Keyspace;
+use quorate_node::declaration::{Declarations, Keyspace};
 use quorate_node::{CrashRecovery, EntryId, EntryRecorder};
 use quorate_storage::disk::{read_file, replace_file};
 use quorate_storage::{DataDirError, Disk};
@@ -18,23 +18,13 @@ const SKIPPED_FILE: &str = "skipped";
 /// Reads the state that earlier runs have left, and adds the operator's options. Changes nothing.
 ///
 /// # Errors
-/// [`StartError`] if the list of skipped entries cannot be read, or if an entry belongs to no keyspace.
+/// [`StartError`] if the list of skipped entries cannot be read, or if an entry cannot be fetched.
 pub fn prepare(
     config: &NodeConfig,
     disk: &dyn Disk,
     now_s: u64,
 ) -> Result<(CrashRecovery, Option<Arc<CrashFile>>), StartError> {
     let wanted = &config.crash_loop;
-    let is_known = |id: &&EntryId| {
-        let has = |keyspace: &Keyspace| {
-            keyspace.shards().contains(&id.group())
-                && keyspace.level.has_leader() == matches!(id, EntryId::Raft { .. })
-        };
-        config.declarations.iter().any(has)
-    };
-    if let Some(id) = wanted.skipped.iter().chain(&wanted.fetched).find(|id| !is_known(id)) {
-        return Err(StartError::UnknownEntry { id: *id });
-    }
     if let Some(id) = wanted.fetched.iter().find(|id| matches!(id, EntryId::Update { .. })) {
         return Err(StartError::NoSnapshots { id: *id });
     }
@@ -60,12 +50,23 @@ pub fn prepare(
 /// Makes the list of skipped entries durable. Call this after the data was opened, and before tables can change.
 ///
 /// # Errors
-/// [`StartError::Open`]; the directory has the old or the new list.
+/// [`StartError::UnknownEntry`], or [`StartError::Open`]; the directory has the old or the new list.
 pub fn record_skipped(
     config: &NodeConfig,
+    declarations: &Declarations,
     disk: &dyn Disk,
     recovery: &CrashRecovery,
 ) -> Result<(), StartError> {
+    let is_known = |id: &&EntryId| {
+        let has = |keyspace: &Keyspace| {
+            keyspace.shards().contains(&id.group())
+                && keyspace.level.has_leader() == matches!(id, EntryId::Raft { .. })
+        };
+        declarations.hosted().any(has)
+    };
+    if let Some(id) = recovery.newly_skipped.iter().chain(&recovery.fetched).find(|id| !is_known(id)) {
+        return Err(StartError::UnknownEntry { id: *id });
+    }
     let Some(dir) = config.data_dir.as_ref().filter(|_| !recovery.newly_skipped.is_empty()) else {
         return Ok(());
     };

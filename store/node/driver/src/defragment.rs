@@ -17,8 +17,8 @@ impl Handle {
     pub async fn defragment(&self) -> Result<(), TableError> {
         let turn = self.inner.shared.defragmenting.clone().lock_owned().await;
         let mut tables = Vec::new();
-        for shards in self.inner.keyspaces.values() {
-            let group = &shards[0].group;
+        for keyspace in self.hosted_keyspaces() {
+            let group = &keyspace.shard().group;
             let compacted = group.view().compacted();
             while group.view().purged() < compacted && self.inner.shared.failure.borrow().is_none() {
                 tokio::time::sleep(PURGE_CHECK_INTERVAL).await;

@@ -72,7 +72,8 @@ impl Quorate {
         Self::open_with(None, Declarations::default())
     }
 
-    /// Like [`Quorate::open`], with declared keyspaces.
+    /// Like [`Quorate::open`], with the keyspaces of a new store. [`crate::Handle::create_keyspace`] adds others
+    /// later.
     ///
     /// # Errors
     /// [`StartError`].

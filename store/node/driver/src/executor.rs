@@ -6,7 +6,7 @@
 
 use crate::apply_thread::ApplyJob;
 use crate::handle::{self, HandleInner};
-use crate::inbox::{Event, InboxReceiver};
+use crate::inbox::{Done, Event, InboxReceiver, ShardChange};
 use crate::keepalive::StallMonitor;
 use crate::keyspace::Keyspace;
 use crate::log_thread::{LogJob, LogSender};
@@ -16,8 +16,9 @@ use crate::member_health::HealthMonitor;
 use crate::monitoring;
 use crate::peers::Peers;
 use crate::round_trips::RoundTrips;
+use crate::shard_handle::ShardHandle;
 use crate::shard_status::publish_status;
-use crate::shared::NodeFailure;
+use crate::shared::{GroupShared, NodeFailure};
 use crate::traced::TracedRequests;
 use crate::waiters::Completion;
 use quorate_consensus::raft::Role;
@@ -28,7 +29,7 @@ use quorate_node::{
 use quorate_os::run_queue_delay;
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::decode_whole;
-use quorate_types::{Bytes, GroupId, NodeId, Term, Time};
+use quorate_types::{Bytes, GroupId, Lock, NodeId, Term, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -52,6 +53,7 @@ pub struct Executor {
     position: usize,
     /// Decides for the shards of this executor.
     core: Node,
+    shards: BTreeMap<GroupId, Arc<ShardHandle>>,
     /// The keyspace that contains the list of members.
     default: Keyspace,
     node: Arc<HandleInner>,
@@ -73,6 +75,8 @@ pub struct Executor {
     inbox: InboxReceiver,
     /// Empty between two rounds, except for effects that are not urgent.
     round: Round,
+    /// For the log, after the writes of this round.
+    barriers: Vec<(Option<GroupId>, Done)>,
     /// When the status is updated next, and how long the thread had waited for a processor before.
     status_at: Time,
     delayed: Option<Duration>,
@@ -85,7 +89,6 @@ impl Executor {
     /// Must be called on the executor's own thread, inside a `LocalSet`.
     pub fn new(
         position: usize,
-        core: Node,
         default: Keyspace,
         peers: Peers,
         inbox: InboxReceiver,
@@ -93,14 +96,14 @@ impl Executor {
     ) -> Executor {
         let node = default.node.clone();
         let seed = getrandom::u64().unwrap_or(node.me.0);
-        let monitors = core.groups().any(|group| group.id() == DEFAULT_GROUP);
         let now = node.clock.now();
         let mut executor = Executor {
             position,
-            core,
+            core: Node::new(),
+            shards: BTreeMap::new(),
             peers,
             disk,
-            health: monitors.then(|| HealthMonitor::new(node.me, now, seed)),
+            health: (position == 0).then(|| HealthMonitor::new(node.me, now, seed)),
             suspected: Arc::default(),
             unreachable: Arc::default(),
             stalls: None,
@@ -110,16 +113,14 @@ impl Executor {
             node,
             inbox,
             round: Round::default(),
+            barriers: Vec::new(),
             status_at: now,
             delayed: run_queue_delay(),
             runtime: Handle::current(),
             has_stopped: false,
         };
         executor.link_members();
-        // Replicas without a leader need the current time before their first request.
-        let mut round = Round::default();
-        executor.tick(now, &mut round.effects);
-        Executor { round, ..executor }
+        executor
     }
 
     pub fn with_stall_monitor(self, stalls: Option<StallMonitor>) -> Executor {
@@ -247,8 +248,41 @@ impl Executor {
             }
             // Connections belong to the executor's own thread.
             Event::MembersChanged => self.status_at = now,
+            Event::Shard(change) => self.change_shards(now, change, &mut round.effects),
             Event::Stop => {}
         }
+    }
+
+    fn change_shards(&mut self, now: Time, change: ShardChange, effects: &mut Vec<Effect>) {
+        match change {
+            ShardChange::Open(shard) => {
+                let handle = self.node.opening.hold().remove(&shard.id()).expect("it was put there before");
+                let (group, durable) = (shard.id(), *handle.group.applied.borrow());
+                self.disk
+                    .log
+                    .send(LogJob::Open { group, exit: (handle.inbox.clone(), self.peers.senders()) });
+                self.disk.maintenance.send(MaintenanceJob::Open { shard: handle.clone(), durable });
+                self.shards.insert(group, handle);
+                self.core.add(now, shard, effects);
+                self.tick(now, effects);
+                self.status_at = now;
+            }
+            ShardChange::Declare { keyspace, done } => {
+                self.core.declare(now, &keyspace, effects);
+                self.barriers.push((None, done));
+            }
+            ShardChange::Close { group, done } => {
+                self.core.remove(group);
+                self.shards.remove(&group);
+                self.disk.maintenance.send(MaintenanceJob::Close { group, done: done.clone() });
+                self.barriers.push((Some(group), done));
+            }
+        }
+    }
+
+    /// The part of a group that all threads see.
+    fn group(&self, id: GroupId) -> Option<&Arc<GroupShared>> {
+        self.shards.get(&id).map(|shard| &shard.group)
     }
 
     /// Returns the response. Unknown messages of newer releases are ignored.
@@ -301,6 +335,9 @@ impl Executor {
         for effect in round.effects.drain(..) {
             self.execute(now, effect, &mut round.completions);
         }
+        self.barriers
+            .drain(..)
+            .for_each(|(closed, done)| self.disk.log.send(LogJob::Barrier { closed, done }));
         self.node.shared.waiters.complete_all(std::mem::take(&mut round.completions));
         if let Some(health) = &mut self.health {
             health.tick(now);
@@ -326,14 +363,14 @@ impl Executor {
                 self.peers.send(to, group, &message);
             }
             Effect::Apply { group, entries } => {
-                if let (Some(traced), Some(shared)) = (&mut self.traced, self.node.group(group)) {
-                    let leads = shared.status.borrow().is_leader();
+                if let (Some(traced), Some(shared)) = (&mut self.traced, self.shards.get(&group)) {
+                    let leads = shared.group.status.borrow().is_leader();
                     traced.on_commit(now, group, &entries, leads);
                 }
                 self.apply(group, MachineInput::Apply { entries });
             }
             Effect::ReadReady { group, sequences, staleness } => {
-                if let Some(shared) = self.node.group(group) {
+                if let Some(shared) = self.group(group) {
                     shared.set_staleness(staleness);
                 }
                 completions.extend(sequences.into_iter().map(|sequence| (sequence, Completion::ReadReady)));
@@ -358,7 +395,7 @@ impl Executor {
             }
             Effect::ChangeMembers { command } => propose(&self.runtime, self.default.clone(), command),
             Effect::TablesFailed { group, detail } => {
-                let keyspace = self.node.group(group).map_or("?", |shared| &shared.name).into();
+                let keyspace = self.group(group).map(|shared| shared.name()).unwrap_or_default().into();
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
             }
             Effect::CompactLog { group, upto, retention } => {
@@ -369,13 +406,13 @@ impl Executor {
             }
             Effect::Became { group, role, term, leader } => self.on_role(group, role, term, leader),
             Effect::Ignored { group, from, what } => {
-                let keyspace = self.node.group(group).map(|shared| &*shared.name);
+                let keyspace = self.group(group).map(|shared| shared.name());
                 tracing::warn!(keyspace, peer = %from, %what, "ignored an invalid message from a peer");
             }
             Effect::Diverged { group, index } => {
-                if let Some(shared) = self.node.group(group) {
+                if let Some(shared) = self.group(group) {
                     shared.set_diverged(index);
-                    let failure = NodeFailure::Diverged { keyspace: shared.name.as_str().into(), index };
+                    let failure = NodeFailure::Diverged { keyspace: shared.name().into(), index };
                     self.node.shared.fail(failure);
                 }
             }
@@ -383,15 +420,18 @@ impl Executor {
     }
 
     fn apply(&self, group: GroupId, input: MachineInput) {
-        if let Some(shard) = self.node.shards.get(&group) {
+        if let Some(shard) = self.shards.get(&group) {
+            shard.apply.send(ApplyJob::new(input));
+        } else if let Some(shard) = self.node.registry.load().shards.get(&group) {
+            // A response for a shard of the same keyspace on another executor.
             shard.apply.send(ApplyJob::new(input));
         }
     }
 
     fn on_role(&mut self, group: GroupId, role: Role, term: Term, leader: Option<NodeId>) {
         let leads = role == Role::Leader;
-        if let Some(shared) = self.node.group(group) {
-            tracing::info!(keyspace = shared.name, group = group.0, ?role, %term, leader = ?leader, "role");
+        if let Some(shared) = self.group(group) {
+            tracing::info!(keyspace = shared.name(), group = group.0, ?role, %term, leader = ?leader, "role");
             shared.status.send_modify(|status| {
                 status.role = Some(role);
                 status.term = term;
@@ -499,7 +539,7 @@ impl Executor {
     /// Logs the writes that the cluster does not get, because this node was removed while it was partitioned.
     fn report_uncopied(&self) {
         for replica in self.core.replicas().filter(|replica| replica.core().uncopied() > 0) {
-            let keyspace = self.node.group(replica.id()).map(|shared| &*shared.name);
+            let keyspace = self.group(replica.id()).map(|shared| shared.name());
             let updates = replica.core().uncopied();
             tracing::error!(
                 keyspace,
@@ -527,7 +567,7 @@ impl Executor {
         }
         self.node.shared.set_leaving(self.node.peer_directory.known(|known| known.is_leaving()));
         for shard in self.core.changed_shards() {
-            if let Some(shared) = self.node.group(shard.id()) {
+            if let Some(shared) = self.shards.get(&shard.id()).map(|handle| &handle.group) {
                 shard.replica().into_iter().for_each(|replica| shared.update_from_replica(replica));
                 publish_status(shared, shard.status(), &self.node.peer_directory);
             }

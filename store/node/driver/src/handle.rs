@@ -2,26 +2,27 @@
 
 use crate::clock::Clock;
 use crate::config::{NodeConfig, Timing};
+use crate::early_messages::EarlyMessages;
 use crate::member_health::MemberHealth;
 use crate::meters::Meters;
 use crate::peer_directory::PeerDirectory;
 use crate::pubsub::PubSub;
+use crate::registry::Registry;
 use crate::shard_handle::ShardHandle;
-use crate::shared::{GroupShared, NodeFailure, NodeShared};
+use crate::shared::{NodeFailure, NodeShared};
 use crate::tracer::Tracer;
+use arc_swap::ArcSwap;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::Quota;
 use quorate_membership::Member;
 use quorate_node::AutoCompaction;
-use quorate_node::declaration::{self, Declarations};
 use quorate_node::links::LinkStatus;
-use quorate_router::Routing;
 use quorate_storage::FreeSpace;
 use quorate_types::{ClusterId, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -38,14 +39,21 @@ pub(crate) struct HandleInner {
     pub peer_directory: Arc<PeerDirectory>,
     pub clock: Clock,
     pub shared: Arc<NodeShared>,
-    pub shards: BTreeMap<GroupId, Arc<ShardHandle>>,
-    /// All shards by keyspace.
-    pub keyspaces: BTreeMap<String, Arc<[Arc<ShardHandle>]>>,
-    /// What the routers of each keyspace share.
-    pub routings: BTreeMap<String, Arc<Routing>>,
+    pub registry: ArcSwap<Registry>,
+    /// Counts the changes of `registry`.
+    pub generation: AtomicU64,
+    pub generations: watch::Sender<u64>,
+    /// The version of the catalog that this node may confirm.
+    pub in_force: watch::Sender<u64>,
+    /// Locked while this node proposes a change of the catalog.
+    pub changing: tokio::sync::Mutex<()>,
+    pub early_messages: EarlyMessages,
+    /// New shards, until their executors take them.
+    pub opening: Mutex<BTreeMap<GroupId, Arc<ShardHandle>>>,
 }
 
 impl HandleInner {
+    /// A node without keyspaces.
     pub fn new(
         config: NodeConfig,
         cluster: ClusterId,
@@ -53,29 +61,28 @@ impl HandleInner {
         peer_directory: Arc<PeerDirectory>,
         clock: Clock,
         shared: Arc<NodeShared>,
-        shards: Vec<ShardHandle>,
     ) -> HandleInner {
-        let shards: Vec<Arc<ShardHandle>> = shards.into_iter().map(Arc::new).collect();
-        let mut keyspaces: BTreeMap<String, Vec<Arc<ShardHandle>>> = BTreeMap::new();
-        for shard in &shards {
-            keyspaces.entry(shard.group.name.clone()).or_default().push(shard.clone());
+        let (registry, generation, generations, in_force, changing, early_messages) = Default::default();
+        HandleInner {
+            config,
+            cluster,
+            me,
+            peer_directory,
+            clock,
+            shared,
+            registry,
+            generation,
+            generations,
+            in_force,
+            changing,
+            early_messages,
+            opening: Mutex::default(),
         }
-        let keyspaces = keyspaces.into_iter().map(|(name, shards)| (name, shards.into())).collect();
-        let shards = shards.into_iter().map(|shard| (shard.group.id, shard)).collect();
-        let routing = |keyspace: &declaration::Keyspace| {
-            let (timeout, meter) = (config.timing.request_timeout(), config.memory_meter.clone());
-            (
-                keyspace.name.clone(),
-                Arc::new(Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter)),
-            )
-        };
-        let routings = config.declarations.iter().map(routing).collect();
-        HandleInner { config, cluster, me, peer_directory, clock, shared, shards, keyspaces, routings }
     }
 
-    /// The part of a group that all threads see.
-    pub fn group(&self, id: GroupId) -> Option<&Arc<GroupShared>> {
-        self.shards.get(&id).map(|shard| &shard.group)
+    /// The registry was replaced.
+    pub fn publish_generation(&self) {
+        self.generations.send_replace(self.generation.fetch_add(1, Ordering::SeqCst) + 1);
     }
 }
 
@@ -189,12 +196,6 @@ impl Handle {
         self.inner.config.data_dir.as_deref()
     }
 
-    /// The declarations of all keyspaces.
-    #[must_use]
-    pub fn declarations(&self) -> &Declarations {
-        &self.inner.config.declarations
-    }
-
     #[must_use]
     pub fn timing(&self) -> Timing {
         self.inner.config.timing
@@ -242,7 +243,7 @@ impl Handle {
         self.inner.shared.disk_space.admit_delete(len_bytes)
     }
 
-    /// The maximum size of each keyspace.
+    /// The maximum size of a keyspace with etcd keys that declares none.
     #[must_use]
     pub fn quota(&self) -> Quota {
         self.inner.config.maintenance.quota

@@ -1,6 +1,8 @@
 //! The queues of an executor and their limits.
 
 use crate::actors::{self, Actor};
+use quorate_node::Shard;
+use quorate_node::declaration::Keyspace;
 use quorate_node::{Input, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest};
 use quorate_types::{GroupId, NodeId, RequestFailure, Time};
 use std::sync::Arc;
@@ -29,8 +31,22 @@ pub enum Event {
     Published,
     /// The list of members has changed.
     MembersChanged,
+    Shard(ShardChange),
     /// Stops the executor.
     Stop,
+}
+
+/// Goes with a job, and is dropped when that is done. The sender of the job waits until all clones are dropped.
+pub type Done = std::sync::mpsc::Sender<()>;
+
+/// A change of the shards of an executor.
+pub enum ShardChange {
+    /// Its handle waits in `HandleInner::opening`.
+    Open(Shard),
+    /// Done when the log has synced the writes from before.
+    Declare { keyspace: Arc<Keyspace>, done: Done },
+    /// Done when the log has forgotten the shard, and no thread uses its tables.
+    Close { group: GroupId, done: Done },
 }
 
 /// The queues to an executor.
@@ -43,6 +59,11 @@ pub struct Inbox {
 }
 
 impl Inbox {
+    /// Whether both belong to the same executor.
+    pub fn is(&self, other: &Inbox) -> bool {
+        self.completions.same_channel(&other.completions)
+    }
+
     /// Adds a request of a client.
     ///
     /// # Errors

@@ -58,10 +58,6 @@ impl<J> JobQueue<J> {
         *self.jobs.hold() = None;
     }
 
-    pub fn is_own_thread(&self) -> bool {
-        self.thread.get().is_some_and(|thread| thread.id() == thread::current().id())
-    }
-
     /// Wakes the thread, so that it polls the queue.
     pub fn wake(&self) {
         if let Some(thread) = self.thread.get() {

@@ -79,11 +79,16 @@ impl StallMonitor {
     }
 }
 
+/// The executors with Raft groups, and their connections.
+pub type Monitors = Arc<Mutex<Vec<(StallMonitor, PeerSenders)>>>;
+
 /// Sends the keepalives of stalled executors through their connections, until it gets `stop`.
-pub fn send_keepalives(executors: &[(StallMonitor, PeerSenders)], clock: Clock, stop: &Receiver<()>) {
-    let Some(interval) = executors.first().map(|(monitor, _)| monitor.detector.interval()) else { return };
+pub fn send_keepalives(executors: &Monitors, clock: Clock, stop: &Receiver<()>) {
+    let Some(interval) = executors.hold().first().map(|(monitor, _)| monitor.detector.interval()) else {
+        return;
+    };
     while stop.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-        for (monitor, senders) in executors {
+        for (monitor, senders) in executors.hold().iter() {
             let Some(keepalives) = monitor.due_keepalives(clock.now()) else { continue };
             keepalives.iter().for_each(|(to, messages)| senders.send_all_now(*to, messages));
         }

@@ -1,16 +1,17 @@
 //! The interface to the data of a keyspace, for front ends and embedding programs. It works from any thread.
 
-use crate::handle::{Handle, HandleInner};
+use crate::handle::HandleInner;
 use crate::inbox::Event;
+use crate::registry::Hosted;
 use crate::shard_handle::ShardHandle;
 use crate::tracer::Span;
 use crate::waiters::Completion;
 use crate::watch_stream::WatchStream;
-use quorate_kv::{Envelope, View};
+use quorate_kv::{Command, Envelope, Quota, View};
 use quorate_node::declaration::{Data, Durability, Level};
 use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
-use quorate_router::{Routing, route};
-use quorate_types::{LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
+use quorate_router::route;
+use quorate_types::{GroupId, LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,28 +20,14 @@ use tokio::sync::watch;
 /// A request fails here this long after its deadline, if the node has not completed it.
 const GRACE: Duration = Duration::from_millis(500);
 
-impl Handle {
-    /// The keyspace `name`, if it is declared.
-    #[must_use]
-    pub fn keyspace(&self, name: &str) -> Option<Keyspace> {
-        let (shards, routing) =
-            (self.inner.keyspaces.get(name)?.clone(), self.inner.routings.get(name)?.clone());
-        Some(Keyspace { node: self.inner.clone(), shards, routing, position: 0 })
-    }
-
-    /// All keyspaces, sorted by name.
-    pub fn keyspaces(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        self.inner.keyspaces.keys().filter_map(|name| self.keyspace(name))
-    }
-}
-
 /// A keyspace on a running node. Functions that concern a single shard, such as the status, use the first one or the
 /// one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
+///
+/// It follows changes of its declaration. After a drop or a swap, it is [retired](Keyspace::is_retired).
 #[derive(Clone)]
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
-    pub(crate) shards: Arc<[Arc<ShardHandle>]>,
-    pub(crate) routing: Arc<Routing>,
+    pub(crate) hosted: Arc<Hosted>,
     pub(crate) position: usize,
 }
 
@@ -68,19 +55,42 @@ pub enum Freshness {
 }
 
 impl Keyspace {
+    pub(crate) fn new(node: &Arc<HandleInner>, hosted: &Arc<Hosted>) -> Keyspace {
+        Keyspace { node: node.clone(), hosted: hosted.clone(), position: 0 }
+    }
+
+    /// The id in the catalog. No other keyspace ever has it.
+    #[must_use]
+    pub fn id(&self) -> GroupId {
+        self.hosted.shards[0].group.id
+    }
+
+    /// Whether it fails all requests with [`RequestFailure::NoKeyspace`]. Its name may belong to another keyspace now.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.hosted.is_retired()
+    }
+
+    /// The maximum size of the data, in a keyspace with etcd keys.
+    #[must_use]
+    pub fn quota(&self) -> Quota {
+        let declared = self.shard().group.declaration.load().quota_bytes;
+        declared.map_or(self.node.config.maintenance.quota, |size| Quota { len_bytes: size.0 })
+    }
+
     pub(crate) fn shard(&self) -> &Arc<ShardHandle> {
-        &self.shards[self.position]
+        &self.hosted.shards[self.position]
     }
 
     /// Selects one shard after the other.
     pub fn shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        (0..self.shards.len()).map(|position| Keyspace { position, ..self.clone() })
+        (0..self.hosted.shards.len()).map(|position| Keyspace { position, ..self.clone() })
     }
 
     /// Selects the shard that contains `key`.
     #[must_use]
     pub fn route(&self, key: &[u8]) -> Cow<'_, Keyspace> {
-        let position = route(key, self.shards.len());
+        let position = route(key, self.hosted.shards.len());
         if position == self.position {
             Cow::Borrowed(self)
         } else {
@@ -90,36 +100,43 @@ impl Keyspace {
 
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.shard().group.name
+        &self.hosted.name
     }
 
-    pub(crate) fn declaration(&self) -> &quorate_node::declaration::Keyspace {
-        let declared = self.node.config.declarations.get(self.name());
-        declared.expect("every keyspace of a node is declared")
+    /// The declaration that is in force on this node now.
+    #[must_use]
+    pub fn declaration(&self) -> Arc<quorate_node::declaration::Keyspace> {
+        self.shard().group.declaration.load_full()
     }
 
     /// Whether the keyspace declares shards.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        self.declaration().is_sharded()
+        self.shard().group.declaration.load().is_sharded()
+    }
+
+    /// Whether a leader orders the writes. This never changes.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.shard().group.has_leader
     }
 
     /// The declared consistency level.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.shard().group.level
+        self.shard().group.declaration.load().level
     }
 
     /// The maximum staleness of reads, if one is declared.
     #[must_use]
     pub fn max_staleness(&self) -> Option<Duration> {
-        self.shard().group.max_staleness
+        self.shard().group.declaration.load().max_staleness()
     }
 
     /// Which failures an acknowledged write survives, on a node with a disk.
     #[must_use]
     pub fn durability(&self) -> Durability {
-        self.shard().group.durability
+        self.shard().group.declaration.load().durability
     }
 
     /// The kind of data, which determines the supported requests.
@@ -170,6 +187,8 @@ impl Keyspace {
     pub(crate) fn check_serving_in(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
         if shard.group.diverged().is_some() {
             Err(RequestFailure::Corrupt)
+        } else if self.is_retired() {
+            Err(RequestFailure::NoKeyspace)
         } else if self.node.shared.is_leaving() {
             Err(RequestFailure::NoLeader)
         } else {
@@ -195,12 +214,22 @@ impl Keyspace {
         response
     }
 
-    async fn execute_traced(
+    pub(crate) async fn execute_traced(
         &self,
         mut envelope: Envelope,
         options: RequestOptions,
     ) -> Result<WriteResult, RequestFailure> {
         self.check_serving()?;
+        let changes_data = matches!(
+            envelope.command,
+            Command::Put(_)
+                | Command::Delete(_)
+                | Command::Txn(_)
+                | Command::LeaseGrant { .. }
+                | Command::LeaseRevoke { .. }
+        );
+        let check_writable = || if changes_data { self.hosted.check_writable() } else { Ok(()) };
+        check_writable()?;
         let deadline = self.deadline(options);
         let (waiting, completion) = self.node.shared.waiters.register();
         envelope.id = ProposalId { origin: self.node.me, sequence: waiting.sequence };
@@ -209,6 +238,7 @@ impl Keyspace {
         match self.wait(completion, deadline).await? {
             // The response of a replica with different data may be wrong, although the write itself is in the log.
             Completion::Write(_) if self.shard().group.diverged().is_some() => Err(RequestFailure::TimedOut),
+            Completion::Write(_) if check_writable().is_err() => Err(RequestFailure::TimedOut),
             Completion::Write(response) => Ok(response),
             Completion::Failed(failure) => Err(failure),
             Completion::ReadReady | Completion::Redis(_) => {
@@ -232,7 +262,7 @@ impl Keyspace {
         view
     }
 
-    async fn fresh_view(
+    pub(crate) async fn fresh_view(
         &self,
         freshness: Freshness,
         options: RequestOptions,
@@ -331,7 +361,11 @@ impl Keyspace {
 
     #[must_use]
     pub fn watch(&self) -> WatchStream {
-        WatchStream::open(self.shard().clone())
+        let stream = WatchStream::open(self.shard().clone());
+        if self.is_retired() {
+            stream.end();
+        }
+        stream
     }
 
     /// Transfers the leadership of the group to `to`, if this node is the leader.

@@ -12,9 +12,10 @@
 //! ```
 //!
 //! `quorate-node` makes all decisions of a node. This crate connects them with the machine. Each node has:
-//! - executors: one loop per core (at most one per keyspace), with some of the Raft groups and the sockets to their
+//! - executors: one loop per core (at most one per shard), with some of the Raft groups and the sockets to their
 //!   peers;
-//! - an apply thread per group, with its state machine: etcd keys or Redis data;
+//! - an apply thread for each group that is busy, with its state machine: etcd keys or Redis data;
+//! - one thread that opens and closes keyspaces when the catalog changes;
 //! - one log thread, which syncs the write-ahead log for all groups together;
 //! - one maintenance thread for slow work;
 //! - one thread that delivers published messages of other nodes.
@@ -32,24 +33,27 @@ mod actors;
 mod apply_thread;
 mod bootstrapping;
 mod busy_leader;
+mod catalog;
 mod clock;
 mod config;
 mod crash_file;
 mod crash_loop;
 mod defragment;
 mod disk_space;
+mod early_messages;
 mod embedded;
 mod executor;
 mod executor_thread;
+mod executors;
 mod handle;
 mod history;
+mod host;
 mod inbox;
 mod job_queue;
 mod keepalive;
 mod keyspace;
 mod links;
 mod log_thread;
-mod machine_setup;
 mod maintenance;
 mod maintenance_job;
 mod member_announcement;
@@ -65,9 +69,11 @@ mod peer_auth;
 mod peer_clock;
 mod peer_directory;
 mod peers;
+mod pool;
 mod publish_order;
 mod pubsub;
 mod redis;
+mod registry;
 mod round_trips;
 mod runner;
 mod sampling;
@@ -88,6 +94,7 @@ mod watch_stream;
 
 pub use activity::{counted_if, is_counted, without_client};
 pub use actors::help_before_sleep;
+pub use catalog::{ChangeError, Changed};
 pub use clock::set_clock_ahead;
 pub use config::{CrashLoopOptions, NodeConfig, StorageOptions, Timing, node_id};
 pub use embedded::{Error, LeaseKeeper, Quorate, Watched, Watcher};

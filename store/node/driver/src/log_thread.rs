@@ -5,7 +5,7 @@
 
 use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
 use crate::clock::Clock;
-use crate::inbox::{Event, Inbox};
+use crate::inbox::{Done, Event, Inbox};
 use crate::job_queue::JobQueue;
 use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::peers::PeerSenders;
@@ -50,6 +50,10 @@ pub enum LogJob {
     Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
     /// Sets how much space the entries for other members may take.
     Limit(RetentionLimits),
+    /// A group will write to the log.
+    Open { group: GroupId, exit: Exit },
+    /// Done when the earlier work is synced. The log then forgets `closed`, if it is set.
+    Barrier { closed: Option<GroupId>, done: Done },
     /// Syncs the earlier work and stops the thread.
     Stop,
 }
@@ -59,7 +63,7 @@ impl LogJob {
     fn len_bytes(&self) -> usize {
         match self {
             LogJob::Append { log, .. } => log.commands_len_bytes(),
-            LogJob::Compact { .. } | LogJob::Read { .. } | LogJob::Limit(_) | LogJob::Stop => 0,
+            _ => 0,
         }
     }
 }
@@ -137,8 +141,8 @@ impl SharedLog {
 /// After an error, the log takes no more writes.
 fn checked<T>(writer: &mut Option<LogWriter>, done: Result<T, WalError>) -> Option<T> {
     done.inspect_err(|error| {
-        if let Some(LogWriter { exits, shared, .. }) = writer.take() {
-            fail(error, &exits, &shared);
+        if let Some(writer) = writer.take() {
+            fail(error, &writer.exits, &writer.shared);
         }
     })
     .ok()
@@ -168,6 +172,8 @@ impl Actor for SharedLog {
 pub struct LogWriter {
     log: Log,
     exits: BTreeMap<GroupId, Exit>,
+    /// Those of the current batch. After an error, they stay until the failure is recorded.
+    barriers: Vec<(Option<GroupId>, Done)>,
     clock: Clock,
     shared: Arc<NodeShared>,
     inline_runs: InlineRuns,
@@ -179,10 +185,11 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    pub fn new(log: Log, exits: BTreeMap<GroupId, Exit>, clock: Clock, shared: Arc<NodeShared>) -> LogWriter {
+    pub fn new(log: Log, clock: Clock, shared: Arc<NodeShared>) -> LogWriter {
         LogWriter {
             log,
-            exits,
+            exits: BTreeMap::new(),
+            barriers: Vec::new(),
             clock,
             shared,
             inline_runs: InlineRuns::default(),
@@ -201,12 +208,21 @@ impl LogWriter {
             && let Some(job) = jobs.pop()
         {
             len_bytes += job.len_bytes();
-            batch.push(job);
+            match job {
+                LogJob::Open { group, exit } => drop(self.exits.insert(group, exit)),
+                LogJob::Barrier { closed, done } => self.barriers.push((closed, done)),
+                job => batch.push(job),
+            }
         }
-        if batch.is_empty() {
+        if batch.is_empty() && self.barriers.is_empty() {
             return Ok(());
         }
         self.must_stop |= !write_batch(&mut self.log, batch, &self.exits, &self.shared)?;
+        for group in self.barriers.iter().filter_map(|(closed, _)| *closed) {
+            self.exits.remove(&group);
+            self.log.forget(group)?;
+        }
+        self.barriers.clear();
         self.needs_maintenance = true;
         self.batches_since += 1;
         self.written_at = self.clock.now();
@@ -263,6 +279,7 @@ fn write_batch(
             LogJob::Read { group, request, reader } => reads.push((group, request, reader)),
             LogJob::Limit(limits) => to.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits)),
             LogJob::Stop => go_on = false,
+            LogJob::Open { .. } | LogJob::Barrier { .. } => unreachable!("they are in no batch"),
         }
     }
     if !done.is_empty() {

@@ -50,16 +50,10 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// Must be called before the node starts: then the tables of all shards are durable.
     pub fn new(node: Arc<HandleInner>, log: LogSender, reader: Option<WalReader>) -> Maintenance {
-        let maintained = |shard: &Arc<ShardHandle>| {
-            let durable = *shard.group.applied.borrow();
-            Maintained { shard: shard.clone(), snapshots: SnapshotReader::default(), durable }
-        };
-        let groups = node.shards.iter().map(|(id, shard)| (*id, maintained(shard))).collect();
         let now = Instant::now();
         let (limits, persisted) = ((RetentionLimits::NONE, now), (now, 0));
-        Maintenance { node, groups, log, reader, limits, persisted, forgot_at: now }
+        Maintenance { node, groups: BTreeMap::new(), log, reader, limits, persisted, forgot_at: now }
     }
 
     /// Runs until [`MaintenanceJob::Stop`], and then makes the tables durable once more.
@@ -76,6 +70,15 @@ impl Maintenance {
                 }
                 Ok(MaintenanceJob::Persist { group, index }) => {
                     self.groups.get(&group).map_or(Ok(()), |one| persist_one(one, index, &self.node.shared))
+                }
+                Ok(MaintenanceJob::Open { shard, durable }) => {
+                    let (group, snapshots) = (shard.group.id, SnapshotReader::default());
+                    self.groups.insert(group, Maintained { shard, snapshots, durable });
+                    Ok(())
+                }
+                Ok(MaintenanceJob::Close { group, done }) => {
+                    drop((self.groups.remove(&group), done));
+                    Ok(())
                 }
                 Err(RecvTimeoutError::Timeout) => Ok(()),
                 Ok(MaintenanceJob::Stop) | Err(RecvTimeoutError::Disconnected) => {
@@ -97,7 +100,7 @@ impl Maintenance {
         let read =
             self.reader.as_mut().zip(location).map(|(reader, location)| reader.read(location, max_bytes));
         let entries = read.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
-            tracing::error!(keyspace = shard.group.name, %error, "cannot read the log for a member");
+            tracing::error!(keyspace = shard.group.name(), %error, "cannot read the log for a member");
             Vec::new()
         });
         shard.inbox.complete(Event::Input(Input::LogRead { group, to, first, entries }));
@@ -119,7 +122,9 @@ impl Maintenance {
         }
         let shared = &self.node.shared;
         // The shards of a keyspace share their tables.
-        let tables = self.node.keyspaces.values().map(|shards| shards[0].group.persist_handle().len_bytes());
+        let registry = self.node.registry.load_full();
+        let tables =
+            registry.keyspaces.values().map(|hosted| hosted.shards[0].group.persist_handle().len_bytes());
         let limits =
             shared.disk_space.retention_limits(shared.log_disk_bytes.load(Ordering::Relaxed), tables.sum());
         if std::mem::replace(&mut self.limits, (limits, Instant::now())).0 != limits {
@@ -138,7 +143,7 @@ impl Maintenance {
         }
         self.persisted = (Instant::now(), written_bytes);
         for Maintained { shard, .. } in
-            self.groups.values().filter(|one| has_grown && !one.shard.group.level.has_leader())
+            self.groups.values().filter(|one| has_grown && !one.shard.group.has_leader)
         {
             shard.inbox.complete(Event::Input(Input::LogGrown { group: shard.group.id }));
         }
@@ -152,14 +157,14 @@ fn read_snapshot(maintained: &mut Maintained, request: &ChunkRequest) {
     let to = request.to;
     let read = maintained.snapshots.read(&maintained.shard.group.stored(), request);
     let chunk = read.unwrap_or_else(|error| {
-        tracing::error!(keyspace = maintained.shard.group.name, %error, "cannot read a snapshot");
+        tracing::error!(keyspace = maintained.shard.group.name(), %error, "cannot read a snapshot");
         None
     });
     if let Some(chunk) = chunk.as_ref().filter(|_| request.index.is_none()) {
-        tracing::info!(keyspace = maintained.shard.group.name, %to, index = %chunk.meta.index, "sending a snapshot to a member");
+        tracing::info!(keyspace = maintained.shard.group.name(), %to, index = %chunk.meta.index, "sending a snapshot to a member");
     }
     if chunk.as_ref().is_some_and(|chunk| chunk.last) {
-        tracing::info!(keyspace = maintained.shard.group.name, %to, "sent the last chunk of a snapshot");
+        tracing::info!(keyspace = maintained.shard.group.name(), %to, "sent the last chunk of a snapshot");
     }
     let input = Input::SnapshotRead { group: maintained.shard.group.id, to, chunk };
     maintained.shard.inbox.complete(Event::Input(input));
@@ -185,7 +190,7 @@ fn persist_one(maintained: &Maintained, index: LogIndex, shared: &NodeShared) ->
     let input = match &persisted {
         Ok(()) => Input::Durable { group, index },
         Err(error) => {
-            let keyspace = maintained.shard.group.name.as_str().into();
+            let keyspace = maintained.shard.group.name().into();
             shared.fail(NodeFailure::Machine { keyspace, detail: error.to_string().into() });
             Input::MachineFailed { group }
         }

@@ -1,9 +1,11 @@
 //! The work that other threads send to the maintenance thread.
 
+use crate::inbox::Done;
+use crate::shard_handle::ShardHandle;
 use quorate_node::{ChunkRequest, LogRequest};
 use quorate_storage::Location;
 use quorate_types::{GroupId, LogIndex};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 /// Work for the maintenance thread.
 pub enum MaintenanceJob {
@@ -13,6 +15,10 @@ pub enum MaintenanceJob {
     ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
     /// Executes [`quorate_node::Effect::Persist`].
     Persist { group: GroupId, index: LogIndex },
+    /// A shard begins to run. Its tables are durable up to `durable`.
+    Open { shard: Arc<ShardHandle>, durable: LogIndex },
+    /// Done when this thread no longer uses the tables of the shard.
+    Close { group: GroupId, done: Done },
     /// Stops the thread.
     Stop,
 }

@@ -1,10 +1,10 @@
-//! A node's own changes to the list of members. When it starts, it publishes its name, addresses and keyspaces, because
+//! A node's own changes to the list of members. When it starts, it publishes its name and addresses, because
 //! they may have changed while it was down.
 
-use crate::keyspace::{Freshness, Keyspace, RequestOptions};
+use crate::keyspace::{Keyspace, RequestOptions};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterVersion, Member, MemberCommand};
-use quorate_node::declaration;
+use quorate_node::declaration::{self, DEFAULT_KEYSPACE, REDIS_KEYSPACE};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -17,23 +17,19 @@ pub fn propose(runtime: &Handle, keyspace: Keyspace, change: MemberCommand) {
     runtime.spawn(async move { keyspace.execute(change, RequestOptions::default()).await });
 }
 
-/// Changes the list until its entry for this node matches the node's settings. Then checks whether a keyspace of the
-/// cluster is missing here. A keyspace that is declared later does not count, nor one that was declared here before:
-/// nodes get a new configuration one after another.
+/// Changes the list until its entry for this node matches the node's settings. Then reports keyspaces in its
+/// configuration that differ from the catalog.
 pub async fn publish(keyspace: Keyspace) {
     let config = &keyspace.node.config;
     let me = Member {
         id: keyspace.node.me,
         name: config.name.clone(),
         version: ClusterVersion::SUPPORTED,
-        groups: config.declarations.iter().flat_map(declaration::Keyspace::shards).collect(),
         ..config.me().cloned().unwrap_or_default()
     };
-    let mut before = None;
     loop {
         let list = keyspace.local_view().members().clone();
         if let Some(listed) = list.present.get(&me.id) {
-            before.get_or_insert_with(|| listed.groups.clone());
             let Some(next) = MemberCommand::to_update(listed, &me) else { break };
             // The list shows whether it worked.
             let next = Envelope::by_node(Command::Members(next));
@@ -43,17 +39,26 @@ pub async fn publish(keyspace: Keyspace) {
         }
         tokio::time::sleep(PUBLISH_PAUSE).await;
     }
-    loop {
-        if let Ok(view) = keyspace.view(Freshness::Linearizable, RequestOptions::default()).await {
-            let was_declared = |group| before.as_ref().is_some_and(|groups| groups.contains(group));
-            if view.members().lacking_groups(me.id).any(|group| !was_declared(group)) {
-                tracing::error!(
-                    "the configuration of this node does not declare all keyspaces of the cluster, so it has no copy of \
-                     their data: start it with the same `--config` as the other nodes"
-                );
-            }
-            return;
-        }
+    let node = crate::Handle { inner: keyspace.node.clone() };
+    while node.sync_catalog().await.is_err() {
         tokio::time::sleep(PUBLISH_PAUSE).await;
+    }
+    let catalog = node.declarations();
+    for declared in config.declarations.iter() {
+        // A configuration has these even if its file does not declare them.
+        let is_implied = declared.name == DEFAULT_KEYSPACE || declared.name == REDIS_KEYSPACE;
+        let is_plain = declared
+            .differences(&declaration::Keyspace::plain(&declared.name, declared.data))
+            .iter()
+            .all(|one| one.setting == "other_databases");
+        let is_same =
+            catalog.get(&declared.name).is_some_and(|was| declared.replacing(was).as_ref() == Ok(was));
+        if !(is_same || is_implied && is_plain) {
+            tracing::warn!(
+                keyspace = declared.name,
+                "ignoring a keyspace in the configuration that differs from the catalog: a file only declares the \
+                 keyspaces of a new cluster. Run `quorate keyspace apply FILE`, or remove it from the file"
+            );
+        }
     }
 }

@@ -64,8 +64,6 @@ impl Handle {
     fn send_to(&self, members: &BTreeSet<NodeId>, message: Message) {
         let message = PeerMessage::from(message);
         let messages = members.iter().map(|to| (*to, DEFAULT_GROUP, message.clone())).collect();
-        if let Some(shard) = self.inner.shards.get(&DEFAULT_GROUP) {
-            shard.inbox.complete_while_busy(Event::Send(messages));
-        }
+        self.default_keyspace().shard().inbox.complete_while_busy(Event::Send(messages));
     }
 }

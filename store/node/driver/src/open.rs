@@ -43,8 +43,8 @@ pub fn open(
     }
 }
 
-/// Creates the data directory in `config`. `fill` writes the content of each of the `keyspaces` into empty tables, as
-/// described at [`quorate_recovery::restore`].
+/// Creates the data directory in `config`, with its declarations. `fill` writes the content of the `keyspaces`
+/// into empty tables, as described at [`quorate_recovery::restore`].
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -63,7 +63,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     quorate_recovery::restore(
         &plan(config, cluster, me, &members),
-        keyspaces,
+        (&config.declarations, keyspaces),
         &disk,
         path,
         |dir| open_engine(config, dir),
@@ -75,14 +75,13 @@ fn members(config: &NodeConfig) -> Vec<NodeId> {
     config.members.iter().map(|member| member.id).collect()
 }
 
-fn plan<'a>(config: &'a NodeConfig, cluster: ClusterId, me: NodeId, members: &'a [NodeId]) -> Plan<'a> {
+fn plan(config: &NodeConfig, cluster: ClusterId, me: NodeId, members: &[NodeId]) -> Plan {
     Plan {
         cluster,
         me,
-        name: &config.name,
-        members,
+        name: config.name.clone(),
+        members: members.to_vec(),
         bootstrap: quorate_storage::BootstrapRecord::default(),
-        declarations: &config.declarations,
         min_incarnation: 0,
         raft: raft_config(config, me),
         leaderless: quorate_leaderless::Config::new(me),

@@ -20,7 +20,7 @@ use quorate_types::{Bytes, GroupId, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::{Arc, Mutex};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// Creates the protection of the peer port.
 ///
@@ -125,6 +125,11 @@ pub struct Peers {
 }
 
 impl Peers {
+    /// The connections, for other threads.
+    pub fn senders(&self) -> PeerSenders {
+        self.senders.clone()
+    }
+
     pub fn new(node: Arc<HandleInner>, hello: Hello, security: PeerSecurity, senders: PeerSenders) -> Self {
         let (links, detours) = (BTreeMap::new(), Detours::new(node.me));
         Peers {
@@ -293,7 +298,7 @@ fn lane<'a>(
 pub enum Source {
     /// The ports for peers. Connections of replicas without a leader move to the thread of such replicas, if there is
     /// one.
-    Ports(Vec<TcpListener>, Option<mpsc::Sender<PlainConnection>>),
+    Ports(Vec<TcpListener>, watch::Receiver<Option<mpsc::Sender<PlainConnection>>>),
     /// Connections that have moved.
     Connections(mpsc::Receiver<PlainConnection>),
 }
@@ -312,9 +317,13 @@ pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security:
         let deliver = async move |from, group, message, sent_at| {
             if let PeerMessage::PubSub(message) = message {
                 node.shared.pubsub.receive(from, message);
-            } else if let Some(shard) = node.shards.get(&group) {
-                let message = Event::Input(Input::Peer { from, group, message, sent_at });
-                shard.inbox.message(message).await;
+            } else {
+                let input = Input::Peer { from, group, message, sent_at };
+                let shard = node.registry.load().shards.get(&group).cloned();
+                match shard {
+                    Some(shard) => shard.inbox.message(Event::Input(input)).await,
+                    None => node.early_messages.push(input),
+                }
             }
         };
         let HandleInner { cluster, me, peer_directory, shared, .. } = &*default_keyspace.node;
@@ -341,7 +350,7 @@ pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security:
                         tokio::task::spawn_local(accept_peers(
                             listener,
                             handshakes_max,
-                            accepted(to_replicas.clone()),
+                            accepted(Some(to_replicas.clone())),
                         ));
                     }
                     Err(error) => tracing::error!(%error, "cannot listen for peers"),
@@ -357,9 +366,7 @@ pub async fn bootstrap(hello: Hello, security: PeerSecurity, node: MembersChange
         return node.shared.fail(NodeFailure::StartedBefore { by: by.into() });
     }
     tracing::info!("all initial members have started");
-    for inbox in &node.executors {
-        inbox.complete(Event::MembersChanged);
-    }
+    node.relink();
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ impl Handle {
 
 impl Keyspace {
     pub(crate) fn outcomes(&self) -> &Outcomes {
-        &self.shards[0].group.outcomes
+        &self.hosted.shards[0].group.outcomes
     }
 
     fn sample(&self) -> KeyspaceSample {
@@ -38,7 +38,8 @@ impl Keyspace {
         KeyspaceSample {
             name: Bytes::copy_from_slice(self.name().as_bytes()),
             availability: self.availability(staleness),
-            leads: self.shards.iter().filter(|shard| shard.group.status.borrow().is_leader()).count() as u64,
+            leads: self.hosted.shards.iter().filter(|shard| shard.group.status.borrow().is_leader()).count()
+                as u64,
             staleness,
             succeeded: taken.succeeded,
             refused: taken.refused,
@@ -70,7 +71,7 @@ impl Keyspace {
         }
         let is_within = |max| staleness.is_some_and(|staleness| staleness < max);
         match self.level() {
-            _ if self.shards.iter().all(|shard| shard.group.status.borrow().leader.is_some()) => {
+            _ if self.hosted.shards.iter().all(|shard| shard.group.status.borrow().leader.is_some()) => {
                 Availability::ReadsAndWrites
             }
             Level::Sequential if self.max_staleness().is_none_or(is_within) => Availability::Reads,

@@ -5,7 +5,7 @@ use crate::inbox::Inbox;
 use crate::shared::GroupShared;
 use std::sync::Arc;
 
-pub(crate) struct ShardHandle {
+pub struct ShardHandle {
     /// The state that all threads see.
     pub group: Arc<GroupShared>,
     pub inbox: Inbox,

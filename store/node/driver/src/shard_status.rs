@@ -10,13 +10,14 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
     shared.status.send_if_modified(|old| {
         for member in status.lost_logs.iter().filter(|member| !old.lost_logs.contains(member)) {
             tracing::error!(
-                keyspace = shared.name,
+                keyspace = shared.name(),
                 %member,
                 "a member has lost entries that it had acknowledged, and no longer counts toward a quorum: \
                  {REPLACE_MEMBER}"
             );
         }
-        log_catching_up(&shared.name, &old.catching_up, &status.catching_up, |one| {
+        let keyspace = if old.catching_up == status.catching_up { String::new() } else { shared.name() };
+        log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |one| {
             let member = peer_directory
                 .members()
                 .into_iter()

@@ -15,18 +15,17 @@ use arc_swap::ArcSwap;
 use quorate_kv::watch::{StreamId, WatchMessage};
 use quorate_kv::{Kv, View};
 use quorate_membership::TooOld;
-use quorate_node::declaration::{Data, Durability, Keyspace, Level};
+use quorate_node::declaration::{Data, Keyspace};
 use quorate_node::{
     Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState, WallClocks,
 };
 use quorate_redis_data::DatabaseSize;
 use quorate_storage::REPLACE_MEMBER;
-use quorate_table::{MemoryTables, Persist};
+use quorate_table::{MemoryTables, Persist, Tables};
 use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, Time};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// A replica without a leader logs its progress each time it has copied this much.
@@ -48,15 +47,11 @@ fn no_keys() -> Arc<View> {
 
 pub struct GroupShared {
     pub id: GroupId,
-    pub name: String,
-    /// The declared consistency level.
-    pub level: Level,
-    /// Which failures an acknowledged write survives.
-    pub durability: Durability,
+    /// The newest declaration. The shards of a keyspace share it.
+    pub declaration: Arc<ArcSwap<Keyspace>>,
+    pub has_leader: bool,
     /// The kind of data in the keyspace.
     pub data: Data,
-    /// The maximum staleness of reads, if one is declared.
-    pub max_staleness: Option<Duration>,
     /// The newest view of the keys. Always empty in a keyspace with Redis data.
     view: ArcSwap<View>,
     /// The content of the machine's tables, for Redis data.
@@ -82,7 +77,7 @@ pub struct GroupShared {
 
 impl GroupShared {
     /// The shared state of a group with this state machine.
-    pub fn new(status: ShardStatus, keyspace: Keyspace, machine: &Machine) -> Self {
+    pub fn new(status: ShardStatus, keyspace: Arc<ArcSwap<Keyspace>>, machine: &Machine) -> Self {
         let persist = machine.persist_handle();
         let shared = match machine {
             Machine::Keys(machine) => {
@@ -100,15 +95,19 @@ impl GroupShared {
         shared
     }
 
-    fn with(status: ShardStatus, keyspace: Keyspace, view: Arc<View>, persist: Arc<dyn Persist>) -> Self {
+    fn with(
+        status: ShardStatus,
+        keyspace: Arc<ArcSwap<Keyspace>>,
+        view: Arc<View>,
+        persist: Arc<dyn Persist>,
+    ) -> Self {
+        let (has_leader, data) = (keyspace.load().level.has_leader(), keyspace.load().data);
         GroupShared {
             id: status.group,
-            max_staleness: keyspace.max_staleness(),
             complete_until_ns: AtomicU64::new(0),
-            name: keyspace.name,
-            level: keyspace.level,
-            durability: keyspace.durability,
-            data: keyspace.data,
+            has_leader,
+            data,
+            declaration: keyspace,
             applied: watch::Sender::new(view.applied().0),
             view: ArcSwap::new(view),
             stored: Mutex::default(),
@@ -127,11 +126,24 @@ impl GroupShared {
     }
 
     /// The shared state of a replica in a keyspace without a leader. Its view is empty.
-    pub fn of_replica(replica: &Replica, keyspace: Keyspace) -> Self {
+    pub fn of_replica(replica: &Replica, keyspace: Arc<ArcSwap<Keyspace>>) -> Self {
         let status = ShardStatus::of_replica(replica);
         let shared = GroupShared::with(status, keyspace, no_keys(), replica.persist_handle());
         shared.update_from_replica(replica);
         shared
+    }
+
+    /// The name of the keyspace, for messages.
+    pub fn name(&self) -> String {
+        self.declaration.load().name.clone()
+    }
+
+    /// Lets go of the tables, so that their memory and files are freed although clients still have this.
+    pub fn release_data(&self) {
+        self.view.store(no_keys());
+        *self.stored.hold() = None;
+        *self.redis() = RedisInfo::default();
+        self.set_persist_handle(MemoryTables::new().persist_handle());
     }
 
     /// Copies the status of the replica.
@@ -148,24 +160,28 @@ impl GroupShared {
         let steps = |len_bytes: u64| len_bytes.div_ceil(PROGRESS_LEN_BYTES);
         if before.as_ref().is_some_and(|before| steps(received_bytes) > steps(before.copied_len_bytes)) {
             tracing::info!(
-                keyspace = self.name,
+                keyspace = self.name(),
                 received_bytes,
                 "the replica is copying the rows that it lacks"
             );
         }
         match before.as_ref().is_some_and(|before| round > before.row_rounds) {
             true if is_outrun => tracing::warn!(
-                keyspace = self.name,
+                keyspace = self.name(),
                 round,
                 "writes outrun this replica while it catches up: write less, or make its link or its disk faster"
             ),
             true => {
-                tracing::info!(keyspace = self.name, round, "the replica has copied the rows that it lacked");
+                tracing::info!(
+                    keyspace = self.name(),
+                    round,
+                    "the replica has copied the rows that it lacked"
+                );
             }
             false => {}
         }
         if replica.core().has_data() && before.is_some_and(|before| !before.has_data) {
-            tracing::info!(keyspace = self.name, "the replica has its data and serves clients");
+            tracing::info!(keyspace = self.name(), "the replica has its data and serves clients");
         }
     }
 
@@ -275,6 +291,11 @@ impl GroupShared {
         (stream, receiver)
     }
 
+    /// Ends all watch streams.
+    pub fn close_streams(&self) {
+        self.streams.hold().clear();
+    }
+
     pub fn close_stream(&self, stream: StreamId) {
         self.streams.hold().remove(&stream);
     }
@@ -297,6 +318,7 @@ pub struct NodeShared {
     /// Why the node stopped serving requests, if it has.
     pub failure: watch::Sender<Option<NodeFailure>>,
     is_leaving: AtomicBool,
+    has_log_failed: AtomicBool,
     /// Bytes appended to the write-ahead log since the start.
     pub log_len_bytes: AtomicU64,
     /// The space that these writes have taken on the disk, and the size of the log there now.
@@ -342,6 +364,7 @@ impl NodeShared {
             waiters: Waiters::new(seeds.next_u64()),
             failure: watch::Sender::new(None),
             is_leaving: AtomicBool::new(false),
+            has_log_failed: AtomicBool::new(false),
             log_len_bytes: AtomicU64::new(0),
             log_written_bytes: AtomicU64::new(0),
             log_disk_bytes: AtomicU64::new(0),
@@ -359,6 +382,11 @@ impl NodeShared {
         }
     }
 
+    /// Whether the log accepts no more writes, or may not have synced earlier ones.
+    pub fn has_log_failed(&self) -> bool {
+        self.has_log_failed.load(Ordering::SeqCst)
+    }
+
     /// The wall clocks of all members.
     pub fn wall_clocks(&self) -> MutexGuard<'_, WallClocks> {
         self.wall_clocks.hold()
@@ -367,6 +395,8 @@ impl NodeShared {
     /// Records a failure, after which the node must stop serving requests. Only the first failure counts, with one
     /// exception: a node that continues with reduced function still stops when it is removed.
     pub fn fail(&self, failure: NodeFailure) {
+        let is_log = matches!(failure, NodeFailure::Log { .. } | NodeFailure::Panicked { .. });
+        self.has_log_failed.fetch_or(is_log, Ordering::SeqCst);
         self.failure.send_if_modified(|known| {
             let goes_on = matches!(known, Some(NodeFailure::Log { .. } | NodeFailure::Diverged { .. }));
             let is_news = known.is_none() || goes_on && matches!(failure, NodeFailure::Removed);

@@ -1,17 +1,17 @@
 //! Starts the threads of a node, and stops them.
 
+use crate::catalog::keep_up;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::crash_file::CrashFile;
 use crate::crash_loop;
 use crate::disk_space::{CHECK_INTERVAL, release_ballast};
 use crate::executor::DiskThreads;
-use crate::executor_thread::ExecutorThread;
+use crate::executors::Executors;
 use crate::handle::{Handle, HandleInner};
-use crate::inbox::{Event, Inbox};
+use crate::host::Host;
 use crate::keepalive::send_keepalives;
 use crate::log_thread::{LogSender, LogWriter, SharedLog};
-use crate::machine_setup::MachineSetup;
 use crate::maintenance::Maintenance;
 use crate::maintenance_job::{self, MaintenanceJob};
 use crate::member_announcement::publish;
@@ -20,45 +20,44 @@ use crate::node_identity::NodeIdentity;
 use crate::notifications_file::NotificationsFile;
 use crate::open::open;
 use crate::peer_directory::PeerDirectory;
-use crate::peers::{Source, bootstrap, introduction, protect};
-use crate::runner::Runner;
-use crate::shard_handle::ShardHandle;
+use crate::peers::{bootstrap, introduction, protect};
+use crate::pool::Pool;
 use crate::shared::NodeShared;
 use crate::start_error::StartError;
 use crate::threads::Threads;
 use crate::transport::PeerSecurity;
 use futures_util::future::join_all;
 use quorate_membership::Bootstrapper;
-use quorate_node::StallDetector;
-use quorate_node::declaration::DEFAULT_KEYSPACE;
-use quorate_recovery::{Log, OpenedGroup, OpenedReplica};
+use quorate_node::{CrashRecovery, Machine};
+use quorate_recovery::{CatalogFollower, CatalogUpdate, Log, Opened};
 use quorate_storage::{Disk, RealDisk};
-use quorate_types::{DirectoryId, Rng};
+use quorate_types::{DirectoryId, Lock, Rng};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
-use std::sync::mpsc::RecvTimeoutError;
-use std::time::Duration;
-use tokio::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 /// Maximum time that a stopping leader waits for a new one.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(800);
+/// If a catalog cannot be put in force, this is tried again after this time.
+const CATALOG_RETRY: Duration = Duration::from_secs(2);
 
 /// A running node. Dropping it shuts the node down cleanly, but without leadership transfers.
 pub struct Running {
     handle: Handle,
     peer_address: Option<SocketAddr>,
-    inboxes: Vec<Inbox>,
-    runners: Vec<Arc<Runner>>,
+    /// `None` tells the thread of the catalog to end.
+    host: Arc<Mutex<Option<(Host, CatalogFollower)>>>,
     disk: DiskThreads,
     /// Stop the threads that work at intervals.
-    stops: Vec<std::sync::mpsc::Sender<()>>,
+    stops: Vec<mpsc::Sender<()>>,
     /// Only with a data directory.
     crash_file: Option<Arc<CrashFile>>,
-    executors: Threads,
-    others: Threads,
+    threads: Threads,
 }
 
-/// Opens the data of a node and starts its threads.
+/// Opens the data of a node and starts its threads. In a new cluster of several nodes, the declared keyspaces appear
+/// once it has a leader: see [`Handle::sync_catalog`].
 ///
 /// # Errors
 /// [`StartError`]. Nothing is running then.
@@ -82,28 +81,47 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     }
     let own = NodeIdentity::find(&config, disk.as_ref(), &security, directory)?;
     let listeners = listen(&config)?;
-    let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
     let clock = Clock::start();
     let mut seeds = Rng::new(random()?);
     let now_s = u64::try_from(clock.unix().0 / 1000).unwrap_or_default();
     let (crash_recovery, crash_file) = crash_loop::prepare(&config, disk.as_ref(), now_s)?;
-    let opened = open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64())?;
-    crash_loop::record_skipped(&config, disk.as_ref(), &crash_recovery)?;
+    let mut opened = open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64())?;
+    crash_loop::record_skipped(&config, opened.catalog.declarations(), disk.as_ref(), &crash_recovery)?;
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
     let notifications = NotificationsFile::open(disk.clone(), config.data_dir.as_deref());
     shared.pubsub.restore(&notifications);
     // A restored member may also have addresses to join, but there is no list yet that it could get there.
     let initial = if own.initial_voters.is_empty() { &[] } else { &config.members[..] };
-    let bootstrapper = Bootstrapper::new(own.me, initial.to_vec(), random()?.max(1), opened.other_groups())
-        .with_replicas(opened.new_replicas());
-
-    let setup = MachineSetup { config: &config, clock, shared: shared.clone(), bootstrapper, crash_recovery };
-    let (executors, shards) = place(opened.groups, opened.replicas, listeners, &setup);
+    if let Machine::Keys(default) = &mut opened.groups[0].machine {
+        let (keyspaces, _) = opened.catalog.declarations().seed(&config.declarations, own.me);
+        default.set_bootstrapper(Bootstrapper::new(initial.to_vec(), random()?.max(1), keyspaces));
+    }
     let peer_directory = Arc::new(PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config));
-    peer_directory.bootstrapping.begin(opened.bootstrap);
-    let node = HandleInner::new(config, own.cluster, own.me, peer_directory, clock, shared, shards);
-    let handle = Handle { inner: Arc::new(node) };
-    Running::start(handle, peer_address, executors, opened.log, &security, crash_file, notifications)
+    let is_alone = own.initial_voters.len() == 1 && own.is_new;
+    let handle = Handle {
+        inner: Arc::new(HandleInner::new(config, own.cluster, own.me, peer_directory, clock, shared)),
+    };
+    let surroundings = Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds };
+    let running = Running::start(handle, opened, surroundings)?;
+    let (node, deadline) = (running.handle(), Instant::now() + running.handle.timing().request_timeout());
+    while is_alone
+        && node.declarations().version() == 0
+        && node.failure().borrow().is_none()
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    Ok(running)
+}
+
+/// What a node needs besides its data.
+struct Surroundings {
+    listeners: Vec<TcpListener>,
+    security: PeerSecurity,
+    crash_recovery: CrashRecovery,
+    crash_file: Option<Arc<CrashFile>>,
+    notifications: NotificationsFile,
+    seeds: Rng,
 }
 
 fn check_members(config: &NodeConfig) -> Result<(), StartError> {
@@ -131,112 +149,116 @@ fn listen(config: &NodeConfig) -> Result<Vec<TcpListener>, StartError> {
     addresses.split(',').map(listen).collect()
 }
 
-/// Distributes the shards of the node over executors, of which there is at most one per core.
-fn place(
-    groups: Vec<OpenedGroup>,
-    replicas: Vec<OpenedReplica>,
-    listeners: Vec<TcpListener>,
-    setup: &MachineSetup<'_>,
-) -> (Vec<ExecutorThread>, Vec<ShardHandle>) {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let count = cores.min(groups.len());
-    let mut executors: Vec<ExecutorThread> = (0..count).map(|_| ExecutorThread::new()).collect();
-    let groups = groups.into_iter().enumerate();
-    let mut shards: Vec<ShardHandle> =
-        groups.map(|(position, group)| executors[position % count].add_group(group, setup)).collect();
-    // Replicas get their own executor, so that a slow command delays no heartbeat.
-    let to_replicas = (!replicas.is_empty()).then(|| {
-        let (sender, connections) = mpsc::channel(1);
-        let mut executor = ExecutorThread::new();
-        executor.source = Some(Source::Connections(connections));
-        shards.extend(replicas.into_iter().map(|replica| executor.add_replica(replica, setup)));
-        executors.push(executor);
-        sender
-    });
-    executors[0].source = Some(Source::Ports(listeners, to_replicas));
-    (executors, shards)
+/// Puts each new catalog in force, until `host` is empty.
+fn follow_catalog(host: &Mutex<Option<(Host, CatalogFollower)>>, changes: &mpsc::Receiver<()>) {
+    loop {
+        let _ = changes.recv_timeout(CATALOG_RETRY);
+        let mut locked = host.hold();
+        let Some((host, follower)) = locked.as_mut() else { return };
+        if let Err(error) = host.follow(follower) {
+            tracing::error!(%error, "this node cannot put the newest catalog in force, and keeps trying");
+        }
+    }
 }
 
 impl Running {
-    fn start(
-        handle: Handle,
-        peer_address: Option<SocketAddr>,
-        mut executors: Vec<ExecutorThread>,
-        mut log: Log,
-        security: &PeerSecurity,
-        crash_file: Option<Arc<CrashFile>>,
-        notifications: NotificationsFile,
-    ) -> Result<Running, StartError> {
+    fn start(handle: Handle, opened: Opened, surroundings: Surroundings) -> Result<Running, StartError> {
+        let Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds } =
+            surroundings;
+        let Opened { groups, replicas, log, bootstrap: first_start, catalog } = opened;
         let (node, shared) = (handle.inner.clone(), handle.inner.shared.clone());
+        node.peer_directory.bootstrapping.begin(first_start);
+        node.in_force.send_replace(catalog.in_force());
         let threads = || Threads::new(&node.config.name, &shared);
-        let shared_log = Arc::<SharedLog>::default();
-        let (maintenance, maintenance_jobs) = maintenance_job::channel();
-        let (stop, stopped) = std::sync::mpsc::channel();
+        let (shared_log, (maintenance, maintenance_jobs)) =
+            (Arc::<SharedLog>::default(), maintenance_job::channel());
+        let disk = DiskThreads { log: LogSender::new(shared_log.clone()), maintenance };
+        let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
+        let (wake_catalog, changes) = mpsc::sync_channel(1);
+        let (peer_directory, executors) = (node.peer_directory.clone(), Arc::default());
+        let members_changed =
+            MembersChanged { peer_directory, shared: shared.clone(), catalog: wake_catalog, executors };
+        let executors =
+            Executors::new(&node, listeners, security.clone(), disk.clone(), members_changed.clone());
+        let pool = Pool::start(node.clock, threads())?;
+        let mut host = Host { node: node.clone(), executors, pool, members_changed, crash_recovery, seeds };
+
+        let declarations = catalog.declarations().clone();
+        let is_new = declarations.version() == 0;
+        host.install(CatalogUpdate {
+            declarations,
+            groups,
+            replicas,
+            altered: Vec::new(),
+            purged: Vec::new(),
+        });
+        host.executors.reserve(node.config.declarations.iter().filter(|_| is_new));
+        let list = handle.default_keyspace().local_view().members().clone();
+        if !list.present.is_empty() {
+            host.members_changed.notify(&list);
+        }
+        if node.peer_directory.bootstrapping.is_pending() {
+            host.executors.add_task(Box::pin(bootstrap(
+                introduction(&node),
+                security,
+                host.members_changed.clone(),
+            )));
+        }
+        host.executors.add_task(Box::pin(publish(handle.default_keyspace())));
+        host.executors.add_task(Box::pin(keep_up(handle.clone())));
+        let (inbox, monitors) = (host.executors.first().clone(), host.executors.monitors());
+        let host = Arc::new(Mutex::new(Some((host, catalog))));
         let mut running = Running {
-            stops: vec![stop],
             handle,
             peer_address,
-            inboxes: executors.iter().map(|executor| executor.inbox.clone()).collect(),
-            runners: executors.iter().filter_map(|executor| executor.runner.clone()).collect(),
-            disk: DiskThreads { log: LogSender::new(shared_log.clone()), maintenance },
+            host: host.clone(),
+            disk,
+            stops: Vec::new(),
             crash_file,
-            executors: threads(),
-            others: threads(),
+            threads: threads(),
         };
-        let (pubsub, inbox) = (shared.pubsub.clone(), running.inboxes[0].clone());
-        running.others.spawn("pubsub", move || pubsub.run(&inbox, notifications))?;
-        let exits = executors.iter().flat_map(ExecutorThread::exits).collect();
+        let pubsub = shared.pubsub.clone();
+        running.threads.spawn("pubsub", move || pubsub.run(&inbox, notifications))?;
+        running.start_disk_threads(log, shared_log, maintenance_jobs)?;
+        host.hold().iter_mut().try_for_each(|(host, _)| host.executors.start())?;
+        running.threads.spawn("catalog", move || follow_catalog(&host, &changes))?;
+        if let Some(monitors) = monitors {
+            let (stopped, clock) = (running.stop_signal(), node.clock);
+            running.threads.spawn("keepalive", move || send_keepalives(&monitors, clock, &stopped))?;
+        }
+        Ok(running)
+    }
+
+    fn start_disk_threads(
+        &mut self,
+        mut log: Log,
+        shared_log: Arc<SharedLog>,
+        maintenance_jobs: mpsc::Receiver<MaintenanceJob>,
+    ) -> Result<(), StartError> {
+        let (node, shared) = (self.handle.inner.clone(), self.handle.inner.shared.clone());
         let maintenance =
-            Maintenance::new(node.clone(), running.disk.log.clone(), log.wal().map(|wal| wal.reader()));
-        let writer = LogWriter::new(log, exits, node.clock, shared.clone());
-        running.others.spawn("log", move || shared_log.run(writer))?;
-        running.others.spawn("tables", move || maintenance.run(&maintenance_jobs))?;
+            Maintenance::new(node.clone(), self.disk.log.clone(), log.wal().map(|wal| wal.reader()));
+        let writer = LogWriter::new(log, node.clock, shared.clone());
+        self.threads.spawn("log", move || shared_log.run(writer))?;
+        self.threads.spawn("tables", move || maintenance.run(&maintenance_jobs))?;
         if node.config.data_dir.is_some() {
-            let shared = shared.clone();
+            let stopped = self.stop_signal();
             // This has its own thread, because the others may wait for the space that it frees.
-            running.others.spawn("disk", move || {
+            self.threads.spawn("disk", move || {
                 while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     shared.disk_space.adjust_ballast();
                     shared.disk_space.check();
                 }
             })?;
         }
-
-        let members_changed = MembersChanged {
-            peer_directory: node.peer_directory.clone(),
-            executors: running.inboxes.clone(),
-            shared,
-        };
-        let default = running.handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
-        let list = default.local_view().members().clone();
-        if !list.present.is_empty() {
-            members_changed.notify(&list);
-        }
-        if node.peer_directory.bootstrapping.is_pending() {
-            let bootstrap = bootstrap(introduction(&node), security.clone(), members_changed.clone());
-            executors[0].tasks.push(Box::pin(bootstrap));
-        }
-        executors[0].tasks.push(Box::pin(publish(default.clone())));
-        if peer_address.is_some() {
-            running.start_keepalives(&mut executors)?;
-        }
-        for (position, mut executor) in executors.into_iter().enumerate() {
-            let (default, security, disk) = (default.clone(), security.clone(), running.disk.clone());
-            executor.start_machines(&node, &members_changed, &mut running.others)?;
-            executor.start(position, default, security, disk, &mut running.executors)?;
-        }
-        Ok(running)
+        Ok(())
     }
 
-    fn start_keepalives(&mut self, executors: &mut [ExecutorThread]) -> Result<(), StartError> {
-        let (clock, timing) = (self.handle.inner.clock, self.handle.inner.config.timing);
-        let detector = StallDetector::new(timing.heartbeat, timing.election_max);
-        let reader = executors[0].activity.clone();
-        let monitor = |executor: &mut ExecutorThread| executor.monitor_stalls(clock.now(), detector, &reader);
-        let monitors: Vec<_> = executors.iter_mut().filter_map(monitor).collect();
-        let (stop, stopped) = std::sync::mpsc::channel();
+    /// Is disconnected when the node stops.
+    fn stop_signal(&mut self) -> mpsc::Receiver<()> {
+        let (stop, stopped) = mpsc::channel();
         self.stops.push(stop);
-        self.others.spawn("keepalive", move || send_keepalives(&monitors, clock, &stopped))
+        stopped
     }
 
     /// Executes requests.
@@ -260,8 +282,11 @@ impl Running {
     /// Transfers all leaderships, so that clients need not wait for elections. Then stops all threads.
     pub async fn shut_down(self) {
         self.handle.announce_shutdown().await;
-        let shards: Vec<_> =
-            self.handle.keyspaces().flat_map(|keyspace| keyspace.shards().collect::<Vec<_>>()).collect();
+        let shards: Vec<_> = self
+            .handle
+            .hosted_keyspaces()
+            .flat_map(|keyspace| keyspace.shards().collect::<Vec<_>>())
+            .collect();
         join_all(shards.iter().map(|shard| self.hand_over(shard))).await;
         // Joining threads blocks, so it needs a thread for blocking work.
         let _ = tokio::task::spawn_blocking(move || drop(self)).await;
@@ -287,20 +312,25 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        for inbox in &self.inboxes {
-            inbox.complete_while_busy(Event::Stop);
-        }
-        self.executors.join();
+        let node = &self.handle.inner;
+        // A change of the catalog completes first, because it waits for the other threads.
+        let Some((mut host, catalog)) = self.host.hold().take() else { return };
+        let _ = host.members_changed.catalog.try_send(());
+        host.executors.stop();
         self.disk.log.stop();
-        self.runners.iter().for_each(|runner| runner.stop());
-        self.handle.inner.shards.values().for_each(|shard| shard.apply.stop());
+        node.registry.load().shards.values().for_each(|shard| shard.apply.stop());
+        host.pool.stop();
         self.disk.maintenance.send(MaintenanceJob::Stop);
-        self.handle.inner.shared.pubsub.stop();
+        node.shared.pubsub.stop();
         self.stops.clear();
-        self.others.join();
-        self.handle.inner.shared.waiters.close();
-        let has_failed = self.handle.inner.shared.failure.borrow().is_some();
-        self.crash_file.iter().filter(|_| !has_failed).for_each(|file| file.end());
-        self.handle.inner.peer_directory.bootstrapping.end(!has_failed);
+        self.threads.join();
+        node.shared.waiters.close();
+        if node.shared.failure.borrow().is_none() {
+            self.crash_file.iter().for_each(|file| file.end());
+            if let Err(error) = catalog.end() {
+                tracing::warn!(%error, "cannot record that the node shut down cleanly");
+            }
+        }
+        node.peer_directory.bootstrapping.end();
     }
 }

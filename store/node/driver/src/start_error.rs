@@ -57,3 +57,9 @@ pub enum StartError {
     #[error("the operating system returned an error: {0}")]
     System(std::io::Error),
 }
+
+impl From<std::io::Error> for StartError {
+    fn from(error: std::io::Error) -> StartError {
+        StartError::System(error)
+    }
+}

@@ -1,7 +1,6 @@
 //! The threads of a node.
 
 use crate::shared::{NodeFailure, NodeShared};
-use crate::start_error::StartError;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -24,19 +23,16 @@ impl Threads {
     /// Starts a thread for this component of the node.
     ///
     /// # Errors
-    /// [`StartError::System`].
-    pub fn spawn(
-        &mut self,
-        part: &'static str,
-        body: impl FnOnce() + Send + 'static,
-    ) -> Result<(), StartError> {
+    /// The system starts no thread.
+    pub fn spawn(&mut self, part: &'static str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+        self.running.retain(|thread| !thread.is_finished());
         let guard = PanicGuard { part, shared: self.shared.clone() };
         let guarded = move || {
             let _guard = guard;
             body();
         };
         let thread = std::thread::Builder::new().name(format!("{}-{part}", self.node));
-        self.running.push(thread.stack_size(STACK_LEN_BYTES).spawn(guarded).map_err(StartError::System)?);
+        self.running.push(thread.stack_size(STACK_LEN_BYTES).spawn(guarded)?);
         Ok(())
     }
 

@@ -31,8 +31,12 @@ impl WatchStream {
         WatchStream { sender, messages }
     }
 
+    pub(crate) fn end(&self) {
+        self.sender.shard.group.close_stream(self.sender.stream);
+    }
+
     /// The next message. After the client has received it, its size must be reported with [`WatchSender::consumed`].
-    /// Otherwise, the stream stops when its window is full. `None` if the node stops.
+    /// Otherwise, the stream stops when its window is full. `None` if the node stops, or the keyspace is retired.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         self.messages.recv().await
     }

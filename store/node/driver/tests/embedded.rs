@@ -4,8 +4,9 @@ use quorate_driver::{Quorate, RedisOptions, Watched};
 use quorate_kv::{
     Compare, CompareResult, CompareTarget, KeyRange, Operation, PutRequest, RangeRequest, TxnRequest,
 };
-use quorate_node::declaration::Declarations;
-use quorate_redis_data::{Command, Request};
+use quorate_node::declaration::{Change, Declarations, Keyspace};
+use quorate_redis_data::{Command, Request, Response};
+use quorate_resp::Reply;
 use quorate_types::{Bytes, Revision};
 
 fn one(key: &'static str) -> KeyRange {
@@ -114,49 +115,57 @@ async fn a_lost_log_is_detected() {
     assert!(error.contains("its log is missing"), "the log is also required without tables: {error}");
 }
 
-/// A typo in the configuration must not hide data. But an accidental keyspace can be removed again.
+/// Every kind of keyspace keeps its data without the file, and while it is dropped. A purge deletes its files.
 #[tokio::test]
-async fn a_keyspace_can_be_undeclared_while_it_has_no_data() {
-    const KEYSPACES: [(&str, &str); 5] = [
-        ("orders", "level = \"linearizable\""),
-        ("catalogue", "level = \"sequential\""),
-        ("players", "level = \"linearizable\"\ndata = \"redis\"\nselect = 1"),
-        ("carts", "level = \"causal\"\ndata = \"redis\"\nselect = 2\nwrites = 1"),
-        ("visits", "level = \"eventual\"\ndata = \"redis\"\nselect = 3\nwrites = 1"),
+async fn keyspaces_follow_the_catalog() {
+    const KEYSPACES: [(&str, &str); 4] = [
+        ("orders", "level = 'sequential'"),
+        ("players", "level = 'linearizable', data = 'redis', select = 1, shards = 2, durability = 'memory'"),
+        ("carts", "level = 'causal', data = 'redis', select = 2, writes = 1"),
+        ("visits", "level = 'eventual', data = 'redis', select = 3, writes = 1"),
     ];
     let dir = tempfile::tempdir().expect("a directory");
-    let open = |without: &[&str]| {
-        let declared = KEYSPACES.iter().filter(|(name, _)| !without.contains(name));
-        let text: String =
-            declared.map(|(name, more)| format!("[[keyspace]]\nname = {name:?}\n{more}\n")).collect();
-        Quorate::open_with(Some(dir.path().to_owned()), Declarations::parse(&text).expect("valid"))
+    let open = || {
+        let declarations = Declarations::default().with_redis().expect("valid");
+        Quorate::open_with(Some(dir.path().to_owned()), declarations).expect("it opens")
     };
-    let change = async |args: [&'static str; 3], delete: bool| {
-        let mut store = open(&[]).expect("all are declared");
-        for (name, more) in KEYSPACES {
-            store.use_keyspace(name).expect("declared");
-            if more.contains("redis") {
-                let args = args.iter().filter(|arg| !arg.is_empty());
-                let args = args.map(|arg| Bytes::from_static(arg.as_bytes())).collect();
-                let request = Request::Commands(vec![Command::parse(args, 0).expect("a command")]);
-                let keyspace = store.handle().keyspace(name).expect("declared");
-                keyspace.execute_redis(request, RedisOptions::default()).await.expect("written");
-            } else if delete {
-                assert_eq!(store.delete(one("k")).await.expect("deleted"), 1);
-            } else {
-                store.put("k", "v").await.expect("written");
-            }
+    let count = async |store: &mut Quorate, name: &str| {
+        store.use_keyspace(name).expect("it serves");
+        if name == "orders" {
+            return Reply::Integer(store.put("k", "v").await.expect("written").0 - 1);
         }
-        store.close().await;
+        let command = Command::parse(vec![Bytes::from_static(b"INCR"), Bytes::from_static(b"k")], 0);
+        let keyspace = store.handle().keyspace(name).expect("it serves");
+        let request = Request::Commands(vec![command.expect("a command")]);
+        match keyspace.execute_redis(request, RedisOptions::default()).await.expect("written").body {
+            Response::Replies(mut replies) => replies.remove(0),
+            Response::Watching(_) => unreachable!("it is no WATCH"),
+        }
     };
-    let all = KEYSPACES.map(|(name, _)| name);
-    open(&[]).expect("a new store").close().await;
-    open(&all).expect("they have no data").close().await;
-    change(["SET", "k", "v"], false).await;
-    for name in all {
-        let refused = open(&[name]).err().expect("it has data").to_string();
-        assert!(refused.contains(&format!("keyspace {name} has data")), "{refused}");
+    let spaces = || std::fs::read_dir(dir.path().join("tables")).expect("it exists").count();
+    for (name, more) in KEYSPACES {
+        let declared = Keyspace::parse_all(&format!("keyspace = [{{ name = '{name}', {more} }}]"));
+        let declared = declared.expect("valid").remove(0);
+        let drop = |_: &Declarations| Ok(Change::Drop { name: name.to_owned(), until_s: u64::MAX });
+        let mut store = open();
+        let id = store.handle().create_keyspace(&declared).await.expect("created").id;
+        assert_eq!(count(&mut store, name).await, Reply::Integer(1), "{name}");
+        let old = store.handle().keyspace(name).expect("it serves");
+        store.handle().change_keyspace(drop).await.expect("dropped");
+        assert!(old.is_retired() && store.handle().keyspace(name).is_none());
+        std::mem::drop(old);
+        store.close().await;
+
+        let mut store = open();
+        store
+            .handle()
+            .change_keyspace(|_| Ok(Change::Undrop { name: name.to_owned() }))
+            .await
+            .expect("undropped");
+        assert_eq!((count(&mut store, name).await, spaces()), (Reply::Integer(2), 3), "{name}");
+        store.handle().change_keyspace(drop).await.expect("dropped");
+        store.handle().change_keyspace(|_| Ok(Change::Purge { id })).await.expect("purged");
+        assert_eq!(spaces(), 2, "{name}");
+        store.close().await;
     }
-    change(["DEL", "k", ""], true).await;
-    open(&all).expect("they have no data any more").close().await;
 }

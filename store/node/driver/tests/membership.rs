@@ -51,7 +51,7 @@ fn declare(names: &[&str]) -> Declarations {
 async fn cart(node: &Running, line: &str) -> Reply {
     let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
     let command = quorate_redis_data::Command::parse(args.collect(), 0).expect("a command");
-    let keyspace = node.handle().keyspace("carts").expect("declared");
+    let keyspace = crate::served(node, "carts");
     loop {
         match keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default()).await
         {
@@ -101,12 +101,12 @@ async fn remove(node: &Running, id: NodeId) {
 
 async fn put(node: &Running, keyspace: &str, key: &str) {
     let put = PutRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..PutRequest::default() };
-    let keyspace = node.handle().keyspace(keyspace).expect("declared");
+    let keyspace = crate::served(node, keyspace);
     execute(&keyspace, Command::Put(put)).await;
 }
 
 async fn count(node: &Running, keyspace: &str) -> i64 {
-    let keyspace = node.handle().keyspace(keyspace).expect("declared");
+    let keyspace = crate::served(node, keyspace);
     let view = keyspace.view(Freshness::Linearizable, RequestOptions::default()).await.expect("a view");
     let range = KeyRange { key: Bytes::from_static(b"\0"), end: Bytes::from_static(b"\0") };
     view.range(&RangeRequest { range, count_only: true, ..RangeRequest::default() }).expect("read").count
@@ -114,6 +114,7 @@ async fn count(node: &Running, keyspace: &str) -> i64 {
 
 /// Waits until `node` reports exactly these voters for all groups.
 async fn settled(node: &Running, voters: &[NodeId]) {
+    crate::served(node, "second");
     for keyspace in node.handle().keyspaces() {
         let mut status = keyspace.status();
         let wanted = |status: &quorate_node::ShardStatus| {
@@ -191,14 +192,15 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
     // A new keyspace starts with the current members, not with the initial ones.
     drop((n2, n3));
     let restarted = [("n2", &addresses[1]), ("n3", &addresses[2])]
-        .map(|(name, address)| start_with_third(config(dir.path(), name, address, &addresses[..1])));
+        .map(|(name, address)| start(&config(dir.path(), name, address, &addresses[..1])).expect("starts"));
+    create_third(&restarted[0]).await;
     tokio::time::timeout(TIMEOUT, put(&restarted[0], "third", "first")).await.expect("it has a leader");
     assert_eq!(count(&restarted[1], "third").await, 1);
 }
 
-fn start_with_third(mut config: NodeConfig) -> Running {
-    config.declarations = declare(&["second", "third"]);
-    start(&config).expect("starts")
+async fn create_third(node: &Running) {
+    let third = declare(&["third"]);
+    node.handle().create_keyspace(third.get("third").expect("declared")).await.expect("created");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,8 +209,7 @@ async fn a_new_keyspace_does_not_wait_for_a_member_that_never_started() {
     let initial = config(dir.path(), "n1", &free_address(), &[]);
     let n1 = start(&initial).expect("starts");
     add(&n1, 22, &free_address()).await;
-    drop(n1);
-    let n1 = start_with_third(initial);
+    create_third(&n1).await;
     tokio::time::timeout(TIMEOUT, put(&n1, "third", "first")).await.expect("it has a leader");
 }
 

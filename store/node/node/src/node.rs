@@ -1,5 +1,6 @@
 //! The shards of one node.
 
+use crate::declaration::Keyspace;
 use crate::group::Group;
 use crate::input::{Effect, Input};
 use crate::peer::PeerMessage;
@@ -8,11 +9,14 @@ use crate::shard::Shard;
 use quorate_membership::GroupNeeds;
 use quorate_types::{GroupId, NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 
 /// The replication side of a node, or of those shards that share an executor.
 #[derive(Default)]
 pub struct Node {
     shards: BTreeMap<GroupId, Hosted>,
+    /// The newest input of each kind that describes a lasting state of the node. Later shards get these first.
+    lasting: Vec<Input>,
 }
 
 struct Hosted {
@@ -38,13 +42,34 @@ impl Node {
         Node::default()
     }
 
-    /// Adds a shard.
+    /// Adds a shard, at any time. A replica without a leader then needs an [`Input::Tick`] before its first request.
+    ///
     /// # Panics
     /// If the node already has this shard.
-    pub fn add(&mut self, shard: Shard) {
+    pub fn add(&mut self, now: Time, shard: Shard, out: &mut Vec<Effect>) {
         let (id, deadline) = (shard.id(), shard.next_deadline());
-        let before = self.shards.insert(id, Hosted { shard, deadline, has_changed: true });
-        assert!(before.is_none(), "shard {id} was added twice");
+        let mut hosted = Hosted { shard, deadline, has_changed: true };
+        self.lasting.iter().for_each(|input| hosted.step(now, input.clone(), out));
+        assert!(self.shards.insert(id, hosted).is_none(), "shard {id} was added twice");
+    }
+
+    /// The shards of `keyspace` follow this declaration from now on. Their machines need
+    /// [`MachineInput::Declare`](crate::MachineInput::Declare).
+    pub fn declare(&mut self, now: Time, keyspace: &Keyspace, out: &mut Vec<Effect>) {
+        let members = self.lasting.iter().find(|input| matches!(input, Input::Members { .. }));
+        for group in keyspace.shards() {
+            let Some(hosted) = self.shards.get_mut(&group) else { continue };
+            match &mut hosted.shard {
+                Shard::Raft(group) => group.declare(now, keyspace),
+                Shard::Leaderless(replica) => replica.declare(now, keyspace, out),
+            }
+            members.into_iter().for_each(|members| hosted.step(now, members.clone(), out));
+        }
+    }
+
+    /// Removes a shard. Its requests get no response.
+    pub fn remove(&mut self, group: GroupId) -> Option<Shard> {
+        self.shards.remove(&group).map(|hosted| hosted.shard)
     }
 
     /// Processes one input, and appends the effects to `out`. An input for an unknown shard is ignored, as if the
@@ -57,6 +82,10 @@ impl Node {
             return;
         }
         let is_tick = matches!(input, Input::Tick { .. });
+        if !is_tick && !matches!(input, Input::Stalled { .. }) {
+            self.lasting.retain(|earlier| discriminant(earlier) != discriminant(&input));
+            self.lasting.push(input.clone());
+        }
         for shard in self.shards.values_mut() {
             if !is_tick || shard.deadline.is_some_and(|deadline| deadline <= now) {
                 shard.step(now, input.clone(), out);

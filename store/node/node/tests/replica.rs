@@ -106,12 +106,8 @@ impl Cluster {
             (NodeId(id), Member { replica, protocol, engine, log: Vec::new() })
         };
         let members = NODES.into_iter().map(member).collect();
-        let start = MemberCommand::StartReplicas {
-            groups: vec![GROUP],
-            nodes: NODES.map(NodeId).to_vec(),
-            replication_factor: None,
-        };
-        let list = Members::of(NODES.map(self::member), 1).apply(&start).expect("there are members");
+        let mut list = Members::of(NODES.map(self::member), 1);
+        list.start_replicas(&[GROUP], &NODES.map(NodeId), None);
         Cluster {
             now: Time(0),
             members,

@@ -109,12 +109,4 @@ impl Bootstrap {
         }
         Ok(())
     }
-
-    /// Records that the node shut down cleanly, and releases its directory, if it has one.
-    ///
-    /// # Errors
-    /// As for [`DataDir::end`].
-    pub fn end(self) -> Result<(), DataDirError> {
-        self.store.map_or(Ok(()), |(disk, data_dir)| data_dir.end(disk.as_ref()))
-    }
 }

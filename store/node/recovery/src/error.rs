@@ -28,31 +28,14 @@ pub enum OpenError {
          acknowledged; {REPLACE_MEMBER}"
     )]
     LogMissing { keyspace: String },
+    /// The log has a shard that the catalog on this node has never had.
     #[error(
-        "keyspace {keyspace} has data in this directory, but the configuration does not declare it: declare it as \
-         before, which was `{was}`. To remove a keyspace, first delete all its keys and leases"
+        "the log has entries of group {group}, which the catalog does not list: parts of the data directory are \
+         missing; {REPLACE_MEMBER}"
     )]
-    NotDeclared {
-        keyspace: String,
-        /// The declaration in the data directory.
-        was: String,
-    },
-    /// A keyspace has another kind of data or another number than before.
-    #[error(
-        "this directory has a keyspace that was declared as `{was}`. Its `data` and `select` cannot change, nor the number of \
-         its `shards`. It cannot get or lose `replicas`, or change between levels with and without a leader: declare it as \
-         before, or choose another name"
-    )]
-    DeclaredOtherwise {
-        /// The declaration in the data directory.
-        was: String,
-    },
-    #[error(
-        "keyspace {taker} is new, and with `select = {number}` it would hide the keys that database {number} has in \
-         keyspace {keyspace}: choose the number of an empty database, or start without keyspace {taker} and first \
-         move these keys with `MOVE`"
-    )]
-    HidesDatabase { keyspace: String, number: u16, taker: String },
+    CatalogBehindLog { group: quorate_types::GroupId },
+    #[error(transparent)]
+    Catalog(#[from] quorate_node::declaration::UnreadableCatalog),
     /// The node should skip an entry that its tables contain.
     #[error(
         "keyspace {keyspace}: this node cannot skip log entry {id}, because it has already applied it. If other members \

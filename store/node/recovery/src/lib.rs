@@ -10,27 +10,30 @@
 //!
 //! **Invariants:**
 //! - The opened state contains everything that this node has promised. Otherwise, [`OpenError`] names what is missing.
-//! - The declaration of a keyspace is recorded only after its log is durable. So a declared keyspace without a log has
-//!   lost it.
+//! - A keyspace runs only while the catalog in the tables of the default keyspace lists it. So a node starts with all
+//!   keyspaces that it has voted in, and with no older declaration than it has confirmed.
 //!
 //! This crate reads no clock, generates no random numbers and starts no threads. The caller provides times and seeds.
 
 #![forbid(unsafe_code)]
 
 mod bootstrap;
-mod databases;
+mod catalog;
 mod error;
 mod log;
 mod open;
 mod opened;
+mod opener;
+mod plan;
 mod restored;
 mod shard_tables;
 mod skipped;
-mod undeclared;
 
 pub use bootstrap::{Bootstrap, Registration};
+pub use catalog::{CatalogFollower, CatalogUpdate};
 pub use error::OpenError;
 pub use log::Log;
-pub use open::{Plan, open, open_ephemeral};
-pub use opened::{Opened, OpenedGroup, OpenedReplica};
+pub use open::{Opened, open, open_ephemeral};
+pub use opened::{OpenedGroup, OpenedReplica};
+pub use plan::Plan;
 pub use restored::{RESTORED, RestoreError, RestoredData, restore};

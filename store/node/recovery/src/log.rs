@@ -72,6 +72,14 @@ impl Log {
         }
     }
 
+    /// Nothing of `group` is needed any more.
+    ///
+    /// # Errors
+    /// [`WalError`]; the log takes no more writes.
+    pub fn forget(&mut self, group: GroupId) -> Result<(), WalError> {
+        self.wal().map_or(Ok(()), |wal| wal.forget(group))
+    }
+
     /// The files of the log; `None` in memory.
     pub fn wal(&mut self) -> Option<&mut Wal> {
         match self {

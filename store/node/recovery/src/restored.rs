@@ -9,10 +9,11 @@
 //! **Invariant:** in a directory with an identity, tables and log are complete and durable. Without an identity, a node
 //! rejects the directory.
 
-use crate::open::Plan;
+use crate::plan::Plan;
 use quorate_consensus::raft::{Configuration, HardState, LogWrite, SnapshotMeta};
 use quorate_kv::Kv;
-use quorate_node::declaration::Keyspace;
+use quorate_membership::Members;
+use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations, Keyspace};
 use quorate_storage::{DataDir, DataDirError, Disk, Identity, Wal, WalError, WalOptions};
 use quorate_table::{Engine, TableError, Tables};
 use quorate_types::{ClusterId, GroupId, LogIndex, Revision, RowHash, StateHash, Term};
@@ -51,7 +52,8 @@ pub enum RestoredData {
 }
 
 /// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each of the `keyspaces`,
-/// which must have a leader and no shards, into empty tables. Other keyspaces are empty when the node starts. For
+/// which must have a leader and no shards, into empty tables. They are among the
+/// `declarations`, which become the catalog. The other keyspaces are empty when the node starts. For
 /// `open_engine`, see [`crate::open`]. Returns the results of `fill` in the same order.
 ///
 /// # Errors
@@ -60,8 +62,8 @@ pub enum RestoredData {
 /// # Panics
 /// If `fill` returns a machine with another applied index.
 pub fn restore<T, E: std::error::Error + 'static>(
-    plan: &Plan<'_>,
-    keyspaces: &[Keyspace],
+    plan: &Plan,
+    (declarations, keyspaces): (&Declarations, &[Keyspace]),
     disk: &Arc<dyn Disk>,
     path: &Path,
     open_engine: impl FnOnce(&Path) -> Result<Arc<dyn Engine>, TableError>,
@@ -73,15 +75,30 @@ pub fn restore<T, E: std::error::Error + 'static>(
     }
     let engine = open_engine(&data_dir.tables_dir())?;
     let (mut filled, mut state) = (Vec::new(), StateHash::default());
-    for keyspace in keyspaces {
-        let (data, report) =
-            fill(keyspace, engine.open(&group(keyspace).0.to_string())?).map_err(RestoreError::Fill)?;
-        if let RestoredData::Keys(kv) = &data {
+    let default = declarations.get(DEFAULT_KEYSPACE).expect("all declarations have it");
+    // The catalog needs the default keyspace, even if that has no backup.
+    let empty = keyspaces.iter().all(|keyspace| keyspace.id != DEFAULT_GROUP).then_some(default);
+    for keyspace in keyspaces.iter().chain(empty) {
+        let tables = engine.open(&group(keyspace).0.to_string())?;
+        let mut data = if empty == Some(keyspace) {
+            let mut kv = Kv::open(tables).expect("new tables are empty");
+            kv.apply(RESTORED.0, RESTORED.1, None)?;
+            RestoredData::Keys(kv)
+        } else {
+            let (data, report) = fill(keyspace, tables).map_err(RestoreError::Fill)?;
+            filled.push(report);
+            data
+        };
+        if let RestoredData::Keys(kv) = &mut data {
+            if keyspace.id == DEFAULT_GROUP {
+                let (catalog, _) = Declarations::default().seed(declarations, plan.me);
+                kv.import_members(Members::of_backup(&catalog).expect("it is the first change"));
+                kv.commit()?;
+            }
             assert_eq!(kv.applied(), RESTORED, "the log starts at the applied index of the state");
             kv.persist_handle().persist()?;
         }
         state.add(&restored_row(plan.cluster, &keyspace.name, &data));
-        filled.push(report);
     }
     drop(engine);
 
@@ -89,24 +106,22 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let options = WalOptions { cluster, node: plan.me, segment_bytes: plan.segment_bytes };
     let (mut wal, _) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
     let (index, term) = RESTORED;
-    let configuration = Configuration::of_voters(plan.members.to_vec());
+    let configuration = Configuration::of_voters(plan.members.clone());
     let write = LogWrite {
         reset: Some(SnapshotMeta { index, term, configuration }),
         hard_state: Some(HardState { term, vote: None }),
         entries: Vec::new(),
     };
-    for keyspace in keyspaces {
+    for keyspace in keyspaces.iter().chain(empty) {
         wal.append(group(keyspace), &write)?;
     }
     wal.sync()?;
     wal.close()?;
 
-    // The keyspaces that have a log here. Others are added when the node starts with them.
-    let declarations = keyspaces.iter().map(|keyspace| keyspace.canonical_line() + "\n").collect();
-    let name = plan.name.to_owned();
+    let name = plan.name.clone();
     // A restored member has data, so it needs no bootstrap.
     let bootstrap = quorate_storage::BootstrapRecord::default();
-    let identity = Identity { cluster, node: plan.me, name, declarations, bootstrap };
+    let identity = Identity { cluster, node: plan.me, name, bootstrap };
     data_dir.establish(disk.as_ref(), &identity)?;
     Ok(filled)
 }

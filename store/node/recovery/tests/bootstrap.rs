@@ -60,7 +60,6 @@ impl Cluster {
                 cluster: ClusterId(1),
                 node: id(at),
                 name: at.to_string(),
-                declarations: String::new(),
                 bootstrap: BootstrapRecord::new(directory, others),
             };
             data_dir.establish(&member.disk, &identity).unwrap();

@@ -14,7 +14,7 @@ pub enum Durability {
 }
 
 /// The settings of a core. Start with [`Config::new`] and change what is different. `durability`, `write_quorum` and
-/// `read_quorum` must be equal on all replicas.
+/// `read_quorum` give their guarantees once they are equal on all replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub node: NodeId,

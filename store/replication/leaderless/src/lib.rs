@@ -135,6 +135,11 @@ impl Leaderless {
         }
     }
 
+    /// Uses other quorums or another durability from the next step on. The other settings must stay the same.
+    pub fn reconfigure(&mut self, config: Config) {
+        self.config = config;
+    }
+
     /// Processes one input and appends the effects to `out`.
     ///
     /// # Panics

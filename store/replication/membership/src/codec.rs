@@ -2,15 +2,14 @@
 //!
 //! ```text
 //! attributes  =  name | count, peer URL* | count, client URL* | is learner bool | version | region | weight
-//!                | count, (first group | last group)*
 //! ```
 
+use crate::catalog::{CatalogChange, CatalogEntry, KeyspaceState};
 use crate::command::MemberCommand;
 use crate::list::GroupPlacement;
-use crate::member::{DeclaredGroups, Member};
+use crate::member::Member;
 use crate::version::ClusterVersion;
 use quorate_types::codec::{Codec, DecodeError, Reader};
-use quorate_types::layout::some;
 use quorate_types::{NodeId, layout};
 use std::ops::RangeInclusive;
 
@@ -21,22 +20,27 @@ layout! {
         63 = Update { id, peer_urls },
         64 = Promote { id },
         65 = Publish { member },
-        66 = Bootstrap { bootstrap_id, members },
-        67 = StartGroups { replication_factor = None, first_candidate, voters, groups },
-        68 = StartReplicas { replication_factor = None, nodes, groups },
+        66 = Bootstrap { bootstrap_id, members, keyspaces },
+        67 = Keyspaces(change),
+        68 = Confirm { id, version },
         69 = Arrived { id, group, epoch },
-        70 = StartReplicas { replication_factor as some, nodes, groups },
         71 = Abandon { id },
-        72 = StartGroups { replication_factor as some, first_candidate, voters, groups },
     }
     struct ClusterVersion(number)
-    struct DeclaredGroups(ranges)
+    struct CatalogChange { version, first_candidate, keyspaces }
+    struct CatalogEntry { declaration, state, shards, has_leader, replication_factor, awaited_version }
+    enum KeyspaceState: "keyspace state" {
+        1 = Creating { until_s },
+        2 = Serving,
+        3 = Dropped { until_s },
+        4 = Purged,
+    }
     struct GroupPlacement { replication_factor, leader, nodes }
 }
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 61..=72;
+    pub const KINDS: RangeInclusive<u8> = 61..=71;
 }
 
 impl Codec for Member {
@@ -57,19 +61,18 @@ pub(crate) fn put_attributes(out: &mut Vec<u8>, member: &Member) {
     (member.is_learner, member.version).encode(out);
     member.region.encode(out);
     member.weight.encode(out);
-    member.groups.encode(out);
 }
 
 pub(crate) fn attributes(id: NodeId, input: &mut Reader) -> Result<Member, DecodeError> {
     let (name, peer_urls, client_urls) = (input.read()?, input.read()?, input.read()?);
     let (is_learner, version, region) = (input.read()?, input.read()?, input.read()?);
-    let (weight, groups) = (input.read()?, input.read()?);
-    Ok(Member { id, name, peer_urls, client_urls, is_learner, version, region, weight, groups })
+    let weight = input.read()?;
+    Ok(Member { id, name, peer_urls, client_urls, is_learner, version, region, weight })
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::{ClusterVersion, Member, MemberCommand};
+    use crate::{CatalogChange, CatalogEntry, ClusterVersion, KeyspaceState, Member, MemberCommand};
     use quorate_leaderless::Epoch;
     use quorate_types::codec::{Codec, decode_whole};
     use quorate_types::{GroupId, NodeId};
@@ -92,25 +95,23 @@ mod tests {
             version: ClusterVersion(3),
             ..Member::default()
         };
-        let encoded = [0xac, 0x02, 1, b'n', 1, 1, b'u', 0, 1, 3, 0, 0, 0];
-        let bootstrap = MemberCommand::Bootstrap { members: vec![member.clone()], bootstrap_id: 7 };
-        check(&bootstrap, &[&[66, 7, 1], &encoded]);
-        let start = |replication_factor| MemberCommand::StartGroups {
-            groups: vec![GroupId(5), GroupId(300)],
-            voters: vec![id],
-            first_candidate: id,
-            replication_factor,
+        let encoded = [0xac, 0x02, 1, b'n', 1, 1, b'u', 0, 1, 3, 0, 0];
+        let entry = CatalogEntry {
+            declaration: "d".to_owned(),
+            state: KeyspaceState::Dropped { until_s: 9 },
+            shards: 4,
+            has_leader: true,
+            replication_factor: Some(3),
+            awaited_version: 2,
         };
-        let groups = [0xac, 0x02, 1, 0xac, 0x02, 2, 5, 0xac, 0x02];
-        check(&start(None), &[&[67], &groups]);
-        check(&start(Some(3)), &[&[72, 3], &groups]);
-        let start = |replication_factor| MemberCommand::StartReplicas {
-            groups: vec![GroupId(5)],
-            nodes: vec![id],
-            replication_factor,
-        };
-        check(&start(None), &[&[68, 1, 0xac, 0x02, 1, 5]]);
-        check(&start(Some(3)), &[&[70, 3, 1, 0xac, 0x02, 1, 5]]);
+        let keyspaces =
+            CatalogChange { version: 1, keyspaces: [(GroupId(256), entry)].into(), first_candidate: id };
+        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 1, 1, 3, 2];
+        check(&MemberCommand::Keyspaces(keyspaces.clone()), &[&[67], &change]);
+        let bootstrap =
+            MemberCommand::Bootstrap { members: vec![member.clone()], bootstrap_id: 7, keyspaces };
+        check(&bootstrap, &[&[66, 7, 1], &encoded, &change]);
+        check(&MemberCommand::Confirm { id, version: 5 }, &[&[68, 0xac, 0x02, 5]]);
         let arrived = MemberCommand::Arrived { group: GroupId(5), id, epoch: Epoch(7) };
         check(&arrived, &[&[69, 0xac, 0x02, 5, 7]]);
         check(&MemberCommand::Add { member: member.clone() }, &[&[61], &encoded]);
@@ -118,9 +119,8 @@ mod tests {
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);
-        let groups = [1, 5, 6].map(GroupId).into_iter().collect();
-        let member = Member { region: "eu".to_owned(), weight: 2, groups, ..member };
-        let place = [2, b'e', b'u', 2, 2, 1, 1, 5, 6];
+        let member = Member { region: "eu".to_owned(), weight: 2, ..member };
+        let place = [2, b'e', b'u', 2];
         check(&MemberCommand::Publish { member }, &[&[65], &encoded[..10], &place]);
     }
 }

@@ -1,5 +1,6 @@
 //! Changes of the list, and why one is refused.
 
+use crate::catalog::CatalogChange;
 use crate::member::Member;
 use quorate_leaderless::Epoch;
 use quorate_types::{GroupId, NodeId};
@@ -15,31 +16,17 @@ pub const MEMBER_LEN_MAX_BYTES: usize = 16 << 10;
 /// A change of the list, as one log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MemberCommand {
-    /// Records the initial members. Does nothing if there is a list already.
+    /// Records the initial members and keyspaces. Does nothing if there is a list already.
     Bootstrap {
         members: Vec<Member>,
         /// The random number that identifies this cluster ([`crate::Members::bootstrap_id`]).
         bootstrap_id: u64,
+        keyspaces: CatalogChange,
     },
-    /// Records the first voters of new groups. If a group already has voters, only its number of replicas changes.
-    StartGroups {
-        groups: Vec<GroupId>,
-        /// Removed members are left out. If none remains, nothing is recorded.
-        voters: Vec<NodeId>,
-        /// The voter that campaigns at once ([`crate::InitialVoters::first_candidate`]).
-        first_candidate: NodeId,
-        /// The number of replicas of each group. `None`: all voters.
-        replication_factor: Option<u8>,
-    },
-    /// Records the first replicas of leaderless keyspaces, or of their shards. If they already have replicas, only
-    /// their number changes.
-    StartReplicas {
-        groups: Vec<GroupId>,
-        /// As `voters` in [`MemberCommand::StartGroups`].
-        nodes: Vec<NodeId>,
-        /// The number of replicas. `None`: all nodes.
-        replication_factor: Option<u8>,
-    },
+    /// Changes the catalog. New keyspaces start on the voters that the list has then.
+    Keyspaces(CatalogChange),
+    /// A member has put this version of the catalog in force. A late report changes nothing.
+    Confirm { id: NodeId, version: u64 },
     /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
     /// changes nothing.
     Arrived { group: GroupId, id: NodeId, epoch: Epoch },
@@ -83,6 +70,8 @@ pub enum MemberRefusal {
     LastReplica,
     /// Name and URLs are longer than [`MEMBER_LEN_MAX_BYTES`].
     TooLarge,
+    /// The catalog has changed since the proposer has read it.
+    CatalogChanged,
 }
 
 impl MemberCommand {
@@ -114,9 +103,13 @@ impl MemberCommand {
             MemberCommand::Bootstrap { members, .. } if members.len() > MEMBERS_MAX => {
                 Err(MemberRefusal::TooManyMembers)
             }
-            MemberCommand::Bootstrap { members, .. } => members.iter().try_for_each(|member| {
-                check_len(&member.name, member.peer_urls.iter().chain(&member.client_urls))
-            }),
+            MemberCommand::Bootstrap { members, keyspaces, .. } => {
+                keyspaces.validate()?;
+                members.iter().try_for_each(|member| {
+                    check_len(&member.name, member.peer_urls.iter().chain(&member.client_urls))
+                })
+            }
+            MemberCommand::Keyspaces(change) => change.validate(),
             MemberCommand::Add { member: Member { peer_urls, .. } }
             | MemberCommand::Update { peer_urls, .. }
                 if peer_urls.is_empty() =>
@@ -130,8 +123,7 @@ impl MemberCommand {
             MemberCommand::Publish { member } => {
                 check_len(&member.name, member.client_urls.iter().chain([&member.region]))
             }
-            MemberCommand::StartGroups { .. }
-            | MemberCommand::StartReplicas { .. }
+            MemberCommand::Confirm { .. }
             | MemberCommand::Arrived { .. }
             | MemberCommand::Remove { .. }
             | MemberCommand::Abandon { .. }

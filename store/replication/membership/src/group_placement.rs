@@ -33,15 +33,9 @@ impl Members {
             let initial = InitialVoters { first_candidate, voters, placement: Some(placement) };
             self.groups.insert(group, initial);
         }
-        let voters: BTreeSet<NodeId> = self.voters().collect();
         for group in groups {
-            let Some(initial) = self.groups.get_mut(group) else { continue };
-            // Until now, all members held a replica.
-            let (nodes, leader) = (voters.clone(), initial.first_candidate);
-            initial
-                .placement
-                .get_or_insert(GroupPlacement { replication_factor, nodes, leader })
-                .replication_factor = replication_factor;
+            let placement = self.groups.get_mut(group).and_then(|initial| initial.placement.as_mut());
+            placement.into_iter().for_each(|placement| placement.replication_factor = replication_factor);
         }
     }
 
@@ -79,7 +73,7 @@ impl Members {
             .into_iter()
             .map(|(group, replication_factor, now)| (group, Some(replication_factor), nodes(now)))
             .collect();
-        let placed = self.place(candidates, groups, |group, node| !self.present[&node].lacks(group));
+        let placed = self.place(candidates, groups, |_, _| true);
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
             placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
         let leader = |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
@@ -103,6 +97,7 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
+    use crate::catalog_rules::tests::declare;
     use crate::{Member, MemberCommand, Members};
     use quorate_types::{GroupId, NodeId};
 
@@ -116,17 +111,11 @@ mod tests {
     }
 
     fn started(nodes: u64, replication_factor: u8) -> Members {
-        start(&Members::of((1..=nodes).map(member), 7), nodes, replication_factor)
+        start(&Members::of((1..=nodes).map(member), 7), replication_factor)
     }
 
-    fn start(list: &Members, nodes: u64, replication_factor: u8) -> Members {
-        let start = MemberCommand::StartGroups {
-            groups: (256..384).map(GroupId).collect(),
-            voters: (1..=nodes).map(NodeId).collect(),
-            first_candidate: NodeId(1),
-            replication_factor: Some(replication_factor),
-        };
-        list.apply(&start).expect("allowed")
+    fn start(list: &Members, replication_factor: u8) -> Members {
+        list.apply(&declare(list, 256, 128, true, Some(replication_factor))).expect("allowed")
     }
 
     /// How many groups each member should hold, and lead.
@@ -182,19 +171,9 @@ mod tests {
     #[test]
     fn the_number_of_replicas_can_change() {
         let list = started(5, 3);
-        assert_even(&start(&list, 5, 5), 5);
-        assert_even(&start(&list, 5, 1), 1);
+        assert_even(&start(&list, 5), 5);
+        assert_even(&start(&list, 1), 1);
         let small = started(2, 3);
         assert_eq!(loads(&small), [(128, 64); 2], "there are only two members");
-        let everywhere = |replication_factor| MemberCommand::StartGroups {
-            groups: (256..384).map(GroupId).collect(),
-            voters: (1..=5).map(NodeId).collect(),
-            first_candidate: NodeId(1),
-            replication_factor,
-        };
-        let all = list.apply(&everywhere(None)).expect("allowed");
-        assert_eq!(loads(&all), [(0, 0); 5], "no group is placed");
-        assert_eq!(all.configuration(GroupId(256)).expect("there are members").voters().len(), 5);
-        assert_even(&all.apply(&everywhere(Some(3))).expect("allowed"), 3);
     }
 }

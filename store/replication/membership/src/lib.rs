@@ -6,7 +6,8 @@
 //!
 //! - [`Members`] is that list, and [`MemberCommand`] a change of it. The key-value store holds its rows.
 //! - [`ClusterVersion`] says what all members can read, so that releases can be mixed during an upgrade.
-//! - [`Bootstrapper`] records the first list, and the first voters or replicas of each keyspace.
+//! - [`Bootstrapper`] records the first list.
+//! - [`Catalog`] is the part of the list that says which keyspaces there are.
 //! - [`Members::replicas`] says which members store the data of leaderless keyspaces.
 //! - [`Members::placement`] says which members hold a group, if not all do.
 //! - [`MembershipReconciler`] changes the Raft configuration of a group until it matches the list.
@@ -18,6 +19,8 @@
 #![forbid(unsafe_code)]
 
 mod bootstrap;
+mod catalog;
+mod catalog_rules;
 mod codec;
 mod command;
 mod coverage_points;
@@ -36,12 +39,13 @@ mod rules;
 mod version;
 
 pub use bootstrap::Bootstrapper;
+pub use catalog::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
 pub use command::{LEARNERS_MAX, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, MemberCommand, MemberRefusal};
 pub use coverage_points::COVERAGE_POINTS;
 pub use handover_turns::HandoverTurns;
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{GroupPlacement, InitialVoters, Members};
-pub use member::{DeclaredGroups, Member, is_same_address};
+pub use member::{Member, is_same_address};
 pub use preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;
 pub use row::{DamagedRow, ROW_PREFIX};

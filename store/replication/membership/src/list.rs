@@ -1,5 +1,6 @@
 //! The list of members.
 
+use crate::catalog::Catalog;
 use crate::even_placement::{Candidate, Shard, keyspace, place_evenly};
 use crate::member::Member;
 use crate::version::{ClusterVersion, TooOld};
@@ -21,6 +22,7 @@ pub struct Members {
     pub groups: BTreeMap<GroupId, InitialVoters>,
     /// Which members hold each shard of the leaderless keyspaces.
     pub replicas: BTreeMap<GroupId, Placement>,
+    pub catalog: Catalog,
     /// The version in force: all members support it.
     pub version: ClusterVersion,
 }
@@ -59,42 +61,11 @@ impl Members {
     pub fn is_last_replica(&self, id: NodeId) -> bool {
         let is_other = |node: &NodeId| *node != id && self.present.contains_key(node);
         let is_lost = |placement: &Placement| !placement.replicas.current.keys().any(is_other);
-        self.replicas.iter().any(|(group, placement)| is_lost(placement) && self.is_declared(*group))
-    }
-
-    /// A member with a vote that does not declare one of the keyspaces that `id` has data of, and a group of that
-    /// keyspace. Without `id`, this keyspace would have fewer replicas, although there seem to be enough members.
-    #[must_use]
-    pub fn lacking_replacement(&self, id: NodeId) -> Option<(&Member, GroupId)> {
-        let leaving = self.present.get(&id).filter(|member| member.has_started())?;
-        let others = self.present.values().filter(|member| member.id != id && !member.is_learner);
-        let lacking = |group: GroupId| others.clone().find(|member| member.lacks(group)).zip(Some(group));
-        self.declared_groups().filter(|group| !leaving.lacks(*group)).find_map(lacking)
-    }
-
-    /// The groups of keyspaces that other members declare, and `id` does not.
-    pub fn lacking_groups(&self, id: NodeId) -> impl Iterator<Item = GroupId> + '_ {
-        let member = self.present.get(&id);
-        self.declared_groups().filter(move |group| member.is_some_and(|member| member.lacks(*group)))
-    }
-
-    fn declared_groups(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let all = self.groups.keys().chain(self.replicas.keys()).copied();
-        all.filter(|group| self.is_declared(*group))
-    }
-
-    /// Whether any member declares the keyspace. One without data can disappear with its declaration.
-    fn is_declared(&self, group: GroupId) -> bool {
-        self.present.values().any(|member| !member.lacks(group))
+        self.replicas.values().any(is_lost)
     }
 
     /// Records the first replicas of `groups`. If they already have replicas, only their number changes.
-    pub(crate) fn start_replicas(
-        &mut self,
-        groups: &[GroupId],
-        nodes: &[NodeId],
-        replication_factor: Option<u8>,
-    ) {
+    pub fn start_replicas(&mut self, groups: &[GroupId], nodes: &[NodeId], replication_factor: Option<u8>) {
         let candidates: Vec<Candidate> =
             nodes.iter().filter_map(|id| self.present.get(id)).map(Member::candidate).collect();
         if candidates.is_empty() {
@@ -115,13 +86,12 @@ impl Members {
     /// Gives up all data that only `id` has. Returns false, and changes nothing, if no other member can store it.
     pub(crate) fn abandon(&mut self, id: NodeId) -> bool {
         let is_other = |node: &NodeId| *node != id && self.present.contains_key(node);
-        let is_lost = |(group, placement): &(&GroupId, &Placement)| {
-            !placement.replicas.current.keys().any(is_other) && self.is_declared(**group)
-        };
+        let is_lost =
+            |(_, placement): &(&GroupId, &Placement)| !placement.replicas.current.keys().any(is_other);
         let lost = self.replicas.iter().filter(is_lost);
         let lost =
             lost.map(|(group, placement)| (*group, placement.replication_factor, BTreeSet::new())).collect();
-        let can_hold = |group, node| node != id && !self.present[&node].lacks(group);
+        let can_hold = |_, node| node != id;
         let placed = self.place(&self.candidates(), lost, can_hold);
         if placed.iter().any(|(_, nodes)| nodes.is_empty()) {
             return false;
@@ -137,17 +107,13 @@ impl Members {
         self.present.values().filter(|member| member.has_started()).map(Member::candidate).collect()
     }
 
-    /// Moves the data of leaderless keyspaces to the members that should store it, unless it is there or on its way. A
-    /// member that does not declare the keyspace gets none.
+    /// Moves the data of leaderless keyspaces to the members that should store it, unless it is there or on its way.
     pub(crate) fn place_replicas(&mut self) {
         let target = |placement: &Placement| (placement.replication_factor, placement.target.clone());
         let all = self.replicas.iter().map(|(group, placement)| (*group, target(placement)));
         let all =
             all.map(|(group, (replication_factor, nodes))| (group, replication_factor, nodes)).collect();
-        let can_hold = |group: GroupId, node: NodeId| {
-            self.replicas[&group].replicas.current.contains_key(&node) || !self.present[&node].lacks(group)
-        };
-        let placed = self.place(&self.candidates(), all, can_hold);
+        let placed = self.place(&self.candidates(), all, |_, _| true);
         for (group, nodes) in placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
             let placement = self.replicas.get_mut(&group).expect("it was there");
             placement.move_to(&nodes, |node| self.removed.contains_key(&node));

@@ -3,8 +3,7 @@
 use crate::even_placement::Candidate;
 use crate::version::ClusterVersion;
 use core::net::{IpAddr, Ipv4Addr};
-use quorate_types::{GroupId, NodeId};
-use std::collections::BTreeSet;
+use quorate_types::NodeId;
 
 /// An entry of the member list.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -25,32 +24,6 @@ pub struct Member {
     pub region: String,
     /// Its share of the data, relative to other members; 0 counts as 1.
     pub weight: u16,
-    /// The groups of the keyspaces that its configuration declares; empty until it has published them.
-    pub groups: DeclaredGroups,
-}
-
-/// Groups, as ranges of ids: those of one keyspace follow each other.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct DeclaredGroups(pub(crate) Vec<(GroupId, GroupId)>);
-
-impl DeclaredGroups {
-    #[must_use]
-    pub fn contains(&self, group: GroupId) -> bool {
-        self.0.iter().any(|(first, last)| (*first..=*last).contains(&group))
-    }
-}
-
-impl FromIterator<GroupId> for DeclaredGroups {
-    fn from_iter<T: IntoIterator<Item = GroupId>>(groups: T) -> Self {
-        let mut ranges: Vec<(GroupId, GroupId)> = Vec::new();
-        for group in groups.into_iter().collect::<BTreeSet<_>>() {
-            match ranges.last_mut() {
-                Some((_, last)) if last.0 + 1 == group.0 => *last = group,
-                _ => ranges.push((group, group)),
-            }
-        }
-        DeclaredGroups(ranges)
-    }
 }
 
 impl Member {
@@ -63,12 +36,6 @@ impl Member {
     /// Whether it has ever been started, and a new node cannot take its place.
     pub(crate) fn has_started(&self) -> bool {
         !self.name.is_empty()
-    }
-
-    /// Whether it was started without the declaration of the keyspace that `group` belongs to. So it has no data of it.
-    #[must_use]
-    pub fn lacks(&self, group: GroupId) -> bool {
-        self.groups != DeclaredGroups::default() && !self.groups.contains(group)
     }
 
     /// This member as a candidate for the placement of shards.
@@ -130,8 +97,8 @@ fn host_and_port(url: &str) -> (String, u16) {
 
 #[cfg(test)]
 mod tests {
-    use super::{DeclaredGroups, Member, is_same_address};
-    use quorate_types::{GroupId, NodeId};
+    use super::{Member, is_same_address};
+    use quorate_types::NodeId;
 
     #[test]
     fn the_spelling_of_an_address_does_not_matter() {
@@ -146,16 +113,6 @@ mod tests {
         check("http://h", "https://h", false);
         check("http://h:1", "http://h:2", false);
         check("http://[::1]:1", "http://[::2]:1", false);
-    }
-
-    #[test]
-    fn a_member_lacks_what_it_does_not_declare() {
-        let groups: DeclaredGroups = [7, 1, 5, 6, 9].map(GroupId).into_iter().collect();
-        assert_eq!(groups.0, [(1, 1), (5, 7), (9, 9)].map(|(first, last)| (GroupId(first), GroupId(last))));
-        let member = Member { groups, ..Member::default() };
-        let lacking: Vec<u32> = (1..=10).filter(|group| member.lacks(GroupId(*group))).collect();
-        assert_eq!(lacking, [2, 3, 4, 8, 10]);
-        assert!(!Member::default().lacks(GroupId(1)), "it has not said yet what it declares");
     }
 
     #[test]

@@ -50,6 +50,12 @@ impl PreferredLeader {
         }
     }
 
+    /// The region that the leader should be in.
+    #[must_use]
+    pub fn region(&self) -> Option<&str> {
+        self.region.as_deref()
+    }
+
     /// The newest list, and the id of the group.
     pub fn set_members(&mut self, list: &Members, group: GroupId) {
         let placement = list.placement(group);

@@ -40,8 +40,6 @@ pub struct MembershipReconciler {
     target: Option<Configuration>,
     /// When to compare next; `None` while the configuration is known to be right.
     compare_at: Option<Time>,
-    /// Groups with data on this node that the list does not contain yet.
-    unrecorded: Vec<GroupId>,
 }
 
 impl MembershipReconciler {
@@ -49,22 +47,6 @@ impl MembershipReconciler {
     pub fn set_target(&mut self, now: Time, target: Configuration) {
         self.target = Some(target);
         self.wake(now);
-    }
-
-    /// These groups have data on this node, perhaps from a backup.
-    pub fn await_recorded(&mut self, groups: Vec<GroupId>) {
-        self.unrecorded = groups;
-    }
-
-    /// Notes which of the awaited groups a new list contains.
-    pub fn note_recorded(&mut self, list: &Members) {
-        self.unrecorded.retain(|group| !list.groups.contains_key(group));
-    }
-
-    /// Whether the first voters of all awaited groups are recorded.
-    #[must_use]
-    pub fn are_all_recorded(&self) -> bool {
-        self.unrecorded.is_empty()
     }
 
     /// This node may lead now, or have another configuration.

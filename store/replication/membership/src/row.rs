@@ -6,6 +6,8 @@
 //! "member/" | id u64 BE      is present bool | attributes, see `codec`
 //! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | count, node*)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
+//! "member/k" | id u32 BE     entry of the catalog, see `codec`
+//! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
 
 use crate::codec::{attributes, put_attributes};
@@ -20,6 +22,9 @@ pub const ROW_PREFIX: &[u8] = b"member/";
 
 /// The tag of the rows of [`Members::replicas`].
 const REPLICAS: &[u8] = b"r";
+/// The tags of the rows of [`Members::catalog`].
+const KEYSPACE: &[u8] = b"k";
+const CATALOG: &[u8] = b"c";
 
 /// A row that [`Members::rows_unlike`] cannot have written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,8 +33,7 @@ pub struct DamagedRow {
 }
 
 impl Members {
-    /// The rows that differ from those of `other`. An empty list has no rows. A change of the list replaces or adds
-    /// rows, and never deletes any.
+    /// The rows that differ from those of `other`. An empty list has no rows.
     #[must_use]
     pub fn rows_unlike(&self, other: &Members) -> BTreeMap<Bytes, Bytes> {
         let key = |suffix: &[u8]| Bytes::from([ROW_PREFIX, suffix].concat());
@@ -57,7 +61,13 @@ impl Members {
             self.version.encode(&mut row);
             (key(&[]), row.into())
         });
-        members.chain(groups).chain(replicas).chain(cluster).collect()
+        let keyspaces = unlike(&self.catalog.keyspaces, &other.catalog.keyspaces)
+            .map(|(id, entry)| (key(&[KEYSPACE, &id.0.to_be_bytes()].concat()), entry.encoded().into()));
+        let head =
+            |list: &Members| (list.catalog.version, list.catalog.last_id, list.catalog.confirmed.clone());
+        let is_unlike = head(self) != head(other) && head(self) != head(&Members::default());
+        let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
+        members.chain(groups).chain(replicas).chain(cluster).chain(keyspaces).chain(catalog).collect()
     }
 
     /// The list that has these rows.
@@ -86,6 +96,14 @@ impl Members {
             let (first_candidate, voters) = (reader.read()?, reader.read()?);
             let placement = if reader.remaining() == 0 { None } else { some::decode(&mut reader)? };
             self.groups.insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
+            return reader.finish();
+        }
+        if suffix == CATALOG {
+            (self.catalog.version, self.catalog.last_id, self.catalog.confirmed) = reader.read()?;
+            return reader.finish();
+        }
+        if let Some(id) = suffix.strip_prefix(KEYSPACE).and_then(|id| id.try_into().ok()) {
+            self.catalog.keyspaces.insert(GroupId(u32::from_be_bytes(id)), reader.read()?);
             return reader.finish();
         }
         let replicas_of = suffix.strip_prefix(REPLICAS).and_then(|group| group.try_into().ok());

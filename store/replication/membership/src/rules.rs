@@ -7,7 +7,7 @@
 
 use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
 use crate::coverage_points;
-use crate::list::{InitialVoters, Members};
+use crate::list::Members;
 use crate::member::Member;
 use quorate_types::NodeId;
 
@@ -19,30 +19,27 @@ impl Members {
     pub fn apply(&self, command: &MemberCommand) -> Result<Members, MemberRefusal> {
         let mut list = self.clone();
         match command {
-            MemberCommand::Bootstrap { members, bootstrap_id } if self.present.is_empty() => {
-                list = Members::of(members.iter().cloned(), *bootstrap_id);
+            MemberCommand::Bootstrap { members, bootstrap_id, keyspaces } if self.present.is_empty() => {
+                list =
+                    Members { catalog: list.catalog, ..Members::of(members.iter().cloned(), *bootstrap_id) };
+                list.catalog.change(keyspaces)?;
+                list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
+                let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
+                list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate);
             }
             MemberCommand::Bootstrap { .. } => {}
-            MemberCommand::StartGroups { .. } | MemberCommand::StartReplicas { .. }
-                if self.present.is_empty() =>
-            {
+            MemberCommand::Keyspaces(_) if self.present.is_empty() => {
                 return Err(MemberRefusal::NotBootstrapped);
             }
-            MemberCommand::StartGroups { groups, voters, first_candidate, replication_factor } => {
-                let is_present = |id: &NodeId| self.present.contains_key(id);
-                let voters: Vec<_> = voters.iter().copied().filter(is_present).collect();
-                if let Some(replication_factor) = replication_factor {
-                    list.start_placed_groups(groups, &voters, *replication_factor);
-                } else if !voters.is_empty() {
-                    let first_candidate = *first_candidate;
-                    let initial = InitialVoters { first_candidate, voters, placement: None };
-                    for group in groups {
-                        list.groups.entry(*group).or_insert_with(|| initial.clone()).placement = None;
-                    }
-                }
+            MemberCommand::Keyspaces(change) => {
+                list.catalog.change(change)?;
+                list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate);
             }
-            MemberCommand::StartReplicas { groups, nodes, replication_factor } => {
-                list.start_replicas(groups, nodes, *replication_factor);
+            MemberCommand::Confirm { id, version } => {
+                let confirmed = list.catalog.confirmed.entry(*id).or_default();
+                *confirmed = self.catalog.version.min(*version).max(*confirmed);
+                list.clean_catalog();
+                return Ok(list);
             }
             MemberCommand::Arrived { group, id, epoch } => {
                 let placement = list.replicas.get_mut(group);
@@ -72,9 +69,19 @@ impl Members {
             MemberCommand::Publish { member } => list.member(member.id)?.publish(member),
         }
         list.raise_version();
+        list.clean_catalog();
         list.place_replicas();
         list.place_groups();
         Ok(list)
+    }
+
+    /// A list without members, with the keyspaces of a backup.
+    ///
+    /// # Errors
+    /// [`MemberRefusal`] unless `keyspaces` is the first change of a catalog.
+    pub fn of_backup(keyspaces: &crate::CatalogChange) -> Result<Members, MemberRefusal> {
+        let mut list = Members::default();
+        list.catalog.change(keyspaces).map(|()| list)
     }
 
     fn remove(&mut self, id: NodeId) -> Result<(), MemberRefusal> {
@@ -127,7 +134,8 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
-    use crate::{ClusterVersion, InitialVoters, Member, MemberCommand, MemberRefusal, Members};
+    use crate::catalog_rules::tests::declare;
+    use crate::{ClusterVersion, Member, MemberCommand, MemberRefusal, Members};
     use quorate_types::{GroupId, NodeId};
     use std::collections::BTreeMap;
 
@@ -161,15 +169,26 @@ mod tests {
     fn of_three() -> Members {
         let mut list = Members::default();
         let members = vec![member(2), member(1), member(3)];
-        let command = MemberCommand::Bootstrap { members, bootstrap_id: 7 };
+        let command =
+            MemberCommand::Bootstrap { members, bootstrap_id: 7, keyspaces: crate::CatalogChange::default() };
         assert_eq!(change(&mut list, &command), Ok(vec![1, 2, 3]));
         list
+    }
+
+    fn start(list: &mut Members, groups: &[GroupId], nodes: &[u64], replication_factor: Option<u8>) {
+        let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
+        list.start_replicas(groups, &nodes, replication_factor);
+        list.place_replicas();
     }
 
     #[test]
     fn initial_members_are_recorded_once() {
         let mut list = of_three();
-        let again = MemberCommand::Bootstrap { members: vec![member(9)], bootstrap_id: 8 };
+        let again = MemberCommand::Bootstrap {
+            members: vec![member(9)],
+            bootstrap_id: 8,
+            keyspaces: crate::CatalogChange::default(),
+        };
         assert_eq!(change(&mut list, &again), Ok(vec![1, 2, 3]));
         assert_eq!(list.bootstrap_id, 7);
     }
@@ -181,26 +200,6 @@ mod tests {
             assert_eq!(add(&mut list, new), Err(MemberRefusal::NotBootstrapped));
         }
         assert_eq!(add(&mut of_three(), member(4)), Ok(vec![1, 2, 3, 4]));
-    }
-
-    #[test]
-    fn a_group_starts_once_with_voters_that_are_still_members() {
-        let start = |first, voters: &[u64]| MemberCommand::StartGroups {
-            groups: vec![GroupId(5)],
-            voters: voters.iter().copied().map(NodeId).collect(),
-            first_candidate: NodeId(first),
-            replication_factor: None,
-        };
-        assert_eq!(change(&mut Members::default(), &start(1, &[1])), Err(MemberRefusal::NotBootstrapped));
-        let mut list = of_three();
-        assert!(remove(&mut list, 1).is_ok() && change(&mut list, &start(1, &[1])).is_ok());
-        assert!(list.groups.is_empty());
-        assert!(
-            change(&mut list, &start(2, &[1, 2, 3])).is_ok() && change(&mut list, &start(3, &[3])).is_ok()
-        );
-        let voters = vec![NodeId(2), NodeId(3)];
-        let expect = InitialVoters { first_candidate: NodeId(2), voters, placement: None };
-        assert_eq!(list.groups, BTreeMap::from([(GroupId(5), expect)]));
     }
 
     #[test]
@@ -245,13 +244,10 @@ mod tests {
     fn data_without_a_leader_moves_to_all_members() {
         let mut list = of_three();
         let group = GroupId(5);
-        let start = |ids: &[u64]| MemberCommand::StartReplicas {
-            groups: vec![group],
-            nodes: ids.iter().copied().map(NodeId).collect(),
-            replication_factor: None,
-        };
-        assert!(change(&mut list, &start(&[9])).is_ok() && list.replicas.is_empty(), "9 is no member");
-        assert!(change(&mut list, &start(&[1])).is_ok() && change(&mut list, &start(&[2])).is_ok());
+        start(&mut list, &[group], &[9], None);
+        assert!(list.replicas.is_empty(), "9 is no member");
+        start(&mut list, &[group], &[1], None);
+        start(&mut list, &[group], &[2], None);
         assert_eq!(remove(&mut list, 1), Err(MemberRefusal::LastReplica));
         let arrived = |list: &mut Members, id| {
             let epoch = list.replicas[&group].replicas.epoch;
@@ -271,16 +267,11 @@ mod tests {
     fn a_few_members_hold_a_shard_and_their_number_can_change() {
         let mut list = of_three();
         let groups: Vec<GroupId> = (1..=32).map(GroupId).collect();
-        let start = |replication_factor| MemberCommand::StartReplicas {
-            groups: groups.clone(),
-            nodes: [1, 2, 3].map(NodeId).to_vec(),
-            replication_factor: Some(replication_factor),
-        };
         let kept = |list: &Members, id: u64| {
             let placements = list.replicas.values();
             placements.filter(|placement| placement.target.contains(&NodeId(id))).count()
         };
-        assert!(change(&mut list, &start(2)).is_ok());
+        start(&mut list, &groups, &[1, 2, 3], Some(2));
         assert_eq!((1..=3).map(|id| kept(&list, id)).sum::<usize>(), 64);
         assert!(
             list.replicas.values().all(|placement| !placement.replicas.is_moving()),
@@ -289,16 +280,14 @@ mod tests {
         assert!(add(&mut list, member(4)).is_ok());
         let moving = list.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
         assert!(moving == kept(&list, 4) && (8..=24).contains(&moving), "a quarter of 64: {moving}");
-        assert!(change(&mut list, &start(3)).is_ok());
+        start(&mut list, &groups, &[1, 2, 3], Some(3));
         assert_eq!((1..=4).map(|id| kept(&list, id)).sum::<usize>(), 96);
     }
 
     #[test]
     fn shards_are_placed_evenly() {
         let mut list = Members::of((1..=8).map(member), 7);
-        let (groups, nodes) = ((256..288).map(GroupId).collect(), (1..=8).map(NodeId).collect());
-        let start = MemberCommand::StartReplicas { groups, nodes, replication_factor: Some(3) };
-        assert!(change(&mut list, &start).is_ok());
+        list = list.apply(&declare(&list, 256, 32, false, Some(3))).expect("allowed");
         let loads = |list: &Members| {
             let keeps =
                 |id| list.replicas.values().filter(move |placement| placement.target.contains(&NodeId(id)));
@@ -314,22 +303,10 @@ mod tests {
     #[test]
     fn only_members_that_can_store_data_get_some() {
         let mut list = of_three();
-        let nodes = [1, 2, 3].map(NodeId).to_vec();
-        let start =
-            MemberCommand::StartReplicas { groups: vec![GroupId(5)], nodes, replication_factor: None };
-        assert!(change(&mut list, &start).is_ok());
+        start(&mut list, &[GroupId(5)], &[1, 2, 3], None);
         assert!(add(&mut list, Member { name: String::new(), ..member(4) }).is_ok());
         assert_eq!(holders(&list, 5), [1, 2, 3], "4 has not started");
-        let publish = |list: &mut Members, groups: &[u32]| {
-            let groups = groups.iter().copied().map(GroupId).collect();
-            change(list, &MemberCommand::Publish { member: Member { groups, ..member(4) } })
-        };
-        assert!(publish(&mut list, &[1]).is_ok());
-        assert_eq!(holders(&list, 5), [1, 2, 3], "4 does not declare the keyspace");
-        assert_eq!([4, 3].map(|id| list.lacking_groups(NodeId(id)).count()), [1, 0]);
-        assert_eq!([1, 4].map(|id| list.lacking_replacement(NodeId(id)).is_some()), [true, false]);
-        assert!(remove(&mut list.clone(), 4).is_ok(), "it replaces nobody");
-        assert!(publish(&mut list, &[1, 5]).is_ok());
+        assert!(change(&mut list, &MemberCommand::Publish { member: member(4) }).is_ok());
         assert_eq!(holders(&list, 5), [1, 2, 3, 4]);
         assert_eq!(remove(&mut list, 1), Ok(vec![2, 3, 4]));
     }
@@ -339,9 +316,7 @@ mod tests {
         let mut list = of_three();
         assert!(add(&mut list, member(4)).is_ok() && add(&mut list, member(5)).is_ok());
         for (group, node) in [(5, 4), (6, 1)] {
-            let (groups, nodes) = (vec![GroupId(group)], vec![NodeId(node)]);
-            let start = MemberCommand::StartReplicas { groups, nodes, replication_factor: Some(2) };
-            assert!(change(&mut list, &start).is_ok());
+            start(&mut list, &[GroupId(group)], &[node], Some(2));
         }
         let other = list.replicas[&GroupId(6)].clone();
         assert_eq!(remove(&mut list, 4), Err(MemberRefusal::LastReplica));
@@ -351,11 +326,7 @@ mod tests {
         assert!(!anew.is_moving() && anew.current.len() == 2 && !anew.current.contains_key(&NodeId(4)));
         assert!(remove(&mut list, 4).is_ok());
         let mut alone = Members::of([member(1)], 7);
-        let (groups, nodes) = (vec![GroupId(5)], vec![NodeId(1)]);
-        assert!(
-            change(&mut alone, &MemberCommand::StartReplicas { groups, nodes, replication_factor: None })
-                .is_ok()
-        );
+        start(&mut alone, &[GroupId(5)], &[1], None);
         let refused = change(&mut alone, &MemberCommand::Abandon { id: NodeId(1) });
         assert_eq!(refused, Err(MemberRefusal::LastReplica), "no other member can hold it");
     }
@@ -366,9 +337,8 @@ mod tests {
         let heavy = |id| Member { weight: 100, ..member(id) };
         let mut list = Members::of((1..=3).map(heavy), 7);
         let groups: Vec<GroupId> = (1..=512).map(GroupId).collect();
-        let nodes = [1, 2, 3].map(NodeId).to_vec();
-        let start = MemberCommand::StartReplicas { groups, nodes, replication_factor: Some(2) };
-        assert!(change(&mut list, &start).is_ok() && add(&mut list, heavy(4)).is_ok());
+        start(&mut list, &groups, &[1, 2, 3], Some(2));
+        assert!(add(&mut list, heavy(4)).is_ok());
         let moving = |list: &Members| {
             let placements = list.replicas.iter().filter(|(_, placement)| placement.replicas.is_moving());
             placements.map(|(group, placement)| (*group, placement.replicas.epoch)).collect::<Vec<_>>()
@@ -433,7 +403,11 @@ mod tests {
     #[test]
     fn malformed_changes_are_refused_without_a_list() {
         let check = |command: MemberCommand, expect| assert_eq!(command.validate(), expect);
-        let bootstrap = |members| MemberCommand::Bootstrap { members, bootstrap_id: 1 };
+        let bootstrap = |members| MemberCommand::Bootstrap {
+            members,
+            bootstrap_id: 1,
+            keyspaces: crate::CatalogChange::default(),
+        };
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX]), Ok(()));
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX + 1]), Err(MemberRefusal::TooManyMembers));
         let nowhere = Member { peer_urls: Vec::new(), ..member(4) };

@@ -293,6 +293,22 @@ async function editsWithoutLeader(data) {
   deepEqual([await redis("HVALS", "document"), await redis("TTL", "document") > 0], [["a\r\nc"], true]);
 }
 
+async function createsAndDrops(data) {
+  const submit = async (form, fields, text) => {
+    for (const [id, value] of Object.entries(fields)) await data.fill(`#${id}`, value);
+    await data.page.$eval(`#${form} button`, (button) => button.click());
+    await shows(data.page, "message", text);
+  };
+  const state = async () => (await (await fetch(`${data.node}/v1/keyspaces/team`)).json()).state;
+  await data.page.$eval("#manage", (details) => { details.open = true; });
+  await submit("create-keyspace", { "new-name": "team", "new-level": "causal" }, "level causal needs");
+  await submit("create-keyspace", { "new-data": "redis", "new-select": "9" }, "Created keyspace team.");
+  await submit("drop-keyspace", { "drop-name": "cart" }, "Nothing was changed");
+  deepEqual(await state(), "serving");
+  await submit("drop-keyspace", { "drop-name": "team" }, "Dropped keyspace team.");
+  deepEqual(await state(), "dropped");
+}
+
 async function showsOnePrefix(data) {
   await data.page.reload();
   await data.page.waitForSelector("#sign-in");
@@ -376,6 +392,7 @@ async function main(browser) {
   for (const check of [editsEtcdKeys, editsRedisKeys, keepsValues, asksBeforeDeleting, searchesAllKeys, editsWithoutLeader]) await check(data);
   await showsFindings(browser, single);
   await data.page.bringToFront();
+  await createsAndDrops(data);
   await protect(single);
   await showsOnePrefix(data);
   await data.page.close();

@@ -46,11 +46,6 @@ const VISITS: &str = r#"keyspace = [
 const SMALL: &str = r#"keyspace = [
     { name = "small", level = "linearizable", data = "redis", select = 0, maxmemory = "1mb" },
 ]"#;
-const ORDERS: &str = r#"keyspace = [{ name = "orders", level = "linearizable" }]"#;
-const ORDERS_AND_CATALOG: &str = r#"keyspace = [
-    { name = "orders", level = "linearizable" },
-    { name = "catalog", level = "sequential" },
-]"#;
 const QUOTA: Setup = Setup { config: "quota-backend-bytes = 1000000", ..Setup::THREE };
 const ONE: Setup = Setup { count: 1, ..Setup::THREE };
 const SECURE: Setup = Setup { is_secure: true, ..Setup::THREE };
@@ -402,19 +397,6 @@ pub static FAULTS: &[Fault] = &[
         cause: |nodes| nodes.set_clock_ahead(0, 3 * DAY),
         findings: &["backup-missing warning"],
         repair: |nodes| nodes.back_up(),
-        ..BASE
-    },
-    Fault {
-        name: "declarations-differ",
-        setup: Setup { count: 2, config: ORDERS, ..Setup::THREE },
-        cause: |nodes| {
-            nodes.setup.config = ORDERS_AND_CATALOG;
-            nodes.restart(1)
-        },
-        findings: &["declarations-differ warning keyspace=catalog"],
-        // Each keyspace needs both nodes.
-        related: &["no-leader"],
-        repair: |nodes| nodes.restart(0),
         ..BASE
     },
 ];

@@ -216,7 +216,8 @@ peer-secret-file = \"{INSTALLED}/{SECRET_FILE}\"
 {join}
 [cluster]
 {members}
-# Keyspaces, the same on all nodes. Without any, there are `default` for etcd clients and `redis` for Redis clients
+# The keyspaces of a new cluster, the same on all nodes. Later, change them with `quorate keyspace`.
+# Without any, there are `default` for etcd clients and `redis` for Redis clients
 # [[keyspace]]
 # name = \"catalog\"
 # level = \"sequential\"

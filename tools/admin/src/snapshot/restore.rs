@@ -88,13 +88,18 @@ type Sources = BTreeMap<String, (Keyspace, Source)>;
 
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let (sources, later) = match self.whole_cluster() {
-            Some(dir) => self.directory(dir)?,
-            None => (self.listed()?, Vec::new()),
+        let (sources, later, declarations) = if let Some(dir) = self.whole_cluster() {
+            self.directory(dir)?
+        } else {
+            let sources = self.listed()?;
+            let declarations =
+                Declarations::of(sources.values().map(|(keyspace, _)| keyspace.clone()).collect());
+            (sources, Vec::new(), declarations.map_err(|error| stopped(&error))?)
         };
         let dir = self.data.clone().unwrap_or_else(|| PathBuf::from("quorate-data").join(&self.name));
-        let config = self.config(&dir)?;
-        let keyspaces: Vec<Keyspace> = sources.values().map(|(keyspace, _)| keyspace.clone()).collect();
+        let keyspaces: Vec<Keyspace> =
+            sources.keys().filter_map(|name| declarations.get(name)).cloned().collect();
+        let config = NodeConfig { declarations, ..self.config(&dir)? };
         let (index, term) = RESTORED;
         let reports = restore(&config, &keyspaces, |keyspace, tables| match &sources[&keyspace.name].1 {
             Source::Keys(backup) => {
@@ -125,13 +130,6 @@ impl Args {
             "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data, --cluster and \
              --cluster-token"
         );
-        if let Some(files) = self.whole_cluster() {
-            println!("its --config must declare the keyspaces in {}", files.join(KEYSPACES_FILE).display());
-        } else if keyspaces.len() > 1 || keyspaces[0].name != DEFAULT_KEYSPACE {
-            let others = keyspaces.iter().filter(|keyspace| keyspace.name != DEFAULT_KEYSPACE);
-            let others = others.map(|keyspace| format!("{:?}", keyspace.name)).collect::<Vec<_>>().join(", ");
-            println!("its --config must declare what was restored besides the default keyspace: {others}");
-        }
         for file in later {
             println!(
                 "once the cluster is running: quorate snapshot load {} --to HOST:PORT, with --cacert and --user if \
@@ -157,7 +155,7 @@ impl Args {
 
     /// The keyspaces in a directory from `quorate snapshot save --all`, and the files for those without a leader or
     /// with shards, which need a running cluster.
-    fn directory(&self, dir: &Path) -> Result<(Sources, Vec<PathBuf>), Failure> {
+    fn directory(&self, dir: &Path) -> Result<(Sources, Vec<PathBuf>, Declarations), Failure> {
         if self.revision.is_some() || !self.keyspace.is_empty() {
             return Err(Failure::Usage(
                 "--revision, --keyspace: these need single files, not a directory".into(),
@@ -181,7 +179,7 @@ impl Args {
             };
             sources.insert(keyspace.name.clone(), (keyspace.clone(), source));
         }
-        Ok((sources, later))
+        Ok((sources, later, declared))
     }
 
     /// The keyspaces in the given files.

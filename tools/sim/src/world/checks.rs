@@ -46,6 +46,9 @@ impl Checks {
             let tables = Box::new(MemoryTables::new());
             let mut kv = Kv::open_with(tables, settings.machine_options()).expect("memory");
             age_machine(&mut kv, LogIndex(settings.first_index));
+            if group == DEFAULT_GROUP && settings.first_index > 0 {
+                keyspaces.restore_catalog(&mut kv);
+            }
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
             if let Some(redis) = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis) {
                 oracle.expect_redis(redis.level, redis.max_staleness(), DATABASES_MAX);

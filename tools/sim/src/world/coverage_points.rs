@@ -23,5 +23,6 @@ quorate_types::coverage_points! {
     LOST_MEMBER_REMOVED, "sim: a member that had lost its disk during a membership change was removed";
     MEMBER_LEFT, "sim: a removed node learned of its removal and stopped";
     CLUSTER_UPGRADED, "sim: the last member was upgraded, and the cluster version grew";
+    CATALOG_CONFIRMED, "sim: a new member confirmed the catalog";
     LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";
 }

@@ -44,6 +44,13 @@ impl Environment {
         self.scenario.new_members > 0
     }
 
+    /// Whether the first leader writes the initial members and keyspaces to the log. It does so only if necessary, to
+    /// keep the log short.
+    #[must_use]
+    pub fn records_members(&self) -> bool {
+        self.members_change() || self.keyspaces.has_others()
+    }
+
     /// The oracle of a Raft group.
     pub fn oracle(&mut self, group: GroupId) -> &mut Oracle {
         self.checks.group(group).expect("every group has one")

@@ -89,6 +89,8 @@ pub enum Local {
     },
     /// Reads a chunk of a snapshot.
     ReadSnapshot { group: GroupId, request: ChunkRequest },
+    /// The node looks for a new version of the catalog.
+    FollowCatalog,
     /// The timer of the clients that cache values.
     Caches,
     /// A client receives a message of its watch stream.

@@ -75,6 +75,7 @@ impl World {
                 }
                 self.step(id, input);
             }
+            Local::FollowCatalog => self.follow_catalog(id),
             Local::Caches => self.tick_caches(id),
             Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
         }
@@ -107,13 +108,18 @@ impl World {
         }
         self.sessions.on_input(&input);
         let host = &mut self.hosts[&id];
-        let (now, incarnation) = (self.env.now(), host.starts());
-        let (local, node) = (host.clock.local(now), &mut host.up().node);
+        let (local, node) = (host.clock.local(self.env.now()), &mut host.up().node);
         self.env.checks.on_input(local, node, &input);
         let (stepped, mut effects) = (input.group(), Vec::new());
         node.step(local, input, &mut effects);
         node.check_invariants(stepped);
         self.count_step();
+        self.on_stepped(id, stepped, effects);
+    }
+
+    /// Checks `id` after a step of the shard `stepped`, or of any, and carries out the effects.
+    pub(super) fn on_stepped(&mut self, id: NodeId, stepped: Option<GroupId>, effects: Vec<Effect>) {
+        let (now, incarnation) = (self.env.now(), self.hosts[&id].starts());
         let node = &self.hosts.running(id).expect("the node has just handled an input").node;
         self.env.checks.on_stepped(now, id, node, stepped, &effects);
         self.begin_waiting_faults(id, &effects);

@@ -11,7 +11,9 @@ use crate::world::running::Running;
 use crate::world::wall_clocks::WallClock;
 use crate::world::{MS, coverage_points};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
+use quorate_kv::Kv;
 use quorate_kv::watch::HubOptions;
+use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Input, LogRequest, MachineInput, StallDetector, ToMachine};
 use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan};
 use quorate_storage::{BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions};
@@ -351,12 +353,31 @@ impl Host {
     /// # Errors
     /// [`OpenError`]; never on a disk without faults.
     pub fn age(&mut self, env: &Environment) -> Result<(), OpenError> {
-        let (first, members, now) =
-            (LogIndex(env.scenario.settings.first_index), env.initial_members(), Time(MS));
-        if first == LogIndex(0) {
+        if env.scenario.settings.first_index == 0 {
             return Ok(());
         }
-        let Opened { mut log, groups, bootstrap, .. } = self.open(env, &members, now, &mut Rng::new(0))?;
+        self.age_groups(env)?;
+        if env.keyspaces.has_others() {
+            let tables =
+                self.disk.tables().open(&DEFAULT_GROUP.0.to_string()).expect("tables without faults");
+            let mut default =
+                Kv::open_with(tables, env.scenario.settings.machine_options()).expect("valid rows");
+            env.keyspaces.restore_catalog(&mut default);
+            default.persist_handle().persist().expect("tables without faults");
+            drop(default);
+            self.disk.kill_processes();
+            self.age_groups(env)?;
+        }
+        Ok(())
+    }
+
+    /// Ages the groups that the node opens and that are still empty.
+    fn age_groups(&self, env: &Environment) -> Result<(), OpenError> {
+        let (first, members, now) =
+            (LogIndex(env.scenario.settings.first_index), env.initial_members(), Time(MS));
+        let Opened { mut log, mut groups, bootstrap, .. } =
+            self.open(env, &members, now, &mut Rng::new(0))?;
+        groups.retain(|opened| opened.machine.stored().at.index < first);
         for OpenedGroup { group, mut machine, .. } in groups {
             let entry = |index| Entry { term: Term(1), index: LogIndex(index), payload: Payload::NoOp };
             let entries = MachineInput::Apply { entries: (1..=first.0).map(entry).collect() };
@@ -447,10 +468,9 @@ impl Host {
         let plan = Plan {
             cluster: CLUSTER,
             me: self.id,
-            name: &name,
-            members,
+            name,
+            members: members.to_vec(),
             bootstrap: self.new_directory(members),
-            declarations: &env.keyspaces.declarations,
             min_incarnation: u32::try_from(self.incarnation).expect("runs are short"),
             raft: settings.raft_config(self.id),
             leaderless: settings.leaderless_config(self.id),

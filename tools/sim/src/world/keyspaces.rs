@@ -1,9 +1,11 @@
 //! The keyspaces of a run. All use the same nodes, logs and disks.
 
 use crate::scenario::{Keyspace, Scenario};
+use quorate_kv::Kv;
+use quorate_membership::Members;
 use quorate_node::declaration::{self, Declarations, Durability, Level};
 use quorate_router::ShardMap;
-use quorate_types::GroupId;
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -63,6 +65,24 @@ impl Keyspaces {
         let shards = declared().map(|(keyspace, declared)| (keyspace, declared.shards())).collect();
         let shard_maps = declared().map(|(keyspace, declared)| (keyspace, declared.shard_map())).collect();
         Keyspaces { declarations, shards, shard_maps }
+    }
+
+    /// Whether there are others than the default keyspace.
+    #[must_use]
+    pub fn has_others(&self) -> bool {
+        self.shards.len() > 1
+    }
+
+    /// Gives the default keyspace of a cluster that starts with data the catalog of that data, as a restore does.
+    ///
+    /// # Panics
+    /// If the tables fail.
+    pub fn restore_catalog(&self, default: &mut Kv) {
+        if self.has_others() {
+            let (catalog, _) = Declarations::default().seed(&self.declarations, NodeId(1));
+            default.import_members(Members::of_backup(&catalog).expect("it is the first change"));
+            default.commit().expect("tables without faults");
+        }
     }
 
     /// The group ids of the shards of a keyspace.

@@ -69,11 +69,18 @@ impl World {
     fn on_opened(&mut self, id: NodeId, opened: Opened) {
         let now = self.env.now();
         let known = self.known_at_start(id);
-        let (groups, new_replicas) = (opened.other_groups(), opened.new_replicas());
+        let Opened { groups, replicas, log, bootstrap, catalog } = opened;
+        let (keyspaces, _) = catalog.declarations().seed(&self.env.keyspaces.declarations, id);
         let clocks = WallClocks::new(id, self.hosts[&id].clock.local(now));
         let last_batch = self.hosts[&id].disk.last_batch();
-        let mut running =
-            Running::new(self.hosts[&id].incarnation(), opened, known, clocks, last_batch, &self.env);
+        let mut running = Running::new(
+            self.hosts[&id].incarnation(),
+            (log, bootstrap, catalog),
+            known,
+            clocks,
+            last_batch,
+            &self.env,
+        );
         if self.env.scenario.settings.failure_detector {
             let seed = self.env.timeline.decide(Topic::Detector, id).next_u64();
             running.suspicions = Some(Suspicions::new(id, self.hosts[&id].clock.local(now), seed));
@@ -82,21 +89,11 @@ impl World {
             let monitor = LinkMonitor::new(self.hosts[&id].clock.local(now), self.hosts[&id].starts());
             running.links = Some(Links::new(id, monitor, now));
         }
-        if self.records_members() {
-            let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
-            let bootstrapper = Bootstrapper::new(id, initial, id.0, groups);
-            running.machine(DEFAULT_GROUP).set_bootstrapper(bootstrapper.with_replicas(new_replicas));
-        }
-        let raft = running.group(self.env.keyspaces.main()).expect("every node hosts all groups").raft();
+        // A new node has only the default keyspace.
+        let main = groups.iter().find(|opened| opened.group.id() == self.env.keyspaces.main());
+        let raft = main.unwrap_or(&groups[0]).group.raft();
         let description =
             format!("log up to {}, applied {}, term {}", raft.last_index(), raft.applied(), raft.term());
-        for (group, worker) in running.machines() {
-            self.env.oracle(*group).on_started(now, id, &running.node, worker.stored_index(), worker.view());
-        }
-        for replica in running.node.replicas() {
-            let oracle = self.env.checks.leaderless_shard(replica.id()).expect("every shard has one");
-            oracle.on_started(now, id, replica);
-        }
         if self.hosts[&id].disk.is_harmed() {
             coverage_points::HARM_SURVIVED.reach();
         }
@@ -105,9 +102,13 @@ impl World {
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });
-        self.hosts[&id].schedule_ticks(&mut self.env);
-        for group in self.env.checks.groups().collect::<Vec<_>>() {
-            self.hosts[&id].up().machine(group).schedule_persist(&mut self.env);
+        self.add_shards(id, groups, replicas);
+        if self.env.records_members() {
+            let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
+            self.host(id)
+                .up()
+                .machine(DEFAULT_GROUP)
+                .set_bootstrapper(Bootstrapper::new(initial, id.0, keyspaces));
         }
         let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
         self.on_members(id, &list);

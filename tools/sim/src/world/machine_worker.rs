@@ -100,6 +100,12 @@ impl MachineWorker {
         self.machine.as_ref()?.next_deadline()
     }
 
+    /// `None` after the state machine has failed.
+    #[must_use]
+    pub fn persist_handle(&self) -> Option<Arc<dyn Persist>> {
+        self.machine.as_ref().map(Machine::persist_handle)
+    }
+
     pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
         if let Some(Machine::Redis(machine)) = &mut self.machine {
             machine.set_up(interest, None);
@@ -233,7 +239,7 @@ impl MachineWorker {
         }
         // As in the maintenance thread: take the state first, then the handle. In between, a snapshot can replace the
         // tables.
-        self.persisting = self.machine.as_ref().map(Machine::persist_handle);
+        self.persisting = self.persist_handle();
         env.timeline.schedule_local(self.owner, rng.below(PERSIST_MAX_NS), Local::Persisted { group, index });
     }
 

@@ -24,12 +24,6 @@ const POLL_INTERVAL_NS: u64 = 100 * MS;
 const POLL_LATE_MAX_NS: u64 = 20 * MS;
 
 impl World {
-    /// Whether the first leader writes the initial members to the log. It does so only if necessary, to keep the log
-    /// short.
-    pub(super) fn records_members(&self) -> bool {
-        self.env.members_change() || self.env.scenario.redis.is_some() || self.env.checks.has_shards()
-    }
-
     /// The initial members, as the first leader writes them to the log.
     pub(super) fn initial_list(&self) -> Vec<Member> {
         let has_regions = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.leader_region.is_some());
@@ -91,10 +85,15 @@ impl World {
             running.known.set_list(list.clone());
             running.clocks.set_members(list);
             self.refresh_needs(id);
-            self.hosts[&id]
-                .up()
-                .machine(DEFAULT_GROUP)
-                .report(Input::Members { list: list.clone() }, &mut self.env);
+            // As in the driver, confirmations of the catalog concern no shard.
+            let running = self.hosts[&id].up();
+            let before = std::mem::replace(&mut running.informed, list.clone());
+            if (&before.present, before.version, &before.groups, &before.replicas)
+                != (&list.present, list.version, &list.groups, &list.replicas)
+            {
+                running.machine(DEFAULT_GROUP).report(Input::Members { list: list.clone() }, &mut self.env);
+            }
+            self.wake_catalog(id, list.catalog.version);
         }
     }
 
@@ -146,8 +145,9 @@ impl World {
         if !self.hosts[&id].is_running_as(incarnation) {
             return;
         }
-        if self.records_members() {
+        if self.env.records_members() {
             self.publish_version(id);
+            self.confirm_catalog(id);
         }
         if self.env.checks.has_shards() {
             self.compare_clocks(id);

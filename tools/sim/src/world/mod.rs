@@ -5,15 +5,16 @@
 //! decision that production code makes.
 //!
 //! [`World`] runs the event loop and does everything that affects several components: it carries out effects
-//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), and injects faults (`faults`). The components do
-//! not depend on it. Each one keeps its own state, and gets the `Environment` as an argument. Only `liveness` and
-//! `broken_link` drive the world.
+//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), opens keyspaces (`catalog`), and injects faults
+//! (`faults`). The components do not depend on it. Each one keeps its own state, and gets the `Environment` as an
+//! argument. Only `liveness` and `broken_link` drive the world.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
 mod backup;
 mod broken_link;
 mod caches;
+mod catalog;
 mod checks;
 pub(crate) mod clock;
 mod connections;

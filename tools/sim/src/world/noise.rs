@@ -9,7 +9,7 @@ use quorate_types::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64);
 
-pub const TOPICS: usize = Topic::Cache as usize + 1;
+pub const TOPICS: usize = Topic::Catalog as usize + 1;
 
 /// The subject of a decision.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +54,8 @@ pub enum Topic {
     Detector,
     /// What the clients that cache do.
     Cache,
+    /// When a node follows the catalog, and the seeds of its new shards.
+    Catalog,
 }
 
 impl Noise {

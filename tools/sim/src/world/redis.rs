@@ -42,7 +42,8 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     pub fn request(&mut self, node: NodeId, request: RequestId, call: RedisCall) {
-        if !self.hosts.is_up(node) {
+        let first = self.env.keyspaces.shards(call.keyspace)[0];
+        if !self.hosts.running(node).is_some_and(|running| running.has_opened(first)) {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
@@ -55,7 +56,7 @@ impl<'a> RedisFrontEnd<'a> {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
             RedisWork::ReadBackup(reads) => (false, router::Input::Backup, Some(BackupReader::new(reads))),
         };
-        self.requests.add(request, node, self.env.keyspaces.shards(keyspace)[0], is_write);
+        self.requests.add(request, node, first, is_write);
         // A position in the log of one shard says nothing about another one.
         let (seen, max_staleness) =
             if shards.is_sharded { (LogIndex(0), None) } else { (seen, max_staleness) };

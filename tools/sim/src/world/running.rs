@@ -14,9 +14,9 @@ use super::suspicions::Suspicions;
 use super::timeline::Timeline;
 use super::{MS, coverage_points};
 use crate::violation::Invariant;
-use quorate_membership::KnownMembers;
-use quorate_node::{Group, Input, Node, Replica, Shard, WallClocks};
-use quorate_recovery::{Bootstrap, Opened, OpenedGroup, OpenedReplica};
+use quorate_membership::{KnownMembers, Members};
+use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard, WallClocks};
+use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::BTreeMap;
@@ -34,6 +34,8 @@ pub struct Running {
     pub log: LogWorker,
     /// The members that the node knows.
     pub known: KnownMembers,
+    /// The last list that the shards got.
+    pub informed: Arc<Members>,
     /// The wall clocks of the members.
     pub clocks: WallClocks,
     /// Only if the scenario has the failure detector.
@@ -44,6 +46,9 @@ pub struct Running {
     pub published_at: Option<Time>,
     /// Whether the node may take part in the cluster. Keeps the data directory locked.
     pub bootstrap: Bootstrap,
+    pub catalog: CatalogFollower,
+    /// When the node last proposed its confirmation of the catalog.
+    pub confirmed_at: Option<Time>,
     pub connections: Connections,
     pub caches: Option<Caches>,
     owner: Incarnation,
@@ -57,34 +62,24 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a node with the opened data.
+    /// Starts a node without shards.
     #[must_use]
     pub fn new(
         owner: Incarnation,
-        opened: Opened,
+        (log, bootstrap, catalog): (Log, Bootstrap, CatalogFollower),
         known: KnownMembers,
         clocks: WallClocks,
         last_batch: Option<u64>,
         env: &Environment,
     ) -> Running {
-        let Opened { groups, replicas, log, bootstrap } = opened;
-        let (mut node, mut machines) = (Node::new(), BTreeMap::new());
-        for OpenedGroup { group, machine, .. } in groups {
-            machines.insert(group.id(), MachineWorker::new(owner, group.id(), machine, env));
-            node.add(Shard::Raft(Box::new(group)));
-        }
-        let mut replica_tables = BTreeMap::new();
-        for OpenedReplica { replica, .. } in replicas {
-            replica_tables.insert(replica.id(), replica.persist_handle());
-            node.add(Shard::Leaderless(Box::new(replica)));
-        }
         Running {
             owner,
-            node,
-            machines,
-            replica_tables,
+            node: Node::new(),
+            machines: BTreeMap::new(),
+            replica_tables: BTreeMap::new(),
             has_failed_replica: false,
             known,
+            informed: Arc::default(),
             clocks,
             suspicions: None,
             links: None,
@@ -98,9 +93,29 @@ impl Running {
             ),
             timer: Timer::default(),
             bootstrap,
+            catalog,
+            confirmed_at: None,
             connections: Connections::new(owner),
             caches: None,
         }
+    }
+
+    /// Starts the state machine of a group that the node is about to get.
+    pub fn add_machine(&mut self, group: GroupId, machine: Machine, env: &Environment) -> &MachineWorker {
+        let mut worker = MachineWorker::new(self.owner, group, machine, env);
+        self.caches.iter().for_each(|caches| worker.set_interest(caches.interest()));
+        self.machines.entry(group).or_insert(worker)
+    }
+
+    pub fn add_replica(&mut self, local: Time, replica: Replica, out: &mut Vec<Effect>) {
+        self.replica_tables.insert(replica.id(), replica.persist_handle());
+        self.node.add(local, Shard::Leaderless(Box::new(replica)), out);
+    }
+
+    /// Whether the node has opened this shard.
+    #[must_use]
+    pub fn has_opened(&self, shard: GroupId) -> bool {
+        self.machines.contains_key(&shard) || self.replica_tables.contains_key(&shard)
     }
 
     #[must_use]
@@ -123,7 +138,7 @@ impl Running {
     /// # Panics
     /// If the node does not have this group.
     pub fn machine(&mut self, group: GroupId) -> &mut MachineWorker {
-        self.machines.get_mut(&group).expect("every node hosts all groups")
+        self.machines.get_mut(&group).expect("the group is open")
     }
 
     /// Whether an operator must restart the node.
@@ -196,7 +211,7 @@ impl Running {
         env: &mut Environment,
     ) -> Input {
         let persisted = self.replica_tables[&group].persist();
-        let replica = self.replica(group).expect("every node hosts all keyspaces");
+        let replica = self.replica(group).expect("the replica is open");
         match persisted.and_then(|()| replica.committed_version()) {
             Ok(version) => {
                 let oracle = env.checks.leaderless_shard(group).expect("every shard has one");

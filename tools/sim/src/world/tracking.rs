@@ -3,24 +3,19 @@
 use super::caches::{Caches, Outbox, TICK_NS};
 use super::host::Host;
 use super::{Local, World};
-use crate::scenario::Keyspace;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{PeerMessage, RedisResponse, ToMachine};
 use quorate_redis_data::pubsub;
 use quorate_types::NodeId;
 
 impl World {
-    /// Gives a node that has started its clients that cache, if the scenario has any.
+    /// Gives a node that has started its clients that cache, if the scenario has any. It has no shards yet.
     pub(super) fn start_caches(&mut self, id: NodeId) {
         if !self.env.scenario.redis.as_ref().is_some_and(|redis| redis.tracking) {
             return;
         }
         let host = &mut self.hosts[&id];
-        let caches = Caches::new(host.starts());
-        for group in self.env.keyspaces.shards(Keyspace::Redis) {
-            host.up().machine(*group).set_interest(caches.interest());
-        }
-        host.up().caches = Some(caches);
+        host.up().caches = Some(Caches::new(host.starts()));
         self.env.timeline.schedule_local(host.incarnation(), TICK_NS, Local::Caches);
     }
 
@@ -39,7 +34,9 @@ impl World {
         let (messages, reads) = caches.tick(id, local, &peers, env);
         caches.check(id, is_any_paused, env);
         for (group, request) in reads {
-            host.send_to_redis(group, ToMachine::Execute { requests: vec![request] }, env);
+            if host.up().has_opened(group) {
+                host.send_to_redis(group, ToMachine::Execute { requests: vec![request] }, env);
+            }
         }
         self.send_pubsub(id, messages);
     }

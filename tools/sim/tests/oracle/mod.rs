@@ -61,7 +61,7 @@ fn node_in(id: NodeId, voters: u64, terms: &[u64], (term, vote): (u64, u64)) -> 
     };
     let mut node = Node::new();
     let group = Group::new(DEFAULT_GROUP, Raft::new(Config::new(id), restored, Time(0), id.0));
-    node.add(Shard::Raft(Box::new(group)));
+    node.add(Time(0), Shard::Raft(Box::new(group)), &mut Vec::new());
     node
 }
 

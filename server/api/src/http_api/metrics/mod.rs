@@ -161,7 +161,7 @@ fn sagas(text: &mut MetricsText, server: &Server) {
 fn keyspaces(text: &mut MetricsText, server: &Server) {
     let mut family = |name: &str, help: &str, value: &dyn Fn(&Served) -> u64| {
         text.family(name, "gauge", help);
-        for (keyspace, served) in server.keyspaces() {
+        for (keyspace, served) in server.keyspaces().iter() {
             text.sample(name, &[("keyspace", keyspace)], value(served));
         }
     };

@@ -15,7 +15,7 @@ const REDIS: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\nd
 #[tokio::test]
 async fn administration_needs_all_keys_and_watching_needs_read_permission() {
     let guarded = Guarded::with(REDIS, TTL).await;
-    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let mut session = redis.session(&Client {
         id: 1,
@@ -62,7 +62,7 @@ async fn a_user_lists_and_compares_only_keys_with_a_permitted_prefix() {
 #[tokio::test]
 async fn channels_have_the_permissions_of_keys() {
     let guarded = Guarded::with(REDIS, TTL).await;
-    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let mut session = redis.session(&Client {
         id: 1,
@@ -90,7 +90,7 @@ async fn permission_for_one_key_does_not_allow_a_leaderboard_there() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let one_key = by(&guarded.root, grant("a", Type::Readwrite, "a", ""));
     guarded.auth().await.role_grant_permission(one_key).await.unwrap();
-    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let certificate_name = Some("someone".to_owned());
     let mut session =
@@ -114,7 +114,7 @@ async fn permission_for_one_key_does_not_allow_a_leaderboard_there() {
 #[tokio::test]
 async fn sorting_by_other_keys_needs_permission_to_read_all() {
     let guarded = Guarded::with(REDIS, TTL).await;
-    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let mut session = redis.session(&Client {
         id: 1,
@@ -179,7 +179,7 @@ async fn a_blocked_client_gets_nothing_once_the_permission_or_the_user_is_gone()
     let guarded = Guarded::with(REDIS, TTL).await;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4);
     let serving = tokio::spawn(redis.serve(listener, Config::default(), std::future::pending()));
     let mut root = Line::open(address, "AUTH root rootpw").await;
     let mut ann = Line::open(address, "AUTH ann annpw").await;
@@ -216,7 +216,7 @@ async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4);
     let serving = tokio::spawn(redis.serve(listener, Config::default(), std::future::pending()));
     let mut root = Line::open(address, "AUTH root rootpw").await;
     let mut ann = Line::open(address, "AUTH ann annpw").await;

@@ -37,6 +37,9 @@ async fn an_unauthenticated_client_gets_the_same_response_whatever_exists() {
         "GET /v1/keyspaces/NAME/keys/a?reads=2",
         "GET /v1/keyspaces/NAME/siblings/a",
         "GET /v1/keyspaces/NAME/commands",
+        "GET /v1/keyspaces/NAME",
+        "POST /v1/keyspaces/NAME/drop",
+        "POST /v1/keyspaces",
         "GET /v1/leaderboards/NAME",
         "GET /v1/sagas/NAME",
         // Neither an unknown path nor a wrong method changes the response.
@@ -67,6 +70,31 @@ async fn an_unauthenticated_client_gets_the_same_response_whatever_exists() {
     }
     let (status, text) = http(&guarded.front, "GET /v1/keyspaces/missing/keys/a", &root, "").await;
     assert!(status == 404 && text.contains("carts"), "{text}");
+    guarded.close().await;
+}
+
+#[tokio::test]
+async fn only_root_changes_keyspaces() {
+    let guarded = Guarded::with(KEYSPACES, TTL).await;
+    let [root, ann] = [&guarded.root, &guarded.ann].map(|token| format!("Authorization: {token}\r\n"));
+    // These are `ann:annpw`, `root:wrong` and `root:rootpw`.
+    let [by_ann, by_guess, by_root] = ["YW5uOmFubnB3", "cm9vdDp3cm9uZw==", "cm9vdDpyb290cHc="]
+        .map(|login| format!("Authorization: Basic {login}\r\n"));
+    let from_page = format!("{root}Origin: http://other.example\r\n");
+    for (line, body, allowed) in [
+        ("POST /v1/keyspaces", r#"{"name": "new", "level": "sequential"}"#, &root),
+        ("POST /v1/keyspaces/new/alter", r#"{"level": "linearizable"}"#, &by_root),
+        ("POST /v1/keyspaces/new/drop", "", &root),
+        ("POST /v1/keyspaces/new/undrop", "", &root),
+    ] {
+        for (headers, status) in
+            [(&ann, 403), (&by_ann, 403), (&by_guess, 401), (&from_page, 403), (allowed, 200)]
+        {
+            let response = http(&guarded.front, line, headers, body).await;
+            assert_eq!(response.0, status, "{line} {headers}: {}", response.1);
+        }
+    }
+    assert_eq!(http(&guarded.front, "GET /v1/keyspaces/new", &ann, "").await.0, 200);
     guarded.close().await;
 }
 

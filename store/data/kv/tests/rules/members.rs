@@ -9,7 +9,11 @@ fn of_three() -> Kv {
     let mut kv = empty();
     let member = |id| Member { id: NodeId(id), ..Member::default() };
     let members = [1, 2, 3].map(member).to_vec();
-    let bootstrap = Command::Members(MemberCommand::Bootstrap { members, bootstrap_id: 7 });
+    let bootstrap = Command::Members(MemberCommand::Bootstrap {
+        members,
+        bootstrap_id: 7,
+        keyspaces: quorate_membership::CatalogChange::default(),
+    });
     assert!(apply(&mut kv, bootstrap).is_ok());
     kv
 }

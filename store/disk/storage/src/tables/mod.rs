@@ -212,6 +212,17 @@ impl Engine for DiskEngine {
         }
         Ok(staged)
     }
+
+    fn remove(&self, is_removed: &dyn Fn(&str) -> bool) -> Result<(), TableError> {
+        let mut spaces = self.spaces.lock().expect("no holder of this lock panics");
+        let names = RealDisk.list(&self.root).map_err(disk_error)?;
+        for space in names.iter().filter(|space| is_space_name(space) && is_removed(space)) {
+            let live = spaces.remove(space).map(|mut known| known.live()).unwrap_or_default();
+            live.into_iter().for_each(|generation| generation.retire());
+            remove_dir(&self.space_dir(space))?;
+        }
+        Ok(())
+    }
 }
 
 /// The open tables of one space.

@@ -29,6 +29,7 @@
 //!   2 reset        a snapshot's index, term and members: the log now starts after it
 //!   3 entries      count (varint), then entries; whatever the log held from the first one's index on is replaced
 //!   4 floor        as reset; entries up to its index are not needed any more, the others stay
+//!   5 forget       nothing: the group no longer exists
 //! ```
 //!
 //! Position and segment are part of the checksum. So a batch from an earlier use of a file, or one that the disk wrote
@@ -58,6 +59,7 @@ const HARD_STATE: u8 = 1;
 const RESET: u8 = 2;
 const ENTRIES: u8 = 3;
 const FLOOR: u8 = 4;
+const FORGET: u8 = 5;
 
 /// `len_bytes` rounded up to whole blocks.
 pub(super) fn padded(len_bytes: usize) -> u64 {
@@ -228,6 +230,10 @@ pub(super) fn put_floor(batch: &mut Vec<u8>, group: GroupId, floor: &SnapshotMet
     floor.encode(batch);
 }
 
+pub(super) fn put_forget(batch: &mut Vec<u8>, group: GroupId) {
+    put_kind(batch, FORGET, group);
+}
+
 fn put_kind(batch: &mut Vec<u8>, kind: u8, group: GroupId) {
     batch.put_u8(kind);
     batch.put_varint(u64::from(group.0));
@@ -240,6 +246,7 @@ pub(super) enum Record {
     Reset(SnapshotMeta),
     Entries(Vec<Entry>),
     Floor(SnapshotMeta),
+    Forget,
 }
 
 /// The records of a valid batch, each with its place in the batch. Payloads share the memory of `batch`.
@@ -261,6 +268,7 @@ pub(super) fn record(reader: &mut Reader) -> Result<(GroupId, Record), DecodeErr
         RESET => Record::Reset(reader.read()?),
         ENTRIES => Record::Entries(entries(reader)?),
         FLOOR => Record::Floor(reader.read()?),
+        FORGET => Record::Forget,
         _ => return Err(DecodeError::Invalid { field: "record type" }),
     };
     Ok((group, record))

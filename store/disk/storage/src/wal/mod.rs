@@ -271,6 +271,21 @@ impl Wal {
         Ok(())
     }
 
+    /// Nothing of `group` is needed any more, not even its votes. It may exist again after a restart, until the next
+    /// sync.
+    ///
+    /// # Errors
+    /// [`WalError::Stopped`].
+    pub fn forget(&mut self, group: GroupId) -> Result<(), WalError> {
+        self.check_running()?;
+        self.retentions.remove(&group);
+        if self.groups.remove(&group).is_some() {
+            format::put_forget(&mut self.buffer, group);
+            self.usage.on_forgotten(group);
+        }
+        Ok(())
+    }
+
     /// Executes one short step of maintenance: syncs what was appended, deletes unneeded segments, allocates space
     /// after the end of the log, or marks the last batch as synced. Call this after responding to clients; call it
     /// again at once if it returns true and there is nothing else to do.

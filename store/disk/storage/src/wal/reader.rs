@@ -123,7 +123,7 @@ impl Index {
                         checksum: crc32c::crc32c(&batch[position]),
                     });
                 }
-                Record::Reset(_) => _ = self.groups.remove(&group),
+                Record::Reset(_) | Record::Forget => _ = self.groups.remove(&group),
                 Record::HardState(_) | Record::Floor(_) => {}
             }
         }

@@ -42,7 +42,7 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// The content of the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
-    /// By group, for all groups that were ever written.
+    /// By group, for all groups that were written and not forgotten.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// By group, the terms up to its snapshot, as far as the segments show them.
     pub compacted_terms: BTreeMap<GroupId, CompactedTerms>,
@@ -202,6 +202,10 @@ impl Logs {
                 log.append(first, entries);
             }
             Record::Floor(meta) => log.raise_floor(meta),
+            Record::Forget => {
+                self.groups.remove(&group);
+                self.usage.on_forgotten(group);
+            }
         }
     }
 

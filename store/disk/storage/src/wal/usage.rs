@@ -45,6 +45,11 @@ impl Usage {
         self.batch.remove(&group);
     }
 
+    pub(super) fn on_forgotten(&mut self, group: GroupId) {
+        self.on_reset(group);
+        self.retired.remove(&group);
+    }
+
     pub(super) fn on_entries(&mut self, group: GroupId, first: LogIndex, last: LogIndex) {
         // Only the newest segments can contain replaced entries.
         for segment in self.segments.iter_mut().rev() {

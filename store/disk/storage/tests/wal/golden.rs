@@ -158,12 +158,10 @@ fn log_files() {
 #[test]
 fn identity_file() {
     let disk = FaultyDisk::new(1);
-    let declarations = "[keyspace.orders]\nconsistency = \"linearizable\"\n".to_owned();
     let identity = Identity {
         cluster: ClusterId(0xc1),
         node: NodeId(0xa),
         name: "berlin-1".to_owned(),
-        declarations,
         bootstrap: BootstrapRecord::default(),
     };
     let mut dir = DataDir::open(&disk, Path::new("/data")).expect("an empty disk");

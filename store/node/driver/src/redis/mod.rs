@@ -98,7 +98,14 @@ impl Keyspace {
         let runs_script = request.commands().iter().any(Command::runs_script);
         let demands_quorum = options.quorum != Quorum::default();
         let begun_at = self.node.clock.now();
-        let response = self.route_request(begun_at, router::Input::Execute(request), options).await;
+        let writes = request.commands().iter().any(|command| !command.spec().only_reads());
+        if writes {
+            self.hosted.check_writable()?;
+        }
+        let mut response = self.route_request(begun_at, router::Input::Execute(request), options).await;
+        if writes && response.is_ok() && self.hosted.check_writable().is_err() {
+            response = Err(RequestFailure::TimedOut);
+        }
         let count_failed = |count, failure| {
             if !(demands_quorum && failure == RequestFailure::TooFewReplicas) {
                 self.count(begun_at, count, Some(failure));
@@ -161,7 +168,7 @@ impl Keyspace {
     /// The memory that this node has for the replies to commands that arrived together.
     #[must_use]
     pub fn reply_budget(&self) -> ReplyBudget {
-        self.routing.reply_budget()
+        self.hosted.routing.reply_budget()
     }
 
     /// Waits until `copies` other nodes have everything that a session wrote here, but no longer than a request may
@@ -176,7 +183,7 @@ impl Keyspace {
         copies: usize,
         timeout: Option<Duration>,
     ) -> Result<usize, RequestFailure> {
-        if self.level().has_leader() {
+        if self.has_leader() {
             return Ok(self.shard().group.status.borrow().members.voters().len() / 2);
         }
         if let Some(copies) = self.declaration().fixed_write_quorum() {
@@ -209,7 +216,7 @@ impl Keyspace {
     #[must_use]
     pub fn database_sizes(&self) -> Vec<DatabaseSize> {
         let mut all = self.shard().group.redis().sizes.clone();
-        for shard in self.shards.iter().skip(1) {
+        for shard in self.hosted.shards.iter().skip(1) {
             for (total, size) in all.iter_mut().zip(&shard.group.redis().sizes) {
                 total.keys += size.keys;
                 total.expiring += size.expiring;
@@ -221,7 +228,7 @@ impl Keyspace {
     /// The state of the Redis data on this node. All fields are 0 if the keyspace holds etcd keys.
     #[must_use]
     pub fn redis_status(&self) -> RedisStatus {
-        let shards = self.shards.iter().map(|shard| shard.group.redis().status);
+        let shards = self.hosted.shards.iter().map(|shard| shard.group.redis().status);
         shards.reduce(RedisStatus::add).expect("every keyspace has a shard")
     }
 
@@ -235,7 +242,7 @@ impl Keyspace {
 
     /// The size of the Redis data of each shard on this node.
     pub fn redis_usage(&self) -> impl Iterator<Item = ShardUsage> {
-        let shards = self.shards.iter().map(|shard| shard.group.redis().status);
+        let shards = self.hosted.shards.iter().map(|shard| shard.group.redis().status);
         shards.map(|status| ShardUsage { len_bytes: status.memory_bytes, cache: status.cache })
     }
 
@@ -249,14 +256,14 @@ impl Keyspace {
     /// stores.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
-        let shards = self.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
+        let shards = self.hosted.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
         shards.reduce(ReplicaStatus::and)
     }
 
     /// How stale a read from this node's own data can be, if that is known. 0 on the leader.
     #[must_use]
     pub fn redis_staleness(&self) -> Option<Duration> {
-        if !self.level().has_leader() {
+        if !self.has_leader() {
             return None;
         }
         let now = self.node.clock.now();
@@ -264,7 +271,7 @@ impl Keyspace {
             true => Some(Duration::ZERO),
             false => shard.group.redis().status.up_to_date_at.map(|at| now.since(at)),
         };
-        self.shards.iter().map(of_shard).collect::<Option<Vec<_>>>()?.into_iter().max()
+        self.hosted.shards.iter().map(of_shard).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 }
 

@@ -53,7 +53,7 @@ impl<'a> Routed<'a> {
         unblocked: Option<oneshot::Receiver<()>>,
     ) -> Self {
         let (router, (effects, pending, unsent)) =
-            (Router::new(keyspace.routing.clone(), session), Default::default());
+            (Router::new(keyspace.hosted.routing.clone(), session), Default::default());
         Routed { keyspace, state: Some(RouterState { router, quorum, unblocked, effects, pending, unsent }) }
     }
 
@@ -166,12 +166,12 @@ impl Keyspace {
     /// it to the leader.
     fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
         let ShardCall { id, shard: number, body, deadline, seen, max_staleness } = call;
-        let shard = &self.shards[number];
+        let shard = &self.hosted.shards[number];
         self.check_serving_in(shard)?;
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body {
             self.count_load(number, commands.len(), |at| commands[at].keys().next());
         }
-        let (group, has_leader) = (shard.group.id, shard.group.level.has_leader());
+        let (group, has_leader) = (shard.group.id, shard.group.has_leader);
         if !has_leader && self.node.peer_directory.bootstrapping.is_pending() {
             // Another member may know that this one has lost its data.
             return Err(RequestFailure::NoLeader);
@@ -197,7 +197,7 @@ impl Keyspace {
 
     /// Cancels a blocking command. It gets a response nevertheless.
     fn cancel(&self, pending: &Pending) {
-        let (shard, origin) = (&self.shards[pending.shard], Origin::Here(pending.sequence));
+        let (shard, origin) = (&self.hosted.shards[pending.shard], Origin::Here(pending.sequence));
         // The cancellation takes the same way as the request, so that it does not overtake it. The group may have the
         // request by now even if it was sent to the machine. If not, it informs the machine.
         let via_group = pending.via_group || shard.group.is_reloading();
@@ -216,7 +216,7 @@ impl Keyspace {
     fn input_of(&self, pending: &Pending, completion: Option<Completion>) -> Input {
         let failure = match completion {
             // A replica that differs may send a wrong response, although the effects are in the log.
-            Some(Completion::Redis(_)) if self.shards[pending.shard].group.diverged().is_some() => {
+            Some(Completion::Redis(_)) if self.hosted.shards[pending.shard].group.diverged().is_some() => {
                 RequestFailure::TimedOut
             }
             Some(Completion::Redis(RedisResponse { body, seen })) => {

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::bytes::BytesMut;
 
 /// How often a silent connection checks whether the other node still belongs to the cluster.
@@ -45,6 +45,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 /// The size of the read buffer.
 const READ_LEN_BYTES: usize = 128 << 10;
 
+/// The peer may have opened its first keyspace without a leader this much earlier.
+const REPLICAS_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// The receiver of messages, and the rules for accepting connections.
 pub struct Accepted<F> {
     pub cluster: ClusterId,
@@ -57,8 +60,8 @@ pub struct Accepted<F> {
     pub default_keyspace: Keyspace,
     /// Counts the received data.
     pub traffic: Arc<Traffic>,
-    /// Connections for [`read_connections`], if this node has replicas without a leader.
-    pub to_replicas: Option<mpsc::Sender<PlainConnection>>,
+    /// Connections for [`read_connections`], once this node has replicas without a leader.
+    pub to_replicas: Option<watch::Receiver<Option<mpsc::Sender<PlainConnection>>>>,
     /// Receives each message with the time when it was sent, on the clock of this node. It waits while the queue is
     /// full, which slows down the sender.
     pub deliver: F,
@@ -222,7 +225,7 @@ where
         let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)?? else {
             return Ok(());
         };
-        if let Some(to_replicas) = accepted.to_replicas.as_ref().filter(|_| hello.lane >= REPLICAS_LANE) {
+        if let Some(to_replicas) = thread_of_replicas(accepted.to_replicas.clone(), &hello).await {
             let _permit = permits.try_acquire().map_err(|_| ServeError::TooMany)?;
             // The channel is closed when the node is stopping.
             let _ = to_replicas.send((stream.into_std()?, hello)).await;
@@ -424,4 +427,13 @@ impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
         };
         (self.deliver)(from, group, message, sent_at).await;
     }
+}
+
+/// Where the connection must move, if it is one between replicas without a leader.
+async fn thread_of_replicas(
+    to_replicas: Option<watch::Receiver<Option<mpsc::Sender<PlainConnection>>>>,
+    hello: &Hello,
+) -> Option<mpsc::Sender<PlainConnection>> {
+    let mut to_replicas = to_replicas.filter(|_| hello.lane >= REPLICAS_LANE)?;
+    tokio::time::timeout(REPLICAS_TIMEOUT, to_replicas.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
 }

@@ -35,7 +35,7 @@ fn start_all(configs: &[NodeConfig]) -> Vec<Running> {
 }
 
 fn keyspace(node: &Running) -> Keyspace {
-    node.handle().keyspace("a").expect("it was declared")
+    crate::served(node, "a")
 }
 
 async fn write(keyspace: &Keyspace, key: &'static str) -> Result<(), RequestFailure> {

@@ -212,7 +212,7 @@ async fn reads_are_within_the_declared_staleness_or_fail() {
     let mut nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
     let young_enough = async |node: &Running, max_wait| {
         let options = RequestOptions { timeout: Some(max_wait), ..RequestOptions::default() };
-        let keyspace = node.handle().keyspace("a").expect("it was declared");
+        let keyspace = crate::served(node, "a");
         let max = keyspace.max_staleness().expect("it was declared");
         keyspace.view(Freshness::Within(max), options).await
     };

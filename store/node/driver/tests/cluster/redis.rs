@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 fn redis(node: &Running) -> Keyspace {
-    node.handle().keyspace(REDIS_KEYSPACE).expect("it was declared")
+    crate::served(node, REDIS_KEYSPACE)
 }
 
 fn command(line: &str) -> Command {

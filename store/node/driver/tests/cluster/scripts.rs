@@ -49,9 +49,11 @@ async fn a_rate_limiter_stays_exact_during_a_failover() {
     let mut nodes: Vec<Option<Running>> =
         configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
     let leader = leader_position(&nodes).await;
-    let followers = nodes.iter().enumerate().filter(|(at, _)| *at != leader).filter_map(|(_, node)| {
-        node.as_ref().map(|node| node.handle().keyspace(REDIS_KEYSPACE).expect("it was declared"))
-    });
+    let followers = nodes
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| *at != leader)
+        .filter_map(|(_, node)| node.as_ref().map(|node| crate::served(node, REDIS_KEYSPACE)));
     let followers: Vec<Keyspace> = followers.collect();
     let mut responses = Vec::new();
     for (round, count) in REQUESTS.into_iter().enumerate() {

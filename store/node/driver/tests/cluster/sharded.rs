@@ -17,7 +17,7 @@ const DECLARED: &str = "[[keyspace]]\nname = \"visits\"\nlevel = \"eventual\"\nd
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn visits(node: &Running) -> Keyspace {
-    node.handle().keyspace("visits").expect("it was declared")
+    crate::served(node, "visits")
 }
 
 /// The replies to commands that are sent together, after all shards have their nodes.

@@ -55,7 +55,7 @@ async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
 /// Repeats a command until it gets a reply.
 async fn call(node: &Running, args: &[&'static str]) -> Reply {
     let command = Command::parse(args.iter().copied().map(Bytes::from).collect(), 0).expect("a command");
-    let (keyspace, mut reply) = (node.handle().keyspace("data").expect("it was declared"), None);
+    let (keyspace, mut reply) = (crate::served(node, "data"), None);
     until("a reply", async || {
         let response =
             keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default());
@@ -105,7 +105,7 @@ async fn every_node_reports_all_shards_and_a_restart_loses_nothing() {
     let notifications = Notifications::parse(b"E$").expect("valid");
     nodes[2].handle().pubsub().set_notifications(notifications).await;
     let lacks_a_shard = |node: &Running| {
-        let keyspace = node.handle().keyspace("data").expect("it was declared");
+        let keyspace = crate::served(node, "data");
         keyspace.shards().any(|shard| !shard.status().borrow().members.contains(node.handle().node_id()))
     };
     until("the shards have their nodes", async || nodes.iter().all(lacks_a_shard)).await;

@@ -28,6 +28,9 @@ const WATCHED_COUNT: u64 = 8192;
 pub trait EntryRecorder: Debug + Send + Sync {
     /// Called when the data directory is locked, before any entry is applied.
     fn start(&self);
+
+    /// The shards of this keyspace are opened next.
+    fn on_open(&self, _keyspace: &crate::declaration::Keyspace) {}
     /// The node begins to work on this entry.
     fn enter(&self, id: EntryId, summary: &dyn Fn() -> EntrySummary);
     /// The node has survived that. Unless the entry `is_applied`, more work on it follows.

@@ -48,9 +48,7 @@ impl<'de> Deserialize<'de> for MemorySize {
             Err(_) => None,
         };
         let bytes = bytes.filter(|bytes| *bytes > 0);
-        bytes
-            .map(MemorySize)
-            .ok_or_else(|| de::Error::custom("`maxmemory` must be a size, such as \"500mb\""))
+        bytes.map(MemorySize).ok_or_else(|| de::Error::custom("this must be a size, such as \"500mb\""))
     }
 }
 
@@ -61,6 +59,14 @@ impl Keyspace {
         let MemorySize(max_memory_bytes) = self.maxmemory?;
         let policy = self.eviction.map_or(EvictionPolicy::NoEviction, |Policy(policy)| policy);
         Some(Eviction { policy, max_memory_bytes })
+    }
+
+    /// The share of [`Keyspace::eviction`] for each shard.
+    #[must_use]
+    pub fn eviction_of_shard(&self) -> Option<Eviction> {
+        let eviction = self.eviction()?;
+        let max_memory_bytes = (eviction.max_memory_bytes / u64::from(self.shard_count())).max(1);
+        Some(Eviction { max_memory_bytes, ..eviction })
     }
 }
 
@@ -86,7 +92,7 @@ mod tests {
     fn check(more: &str, expect: &str) {
         let text = format!("[[keyspace]]\nname = \"a\"\n{more}");
         let found = match Declarations::parse(&text) {
-            Ok(declared) => declared.get("a").map(Keyspace::canonical_line).unwrap_or_default(),
+            Ok(declared) => declared.get("a").map(Keyspace::line).unwrap_or_default(),
             Err(error) => error.to_string(),
         };
         assert!(found.contains(expect), "{more}: {found}");
@@ -95,13 +101,11 @@ mod tests {
     #[test]
     fn a_cache_has_a_limit_and_a_policy() {
         let redis = |more: &str| format!("level = \"sequential\"\ndata = \"redis\"\n{more}\n");
-        let line = "a sequential disk redis eviction allkeys-lru maxmemory 524288000";
-        check(&redis("eviction = \"allkeys-lru\"\nmaxmemory = \"500mb\""), line);
-        assert_eq!(
-            Keyspace::of_canonical_line(line).map(|read| read.canonical_line()).as_deref(),
-            Some(line)
+        check(
+            &redis("eviction = \"allkeys-lru\"\nmaxmemory = \"500mb\""),
+            "maxmemory=524288000 eviction=allkeys-lru",
         );
-        check(&redis("maxmemory = 1000"), "a sequential disk redis maxmemory 1000");
+        check(&redis("maxmemory = 1000"), "maxmemory=1000");
         check(&redis("eviction = \"volatile-ttl\""), "declare `maxmemory` too");
         check(
             &redis("eviction = \"lru\"\nmaxmemory = 1"),

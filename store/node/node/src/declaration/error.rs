@@ -1,12 +1,12 @@
-//! Why a declaration file is refused, and what to write instead.
+//! Why a declaration is refused, and what to write instead.
 
 use super::shards::VOTERS;
 use super::{
     DATABASES_MAX, DEFAULT_KEYSPACE, Level, MAX_KEYSPACES, MAX_LEADERLESS_SHARDS, MAX_NAME_LEN_BYTES,
-    MAX_RAFT_GROUPS, MAX_RAFT_SHARDS,
+    MAX_RAFT_SHARDS, MAX_SHARDS,
 };
 
-/// Why a declaration file was refused. None of its declarations takes effect.
+/// Why a declaration was refused. In a file, none of the declarations takes effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DeclarationError {
     /// The source names line and field.
@@ -18,8 +18,10 @@ pub enum DeclarationError {
     BadName { name: String },
     #[error("keyspace {name:?} is declared twice")]
     DeclaredTwice { name: String },
-    #[error("keyspaces {name:?} and {other:?} have the same internal id: rename one of them")]
-    NamesCollide { name: String, other: String },
+    #[error(
+        "keyspace {name:?}: this change of `{setting}` needs a new keyspace: docs/operating/keyspaces.md says how to move the data"
+    )]
+    NotOnline { name: String, setting: &'static str },
     #[error(
         "keyspace {name:?}: level {level} needs `data = \"redis\"`, because revisions, leases and watches need one order of writes: add it, or declare the keyspace sequential"
     )]
@@ -112,14 +114,17 @@ pub enum DeclarationError {
     #[error("keyspaces {name:?} and {other:?} have the same `select` number: give each keyspace its own")]
     SelectedTwice { name: String, other: String },
     #[error(
-        "keyspace {name:?}: `select` is too high, because no keyspace has the number {free}: use {free}, or declare one Redis \
-         keyspace without `select` for all other numbers"
+        "keyspace {name:?}: `other_databases` is only for a keyspace with `data = \"redis\"` and without `select`"
     )]
-    SelectGap { name: String, free: u16 },
-    #[error("more than {MAX_KEYSPACES} keyspaces are declared")]
-    TooMany,
+    OtherDatabases { name: String },
+    #[error("keyspace {name:?}: `quota_bytes` is only for etcd keys: use `maxmemory` for Redis data")]
+    QuotaWithRedis { name: String },
+    #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be read-only")]
+    DefaultIsWritable,
     #[error(
-        "the keyspaces have more than {MAX_RAFT_GROUPS} shards with leaders together: declare fewer `shards`"
+        "a cluster has at most {MAX_KEYSPACES} keyspaces, including dropped ones that still have their data"
     )]
-    TooManyGroups,
+    TooMany,
+    #[error("the keyspaces would have more than {MAX_SHARDS} shards together: declare fewer `shards`")]
+    TooManyShards,
 }

@@ -3,8 +3,8 @@
 //! **Problem:** the guarantees of a store are usually in its manual, and are found long after the code that relies on
 //! them was written.
 //!
-//! **Idea:** each keyspace declares its consistency level in the configuration of the cluster. Everything that violates
-//! the declaration is rejected: an unsupported level when the file is read, and an unsupported operation when it is
+//! **Idea:** each keyspace declares its consistency level in the catalog of the cluster. Everything that violates
+//! the declaration is rejected: an unsupported level when it is declared, and an unsupported operation when it is
 //! requested.
 //!
 //! **Invariant:** a [`Declarations`] value contains only keyspaces that this version can serve as declared, each with
@@ -34,18 +34,26 @@
 //! ```
 
 mod cache;
+mod catalog;
+mod change;
+mod difference;
 mod error;
 mod level;
 mod shards;
 
 pub use cache::{MemorySize, Policy};
+pub use catalog::{Hidden, UnreadableCatalog};
+pub use change::{Change, ChangeRefusal, PlannedChange, awaited_members};
+pub use difference::{Difference, Strength};
 pub use error::DeclarationError;
 pub use level::Level;
+pub use quorate_membership::KeyspaceState;
 pub use quorate_router::{route, slots};
 pub use shards::{
-    DEFAULT_LEADERLESS_SHARDS, DEFAULT_RAFT_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_GROUPS, MAX_RAFT_SHARDS,
+    DEFAULT_LEADERLESS_SHARDS, DEFAULT_RAFT_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS,
 };
 
+use quorate_membership::Catalog;
 use quorate_types::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,13 +68,10 @@ pub const DATABASES_MAX: u16 = 16;
 pub const DEFAULT_GROUP: GroupId = GroupId(1);
 /// The default of [`Keyspace::writes`].
 pub const DEFAULT_WRITE_QUORUM: u8 = 2;
-/// Maximum number of keyspaces in a cluster. Each one needs its own Raft group with heartbeats.
-pub const MAX_KEYSPACES: usize = 64;
-/// Maximum length of a keyspace name, which is also the name of a directory.
+/// Maximum number of keyspaces in a cluster, including dropped ones that still have their data.
+pub const MAX_KEYSPACES: usize = 1024;
+/// Maximum length of a keyspace name.
 pub const MAX_NAME_LEN_BYTES: usize = 63;
-
-/// The keyword for `shards` in the canonical line of a keyspace with a leader.
-const GROUPS_KEYWORD: &str = "groups";
 
 quorate_types::named! {
     /// Where an acknowledged write is stored.
@@ -98,6 +103,9 @@ pub enum Data {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keyspace {
+    /// The group of its first shard. [`Declarations`] assigns it, and never uses it for another keyspace.
+    #[serde(skip)]
+    pub id: GroupId,
     /// 1 to [`MAX_NAME_LEN_BYTES`] lowercase letters, digits and `-`, starting with a letter.
     pub name: String,
     pub level: Level,
@@ -106,10 +114,12 @@ pub struct Keyspace {
     pub durability: Durability,
     #[serde(default)]
     pub data: Data,
-    /// The database number that Redis clients select. A keyspace with Redis data and without a number has all numbers
-    /// that no other keyspace has.
+    /// The database number that Redis clients select.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<u16>,
+    /// Whether it has all database numbers that no other keyspace has. At most one keyspace does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub other_databases: bool,
     /// Maximum staleness of reads in milliseconds, for [`Level::Sequential`]. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_staleness_ms: Option<u32>,
@@ -140,19 +150,28 @@ pub struct Keyspace {
     /// The preferred region of the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_region: Option<String>,
+    /// Whether clients can only read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// The size of the etcd keys and values at which writes that add data are refused. The value can have a unit:
+    /// `"500mb"`. Default: the quota of the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<MemorySize>,
 }
 
 impl Keyspace {
     /// A linearizable keyspace with durability on disk.
-    fn plain(name: &str, data: Data) -> Keyspace {
+    #[must_use]
+    pub fn plain(name: &str, data: Data) -> Keyspace {
         let (level, durability) = (Level::Linearizable, Durability::default());
-        let name = name.to_owned();
         Keyspace {
-            name,
+            id: if name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { GroupId(0) },
+            name: name.to_owned(),
             level,
             durability,
             data,
             select: None,
+            other_databases: false,
             max_staleness_ms: None,
             writes: None,
             reads: None,
@@ -161,6 +180,8 @@ impl Keyspace {
             maxmemory: None,
             eviction: None,
             leader_region: None,
+            read_only: false,
+            quota_bytes: None,
         }
     }
 
@@ -170,78 +191,27 @@ impl Keyspace {
         self.max_staleness_ms.map(|ms| Duration::from_millis(ms.into()))
     }
 
-    /// The declaration in one line. Equal declarations have equal lines.
+    /// The declaration in one line, for logs: the name, and then the settings as in a file.
     #[must_use]
-    pub fn canonical_line(&self) -> String {
-        let mut line = format!("{} {} {}", self.name, self.level, self.durability.name());
-        if self.data == Data::Redis {
-            line += " redis";
-        }
-        if let Some(number) = self.select {
-            line += &format!(" select {number}");
-        }
-        if let Some(ms) = self.max_staleness_ms {
-            line += &format!(" max-staleness-ms {ms}");
-        }
-        if let Some(copies) = self.writes {
-            line += &format!(" writes {copies}");
-        }
-        if let Some(nodes) = self.reads {
-            line += &format!(" reads {nodes}");
-        }
-        if let Some(nodes) = self.replicas {
-            line += &format!(" replicas {nodes}");
-        }
-        if let Some(shards) = self.shards {
-            line += &format!(" {} {shards}", if self.level.has_leader() { GROUPS_KEYWORD } else { "shards" });
-        }
-        if let Some(Policy(policy)) = self.eviction {
-            line += &format!(" eviction {}", policy.name());
-        }
-        if let Some(MemorySize(bytes)) = self.maxmemory {
-            line += &format!(" maxmemory {bytes}");
-        }
-        if let Some(region) = &self.leader_region {
-            line += &format!(" leader-region {region}");
-        }
-        line
+    pub fn line(&self) -> String {
+        let settings = toml::to_string(self).unwrap_or_default().replace(" = ", "=").replace('"', "");
+        settings.lines().skip(1).fold(self.name.clone(), |line, setting| line + " " + setting)
     }
 
-    /// Parses a [canonical line](Keyspace::canonical_line); `None` if it is invalid.
-    #[must_use]
-    pub fn of_canonical_line(line: &str) -> Option<Keyspace> {
-        let mut words = line.split(' ');
-        let mut keyspace = Keyspace::plain(words.next()?, Data::Keys);
-        let (level, durability) = (words.next()?, words.next()?);
-        keyspace.level = Level::named(level)?;
-        keyspace.durability = Durability::named(durability)?;
-        while let Some(word) = words.next() {
-            match word {
-                "redis" => keyspace.data = Data::Redis,
-                "select" => keyspace.select = Some(words.next()?.parse().ok()?),
-                "max-staleness-ms" => keyspace.max_staleness_ms = Some(words.next()?.parse().ok()?),
-                "writes" => keyspace.writes = Some(words.next()?.parse().ok()?),
-                "reads" => keyspace.reads = Some(words.next()?.parse().ok()?),
-                "replicas" => keyspace.replicas = Some(words.next()?.parse().ok()?),
-                "shards" | GROUPS_KEYWORD => keyspace.shards = Some(words.next()?.parse().ok()?),
-                "eviction" => keyspace.eviction = Some(Policy::parse(words.next()?)?),
-                "maxmemory" => keyspace.maxmemory = Some(MemorySize(words.next()?.parse().ok()?)),
-                "leader-region" => keyspace.leader_region = Some(words.next()?.to_owned()),
-                _ => return None,
-            }
-        }
-        Some(keyspace)
+    /// The keyspaces in the TOML text of a declaration file, as they are written. They are not checked.
+    ///
+    /// # Errors
+    /// [`DeclarationError::NotADeclaration`].
+    pub fn parse_all(text: &str) -> Result<Vec<Keyspace>, DeclarationError> {
+        toml::from_str(text).map(|file: File| file.keyspace).map_err(DeclarationError::NotADeclaration)
     }
 
-    /// Whether data that was written with the declaration `was` can be used with this one. Level and durability can
-    /// change, but not the kind of data or the number with which clients select it.
-    #[must_use]
-    pub fn can_follow(&self, was: &Keyspace) -> bool {
-        let replicates_alike = self.level.has_leader() == was.level.has_leader();
-        let is_sharded_alike = self.shards() == was.shards();
-        replicates_alike
-            && is_sharded_alike
-            && (&self.name, self.data, self.select) == (&was.name, was.data, was.select)
+    fn may_have_other_databases(&self) -> bool {
+        self.data == Data::Redis && self.select.is_none()
+    }
+
+    fn shares_databases_with(&self, other: &Keyspace) -> bool {
+        self.select.is_some() && self.select == other.select || self.other_databases && other.other_databases
     }
 
     /// Whether each read contacts a node with the newest acknowledged write. This is only known with `replicas`.
@@ -252,11 +222,14 @@ impl Keyspace {
     }
 }
 
-/// The declared keyspaces of a cluster. Must be equal on all members.
+/// The keyspaces of a cluster, or those that a new one starts with.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Declarations {
-    /// By name.
+    /// Those that serve clients, by name.
     keyspaces: BTreeMap<String, Keyspace>,
+    hidden: Vec<Hidden>,
+    version: u64,
+    last_id: GroupId,
 }
 
 /// The content of a declaration file.
@@ -271,37 +244,49 @@ impl Default for Declarations {
     /// Only the default keyspace.
     fn default() -> Self {
         let default = Keyspace::plain(DEFAULT_KEYSPACE, Data::Keys);
-        Declarations { keyspaces: BTreeMap::from([(default.name.clone(), default)]) }
+        let keyspaces = BTreeMap::from([(default.name.clone(), default)]);
+        Declarations { keyspaces, hidden: Vec::new(), version: 0, last_id: DEFAULT_GROUP }
     }
 }
 
 impl Declarations {
-    /// Parses the TOML text of a declaration file.
+    /// Parses the TOML text of a declaration file for a new cluster. A keyspace with Redis data and without `select`
+    /// gets [the other databases](Keyspace::other_databases).
     ///
     /// # Errors
     /// The first invalid or unsupported declaration.
     pub fn parse(text: &str) -> Result<Declarations, DeclarationError> {
-        let file: File = toml::from_str(text).map_err(DeclarationError::NotADeclaration)?;
-        let mut declared = Declarations { keyspaces: BTreeMap::new() };
-        for keyspace in file.keyspace {
-            declared.add(keyspace)?;
+        let mut keyspaces = Keyspace::parse_all(text)?;
+        for keyspace in &mut keyspaces {
+            keyspace.other_databases |= keyspace.may_have_other_databases();
         }
-        for (name, keyspace) in Declarations::default().keyspaces {
-            declared.keyspaces.entry(name).or_insert(keyspace);
+        Declarations::of(keyspaces)
+    }
+
+    /// These keyspaces and the default one. They get their ids in the order of their names.
+    ///
+    /// # Errors
+    /// The first invalid or unsupported declaration.
+    pub fn of(mut keyspaces: Vec<Keyspace>) -> Result<Declarations, DeclarationError> {
+        let mut declared = Declarations::default();
+        if keyspaces.iter().any(|keyspace| keyspace.name == DEFAULT_KEYSPACE) {
+            declared.keyspaces.clear();
+        }
+        keyspaces.sort_by(|one, other| one.name.cmp(&other.name));
+        for keyspace in keyspaces {
+            declared.add(keyspace)?;
         }
         declared.check_size()?;
         Ok(declared)
     }
 
     fn check_size(&self) -> Result<(), DeclarationError> {
-        let groups = self
-            .iter()
-            .filter(|keyspace| keyspace.level.has_leader())
-            .map(|keyspace| keyspace.shards().len());
-        if self.keyspaces.len() > MAX_KEYSPACES {
+        if self.hosted().count() > MAX_KEYSPACES {
             Err(DeclarationError::TooMany)
-        } else if groups.sum::<usize>() > MAX_RAFT_GROUPS {
-            Err(DeclarationError::TooManyGroups)
+        } else if self.hosted().map(|keyspace| usize::from(keyspace.shard_count())).sum::<usize>()
+            > MAX_SHARDS
+        {
+            Err(DeclarationError::TooManyShards)
         } else {
             Ok(())
         }
@@ -310,29 +295,28 @@ impl Declarations {
     /// Adds the keyspace [`REDIS_KEYSPACE`] if no keyspace has database 0.
     ///
     /// # Errors
-    /// [`DeclarationError`] if there are too many keyspaces, if another keyspace has this name, or if the database
-    /// numbers have a gap.
+    /// [`DeclarationError`] if there are too many keyspaces, or if another keyspace has this name.
     pub fn with_redis(mut self) -> Result<Declarations, DeclarationError> {
         if self.selected(0).is_none() {
-            self.add(Keyspace::plain(REDIS_KEYSPACE, Data::Redis))?;
-        }
-        // Clients can select all numbers below the number of databases.
-        let free = (0..DATABASES_MAX).find(|number| self.selected(*number).is_none());
-        if let Some(free) = free
-            && let Some(above) = self.iter().find(|keyspace| keyspace.select > Some(free))
-        {
-            return Err(DeclarationError::SelectGap { name: above.name.clone(), free });
+            self.add(Keyspace { other_databases: true, ..Keyspace::plain(REDIS_KEYSPACE, Data::Redis) })?;
         }
         self.check_size()?;
         Ok(self)
     }
 
-    /// The keyspace that has the Redis database `number`, if there is one.
+    /// The keyspace that has the Redis database `number`, if there is one. The number of a [hidden](Self::hidden)
+    /// keyspace has none, so that its clients do not write to another keyspace.
     #[must_use]
     pub fn selected(&self, number: u16) -> Option<&Keyspace> {
-        let holder =
-            |select| self.iter().find(|keyspace| keyspace.data == Data::Redis && keyspace.select == select);
-        holder(Some(number)).or_else(|| holder(None))
+        let is_reserved = || self.hidden.iter().any(|hidden| hidden.keyspace.select == Some(number));
+        let other = || self.holder_of_other_databases().filter(|_| number < DATABASES_MAX && !is_reserved());
+        self.iter().find(|keyspace| keyspace.select == Some(number)).or_else(other)
+    }
+
+    /// The keyspace with [`Keyspace::other_databases`].
+    #[must_use]
+    pub fn holder_of_other_databases(&self) -> Option<&Keyspace> {
+        self.iter().find(|keyspace| keyspace.other_databases)
     }
 
     #[must_use]
@@ -345,85 +329,93 @@ impl Declarations {
         self.keyspaces.values()
     }
 
-    /// The declarations in canonical form, independent of the order and the comments in the file. Equal declarations
-    /// have equal texts.
-    #[must_use]
-    pub fn canonical_text(&self) -> String {
-        self.iter().map(|keyspace| keyspace.canonical_line() + "\n").collect()
+    /// Adds a keyspace with the next id.
+    fn add(&mut self, mut keyspace: Keyspace) -> Result<&Keyspace, DeclarationError> {
+        keyspace.check()?;
+        self.check_conflicts(&keyspace)?;
+        keyspace.id =
+            if keyspace.name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { Catalog::id_after(self.last_id) };
+        self.last_id = self.last_id.max(keyspace.id);
+        Ok(self.keyspaces.entry(keyspace.name.clone()).or_insert(keyspace))
     }
 
-    fn add(&mut self, keyspace: Keyspace) -> Result<(), DeclarationError> {
+    /// Checks that no keyspace that serves clients has the name or a database of `keyspace`.
+    fn check_conflicts(&self, keyspace: &Keyspace) -> Result<(), DeclarationError> {
         let name = keyspace.name.clone();
+        if self.keyspaces.contains_key(&name) {
+            return Err(DeclarationError::DeclaredTwice { name });
+        }
+        match self.iter().find(|other| other.shares_databases_with(keyspace)) {
+            Some(other) => Err(DeclarationError::SelectedTwice { name, other: other.name.clone() }),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Keyspace {
+    /// Checks the declaration by itself.
+    ///
+    /// # Errors
+    /// The first setting that is invalid or unsupported.
+    pub fn check(&self) -> Result<(), DeclarationError> {
+        let name = self.name.clone();
         if !is_name(&name) {
             return Err(DeclarationError::BadName { name });
         }
-        if !keyspace.level.has_leader() && keyspace.data == Data::Keys && name != DEFAULT_KEYSPACE {
-            return Err(DeclarationError::KeysNeedLeader { name, level: keyspace.level });
+        if !self.level.has_leader() && self.data == Data::Keys && name != DEFAULT_KEYSPACE {
+            return Err(DeclarationError::KeysNeedLeader { name, level: self.level });
         }
-        if keyspace.writes.is_some() && keyspace.level.has_leader() {
-            return Err(DeclarationError::AlwaysQuorum { name, level: keyspace.level });
+        if self.writes.is_some() && self.level.has_leader() {
+            return Err(DeclarationError::AlwaysQuorum { name, level: self.level });
         }
-        if keyspace.reads.is_some() && keyspace.level != Level::Eventual {
-            return Err(DeclarationError::NoReadQuorum { name, level: keyspace.level });
+        if self.reads.is_some() && self.level != Level::Eventual {
+            return Err(DeclarationError::NoReadQuorum { name, level: self.level });
         }
-        if keyspace.writes == Some(0) || keyspace.reads == Some(0) {
+        if self.writes == Some(0) || self.reads == Some(0) {
             return Err(DeclarationError::ZeroQuorum { name });
         }
-        shards::check(&keyspace)?;
-        cache::check(&keyspace)?;
-        if let Some(region) = &keyspace.leader_region {
-            if !keyspace.level.has_leader() {
-                return Err(DeclarationError::NoLeader { name, level: keyspace.level });
+        shards::check(self)?;
+        cache::check(self)?;
+        if let Some(region) = &self.leader_region {
+            if !self.level.has_leader() {
+                return Err(DeclarationError::NoLeader { name, level: self.level });
             }
             if !is_name(region) {
                 return Err(DeclarationError::BadRegion { name, region: region.clone() });
             }
         }
-        if keyspace.durability == Durability::Memory && keyspace.data == Data::Keys {
+        if self.durability == Durability::Memory && self.data == Data::Keys {
             return Err(DeclarationError::KeysInMemory { name });
         }
-        if name == DEFAULT_KEYSPACE && keyspace.level != Level::Linearizable {
-            return Err(DeclarationError::DefaultIsLinearizable { level: keyspace.level });
+        if name == DEFAULT_KEYSPACE && self.level != Level::Linearizable {
+            return Err(DeclarationError::DefaultIsLinearizable { level: self.level });
         }
-        if keyspace.max_staleness_ms.is_some() && keyspace.level != Level::Sequential {
-            return Err(DeclarationError::NoBoundedStaleness { name, level: keyspace.level });
+        if self.max_staleness_ms.is_some() && self.level != Level::Sequential {
+            return Err(DeclarationError::NoBoundedStaleness { name, level: self.level });
         }
-        if keyspace.max_staleness_ms == Some(0) {
+        if self.max_staleness_ms == Some(0) {
             return Err(DeclarationError::NoStaleness { name });
         }
-        self.check_data(&keyspace)?;
-        let shards = keyspace.shards();
-        let collides = |other: &&Keyspace| other.shards().iter().any(|shard| shards.contains(shard));
-        if let Some(other) = self.iter().find(|other| other.name != name && collides(other)) {
-            return Err(DeclarationError::NamesCollide { name, other: other.name.clone() });
+        if name == DEFAULT_KEYSPACE && self.read_only {
+            return Err(DeclarationError::DefaultIsWritable);
         }
-        if self.keyspaces.insert(name.clone(), keyspace).is_some() {
-            return Err(DeclarationError::DeclaredTwice { name });
-        }
-        Ok(())
+        self.check_databases()
     }
-}
 
-impl Declarations {
-    /// Checks that each database number belongs to one keyspace.
-    fn check_data(&self, keyspace: &Keyspace) -> Result<(), DeclarationError> {
-        let name = || keyspace.name.clone();
-        if keyspace.data == Data::Keys {
-            return match keyspace.select {
-                Some(_) => Err(DeclarationError::SelectWithoutRedis { name: name() }),
-                None => Ok(()),
-            };
-        }
-        if keyspace.name == DEFAULT_KEYSPACE {
-            return Err(DeclarationError::DefaultHoldsKeys);
-        }
-        if keyspace.select.is_some_and(|number| number >= DATABASES_MAX) {
-            return Err(DeclarationError::SelectTooHigh { name: name() });
-        }
-        let holds_same = |other: &&Keyspace| other.data == Data::Redis && other.select == keyspace.select;
-        match self.iter().find(|other| holds_same(other) && other.name != keyspace.name) {
-            Some(other) => Err(DeclarationError::SelectedTwice { name: name(), other: other.name.clone() }),
-            None => Ok(()),
+    fn check_databases(&self) -> Result<(), DeclarationError> {
+        let name = self.name.clone();
+        if self.data == Data::Keys && self.select.is_some() {
+            Err(DeclarationError::SelectWithoutRedis { name })
+        } else if self.data == Data::Redis && name == DEFAULT_KEYSPACE {
+            Err(DeclarationError::DefaultHoldsKeys)
+        } else if self.select.is_some_and(|number| number >= DATABASES_MAX) {
+            Err(DeclarationError::SelectTooHigh { name })
+        } else if self.other_databases && !self.may_have_other_databases() {
+            Err(DeclarationError::OtherDatabases { name })
+        } else if self.data == Data::Redis && self.quota_bytes.is_some() {
+            Err(DeclarationError::QuotaWithRedis { name })
+        } else {
+            Ok(())
         }
     }
 }
@@ -438,12 +430,12 @@ pub fn is_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{DEFAULT_GROUP, Declarations, Keyspace, Level, MAX_KEYSPACES};
+    use super::{DEFAULT_GROUP, Declarations, Level, MAX_KEYSPACES};
     use std::fmt::Write;
 
     fn check(text: &str, expect: &str) {
         let outcome = match Declarations::parse(text) {
-            Ok(declared) => declared.canonical_text(),
+            Ok(declared) => declared.iter().map(|keyspace| keyspace.line() + "\n").collect(),
             Err(error) => format!("{error}\n"),
         };
         assert_eq!(outcome, expect, "{text}");
@@ -455,7 +447,7 @@ mod tests {
 
     #[test]
     fn without_declarations_there_is_only_the_default_keyspace() {
-        check("", "default linearizable disk\n");
+        check("", "default level=linearizable durability=disk data=keys\n");
         assert_eq!(Declarations::parse("").unwrap(), Declarations::default());
         assert_eq!(
             Declarations::default().get("default").map(super::Keyspace::shards),
@@ -466,8 +458,11 @@ mod tests {
     #[test]
     fn declared_keyspaces_are_sorted_by_name() {
         let both = one("orders", "linearizable") + &one("catalogue", "sequential");
-        check(&both, "catalogue sequential disk\ndefault linearizable disk\norders linearizable disk\n");
-        check(&one("default", "linearizable"), "default linearizable disk\n");
+        check(
+            &both,
+            "catalogue level=sequential durability=disk data=keys\ndefault level=linearizable durability=disk data=keys\norders level=linearizable durability=disk data=keys\n",
+        );
+        check(&one("default", "linearizable"), "default level=linearizable durability=disk data=keys\n");
     }
 
     #[test]
@@ -489,11 +484,11 @@ mod tests {
         );
         check(
             &causal("data = \"redis\"\nwrites = 3\n"),
-            "carts causal disk redis writes 3\ndefault linearizable disk\n",
+            "carts level=causal durability=disk data=redis other_databases=true writes=3\ndefault level=linearizable durability=disk data=keys\n",
         );
         check(
             &(one("visits", "eventual") + "data = \"redis\"\nreads = 2\nwrites = 2\n"),
-            "default linearizable disk\nvisits eventual disk redis writes 2 reads 2\n",
+            "default level=linearizable durability=disk data=keys\nvisits level=eventual durability=disk data=redis other_databases=true writes=2 reads=2\n",
         );
         check(
             &causal("data = \"redis\"\nreads = 2\n"),
@@ -531,7 +526,7 @@ mod tests {
         let bounded = |level, ms| one("a", level) + &format!("max_staleness_ms = {ms}\n");
         check(
             &bounded("sequential", 500),
-            "a sequential disk max-staleness-ms 500\ndefault linearizable disk\n",
+            "a level=sequential durability=disk data=keys max_staleness_ms=500\ndefault level=linearizable durability=disk data=keys\n",
         );
         check(
             &bounded("linearizable", 500),
@@ -546,47 +541,12 @@ mod tests {
     }
 
     #[test]
-    fn the_level_can_change_but_the_kind_of_data_cannot() {
-        let read = |line: &str| Keyspace::of_canonical_line(line).unwrap();
-        let keyspace = read("a sequential disk redis select 1");
-        for line in
-            ["a linearizable memory redis select 1", "a sequential disk redis select 1 max-staleness-ms 5"]
-        {
-            assert_eq!(read(line).canonical_line(), line);
-            assert!(keyspace.can_follow(&read(line)), "{line}");
-        }
-        // With another number, clients would select another database.
-        for line in [
-            "a linearizable disk",
-            "b linearizable disk redis select 1",
-            "redis linearizable disk",
-            "a linearizable disk redis",
-            "a linearizable disk redis select 2 leader-region eu",
-            // Replicas without a leader have other rows.
-            "a causal disk redis select 1",
-        ] {
-            assert_eq!(read(line).canonical_line(), line);
-            assert!(!keyspace.can_follow(&read(line)), "{line}");
-        }
-        for line in [
-            "",
-            "a",
-            "a strong disk",
-            "a sequential tape",
-            "a sequential disk redis select",
-            "a sequential disk more",
-        ] {
-            assert_eq!(Keyspace::of_canonical_line(line), None, "{line}");
-        }
-    }
-
-    #[test]
     fn each_redis_database_belongs_to_a_keyspace() {
         let redis = |name: &str, more: &str| one(name, "linearizable") + "data = \"redis\"\n" + more;
         let players = Declarations::parse(&redis("players", "select = 1\n")).unwrap();
         check(
             &redis("players", "select = 1\n"),
-            "default linearizable disk\nplayers linearizable disk redis select 1\n",
+            "default level=linearizable durability=disk data=keys\nplayers level=linearizable durability=disk data=redis select=1\n",
         );
         assert_eq!(players.selected(0), None);
         let all = players.with_redis().unwrap();
@@ -594,9 +554,6 @@ mod tests {
         assert_eq!([name(0), name(1), name(2)], [Some("redis"), Some("players"), Some("redis")]);
         let own = Declarations::parse(&redis("mine", "")).unwrap();
         assert_eq!(own.clone().with_redis(), Ok(own), "there is one already");
-        let gap = redis("a", "select = 0\n") + &redis("b", "select = 2\n");
-        let error = Declarations::parse(&gap).unwrap().with_redis().unwrap_err();
-        assert_eq!(error, super::DeclarationError::SelectGap { name: "b".to_owned(), free: 1 });
         check(
             &(redis("a", "") + &redis("b", "")),
             "keyspaces \"b\" and \"a\" have the same `select` number: give each keyspace its own\n",
@@ -638,11 +595,14 @@ mod tests {
         }
         assert_eq!(Declarations::parse(&text).unwrap().iter().count(), MAX_KEYSPACES);
         text += &one("last", "sequential");
-        check(&text, "more than 64 keyspaces are declared\n");
+        check(
+            &text,
+            "a cluster has at most 1024 keyspaces, including dropped ones that still have their data\n",
+        );
     }
 
     #[test]
-    fn groups_depend_only_on_the_name() {
+    fn ids_do_not_depend_on_the_order_of_the_file() {
         let (a, b) = (one("a", "linearizable"), one("b", "linearizable"));
         let ab = Declarations::parse(&(a.clone() + &b)).unwrap();
         let ba = Declarations::parse(&(b + &a)).unwrap();

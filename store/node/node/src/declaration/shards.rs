@@ -3,9 +3,9 @@
 //! Each shard has its own members and replication. A keyspace that is not sharded has a single one. A shard owns a
 //! range of Redis Cluster hash slots.
 
-use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
+use super::{DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
 use quorate_router::ShardMap;
-use quorate_types::{GroupId, RowHash, StateHash};
+use quorate_types::GroupId;
 
 /// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
 /// messages.
@@ -20,8 +20,8 @@ pub const MAX_LEADERLESS_SHARDS: u16 = 64;
 pub const MAX_RAFT_SHARDS: u16 = 256;
 /// The minimum of [`Keyspace::replicas`] with a leader. With fewer, it could not lose any node.
 pub(super) const VOTERS: u8 = 3;
-/// The maximum number of shards of all keyspaces with a leader. Each one has a thread.
-pub const MAX_RAFT_GROUPS: usize = 512;
+/// The maximum number of shards of all keyspaces together.
+pub const MAX_SHARDS: usize = 2048;
 
 impl Keyspace {
     /// Whether the keyspace is sharded. Each shard has its own replication.
@@ -34,7 +34,7 @@ impl Keyspace {
     #[must_use]
     pub fn shard_map(&self) -> ShardMap {
         ShardMap {
-            count: self.shards().len(),
+            count: self.shard_count().into(),
             is_sharded: self.is_sharded(),
             have_leaders: self.level.has_leader(),
         }
@@ -47,36 +47,17 @@ impl Keyspace {
         self.is_sharded().then(|| self.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into())
     }
 
-    /// The group ids of the keyspace, one per shard. Each shard has its own members and replication. The ids do not
-    /// depend on other declarations.
+    /// The number of shards; 1 if the keyspace is not sharded.
+    #[must_use]
+    pub fn shard_count(&self) -> u16 {
+        let default = if self.level.has_leader() { DEFAULT_RAFT_SHARDS } else { DEFAULT_LEADERLESS_SHARDS };
+        if self.is_sharded() { self.shards.unwrap_or(default) } else { 1 }
+    }
+
+    /// The group ids of the keyspace, one per shard. Each shard has its own members and replication.
     #[must_use]
     pub fn shards(&self) -> Vec<GroupId> {
-        if self.name == DEFAULT_KEYSPACE {
-            return vec![DEFAULT_GROUP];
-        }
-        let hash = |words: &[&[u8]]| {
-            let mut hash = StateHash::default();
-            hash.add(&words.iter().fold(RowHash::new(), |row, word| row.part(word)));
-            u32::try_from(hash.0 & u128::from(u32::MAX)).expect("32 bits fit in u32")
-        };
-        let name = self.name.as_bytes();
-        let shards = self.shards.unwrap_or(if self.level.has_leader() {
-            DEFAULT_RAFT_SHARDS
-        } else {
-            DEFAULT_LEADERLESS_SHARDS
-        });
-        let folded = match self.is_sharded() && self.level.has_leader() {
-            // Nodes that declare a different number of shards route the keys differently. They never share a group.
-            true => hash(&[name, &shards.to_le_bytes()]),
-            false => hash(&[name]),
-        };
-        if self.is_sharded() {
-            let first = (folded | u32::from(u8::MAX)) - u32::from(u8::MAX);
-            let first = first.max(u32::from(u8::MAX) + 1);
-            return (0..shards).map(|shard| GroupId(first + u32::from(shard))).collect();
-        }
-        // 0 is never used, and 1 belongs to the default keyspace.
-        vec![GroupId(folded.max(DEFAULT_GROUP.0 + 1))]
+        (0..self.shard_count()).map(|shard| GroupId(self.id.0 + u32::from(shard))).collect()
     }
 }
 
@@ -130,16 +111,15 @@ mod tests {
         let carts = |more: &str| one("carts", "eventual") + "data = \"redis\"\n" + more;
         let sharded = Declarations::parse(&carts("replicas = 3\n")).unwrap();
         let keyspace = sharded.get("carts").unwrap();
-        let (line, shards) = (keyspace.canonical_line(), keyspace.shards());
-        assert_eq!(line, "carts eventual disk redis replicas 3");
+        let shards = keyspace.shards();
         assert!(
             shards.len() == usize::from(DEFAULT_LEADERLESS_SHARDS)
                 && shards.is_sorted_by(|one, next| one < next)
         );
-        let read = |line: &str| Keyspace::of_canonical_line(line).unwrap();
-        assert!(read(&line.replace('3', "4")).can_follow(keyspace));
-        for other in ["carts eventual disk redis", "carts eventual disk redis replicas 3 shards 1"] {
-            assert!(!read(other).can_follow(keyspace), "{other}: a key is in another shard");
+        assert!(Keyspace { replicas: Some(4), ..keyspace.clone() }.replacing(keyspace).is_ok());
+        for (replicas, shards) in [(None, None), (Some(3), Some(1))] {
+            let other = Keyspace { replicas, shards, ..keyspace.clone() };
+            assert!(other.replacing(keyspace).is_err(), "{other:?}: a key is in another shard");
         }
         let check = |more: &str, expect: &str| {
             let error = Declarations::parse(&carts(more)).unwrap_err().to_string();
@@ -157,13 +137,11 @@ mod tests {
             |level: &str, more: &str| one("players", level) + "data = \"redis\"\nselect = 0\n" + more;
         let declared = Declarations::parse(&players("linearizable", "shards = 256\n")).unwrap();
         let keyspace = declared.get("players").unwrap();
-        let (line, shards) = (keyspace.canonical_line(), keyspace.shards());
-        assert_eq!(line, "players linearizable disk redis select 0 groups 256");
+        let shards = keyspace.shards();
         assert!(shards.len() == 256 && shards.is_sorted_by(|one, next| one < next));
-        let read = |line: &str| Keyspace::of_canonical_line(line).unwrap();
-        assert_eq!(read(&line), *keyspace);
-        for other in ["players linearizable disk redis select 0", &line.replace("256", "128")] {
-            assert!(!read(other).can_follow(keyspace) && !keyspace.can_follow(&read(other)), "{other}");
+        for shards in [None, Some(128)] {
+            let other = Keyspace { shards, ..keyspace.clone() };
+            assert!(other.replacing(keyspace).is_err() && keyspace.replacing(&other).is_err(), "{other:?}");
         }
         let check = |text: &str, expect: &str| {
             let error = Declarations::parse(text).unwrap_err().to_string();
@@ -174,19 +152,17 @@ mod tests {
             declared.map(|declared| declared.get("players").unwrap().clone())
         };
         let (three, five) = (placed(3).unwrap(), placed(5).unwrap());
-        assert_eq!(three.canonical_line(), "players linearizable disk redis select 0 replicas 3");
-        let everywhere = read("players linearizable disk redis select 0 groups 16");
-        assert!(three.shards().len() == 16 && five.can_follow(&three) && three.can_follow(&everywhere));
+        assert!(three.shards().len() == 16 && five.replacing(&three).is_ok());
         assert!(placed(2).unwrap_err().to_string().contains("use 3 or more"));
         check(&(one("orders", "linearizable") + "replicas = 3\n"), "need `data = \"redis\"`");
         check(&players("linearizable", "shards = 0\n"), "from 1 to 256");
         check(&players("linearizable", "shards = 257\n"), "from 1 to 256");
         check(&players("sequential", "shards = 2\n"), "linearizable or eventual");
-        let all = [1, 2].map(|select| {
+        let all = [1, 2, 3, 4, 5, 6, 7, 8].map(|select| {
             one(&format!("k{select}"), "linearizable")
                 + &format!("data = \"redis\"\nselect = {select}\nshards = 256\n")
         });
-        check(&all.concat(), "more than 512 shards");
+        check(&all.concat(), "more than 2048 shards");
         check(&(one("orders", "linearizable") + "shards = 2\n"), "need `data = \"redis\"`");
     }
 }

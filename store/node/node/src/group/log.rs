@@ -9,12 +9,6 @@ use quorate_consensus::raft::{self, LogWrite, WriteId};
 use quorate_types::{NodeId, Time};
 
 impl Group {
-    /// From now on, an acknowledged entry only needs to be in the memory of a quorum. After a crash, the core must then
-    /// be informed that entries [may be lost](raft::Restored::complete_since).
-    pub fn acknowledge_from_memory(&mut self) {
-        self.unsynced = Some(Unsynced::default());
-    }
-
     /// Sends a write to the log. If the write is acknowledged immediately, the messages that wait for it are sent at
     /// once.
     pub(crate) fn append(

@@ -3,6 +3,7 @@
 pub(crate) mod checkpoint;
 mod clock;
 mod cut_off;
+mod declared;
 mod forwarding;
 mod invalid_messages;
 mod log;
@@ -27,7 +28,7 @@ use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
 use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Retention, Role};
 use quorate_kv::{Command, Envelope};
-use quorate_membership::{ClusterVersion, MembershipReconciler, PreferredLeader};
+use quorate_membership::{ClusterVersion, HandoverTurns, MembershipReconciler, PreferredLeader};
 use quorate_types::{GroupId, LogIndex, NO_WAITER, NodeId, RequestFailure, Term, Time, bug};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ pub struct Group {
     sweep_at: Option<Time>,
     reconciler: MembershipReconciler,
     preferred_leader: Option<PreferredLeader>,
+    turns: HandoverTurns,
     /// Present if entries are acknowledged before they are on disk.
     unsynced: Option<Unsynced>,
     /// Forwards requests of Redis clients, if the keyspace has Redis data.
@@ -89,6 +91,7 @@ impl Group {
             sweep_at: None,
             reconciler: MembershipReconciler::default(),
             preferred_leader: None,
+            turns: HandoverTurns::default(),
             unsynced: None,
             forwarding: None,
             non_members: NonMembers::default(),
@@ -224,7 +227,7 @@ impl Group {
         for WriteRequest { envelope, deadline, require_leader } in writes {
             let ProposalId { origin, sequence } = envelope.id;
             assert!(origin == self.me && sequence != NO_WAITER, "the outcome of a write needs its request");
-            if let Some(failure) = refusal(self, require_leader).or(self.refuse_member(&envelope.command)) {
+            if let Some(failure) = refusal(self, require_leader) {
                 out.push(Effect::Fail { sequence, failure });
                 continue;
             }

@@ -3,15 +3,9 @@
 use super::Group;
 use crate::input::Effect;
 use quorate_consensus::raft::{self, Role};
-use quorate_membership::PreferredLeader;
 use quorate_types::Time;
 
 impl Group {
-    /// Moves the leadership if possible, as [`PreferredLeader::new`] describes.
-    pub fn prefer_leader(&mut self, preferred: PreferredLeader) {
-        self.preferred_leader = Some(preferred);
-    }
-
     /// A leader gets here with each heartbeat.
     pub(super) fn move_leadership(&mut self, now: Time, out: &mut Vec<Effect>) {
         let leads = self.raft.role() == Role::Leader;

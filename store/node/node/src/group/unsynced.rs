@@ -29,6 +29,8 @@ pub(crate) struct Unsynced {
     waited_for: WriteId,
     /// The newest write that was acknowledged from memory, until the core knows of it.
     acknowledged: Option<WriteId>,
+    /// Whether writes from before may be under way. They could contain a vote.
+    follows_others: bool,
 }
 
 struct PendingSync {
@@ -38,6 +40,11 @@ struct PendingSync {
 }
 
 impl Unsynced {
+    /// For a group that has written to its log without this. Its next write waits for the disk, and so for those.
+    pub(crate) fn after_other_writes() -> Unsynced {
+        Unsynced { follows_others: true, ..Unsynced::default() }
+    }
+
     /// Adds a write that is sent to the log. Returns whether it is acknowledged immediately, with all earlier writes.
     /// It is not if the group `has_learners`: they know what is committed but have no vote, so they could not prevent
     /// the election of a leader that has lost committed entries.
@@ -53,7 +60,7 @@ impl Unsynced {
         let len_bytes = log.commands_len_bytes();
         self.under_way.push_back(PendingSync { write, since: now, len_bytes });
         self.len_bytes += len_bytes;
-        if must_be_on_disk(log) {
+        if std::mem::take(&mut self.follows_others) || must_be_on_disk(log) {
             self.waited_for = write;
         }
         let acknowledges = keeps_up && self.waited_for == WriteId(0) && !has_learners;

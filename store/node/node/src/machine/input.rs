@@ -1,5 +1,6 @@
 //! The inputs and effects of a state machine.
 
+use crate::declaration::Keyspace;
 use crate::input::{Input, SnapshotChunk};
 use crate::machine::tables::StoredState;
 use crate::redis_messages::{RedisResponse, ToMachine};
@@ -58,6 +59,8 @@ pub enum MachineInput {
         /// The wall clock.
         unix: UnixMs,
     },
+    /// The keyspace has another declaration.
+    Declare(Arc<Keyspace>),
     Tick,
 }
 

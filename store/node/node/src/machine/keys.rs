@@ -11,13 +11,14 @@
 //! because then it knows all earlier renewals.
 
 use crate::coverage_points;
+use crate::declaration::Keyspace;
 use crate::input::Input;
 use crate::machine::expiry::Expiry;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, WriteResult};
 use crate::machine::maintenance::{Maintenance, MaintenanceOptions};
 use crate::machine::tables::TableSpace;
-use crate::stored_configuration::{keep, kept_configuration};
+use crate::stored_configuration::keep;
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::watch::{HubInput, StreamId, WatchHub, WatchMessage};
 use quorate_kv::{AlarmKind, Command, Envelope, HistoryError, Kv, View};
@@ -99,7 +100,12 @@ impl KeysMachine {
 
     /// Sets what the leader does automatically. Must be called before the first step.
     pub fn set_maintenance(&mut self, options: &MaintenanceOptions) {
-        self.maintenance = Maintenance::new(self.me, options);
+        self.maintenance.set_options(options);
+    }
+
+    /// Follows the declaration of the keyspace from now on.
+    pub fn declare(&mut self, keyspace: &Keyspace) {
+        self.maintenance.declare(keyspace);
     }
 
     /// Sets the number of the first request since this node started. Nobody waits for its earlier requests, so a replay
@@ -119,7 +125,9 @@ impl KeysMachine {
         self.view.clone()
     }
 
-    pub(crate) fn persist_handle(&self) -> Arc<dyn Persist> {
+    /// Makes the committed tables durable.
+    #[must_use]
+    pub fn persist_handle(&self) -> Arc<dyn Persist> {
         self.kv.persist_handle()
     }
 
@@ -164,6 +172,7 @@ impl KeysMachine {
             MachineInput::CloseStream { stream } => self.hub_step(now, HubInput::Close { stream })?,
             // `Machine::step` has handled the first one.
             MachineInput::StoreSnapshot { .. } | MachineInput::Redis { .. } => {}
+            MachineInput::Declare(keyspace) => self.declare(&keyspace),
             MachineInput::Tick => self.on_tick(now, out)?,
         }
         self.propose_due(now, out);
@@ -187,13 +196,8 @@ impl KeysMachine {
     fn propose_due(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         let term = self.serving_term();
         let view = &self.view;
-        let voters = || {
-            let kept = kept_configuration(view.configuration());
-            let configuration = kept.or_else(|| view.members().configuration(self.group)).unwrap_or_default();
-            configuration.voters().to_vec()
-        };
         let due = [
-            self.bootstrapper.step(now, term.is_some(), view.members(), voters).map(Command::Members),
+            self.bootstrapper.step(now, term.is_some(), view.members()).map(Command::Members),
             self.maintenance.step(now, view, term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns))),
         ];
         let Some(term) = term else { return };

@@ -5,6 +5,7 @@
 //!
 //! **Invariant.** It only proposes commands. Lost proposals are repeated, and late or repeated ones do no harm.
 
+use crate::declaration::Keyspace;
 use crate::machine::auto_compaction::{AutoCompaction, Compactor};
 use quorate_kv::{Command, Quota, View};
 use quorate_types::{NodeId, Time};
@@ -16,7 +17,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The automatic commands of a leader. None by default.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MaintenanceOptions {
-    /// The maximum size of the keyspace.
+    /// The maximum size of a keyspace that declares none.
     pub quota: Quota,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
@@ -24,7 +25,9 @@ pub struct MaintenanceOptions {
 
 pub(crate) struct Maintenance {
     me: NodeId,
+    /// That of the node.
     quota: Quota,
+    declared_quota: Option<Quota>,
     /// When the proposal for the quota is repeated.
     quota_again_at: Option<Time>,
     compactor: Compactor,
@@ -33,7 +36,15 @@ pub(crate) struct Maintenance {
 impl Maintenance {
     pub(crate) fn new(me: NodeId, options: &MaintenanceOptions) -> Self {
         let compactor = Compactor::new(options.auto_compaction);
-        Maintenance { me, quota: options.quota, quota_again_at: None, compactor }
+        Maintenance { me, quota: options.quota, declared_quota: None, quota_again_at: None, compactor }
+    }
+
+    pub(crate) fn set_options(&mut self, options: &MaintenanceOptions) {
+        *self = Maintenance { declared_quota: self.declared_quota, ..Maintenance::new(self.me, options) };
+    }
+
+    pub(crate) fn declare(&mut self, keyspace: &Keyspace) {
+        self.declared_quota = keyspace.quota_bytes.map(|size| Quota { len_bytes: size.0 });
     }
 
     /// When the next [`Maintenance::step`] is due, even without another event.
@@ -54,7 +65,7 @@ impl Maintenance {
     }
 
     fn for_quota(&mut self, now: Time, view: &View) -> Option<Command> {
-        let Some(due) = self.quota.due_command(view, self.me) else {
+        let Some(due) = self.declared_quota.unwrap_or(self.quota).due_command(view, self.me) else {
             self.quota_again_at = None;
             return None;
         };

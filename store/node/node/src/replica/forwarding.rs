@@ -73,6 +73,10 @@ impl Forwarding {
         }
     }
 
+    pub fn set_quorum_reads(&mut self, has_quorum_reads: bool) {
+        self.has_quorum_reads = has_quorum_reads;
+    }
+
     pub fn len(&self) -> usize {
         self.forwarder.sent().len() + self.waiting.len()
     }

@@ -13,6 +13,7 @@
 //! **Invariant:** when a command is executed or rows are written, the data matches the version of the core.
 
 mod admit;
+mod declared;
 mod execute;
 mod forwarding;
 mod log;

@@ -95,6 +95,13 @@ impl Responses {
         }
     }
 
+    pub fn set_from_memory(&mut self, from_memory: bool, out: &mut Vec<Effect>) {
+        self.from_memory = from_memory;
+        while let Some(response) = take_first(&mut self.unsynced, |_| from_memory) {
+            self.on_synced(response, out);
+        }
+    }
+
     pub fn on_persisted(&mut self, position: LogIndex, out: &mut Vec<Effect>) {
         self.persisted = self.persisted.max(position);
         while let Some(response) =

@@ -63,9 +63,8 @@ impl World {
         let count = rng.between(2, 4);
         let nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let listed = nodes.iter().map(|node| listed(*node));
-        let start =
-            MemberCommand::StartReplicas { groups: vec![GROUP], nodes: nodes.clone(), replication_factor };
-        let list = Members::of(listed, 1).apply(&start).expect("there are members");
+        let mut list = Members::of(listed, 1);
+        list.start_replicas(&[GROUP], &nodes, replication_factor);
         let members = nodes
             .iter()
             .map(|node| (*node, Member::new(*node, replication_factor.is_some(), Time(0), &mut rng)))

@@ -42,7 +42,7 @@ fn restored(
     let declarations = with_more();
     let keyspaces: Vec<Keyspace> =
         keyspaces.iter().map(|name| declarations.get(name).unwrap().clone()).collect();
-    restore(&plan(&declarations), &keyspaces, &disk, Path::new(DIR), |_| Ok(engine), fill)
+    restore(&plan(), (&declarations, &keyspaces), &disk, Path::new(DIR), |_| Ok(engine), fill)
 }
 
 #[test]
@@ -53,14 +53,14 @@ fn a_node_can_start_with_a_restored_directory() {
     machinery.lose_power(Survivors::Nothing, 0);
     assert!(matches!(machinery.open(), Err(OpenError::DataDir(DataDirError::OtherCluster { .. }))));
     let cluster = machinery.cluster();
-    let opened = machinery.open_as(&Plan { cluster, ..plan(&Declarations::default()) }).unwrap();
+    let opened = machinery.open_as(&Plan { cluster, ..plan() }).unwrap();
     let group = &opened.groups[0];
     assert_eq!(view(group).revision(), Revision(5));
     assert_eq!(view(group).applied(), RESTORED);
     assert_eq!(group.group.raft().configuration().voters(), MEMBERS);
     drop(opened);
-    // More keyspaces can be added, which are empty at first.
-    assert_eq!(revisions(&machinery.open_as(&Plan { cluster, ..plan(&with_more()) }).unwrap()), [5, 1]);
+    // A declared keyspace without a backup is empty.
+    assert_eq!(revisions(&machinery.open_as(&Plan { cluster, ..plan() }).unwrap()), [5, 1]);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn several_keyspaces_are_restored_together() {
     restored(&machinery, &[DEFAULT_KEYSPACE, "more"], false).unwrap();
     machinery.lose_power(Survivors::Nothing, 0);
     let cluster = machinery.cluster();
-    assert_eq!(revisions(&machinery.open_as(&Plan { cluster, ..plan(&with_more()) }).unwrap()), [5, 5]);
+    assert_eq!(revisions(&machinery.open_as(&Plan { cluster, ..plan() }).unwrap()), [5, 5]);
 }
 
 fn view(opened: &OpenedGroup) -> Arc<View> {
@@ -102,9 +102,7 @@ fn other_keyspaces_than_the_default_one_can_be_restored() {
     let machinery = Machinery::new(1);
     restored(&machinery, &["more"], false).unwrap();
     let cluster = machinery.cluster();
-    let without = machinery.open_as(&Plan { cluster, ..plan(&Declarations::default()) });
-    assert!(matches!(without, Err(OpenError::NotDeclared { .. })), "a keyspace with data must be declared");
-    let opened = machinery.open_as(&Plan { cluster, ..plan(&with_more()) }).unwrap();
+    let opened = machinery.open_as(&Plan { cluster, ..plan() }).unwrap();
     assert_eq!(revisions(&opened), [1, 5]);
     for group in &opened.groups {
         assert_eq!(group.group.raft().configuration().voters(), MEMBERS);

@@ -39,6 +39,13 @@ impl LocalReads {
         }
     }
 
+    /// The keyspace has another declaration. What was proved stays true.
+    pub(crate) fn declare(&mut self, keyspace: &Keyspace) {
+        quorate_types::bug!(OldLevelKept, return);
+        let LocalReads { level, max_staleness, .. } = LocalReads::new(keyspace);
+        (self.level, self.max_staleness) = (level, max_staleness);
+    }
+
     /// The maximum staleness of a read that requests this one; `None` without a limit.
     fn bound(&self, requested: Option<Duration>) -> Option<Duration> {
         match (self.max_staleness, requested) {

@@ -137,16 +137,6 @@ impl RedisMachine {
         self.replica.sizes()
     }
 
-    /// The size of each database after these entries, which may never be committed. Does not change the tables.
-    #[must_use]
-    pub fn into_sizes_after(mut self, entries: Vec<Entry>) -> Vec<DatabaseSize> {
-        let mut entries = entries.into_iter().peekable();
-        while entries.peek().is_some() {
-            self.on_apply(Time::default(), &mut entries, &mut Vec::new());
-        }
-        self.database_sizes().collect()
-    }
-
     /// The status for operators.
     #[must_use]
     pub fn status(&self) -> RedisStatus {
@@ -188,6 +178,7 @@ impl RedisMachine {
                     }
                 }
             }
+            MachineInput::Declare(keyspace) => self.replica.declare(&keyspace),
             MachineInput::Role { term, leads } => self.replica.on_role(term, leads, out),
             MachineInput::Redis { message: ToMachine::DeleteData, .. } => self.delete_data(now, out)?,
             MachineInput::Redis { message: ToMachine::Execute { mut requests }, unix } => {

@@ -85,7 +85,7 @@ impl SpeculativeReplica {
                     self.run_step(Some(*id), step, request.deadline.since(now), &mut reply_limit, batch);
                 // They would see the old elements.
                 self.queue.put_first(self.waiters.take_blocked(&self.dataset, batch.at));
-                batch.kind = self.transaction_entries;
+                batch.kind = EntryKind::Synced;
                 bug!(PrepareInMemory, batch.kind = EntryKind::Plain);
                 ShardResponse::Vote(replies.map_or_else(Vote::Rejected, Vote::Prepared))
             }
@@ -99,7 +99,7 @@ impl SpeculativeReplica {
                 );
                 batch.effects.extend(effects);
                 batch.has_expired_keys = self.is_expiry_due(now);
-                batch.kind = self.transaction_entries;
+                batch.kind = EntryKind::Synced;
                 bug!(FinishInMemory, batch.kind = EntryKind::Plain);
                 self.queue.put_first(self.participant.take_waiting());
                 ShardResponse::Done
@@ -165,7 +165,7 @@ impl SpeculativeReplica {
         Some(match self.coordinator.decide(now, request, own, actions) {
             Ok(commit) => {
                 batch.effects.push(self.dataset.decide(commit.id, &commit.participants));
-                batch.kind = self.transaction_entries;
+                batch.kind = EntryKind::Synced;
                 bug!(DecisionInMemory, batch.kind = EntryKind::Plain);
                 commit.response
             }

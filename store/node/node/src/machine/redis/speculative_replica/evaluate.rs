@@ -173,7 +173,12 @@ impl SpeculativeReplica {
         }
         let Batch { at, before, .. } = batch;
         self.forget_decisions(&mut batch);
-        let round = if !batch.effects.is_empty() || batch.kind != EntryKind::Plain || self.is_time_due(now) {
+        // Steps of transactions are marked with either durability, because another replica may already have the other
+        // one. Without effects, they need an entry only to get earlier ones from memory to disk.
+        let is_step =
+            batch.kind == EntryKind::Synced && self.durability == crate::declaration::Durability::Disk;
+        let needs_entry = batch.kind != EntryKind::Plain && !is_step;
+        let round = if !batch.effects.is_empty() || needs_entry || self.is_time_due(now) {
             let count = batch.effects.len();
             if count > 0 {
                 batch.effects.push(outcomes::effect(self.dataset.library_database(), &batch.responses));

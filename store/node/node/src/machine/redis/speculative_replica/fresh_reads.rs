@@ -16,6 +16,7 @@
 use super::SpeculativeReplica;
 use super::evaluate::STEPS_PER_TURN;
 use crate::coverage_points;
+use crate::declaration::Keyspace;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::local_reads::LocalReads;
@@ -51,6 +52,12 @@ impl FreshReads {
         let used_keys =
             eviction.filter(|eviction| eviction.policy.depends_on_use()).map(|_| UsedKeys::default());
         FreshReads { local, used_keys, rounds: ReadRounds::default(), is_behind: false, proof: None }
+    }
+
+    pub fn declare(&mut self, keyspace: &Keyspace) {
+        self.local.declare(keyspace);
+        let is_needed = keyspace.eviction().is_some_and(|eviction| eviction.policy.depends_on_use());
+        self.used_keys = is_needed.then(|| self.used_keys.take().unwrap_or_default());
     }
 
     /// The value of [`LocalReads::up_to_date_at`].

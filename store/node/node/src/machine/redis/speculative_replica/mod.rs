@@ -89,8 +89,7 @@ pub(crate) struct SpeculativeReplica {
     participant: Participant,
     /// The Raft group of each shard. Empty if the keyspace is not sharded.
     shard_groups: Arc<[GroupId]>,
-    /// The kind of the entries that prepare, decide and finish transactions.
-    transaction_entries: EntryKind,
+    durability: Durability,
     kept_responses: KeptResponses,
     rng: Rng,
     supervisor: Option<Arc<dyn ScriptSupervisor>>,
@@ -130,12 +129,7 @@ impl SpeculativeReplica {
             coordinator: Coordinator::new(shard.as_ref().map_or(0, |(number, _)| *number)),
             participant: Participant::default(),
             shard_groups: shard.map(|(_, groups)| groups).unwrap_or_default(),
-            // A power failure in one shard must not leave half of a transaction.
-            transaction_entries: if options.durability == Durability::Memory {
-                EntryKind::Synced
-            } else {
-                EntryKind::Plain
-            },
+            durability: options.durability,
             kept_responses: KeptResponses::new(options.me, options.is_placed),
             rng,
             supervisor: None,
@@ -143,6 +137,15 @@ impl SpeculativeReplica {
             tracking: Tracking::default(),
             counted: RedisStatus::default(),
         })
+    }
+
+    /// The keyspace has another declaration.
+    pub fn declare(&mut self, keyspace: &crate::declaration::Keyspace) {
+        let eviction = keyspace.eviction_of_shard();
+        self.dataset.set_eviction(eviction);
+        self.cache = CacheLimit::new(eviction);
+        self.fresh_reads.declare(keyspace);
+        self.durability = keyspace.durability;
     }
 
     /// Sets the receivers of published messages, and the memory meter for large data.

@@ -1,0 +1,194 @@
+//! Keyspaces are created, altered, dropped and swapped while a cluster runs, also while one node is down.
+
+use crate::cluster::{Cluster, FREE_ADDRESS, NODES, others};
+use crate::process::{quorate, run};
+use quorate_redis_oracle::Connection;
+use quorate_resp::{Protocol, Reply};
+use serde_json::Value;
+use std::io::Write;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs `quorate keyspace …` with this input, and checks how it ends. Returns what it has printed.
+fn answered(cluster: &Cluster, line: &str, input: &str, code: i32, expect: &str) -> String {
+    let mut command = quorate();
+    command.arg("keyspace").args(line.split(' ')).args(["--endpoints", &cluster.endpoints()]);
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    let is_expected = out.contains(expect) || err.contains(expect);
+    assert!(output.status.code() == Some(code) && is_expected, "{line}: {}\n{out}{err}", output.status);
+    out
+}
+
+fn check(cluster: &Cluster, line: &str, code: i32, expect: &str) -> String {
+    answered(cluster, line, "", code, expect)
+}
+
+fn show(cluster: &Cluster, name: &str) -> Value {
+    serde_json::from_str(&check(cluster, &format!("show {name} --json"), 0, name)).unwrap()
+}
+
+/// Sends a command to one database of a node. Returns the reply, or the error of `SELECT`.
+fn redis(cluster: &Cluster, at: usize, database: u16, line: &str) -> String {
+    let mut connection =
+        Connection::open(cluster.option(at, "--listen-redis").parse().unwrap(), Protocol::Resp2);
+    let mut send = |line: &str| {
+        let arguments: Vec<bytes::Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+        connection.send_request(&arguments)
+    };
+    match send(&format!("SELECT {database}")) {
+        selected if selected == Reply::OK => format!("{:?}", send(line)),
+        refused => format!("{refused:?}"),
+    }
+}
+
+fn wait_until(what: &str, is_true: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !is_true() {
+        assert!(Instant::now() < deadline, "never true: {what}");
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Repeats a command while the node is busy or elects a leader.
+fn expect(cluster: &Cluster, at: usize, database: u16, line: &str, expect: &str) {
+    wait_until(&format!("{line} gives {expect} on node {at}"), || {
+        redis(cluster, at, database, line).contains(expect)
+    });
+}
+
+#[tokio::test]
+async fn keyspaces_change_while_the_cluster_runs() {
+    let mut cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS]).await;
+    check(
+        &cluster,
+        "create catalog --level sequential --data redis --select 1",
+        0,
+        "created keyspace catalog",
+    );
+    wait_until("all have confirmed", || show(&cluster, "catalog")["behind"] == Value::Array(vec![]));
+    while_a_node_is_down(&mut cluster).await;
+    refusals_change_nothing(&cluster);
+    apply(&cluster);
+    swap(&cluster);
+    drop_and_undrop(&cluster);
+}
+
+async fn while_a_node_is_down(cluster: &mut Cluster) {
+    let leader = cluster.leader().await;
+    let down = others(leader)[0];
+    let name = format!("n{}", down + 1);
+    cluster.kill(down);
+    check(cluster, "create team --level linearizable --data redis --select 5", 0, &format!("again: {name}"));
+    check(cluster, "create team --level linearizable --data redis --select 5", 0, "already exists");
+    expect(cluster, leader, 5, "SET first one", "OK");
+    let stronger = "alter catalog --level linearizable";
+    for _ in 0..2 {
+        check(cluster, &format!("{stronger} --wait 0s"), 4, &format!("waiting for {name} "));
+    }
+    check(cluster, "list", 0, &format!("serving, waits for {name}"));
+
+    cluster.start_all();
+    // The node may not know the new keyspace yet, but must not acknowledge a write to the old database 5.
+    expect(cluster, down, 5, "SET second two", "OK");
+    assert!(redis(cluster, leader, 5, "GET second").contains("two"));
+    assert!(redis(cluster, down, 5, "GET first").contains("one"));
+    check(cluster, stronger, 0, "already has these settings");
+    assert_eq!(show(cluster, "catalog")["awaited"], Value::Array(vec![]));
+}
+
+fn refusals_change_nothing(cluster: &Cluster) {
+    expect(cluster, 0, 7, "SET key value", "OK");
+    let before = check(cluster, "list --toml", 0, "name = \"team\"");
+    for (line, reason) in [
+        ("create carts --level causal", "needs `data = \"redis\"`"),
+        ("create carts --level causal --data redis --select 5", "the same `select` number"),
+        ("create carts --level causal --data redis --select 7", "would hide the keys"),
+        ("create team --level sequential", "exists with other settings"),
+        ("alter team --level causal", "needs a new keyspace"),
+        ("alter team --unset colour", "unknown field `colour`"),
+        ("alter missing --level sequential", "there is no keyspace"),
+        ("drop default --yes", "cannot be dropped"),
+        ("drop team", "not confirmed"),
+        ("undrop missing", "no dropped keyspace"),
+        ("swap team catalog", "cannot be swapped"),
+        ("swap team default", "cannot be dropped or swapped"),
+    ] {
+        check(cluster, line, 1, reason);
+    }
+    assert_eq!(check(cluster, "list --toml", 0, ""), before);
+}
+
+fn apply(cluster: &Cluster) {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, before) = (dir.path().join("node.toml"), check(cluster, "list --toml", 0, ""));
+    let with_file = |text: &str| {
+        std::fs::write(&file, text).unwrap();
+        format!("apply {}", file.display())
+    };
+    check(cluster, &with_file(&before), 0, "nothing to change");
+    let declare = |name: &str, level: &str, select: u16| {
+        format!("[[keyspace]]\nname = {name:?}\nlevel = {level:?}\ndata = \"redis\"\nselect = {select}\n")
+    };
+    let valid =
+        format!("name = \"n1\"\n{}{}", declare("next", "causal", 2), declare("team", "sequential", 5));
+    let conflicting = valid.clone() + &declare("other", "causal", 1);
+    check(cluster, &(with_file(&conflicting) + " --yes"), 1, "the same `select` number");
+    let line = with_file(&valid);
+    check(cluster, &format!("{line} --dry-run"), 0, "level: linearizable -> sequential (weaker)");
+    answered(cluster, &line, "n\n", 1, "guarantees get weaker in team");
+    assert_eq!(check(cluster, "list --toml", 0, ""), before);
+    answered(cluster, &line, "y\n", 0, "applied 2 changes");
+    check(
+        cluster,
+        &line,
+        0,
+        "nothing to change\nnot in the file, and left as they are: catalog, default, redis",
+    );
+}
+
+fn swap(cluster: &Cluster) {
+    let kv = |at, keyspace: &str, line: &str| {
+        let line =
+            format!("kv {line} --keyspace {keyspace} --timeout 20s --endpoints {}", cluster.endpoint(at));
+        let output = run(&line.split(' ').collect::<Vec<_>>());
+        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    for (name, value) in [("orders", "before"), ("staged", "after")] {
+        check(cluster, &format!("create {name} --level linearizable"), 0, "created");
+        assert!(kv(0, name, &format!("put page {value}")).0);
+    }
+    let id = show(cluster, "staged")["id"].clone();
+    check(cluster, "swap orders staged", 0, "are swapped");
+    check(cluster, "swap orders staged", 1, &format!("To finish that swap, add --id {id}"));
+    // This is the state after an interruption before the last step.
+    check(cluster, "alter orders --read-only", 0, "read_only: default -> true");
+    check(cluster, &format!("swap orders staged --id {id}"), 0, "were already swapped");
+    for at in 0..NODES {
+        assert!(kv(at, "orders", "get page").1.contains("after"));
+        assert!(kv(at, "staged", "get page").1.contains("before"));
+        assert!(kv(at, "staged", "put page lost").1.contains("read-only"));
+        assert!(kv(at, "orders", "put other value").0);
+    }
+}
+
+fn drop_and_undrop(cluster: &Cluster) {
+    let id = show(cluster, "team")["id"].to_string();
+    let has_tables = |at| Path::new(cluster.option(at, "--data")).join("tables").join(&id).exists();
+    answered(cluster, "drop team", "team\n", 0, "deleted in 24 h");
+    check(cluster, "list", 0, "dropped, purged in 24 h");
+    (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "Error"));
+    assert!((0..NODES).all(has_tables));
+    check(cluster, "undrop team", 0, "serves clients again");
+    (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "one"));
+    check(cluster, "drop team --keep 0s --yes", 0, "the nodes delete its data");
+    wait_until("the tables are deleted", || !(0..NODES).any(has_tables));
+    check(cluster, "undrop team", 1, "no dropped keyspace");
+}

@@ -1,0 +1,409 @@
+//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `drop`, `undrop` and `swap`.
+//!
+//! Every user may read the catalog, and only root may change it. A change responds with the state of its keyspace. The
+//! status is 202 as long as a member may still act as before a change that needs all of them.
+
+use super::extract::{Authenticated, Node, Page};
+use super::{body_of, keys};
+use crate::admission;
+use crate::server::Server;
+use axum::extract::Request;
+use http::request::Parts;
+use http::{Method, StatusCode, Uri};
+use quorate_driver::{ChangeError, Changed, RequestFailure};
+use quorate_http::{Query, Response, json_error, json_response};
+use quorate_membership::Members;
+use quorate_node::declaration::{
+    Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// How long a dropped keyspace keeps its data by default.
+const KEEP_S: u64 = 24 * 3600;
+const KEEP_MAX_S: u64 = 30 * KEEP_S;
+const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
+
+/// The response to `GET /v1/keyspaces`.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct KeyspaceList {
+    /// Those that serve clients, sorted by name.
+    pub keyspaces: Vec<KeyspaceInfo>,
+    /// Those that are being created or were dropped, oldest first.
+    pub hidden: Vec<KeyspaceInfo>,
+}
+
+/// One keyspace in the catalog.
+#[derive(Clone, Serialize, Deserialize, Debug)]
+pub struct KeyspaceInfo {
+    pub name: String,
+    pub level: Level,
+    pub data: Data,
+    /// The numbers with which Redis clients select it.
+    pub databases: Vec<u16>,
+    /// It stays with the data in a swap, and is never used again.
+    pub id: u32,
+    pub state: KeyspacePhase,
+    /// The Unix time in seconds at which it is purged, if it is dropped or being created.
+    pub until_s: Option<u64>,
+    pub declaration: Keyspace,
+    /// The members that do not have the newest catalog yet.
+    pub behind: Vec<String>,
+    /// The members without which its last change is not complete.
+    pub awaited: Vec<String>,
+}
+
+/// [`KeyspaceState`] without its times.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(rename_all = "lowercase")]
+pub enum KeyspacePhase {
+    Creating,
+    Serving,
+    Dropped,
+    Purged,
+}
+
+impl KeyspaceInfo {
+    /// Redis keys are stored under their database number, so clients would not find them under another one.
+    ///
+    /// # Errors
+    /// A text for the user, if this keyspace has Redis data.
+    pub fn check_swappable(&self) -> Result<(), String> {
+        match self.data {
+            Data::Keys => Ok(()),
+            Data::Redis => Err(format!(
+                "keyspace {:?} has Redis data, which cannot be swapped: save a backup, drop the keyspace, create it \
+                 with the new settings, and load the backup",
+                self.name
+            )),
+        }
+    }
+}
+
+impl KeyspaceList {
+    fn of(list: &Members) -> Result<KeyspaceList, Response> {
+        let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| refused(&error.into()))?;
+        let behind = list.unconfirmed(list.catalog.version).map(|id| list.present[&id].name.clone());
+        let behind: Vec<String> = behind.collect();
+        let selected =
+            (0..DATABASES_MAX).filter_map(|number| Some((number, declarations.selected(number)?.id)));
+        let selected: Vec<_> = selected.collect();
+        let describe = |keyspace: &Keyspace, state| {
+            let (state, until_s) = match state {
+                KeyspaceState::Creating { until_s } => (KeyspacePhase::Creating, Some(until_s)),
+                KeyspaceState::Serving => (KeyspacePhase::Serving, None),
+                KeyspaceState::Dropped { until_s } => (KeyspacePhase::Dropped, Some(until_s)),
+                KeyspaceState::Purged => (KeyspacePhase::Purged, None),
+            };
+            KeyspaceInfo {
+                name: keyspace.name.clone(),
+                level: keyspace.level,
+                data: keyspace.data,
+                databases: selected.iter().filter(|(_, id)| *id == keyspace.id).map(|of| of.0).collect(),
+                id: keyspace.id.0,
+                state,
+                until_s,
+                declaration: keyspace.clone(),
+                behind: behind.clone(),
+                awaited: awaited_members(list, keyspace.id),
+            }
+        };
+        Ok(KeyspaceList {
+            keyspaces: declarations.iter().map(|one| describe(one, KeyspaceState::Serving)).collect(),
+            hidden: declarations.hidden().iter().map(|one| describe(&one.keyspace, one.state)).collect(),
+        })
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &KeyspaceInfo> {
+        self.keyspaces.iter().chain(self.hidden.iter().rev())
+    }
+
+    /// The keyspace that serves this name, or else the newest hidden one that has it.
+    ///
+    /// # Errors
+    /// [`ChangeRefusal::NotFound`].
+    pub fn named(&self, name: &str) -> Result<&KeyspaceInfo, ChangeRefusal> {
+        self.iter().find(|one| one.name == name).ok_or_else(|| not_found(name))
+    }
+}
+
+/// `GET /v1/keyspaces`. It needs a majority only with `?fresh`.
+pub(super) async fn list(Authenticated(server): Authenticated, uri: Uri) -> Result<Page, Page> {
+    let query = Query::of(&uri).only(&["fresh"]).map_err(|text| invalid(&text))?;
+    let list = if query.has("fresh") {
+        fresh(&server).await?
+    } else {
+        KeyspaceList::of(server.handle.default_keyspace().local_view().members())?
+    };
+    Ok(Page(json_response(StatusCode::OK, &list)))
+}
+
+/// `POST /v1/keyspaces`.
+pub(super) async fn create(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let (mut parts, body) = request.into_parts();
+    authenticate(&server, &parts).await?;
+    authorize(&server, &parts).await?;
+    Query::of(&parts.uri).only(&[]).map_err(|text| invalid(&text))?;
+    let keyspace: Keyspace = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
+    let changed = server.handle.create_keyspace(&keyspace).await;
+    Ok(Page(report(&described(&server, changed)?)))
+}
+
+/// Handles a request whose path starts with [`keys::PREFIX`].
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let uri = request.uri().clone();
+    let path = uri.path().strip_prefix(keys::PREFIX).unwrap_or_default();
+    let (name, action) = path.split_once('/').unwrap_or((path, ""));
+    if name.is_empty() || !["", "alter", "drop", "undrop", "swap"].contains(&action) {
+        return keys::respond(Node(server), request).await;
+    }
+    let (mut parts, body) = request.into_parts();
+    authenticate(&server, &parts).await?;
+    let query = Query::of(&uri).only(if matches!(action, "" | "undrop") { &[] } else { &["id"] });
+    let id = query.map_err(|text| invalid(&text))?.value("id").map(str::parse::<u32>).transpose();
+    let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
+    let wrong_method = |text| Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, text)));
+    if action.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
+        let list = fresh(&server).await?;
+        return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
+    } else if action.is_empty() {
+        return wrong_method("use GET, or POST to /v1/keyspaces/NAME/alter, drop, undrop or swap");
+    } else if parts.method != Method::POST {
+        return wrong_method("use POST");
+    }
+    let list = authorize(&server, &parts).await?;
+    let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
+    let info = match action {
+        "alter" => alter(&server, target, &parse(&body)?).await,
+        "drop" => drop_keyspace(&server, &list, target, parse(&body)?).await,
+        "undrop" => undrop(&server, &list, name, parse(&body)?).await,
+        _ => swap(&server, &list, target, parse(&body)?).await,
+    };
+    Ok(Page(report(&info?)))
+}
+
+/// The keyspace that a request means. With an id, a request that is late or repeated cannot change another one.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    name: &'a str,
+    id: Option<u32>,
+}
+
+impl Target<'_> {
+    fn find(self, declarations: &Declarations) -> Result<&Keyspace, ChangeRefusal> {
+        let keyspace = declarations.get(self.name).ok_or_else(|| not_found(self.name))?;
+        if self.id.is_none_or(|id| id == keyspace.id.0) {
+            Ok(keyspace)
+        } else {
+            Err(ChangeRefusal::Overtaken)
+        }
+    }
+}
+
+async fn alter(
+    server: &Server,
+    target: Target<'_>,
+    settings: &Map<String, Value>,
+) -> Result<KeyspaceInfo, Response> {
+    // Whether the settings can be read does not depend on the old ones.
+    let renamed = patched(&Keyspace::plain(target.name, Data::Keys), settings);
+    if renamed.map_err(|error| invalid(&format!("invalid settings: {error}")))?.name != target.name {
+        return Err(invalid("`name` cannot be altered: `quorate keyspace swap` exchanges two names"));
+    }
+    let change = |declarations: &Declarations| {
+        let keyspace = patched(target.find(declarations)?, settings).map_err(|_| ChangeRefusal::Overtaken)?;
+        Ok(Change::Alter { keyspace })
+    };
+    described(server, server.handle.change_keyspace(change).await)
+}
+
+/// `was` with other settings. Null stands for the default of a setting.
+fn patched(was: &Keyspace, settings: &Map<String, Value>) -> serde_json::Result<Keyspace> {
+    let mut all: Map<String, Value> = serde_json::from_value(serde_json::to_value(was)?)?;
+    all.extend(settings.clone());
+    // The other settings accept null, and an unknown one must be refused.
+    let has_default = |name: &str| matches!(name, "durability" | "data" | "other_databases" | "read_only");
+    all.retain(|name, value| !(value.is_null() && has_default(name)));
+    serde_json::from_value(all.into())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DropOptions {
+    keep_s: Option<u64>,
+}
+
+async fn drop_keyspace(
+    server: &Server,
+    list: &KeyspaceList,
+    Target { name, id }: Target<'_>,
+    DropOptions { keep_s }: DropOptions,
+) -> Result<KeyspaceInfo, Response> {
+    let keep_s = keep_s.unwrap_or(KEEP_S);
+    if keep_s > KEEP_MAX_S {
+        return Err(invalid("a dropped keyspace keeps its data for at most 30 days: choose a shorter time"));
+    }
+    let found = list.iter().find(|one| one.name == name && id.is_none_or(|id| id == one.id));
+    let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
+    let (target, id) = (Target { name, id: Some(info.id) }, info.declaration.id);
+    let was_serving = info.state == KeyspacePhase::Serving;
+    if info.state == KeyspacePhase::Creating {
+        return Err(refused(&ChangeRefusal::BeingCreated { name: info.name }));
+    } else if was_serving {
+        let until_s = server.handle.unix_s() + keep_s;
+        let change =
+            |all: &Declarations| target.find(all).map(|_| Change::Drop { name: name.into(), until_s });
+        let changed = server.handle.change_keyspace(change).await;
+        info = current(server, changed)?.unwrap_or_else(|| purged(info));
+    }
+    if keep_s > 0 || info.state == KeyspacePhase::Purged {
+        return Ok(info);
+    }
+    match server.handle.change_keyspace(|_| Ok(Change::Purge { id })).await {
+        // Its time is over, so the leader purges it, or has just done so.
+        Err(_) if was_serving => Ok(info),
+        changed => Ok(current(server, changed)?.unwrap_or_else(|| purged(info))),
+    }
+}
+
+/// A keyspace that has left the catalog, because no member serves it any more.
+fn purged(was: KeyspaceInfo) -> KeyspaceInfo {
+    KeyspaceInfo { state: KeyspacePhase::Purged, until_s: None, databases: vec![], awaited: vec![], ..was }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UndropOptions {}
+
+async fn undrop(
+    server: &Server,
+    list: &KeyspaceList,
+    name: &str,
+    UndropOptions {}: UndropOptions,
+) -> Result<KeyspaceInfo, Response> {
+    if list.keyspaces.iter().any(|one| one.name == name) {
+        let text = format!("keyspace {name:?} serves clients, so no dropped keyspace can get this name");
+        return Err(json_error(StatusCode::CONFLICT, &text));
+    }
+    described(server, server.handle.change_keyspace(|_| Ok(Change::Undrop { name: name.into() })).await)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SwapOptions {
+    other: String,
+}
+
+/// The id is that of the keyspace that has the name afterwards, so a repeated request does not swap back.
+async fn swap(
+    server: &Server,
+    list: &KeyspaceList,
+    Target { name, id }: Target<'_>,
+    SwapOptions { other }: SwapOptions,
+) -> Result<KeyspaceInfo, Response> {
+    if id.is_none() {
+        return Err(invalid("a swap needs `?id=` with the id of the other keyspace"));
+    }
+    // The id belongs to one of the two, and they must have the same kind of data.
+    let wanted = list.keyspaces.iter().find(|one| Some(one.id) == id);
+    wanted
+        .ok_or_else(|| refused(&ChangeRefusal::Overtaken))?
+        .check_swappable()
+        .map_err(|text| invalid(&text))?;
+    let change = |declarations: &Declarations| match (Target { name, id }).find(declarations) {
+        Ok(swapped) if name != other => Ok(Change::Alter { keyspace: swapped.clone() }),
+        _ => {
+            Target { name: &other, id }.find(declarations)?;
+            Ok(Change::Swap { name: name.into(), other: other.clone() })
+        }
+    };
+    described(server, server.handle.change_keyspace(change).await)
+}
+
+async fn authenticate(server: &Server, parts: &Parts) -> Result<(), Response> {
+    let is_user = admission::may_see_cluster(server, &parts.headers, &parts.extensions).await;
+    is_user
+        .then_some(())
+        .ok_or_else(|| json_error(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED.trim_end()))
+}
+
+/// Checks that the client is root according to the newest users, and returns the newest catalog.
+async fn authorize(server: &Server, parts: &Parts) -> Result<KeyspaceList, Response> {
+    let list = server.handle.sync_catalog().await.map_err(unavailable)?;
+    authenticate(server, parts).await?;
+    if !admission::is_root(server, &parts.headers, &parts.extensions) {
+        let text = "permission denied: only a user with the role root can change keyspaces";
+        return Err(json_error(StatusCode::FORBIDDEN, text));
+    }
+    KeyspaceList::of(&list)
+}
+
+async fn fresh(server: &Server) -> Result<KeyspaceList, Response> {
+    KeyspaceList::of(&*server.handle.sync_catalog().await.map_err(unavailable)?)
+}
+
+/// An empty body stands for an object without fields.
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
+    let json = serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
+    let parsed = json.and_then(|fields| serde_json::from_value(fields.into()));
+    parsed.map_err(|error| invalid(&format!("invalid request: {error}")))
+}
+
+/// The state of a keyspace after a change; `None` if it is gone.
+fn current(server: &Server, changed: Result<Changed, ChangeError>) -> Result<Option<KeyspaceInfo>, Response> {
+    let Changed { id, version, .. } = changed.map_err(|error| failed(&error))?;
+    let view = server.handle.default_keyspace().local_view();
+    if view.members().catalog.version < version {
+        return Err(failed(&RequestFailure::TimedOut.into()));
+    }
+    Ok(KeyspaceList::of(view.members())?.iter().find(|one| one.id == id.0).cloned())
+}
+
+fn described(server: &Server, changed: Result<Changed, ChangeError>) -> Result<KeyspaceInfo, Response> {
+    current(server, changed)?.ok_or_else(|| refused(&ChangeRefusal::Overtaken))
+}
+
+fn report(info: &KeyspaceInfo) -> Response {
+    json_response(if info.awaited.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, info)
+}
+
+fn not_found(name: &str) -> ChangeRefusal {
+    ChangeRefusal::NotFound { name: name.to_owned() }
+}
+
+fn invalid(text: &str) -> Response {
+    json_error(StatusCode::BAD_REQUEST, text)
+}
+
+fn unavailable(failure: RequestFailure) -> Response {
+    let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
+    json_error(StatusCode::SERVICE_UNAVAILABLE, &text)
+}
+
+fn refused(refusal: &ChangeRefusal) -> Response {
+    use quorate_node::declaration::DeclarationError::{DeclaredTwice, SelectedTwice};
+    let status = match refusal {
+        ChangeRefusal::Invalid(DeclaredTwice { .. } | SelectedTwice { .. })
+        | ChangeRefusal::Exists { .. }
+        | ChangeRefusal::BeingCreated { .. }
+        | ChangeRefusal::Overtaken
+        | ChangeRefusal::Unconfirmed { .. }
+        | ChangeRefusal::Writable { .. } => StatusCode::CONFLICT,
+        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => StatusCode::NOT_FOUND,
+        ChangeRefusal::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::BAD_REQUEST,
+    };
+    json_error(status, &refusal.to_string())
+}
+
+fn failed(error: &ChangeError) -> Response {
+    let status = match error {
+        ChangeError::Refused(refusal) => return refused(refusal),
+        ChangeError::Failed(failure) if failure.may_be_done() => StatusCode::GATEWAY_TIMEOUT,
+        ChangeError::Failed(_) => StatusCode::SERVICE_UNAVAILABLE,
+        ChangeError::DiskIsLow => StatusCode::INSUFFICIENT_STORAGE,
+        _ => StatusCode::CONFLICT,
+    };
+    json_error(status, &error.to_string())
+}

@@ -1,0 +1,237 @@
+//! Runs the keyspaces of the catalog: it gives new shards to executors, passes on declarations, and stops shards.
+//!
+//! [`CatalogFollower`] decides what changes. After the start of the node, this has a thread, because it waits for the
+//! disk.
+
+use crate::actors::InlineRuns;
+use crate::apply_thread::{Applier, ApplyJob, ApplySender, HostedMachine, SharedMachine};
+use crate::busy_leader::BusyLeader;
+use crate::executors::Executors;
+use crate::handle::{Handle, HandleInner};
+use crate::inbox::{Done, Event, Inbox, ShardChange};
+use crate::membership::MembersChanged;
+use crate::pool::Pool;
+use crate::registry::{Hosted, Registry};
+use crate::runner::Runner;
+use crate::shard_handle::ShardHandle;
+use crate::shared::{GroupShared, NodeFailure};
+use arc_swap::ArcSwap;
+use quorate_node::declaration::Keyspace;
+use quorate_node::{CrashRecovery, Machine, MachineInput, Shard};
+use quorate_recovery::{CatalogFollower, CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
+use quorate_redis_data::STEPS_MAX;
+use quorate_router::Routing;
+use quorate_types::{GroupId, Lock, Rng, Time};
+use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
+
+/// The state of the thread.
+pub struct Host {
+    pub(crate) node: Arc<HandleInner>,
+    pub executors: Executors,
+    pub pool: Arc<Pool>,
+    pub members_changed: MembersChanged,
+    pub crash_recovery: CrashRecovery,
+    pub seeds: Rng,
+}
+
+/// What the shards of a new keyspace share.
+struct Setup {
+    declaration: Arc<ArcSwap<Keyspace>>,
+    inboxes: Arc<BTreeMap<GroupId, Inbox>>,
+    runners: BTreeMap<GroupId, Option<Arc<Runner>>>,
+}
+
+impl Host {
+    /// Puts the newest catalog in force, and completes one whose last step has failed.
+    ///
+    /// # Errors
+    /// [`OpenError`]. The call can be repeated.
+    pub fn follow(&mut self, follower: &mut CatalogFollower) -> Result<(), OpenError> {
+        let (node, default) = (self.node.clone(), Handle { inner: self.node.clone() }.default_keyspace());
+        // The tables are at least as new as a view that was read before them.
+        let (list, tables) = (default.local_view().members().clone(), default.shard().group.persist_handle());
+        let update = follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
+        let has_changed = update.is_some();
+        if let Some(update) = update {
+            let done = self.install(update);
+            if let Err(error) = self.executors.start() {
+                node.shared
+                    .fail(NodeFailure::Machine { keyspace: "all".into(), detail: error.to_string().into() });
+            }
+            // This ends when all threads have dropped their senders.
+            let _ = done.recv();
+        }
+        if (has_changed || follower.in_force() < follower.declarations().version())
+            && !node.shared.has_log_failed()
+        {
+            follower.finish()?;
+            node.in_force.send_replace(follower.in_force());
+        }
+        Ok(())
+    }
+
+    /// Passes an update to the threads of the node, and then to its clients. The result is disconnected when the
+    /// changed shards have their earlier writes on disk, and no thread uses the purged ones.
+    pub fn install(&mut self, update: CatalogUpdate) -> mpsc::Receiver<()> {
+        let CatalogUpdate { declarations, groups, replicas, altered, purged } = update;
+        let (done, is_done) = mpsc::channel();
+        let mut registry = Registry { declarations, ..Registry::clone(&self.node.registry.load()) };
+        self.executors.reserve(registry.declarations.hosted());
+        self.open(groups, replicas, &mut registry);
+        for keyspace in altered {
+            tracing::info!(declaration = keyspace.line(), "the declaration of a keyspace has changed");
+            declare(&registry.keyspaces[&keyspace.id], keyspace, &done);
+        }
+        let purged: Vec<Arc<Hosted>> =
+            purged.iter().filter_map(|one| registry.keyspaces.remove(&one.id)).collect();
+        for shard in purged.iter().flat_map(|hosted| hosted.shards.iter()) {
+            registry.shards.remove(&shard.group.id);
+        }
+        let retired = rename(&mut registry);
+        let registry = Arc::new(registry);
+        self.node.registry.store(registry.clone());
+        // A client that finds its keyspace retired finds the new one in the registry.
+        retired.iter().chain(&purged).for_each(|hosted| hosted.retire());
+        self.node.publish_generation();
+        self.node.early_messages.deliver(&registry);
+        for shard in purged.iter().flat_map(|hosted| hosted.shards.iter()) {
+            self.executors.release(&shard.inbox);
+            shard.apply.close();
+            shard.group.release_data();
+            let change = ShardChange::Close { group: shard.group.id, done: done.clone() };
+            shard.inbox.complete_while_busy(Event::Shard(change));
+        }
+        purged
+            .iter()
+            .for_each(|hosted| tracing::info!(keyspace = hosted.name, "deleting the data of a keyspace"));
+        is_done
+    }
+
+    /// Gives the shards of new keyspaces to executors, and adds them to `registry`.
+    fn open(&mut self, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>, registry: &mut Registry) {
+        let mut setups: BTreeMap<GroupId, Setup> = BTreeMap::new();
+        let of_groups = groups.iter().map(|opened| &opened.keyspace);
+        for keyspace in of_groups.chain(replicas.iter().map(|opened| &opened.keyspace)) {
+            setups.entry(keyspace.id).or_insert_with(|| self.place(keyspace));
+        }
+        let groups = groups.into_iter().map(|opened| self.with_machine(&setups[&opened.keyspace.id], opened));
+        let replicas =
+            replicas.into_iter().map(|opened| self.with_replica(&setups[&opened.keyspace.id], opened));
+        for (shard, handle) in groups.chain(replicas) {
+            let handle = Arc::new(handle);
+            registry.shards.insert(shard.id(), handle.clone());
+            self.node.opening.hold().insert(shard.id(), handle.clone());
+            handle.inbox.complete_while_busy(Event::Shard(ShardChange::Open(shard)));
+        }
+        let config = &self.node.config;
+        for (id, setup) in setups {
+            let keyspace = setup.declaration.load();
+            let shards = setup.inboxes.keys().map(|group| registry.shards[group].clone()).collect();
+            let (timeout, meter) = (config.timing.request_timeout(), config.memory_meter.clone());
+            let routing =
+                Routing::new(keyspace.shard_map(), timeout, self.node.shared.waiters.first(), meter);
+            registry.keyspaces.insert(id, Arc::new(Hosted::new(&keyspace, false, shards, Arc::new(routing))));
+        }
+    }
+
+    fn place(&mut self, keyspace: &Keyspace) -> Setup {
+        let (mut inboxes, mut runners) = (BTreeMap::new(), BTreeMap::new());
+        for group in keyspace.shards() {
+            let (inbox, runner) = self.executors.place(keyspace);
+            inboxes.insert(group, inbox);
+            runners.insert(group, runner);
+        }
+        Setup {
+            declaration: Arc::new(ArcSwap::from_pointee(keyspace.clone())),
+            inboxes: Arc::new(inboxes),
+            runners,
+        }
+    }
+
+    /// Connects the state machine of a Raft group with the node.
+    fn with_machine(&self, setup: &Setup, opened: OpenedGroup) -> (Shard, ShardHandle) {
+        let OpenedGroup { group, mut machine, .. } = opened;
+        let HandleInner { config, clock, shared, .. } = &*self.node;
+        let (id, inbox) = (group.id(), setup.inboxes[&group.id()].clone());
+        let running = SharedMachine::new(id, self.pool.clone());
+        match &mut machine {
+            Machine::Keys(machine) => {
+                machine.set_maintenance(&config.maintenance);
+                machine.set_first_request(shared.waiters.first());
+            }
+            Machine::Redis(machine) => {
+                machine.set_up(shared.pubsub.clone(), config.memory_meter.clone());
+                let (jobs, steps_max) =
+                    (running.jobs.clone(), config.script_instructions_max.unwrap_or(STEPS_MAX));
+                let supervisor = BusyLeader::new(id, jobs, inbox.clone(), *clock, shared.clone(), steps_max);
+                machine.set_supervisor(Arc::new(supervisor));
+            }
+        }
+        let state = Arc::new(GroupShared::new(group.status(), setup.declaration.clone(), &machine));
+        let guard = self
+            .crash_recovery
+            .guard(id, group.raft().last_index().0.saturating_sub(group.raft().applied().0));
+        running.start(Applier {
+            hosted: Some(HostedMachine { machine, guard, group: state.clone() }),
+            inbox: inbox.clone(),
+            clock: *clock,
+            inboxes: setup.inboxes.clone(),
+            shared: shared.clone(),
+            members_changed: self.members_changed.clone(),
+            effects: Vec::new(),
+            inline_runs: InlineRuns::default(),
+            wakes_at: Time::default(),
+        });
+        let apply = ApplySender::new(running, setup.runners[&id].as_ref());
+        (Shard::Raft(Box::new(group)), ShardHandle { group: state, inbox, apply })
+    }
+
+    /// A replica without a leader executes commands on its executor, so it has no state machine.
+    fn with_replica(
+        &self,
+        setup: &Setup,
+        OpenedReplica { mut replica, .. }: OpenedReplica,
+    ) -> (Shard, ShardHandle) {
+        replica.set_up(self.node.shared.pubsub.clone(), self.node.config.memory_meter.clone());
+        let group = Arc::new(GroupShared::of_replica(&replica, setup.declaration.clone()));
+        let apply = ApplySender::new(SharedMachine::new(group.id, self.pool.clone()), None);
+        apply.close();
+        let inbox = setup.inboxes[&group.id].clone();
+        (Shard::Leaderless(Box::new(replica)), ShardHandle { group, inbox, apply })
+    }
+}
+
+/// Passes a new declaration to the shards. Requests that arrive later are behind it in all queues.
+fn declare(hosted: &Hosted, keyspace: Keyspace, done: &Done) {
+    let keyspace = Arc::new(keyspace);
+    let mut executors: Vec<&Inbox> = Vec::new();
+    for shard in hosted.shards.iter() {
+        shard.apply.send(ApplyJob::new(MachineInput::Declare(keyspace.clone())));
+        if !executors.iter().any(|inbox| inbox.is(&shard.inbox)) {
+            executors.push(&shard.inbox);
+            let change = ShardChange::Declare { keyspace: keyspace.clone(), done: done.clone() };
+            shard.inbox.complete_while_busy(Event::Shard(change));
+        }
+    }
+    hosted.set_read_only(keyspace.read_only || keyspace.name != hosted.name);
+    hosted.shards[0].group.declaration.store(keyspace);
+}
+
+/// Replaces the keyspaces that begin to serve or have another name. Returns those that must be retired.
+fn rename(registry: &mut Registry) -> Vec<Arc<Hosted>> {
+    let serving: BTreeMap<GroupId, &Keyspace> =
+        registry.declarations.iter().map(|one| (one.id, one)).collect();
+    let mut retired = Vec::new();
+    for (id, hosted) in &mut registry.keyspaces {
+        match serving.get(id) {
+            Some(keyspace) if hosted.is_retired() || hosted.name != keyspace.name => {
+                let renamed = Hosted::new(keyspace, true, hosted.shards.clone(), hosted.routing.clone());
+                retired.push(std::mem::replace(hosted, Arc::new(renamed)));
+            }
+            Some(_) => {}
+            None => retired.push(hosted.clone()),
+        }
+    }
+    retired
+}

@@ -1,0 +1,94 @@
+//! The declarations in the catalog of the cluster.
+
+use super::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
+use quorate_membership::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
+use quorate_types::{GroupId, NodeId};
+use std::collections::BTreeMap;
+
+/// A keyspace that the catalog lists, but that serves no clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Hidden {
+    pub keyspace: Keyspace,
+    /// Never [`KeyspaceState::Serving`].
+    pub state: KeyspaceState,
+}
+
+/// The catalog has a declaration that this release cannot read.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("this release cannot read the declaration {declaration} in the catalog: start a newer release")]
+pub struct UnreadableCatalog {
+    declaration: String,
+}
+
+impl Keyspace {
+    pub(super) fn entry(&self, state: KeyspaceState, awaited_version: u64) -> (GroupId, CatalogEntry) {
+        let entry = CatalogEntry {
+            declaration: serde_json::to_string(self).expect("a declaration has only names and numbers"),
+            state,
+            shards: self.shard_count(),
+            has_leader: self.level.has_leader(),
+            replication_factor: self.replicas,
+            awaited_version,
+        };
+        (self.id, entry)
+    }
+}
+
+impl Declarations {
+    /// The declarations in `catalog`. Before a cluster has one, there is only the default keyspace.
+    ///
+    /// # Errors
+    /// [`UnreadableCatalog`].
+    pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
+        let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
+        declared.last_id = declared.last_id.max(catalog.last_id);
+        for (id, CatalogEntry { declaration, state, .. }) in &catalog.keyspaces {
+            let unreadable = |_| UnreadableCatalog { declaration: declaration.clone() };
+            let keyspace = Keyspace { id: *id, ..serde_json::from_str(declaration).map_err(unreadable)? };
+            match *state {
+                KeyspaceState::Serving => drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace)),
+                state => declared.hidden.push(Hidden { keyspace, state }),
+            }
+        }
+        Ok(declared)
+    }
+
+    /// The version of the catalog that these come from; 0 if they come from a file, or if there is no catalog yet.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The keyspaces that are being created or were dropped, oldest first.
+    #[must_use]
+    pub fn hidden(&self) -> &[Hidden] {
+        &self.hidden
+    }
+
+    /// The keyspaces whose shards run on the nodes: also those that are being created, and those that were dropped but
+    /// still have their data.
+    pub fn hosted(&self) -> impl Iterator<Item = &Keyspace> {
+        let hidden = self.hidden.iter().filter(|hidden| hidden.state != KeyspaceState::Purged);
+        self.iter().chain(hidden.map(|hidden| &hidden.keyspace))
+    }
+
+    /// The first keyspaces of a cluster. `self` has those of a backup, if any. `file` adds others, and can change their
+    /// settings. Also returns the names in `file` that contradict the backup, and are ignored.
+    #[must_use]
+    pub fn seed(&self, file: &Declarations, first_candidate: NodeId) -> (CatalogChange, Vec<String>) {
+        let (mut all, mut ignored) = (self.clone(), Vec::new());
+        let mut declared: Vec<&Keyspace> = file.iter().collect();
+        declared.sort_by_key(|keyspace| keyspace.id);
+        for keyspace in declared {
+            let is_valid = match all.keyspaces.get_mut(&keyspace.name) {
+                // A file that says nothing about the default keyspace has it, too.
+                Some(_) if *keyspace == Keyspace::plain(DEFAULT_KEYSPACE, Data::Keys) => true,
+                Some(was) => keyspace.replacing(was).map(|now| *was = now).is_ok(),
+                None => all.add(keyspace.clone()).is_ok(),
+            };
+            ignored.extend((!is_valid).then(|| keyspace.name.clone()));
+        }
+        let keyspaces: BTreeMap<_, _> = all.iter().map(|one| one.entry(KeyspaceState::Serving, 0)).collect();
+        (CatalogChange { version: self.version, keyspaces, first_candidate }, ignored)
+    }
+}

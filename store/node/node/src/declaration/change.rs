@@ -1,0 +1,261 @@
+//! Changes of the catalog: whether they are allowed, and whose confirmation they need.
+//!
+//! **Problem:** nodes learn of a change at different times. Until then, a node serves the old level, and sends the
+//! requests for a name or a database number to the old keyspace.
+//!
+//! **Idea:** a change that clients will rely on is complete only when all members have confirmed it. A name or number
+//! gets another keyspace only after all members have stopped accepting writes for it.
+
+use super::{DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Strength, UnreadableCatalog};
+use quorate_membership::{CatalogChange, CatalogEntry, KeyspaceState, Members};
+use quorate_types::{GroupId, NodeId, bug};
+
+/// A change of one keyspace, or of two. Times are Unix times in seconds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// Adds a keyspace. If it takes a database number from the keyspace that has all others, it is only reserved until
+    /// `until_s`: the proposer must see that the database is empty, and then [activate](Change::Activate) it.
+    Create { keyspace: Keyspace, until_s: u64 },
+    /// A reserved keyspace begins to serve.
+    Activate { id: GroupId },
+    /// Replaces the declaration of the keyspace with this name.
+    Alter { keyspace: Keyspace },
+    /// The keyspace stops serving, and keeps its data until `until_s`.
+    Drop { name: String, until_s: u64 },
+    /// The newest dropped keyspace with this name serves again.
+    Undrop { name: String },
+    /// Deletes the data of a keyspace that is reserved or dropped.
+    Purge { id: GroupId },
+    /// Exchanges the names of two keyspaces with etcd keys. `name` must be read-only on all members. Both are
+    /// read-only afterwards, so no write is lost while the members learn of it.
+    Swap { name: String, other: String },
+}
+
+/// A change that is allowed in one version of the catalog.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlannedChange {
+    /// `None` if the catalog is already as wanted.
+    pub change: Option<CatalogChange>,
+    /// The keyspace that has the name afterwards.
+    pub id: GroupId,
+}
+
+/// Why a change is refused. The catalog stays as it was.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ChangeRefusal {
+    #[error(transparent)]
+    Invalid(#[from] DeclarationError),
+    #[error(transparent)]
+    Unreadable(#[from] UnreadableCatalog),
+    #[error("there is no keyspace {name:?}: `quorate keyspace list` shows all keyspaces")]
+    NotFound { name: String },
+    #[error(
+        "keyspace {name:?} exists with other settings: change it with `quorate keyspace alter`, or use another name"
+    )]
+    Exists { name: String },
+    #[error("keyspace {name:?} is being created: try again in a moment")]
+    BeingCreated { name: String },
+    #[error("no dropped keyspace {name:?} has its data any more: restore it from a backup")]
+    NotDropped { name: String },
+    #[error(
+        "keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be dropped or swapped"
+    )]
+    Default,
+    #[error(
+        "the keyspace was changed by someone else meanwhile: look at `quorate keyspace list`, and try again"
+    )]
+    Overtaken,
+    #[error(
+        "{} may still accept writes for keyspace {name:?}: start or reconnect them, or remove them with `quorate member \
+         remove`, and try again",
+        members.join(", ")
+    )]
+    Unconfirmed {
+        name: String,
+        /// The names of the members that have not confirmed an earlier change.
+        members: Vec<String>,
+    },
+    #[error("keyspace {name:?} accepts writes: make it read-only before it is swapped")]
+    Writable { name: String },
+    #[error("keyspaces {name:?} and {other:?} cannot be swapped: they must be two keyspaces with etcd keys")]
+    Unlike { name: String, other: String },
+}
+
+impl Change {
+    /// The entries that make this change to the catalog in `list`. `first_candidate` should lead new groups.
+    ///
+    /// # Errors
+    /// [`ChangeRefusal`].
+    pub fn plan(&self, list: &Members, first_candidate: NodeId) -> Result<PlannedChange, ChangeRefusal> {
+        let planner = Planner { list, declared: Declarations::of_catalog(&list.catalog)? };
+        let entries = match self {
+            Change::Create { keyspace, until_s } => vec![planner.create(keyspace, *until_s)?],
+            Change::Activate { id } => vec![planner.activate(*id)?],
+            Change::Alter { keyspace } => vec![planner.alter(keyspace)?],
+            Change::Drop { name, until_s } => {
+                let state = KeyspaceState::Dropped { until_s: *until_s };
+                vec![planner.removable(name)?.entry(state, planner.next_version())]
+            }
+            Change::Undrop { name } => vec![planner.undrop(name)?],
+            Change::Purge { id } => vec![planner.purge(*id)?],
+            Change::Swap { name, other } => planner.swap(name, other)?.into(),
+        };
+        let (id, version) = (entries[0].0, list.catalog.version);
+        let is_news = entries.iter().any(|(id, entry)| list.catalog.keyspaces.get(id) != Some(entry));
+        let keyspaces = entries.into_iter().collect();
+        Ok(PlannedChange {
+            change: is_news.then_some(CatalogChange { version, keyspaces, first_candidate }),
+            id,
+        })
+    }
+
+    /// The change that is due at `unix_s` because a keyspace has been reserved or dropped for long enough.
+    #[must_use]
+    pub fn due(list: &Members, unix_s: u64) -> Option<Change> {
+        let is_over = |entry: &CatalogEntry| match entry.state {
+            KeyspaceState::Creating { until_s } | KeyspaceState::Dropped { until_s } => until_s <= unix_s,
+            KeyspaceState::Serving | KeyspaceState::Purged => false,
+        };
+        list.catalog
+            .keyspaces
+            .iter()
+            .find(|(_, entry)| is_over(entry))
+            .map(|(id, _)| Change::Purge { id: *id })
+    }
+}
+
+/// The names of the members without whose confirmation the last change of keyspace `id` is not complete.
+#[must_use]
+pub fn awaited_members(list: &Members, id: GroupId) -> Vec<String> {
+    let version = list.catalog.keyspaces.get(&id).map_or(0, |entry| entry.awaited_version);
+    list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect()
+}
+
+type Entry = (GroupId, CatalogEntry);
+
+struct Planner<'a> {
+    list: &'a Members,
+    declared: Declarations,
+}
+
+impl Planner<'_> {
+    fn next_version(&self) -> u64 {
+        self.list.catalog.version + 1
+    }
+
+    fn awaited_version(&self, id: GroupId) -> u64 {
+        self.list.catalog.keyspaces.get(&id).map_or(0, |entry| entry.awaited_version)
+    }
+
+    fn serving(&self, name: &str) -> Result<&Keyspace, ChangeRefusal> {
+        self.declared.get(name).ok_or_else(|| ChangeRefusal::NotFound { name: name.to_owned() })
+    }
+
+    fn removable(&self, name: &str) -> Result<&Keyspace, ChangeRefusal> {
+        if name == DEFAULT_KEYSPACE { Err(ChangeRefusal::Default) } else { self.serving(name) }
+    }
+
+    fn check_confirmed(&self, keyspace: &Keyspace) -> Result<(), ChangeRefusal> {
+        match awaited_members(self.list, keyspace.id) {
+            members if members.is_empty() => Ok(()),
+            members => Err(ChangeRefusal::Unconfirmed { name: keyspace.name.clone(), members }),
+        }
+    }
+
+    /// Checks that no member uses the name or the databases of `keyspace` for a keyspace that is hidden.
+    fn check_free(&self, keyspace: &Keyspace) -> Result<(), ChangeRefusal> {
+        for hidden in self.declared.hidden().iter().filter(|hidden| hidden.keyspace.id != keyspace.id) {
+            let other = &hidden.keyspace;
+            let is_same = other.name == keyspace.name || other.shares_databases_with(keyspace);
+            if is_same && matches!(hidden.state, KeyspaceState::Creating { .. }) {
+                return Err(ChangeRefusal::BeingCreated { name: other.name.clone() });
+            } else if is_same || other.other_databases && keyspace.select.is_some() {
+                self.check_confirmed(other)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn create(&self, keyspace: &Keyspace, until_s: u64) -> Result<Entry, ChangeRefusal> {
+        let name = keyspace.name.clone();
+        if let Some(was) = self.declared.get(&name) {
+            // A request can be repeated.
+            let is_same = keyspace.replacing(was).is_ok_and(|now| now == *was);
+            let entry = was.entry(KeyspaceState::Serving, self.awaited_version(was.id));
+            return if is_same { Ok(entry) } else { Err(ChangeRefusal::Exists { name }) };
+        }
+        let holder = self.declared.holder_of_other_databases();
+        let other_databases = keyspace.other_databases || keyspace.may_have_other_databases();
+        let mut declared = self.declared.clone();
+        let keyspace = declared.add(Keyspace { other_databases, ..keyspace.clone() })?.clone();
+        declared.check_size()?;
+        self.check_free(&keyspace)?;
+        Ok(match holder.filter(|_| keyspace.select.is_some()) {
+            Some(holder) => {
+                // Its last change must be complete, because the proposer relies on it.
+                self.check_confirmed(holder)?;
+                keyspace.entry(KeyspaceState::Creating { until_s }, 0)
+            }
+            None => keyspace.entry(KeyspaceState::Serving, 0),
+        })
+    }
+
+    fn hidden(&self, id: GroupId) -> Option<(&Keyspace, KeyspaceState)> {
+        let hidden = self.declared.hidden().iter().find(|hidden| hidden.keyspace.id == id)?;
+        Some((&hidden.keyspace, hidden.state))
+    }
+
+    fn activate(&self, id: GroupId) -> Result<Entry, ChangeRefusal> {
+        let serving = || self.declared.iter().find(|keyspace| keyspace.id == id);
+        let reserved = self.hidden(id).filter(|(_, state)| matches!(state, KeyspaceState::Creating { .. }));
+        let keyspace =
+            reserved.map(|(keyspace, _)| keyspace).or_else(serving).ok_or(ChangeRefusal::Overtaken)?;
+        Ok(keyspace.entry(KeyspaceState::Serving, self.awaited_version(id)))
+    }
+
+    fn alter(&self, keyspace: &Keyspace) -> Result<Entry, ChangeRefusal> {
+        let was = self.serving(&keyspace.name)?;
+        let now = keyspace.replacing(was)?;
+        let mut is_stronger = was.differences(&now).iter().any(|one| one.strength == Strength::Stronger);
+        bug!(StrongerUnawaited, is_stronger = false);
+        if was.read_only && !now.read_only {
+            // After a swap, a member may still read the other keyspace.
+            self.check_confirmed(was)?;
+        }
+        let awaited_version = if is_stronger { self.next_version() } else { self.awaited_version(was.id) };
+        Ok(now.entry(KeyspaceState::Serving, awaited_version))
+    }
+
+    fn undrop(&self, name: &str) -> Result<Entry, ChangeRefusal> {
+        let hidden = self.declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
+        let dropped = hidden.filter(|hidden| matches!(hidden.state, KeyspaceState::Dropped { .. }));
+        let newest = dropped.max_by_key(|hidden| self.awaited_version(hidden.keyspace.id));
+        let keyspace = &newest.ok_or_else(|| ChangeRefusal::NotDropped { name: name.to_owned() })?.keyspace;
+        self.declared.check_conflicts(keyspace)?;
+        self.check_free(keyspace)?;
+        Ok(keyspace.entry(KeyspaceState::Serving, self.awaited_version(keyspace.id)))
+    }
+
+    fn purge(&self, id: GroupId) -> Result<Entry, ChangeRefusal> {
+        let (keyspace, _) = self.hidden(id).ok_or(ChangeRefusal::Overtaken)?;
+        Ok(keyspace.entry(KeyspaceState::Purged, self.awaited_version(id)))
+    }
+
+    fn swap(&self, name: &str, other: &str) -> Result<[Entry; 2], ChangeRefusal> {
+        let (old, new) = (self.removable(name)?, self.removable(other)?);
+        if old.data != Data::Keys || new.data != Data::Keys || old.id == new.id {
+            return Err(ChangeRefusal::Unlike { name: name.to_owned(), other: other.to_owned() });
+        } else if !old.read_only {
+            return Err(ChangeRefusal::Writable { name: name.to_owned() });
+        }
+        self.check_confirmed(old)?;
+        let renamed = |keyspace: &Keyspace, name: &str| {
+            let renamed = Keyspace { name: name.to_owned(), read_only: true, ..keyspace.clone() };
+            renamed.entry(KeyspaceState::Serving, self.next_version())
+        };
+        Ok([renamed(new, name), renamed(old, other)])
+    }
+}
+
+#[cfg(test)]
+mod tests;

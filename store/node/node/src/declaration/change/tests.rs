@@ -1,0 +1,136 @@
+use super::{Change, awaited_members};
+use crate::declaration::{Data, Declarations, Keyspace};
+use quorate_membership::{Member, MemberCommand, Members};
+use quorate_types::{GroupId, NodeId};
+
+/// A cluster of two, in which `n2` confirms only when it is told to.
+struct Cluster(Members);
+
+impl Cluster {
+    fn new() -> Cluster {
+        let members =
+            [1, 2].map(|id| Member::new(NodeId(id), &format!("n{id}"), &format!("h{id}:1"))).to_vec();
+        let file = Declarations::default().with_redis().unwrap();
+        let (keyspaces, _) = Declarations::default().seed(&file, NodeId(1));
+        Cluster(
+            Members::default()
+                .apply(&MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces })
+                .unwrap(),
+        )
+    }
+
+    fn change(&mut self, change: &Change) -> Result<GroupId, String> {
+        let planned = change.plan(&self.0, NodeId(1)).map_err(|refusal| refusal.to_string())?;
+        if let Some(change) = planned.change {
+            self.0 = self.0.apply(&MemberCommand::Keyspaces(change)).unwrap();
+        }
+        self.confirm(1);
+        Ok(planned.id)
+    }
+
+    fn confirm(&mut self, id: u64) {
+        self.0 = self
+            .0
+            .apply(&MemberCommand::Confirm { id: NodeId(id), version: self.0.catalog.version })
+            .unwrap();
+    }
+
+    fn refuses(&mut self, change: &Change, expect: &str) {
+        let before = self.0.clone();
+        let error = self.change(change).unwrap_err();
+        assert!(error.contains(expect) && self.0 == before, "{error}");
+    }
+
+    fn selected(&self, number: u16) -> Option<(String, GroupId)> {
+        let declared = Declarations::of_catalog(&self.0.catalog).unwrap();
+        declared.selected(number).map(|keyspace| (keyspace.name.clone(), keyspace.id))
+    }
+}
+
+fn redis(name: &str, level: &str, more: &str) -> Keyspace {
+    toml::from_str(&format!("name = {name:?}\nlevel = {level:?}\ndata = \"redis\"\n{more}")).unwrap()
+}
+
+fn create(keyspace: Keyspace) -> Change {
+    Change::Create { keyspace, until_s: 60 }
+}
+
+fn drop(name: &str) -> Change {
+    Change::Drop { name: name.to_owned(), until_s: 100 }
+}
+
+#[test]
+fn a_database_number_is_reserved_before_it_changes_hands() {
+    let mut cluster = Cluster::new();
+    let carts = || create(redis("carts", "causal", "select = 2"));
+    let id = cluster.change(&carts()).unwrap();
+    assert_eq!((cluster.selected(2), cluster.selected(3).unwrap().0), (None, "redis".to_owned()));
+    cluster.refuses(&create(redis("other", "causal", "select = 2")), "being created");
+    assert_eq!([59, 60].map(|now| Change::due(&cluster.0, now)), [None, Some(Change::Purge { id })]);
+    cluster.change(&Change::Activate { id }).unwrap();
+    assert_eq!(cluster.selected(2), Some(("carts".to_owned(), id)));
+    assert_eq!(cluster.change(&carts()), Ok(id), "a request can be repeated");
+    cluster.refuses(&create(redis("carts", "eventual", "select = 2")), "exists with other settings");
+    cluster.refuses(&create(redis("other", "causal", "select = 2")), "same `select` number");
+    cluster.refuses(&create(redis("other", "causal", "reads = 2")), "only for eventual");
+    cluster.refuses(&Change::Purge { id }, "someone else");
+    cluster.refuses(&create(redis("team", "linearizable", "")), "same `select` number");
+}
+
+#[test]
+fn only_a_stronger_guarantee_waits_for_all_members() {
+    let mut cluster = Cluster::new();
+    let mut check = |level, more, expect: &[&str]| {
+        cluster.confirm(2);
+        for _ in 0..2 {
+            let id = cluster.change(&Change::Alter { keyspace: redis("redis", level, more) }).unwrap();
+            assert_eq!(awaited_members(&cluster.0, id), expect, "{level} {more}");
+        }
+    };
+    check("sequential", "", &[]);
+    check("sequential", "max_staleness_ms = 500", &["n2"]);
+    check("sequential", "max_staleness_ms = 900\ndurability = \"memory\"", &[]);
+    check("linearizable", "durability = \"memory\"", &["n2"]);
+    check("linearizable", "maxmemory = 5\neviction = \"allkeys-lru\"", &["n2"]);
+    check("linearizable", "maxmemory = 5", &["n2"]);
+    check("linearizable", "leader_region = \"eu\"", &[]);
+    for (level, more, setting) in [("causal", "", "level"), ("linearizable", "shards = 2", "shards")] {
+        cluster.refuses(&Change::Alter { keyspace: redis("redis", level, more) }, &format!("`{setting}`"));
+    }
+}
+
+#[test]
+fn a_dropped_name_is_free_when_no_member_serves_it() {
+    let mut cluster = Cluster::new();
+    let team = || create(Keyspace::plain("team", Data::Keys));
+    let undrop = Change::Undrop { name: "team".to_owned() };
+    let first = cluster.change(&team()).unwrap();
+    cluster.refuses(&drop("default"), "cannot be dropped");
+    cluster.change(&drop("team")).unwrap();
+    assert_eq!(cluster.change(&undrop), Ok(first));
+    cluster.change(&drop("team")).unwrap();
+    cluster.change(&Change::due(&cluster.0, 100).unwrap()).unwrap();
+    cluster.refuses(&undrop, "has its data any more");
+    cluster.refuses(&team(), "n2 may still accept writes");
+    cluster.confirm(2);
+    assert!(cluster.change(&team()).unwrap() > first);
+}
+
+#[test]
+fn a_swap_accepts_no_write_until_all_members_know_it() {
+    let mut cluster = Cluster::new();
+    let [_, new] =
+        ["old", "new"].map(|name| cluster.change(&create(Keyspace::plain(name, Data::Keys))).unwrap());
+    let alter =
+        |read_only| Change::Alter { keyspace: Keyspace { read_only, ..Keyspace::plain("old", Data::Keys) } };
+    let swap = |name: &str| Change::Swap { name: name.to_owned(), other: "new".to_owned() };
+    cluster.refuses(&swap("redis"), "with etcd keys");
+    cluster.refuses(&swap("old"), "accepts writes");
+    cluster.change(&alter(true)).unwrap();
+    cluster.refuses(&swap("old"), "n2 may still");
+    cluster.confirm(2);
+    assert_eq!(cluster.change(&swap("old")), Ok(new));
+    cluster.refuses(&alter(false), "n2 may still");
+    cluster.confirm(2);
+    assert_eq!(cluster.change(&alter(false)), Ok(new));
+}

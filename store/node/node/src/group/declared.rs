@@ -1,0 +1,41 @@
+//! The settings of a group that its keyspace declares.
+
+use crate::declaration::{Durability, Keyspace};
+use crate::group::Group;
+use crate::group::unsynced::Unsynced;
+use quorate_consensus::raft::Role;
+use quorate_membership::{HandoverTurns, PreferredLeader};
+use quorate_types::Time;
+
+impl Group {
+    /// Sets the first declaration. All groups of a node share the `turns`.
+    ///
+    /// With [`Durability::Memory`], the core must be informed after a crash that entries
+    /// [may be lost](quorate_consensus::raft::Restored::complete_since).
+    pub fn set_up(&mut self, keyspace: &Keyspace, turns: HandoverTurns) {
+        self.turns = turns;
+        self.unsynced = (keyspace.durability == Durability::Memory).then(Unsynced::default);
+        self.preferred_leader = self.preference(keyspace);
+    }
+
+    /// The keyspace has another declaration. The group needs the list of members again.
+    pub(crate) fn declare(&mut self, now: Time, keyspace: &Keyspace) {
+        self.unsynced = match keyspace.durability {
+            Durability::Memory => self.unsynced.take().or_else(|| Some(Unsynced::after_other_writes())),
+            Durability::Disk => None,
+        };
+        if self.preferred_leader.as_ref().and_then(PreferredLeader::region)
+            != keyspace.leader_region.as_deref()
+        {
+            self.preferred_leader = self.preference(keyspace);
+            let leads = self.raft.role() == Role::Leader;
+            self.preferred_leader.iter_mut().for_each(|preferred| preferred.on_new_leader(now, leads));
+        }
+    }
+
+    fn preference(&self, keyspace: &Keyspace) -> Option<PreferredLeader> {
+        let shard = keyspace.is_sharded().then(|| (self.id.0 - keyspace.id.0) as usize);
+        let region = keyspace.leader_region.clone();
+        (shard.is_some() || region.is_some()).then(|| PreferredLeader::new(region, shard, self.turns.clone()))
+    }
+}

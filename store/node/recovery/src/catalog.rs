@@ -1,0 +1,176 @@
+//! Puts each version of the catalog in force on this node.
+//!
+//! The caller repeats four steps, one version at a time:
+//! 1. [`CatalogFollower::follow`] makes the catalog durable, and opens new keyspaces.
+//! 2. The caller runs these, passes changed declarations to their shards, stops the shards of purged keyspaces, and
+//!    lets the log forget them. Clients get the new declarations from here on.
+//! 3. The caller waits until the log has synced all earlier writes. Some may have been acknowledged from memory.
+//! 4. [`CatalogFollower::finish`] deletes tables. Then the caller proposes [`CatalogFollower::confirmation`].
+
+use crate::error::OpenError;
+use crate::log::Log;
+use crate::opened::{OpenedGroup, OpenedReplica};
+use crate::opener::{Opener, Shards};
+use quorate_membership::{MemberCommand, Members};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Durability, Keyspace};
+use quorate_storage::{DataDirError, Disk, DiskError, Gaps};
+use quorate_table::Persist;
+use quorate_types::{GroupId, NodeId, Time, bug};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Opens, changes and closes the keyspaces of a running node.
+pub struct CatalogFollower {
+    opener: Opener,
+    /// `None` for a node in memory.
+    dir: Option<(Arc<dyn Disk>, PathBuf)>,
+    /// The record in the directory; `None` until this run has written it.
+    gaps: Option<Gaps>,
+    declarations: Arc<Declarations>,
+    /// The list that `declarations` come from.
+    list: Arc<Members>,
+    in_force: u64,
+}
+
+/// The differences between two versions of the catalog.
+pub struct CatalogUpdate {
+    pub declarations: Arc<Declarations>,
+    /// The shards of new keyspaces, by keyspace and in order.
+    pub groups: Vec<OpenedGroup>,
+    pub replicas: Vec<OpenedReplica>,
+    /// The new declarations of keyspaces that run already.
+    pub altered: Vec<Keyspace>,
+    /// The keyspaces whose data is to be deleted.
+    pub purged: Vec<Keyspace>,
+}
+
+impl CatalogFollower {
+    pub(crate) fn start(
+        opener: Opener,
+        dir: Option<(Arc<dyn Disk>, PathBuf)>,
+        declarations: Declarations,
+        list: Arc<Members>,
+    ) -> Result<CatalogFollower, OpenError> {
+        let declarations = Arc::new(declarations);
+        let mut follower = CatalogFollower { opener, dir, gaps: None, declarations, list, in_force: 0 };
+        follower.finish()?;
+        Ok(follower)
+    }
+
+    /// The declarations of the keyspaces that were opened.
+    #[must_use]
+    pub fn declarations(&self) -> &Arc<Declarations> {
+        &self.declarations
+    }
+
+    /// Begins to put the catalog of `list` in force. `default_tables` contain that list. Returns `None` if there is
+    /// nothing to do. For `now` and `seed`, see [`open`](crate::open).
+    ///
+    /// # Errors
+    /// [`OpenError`], for example on a full disk. The old catalog stays in force, and the call can be repeated.
+    pub fn follow(
+        &mut self,
+        list: &Arc<Members>,
+        default_tables: &dyn Persist,
+        mut now: impl FnMut() -> Time,
+        mut seed: impl FnMut() -> u64,
+    ) -> Result<Option<CatalogUpdate>, OpenError> {
+        // A purged keyspace leaves the catalog without a new version. That frees its database number.
+        let is_news = list.catalog.version > self.declarations.version()
+            || list.catalog.version == self.declarations.version()
+                && list.catalog.keyspaces.len() < self.list.catalog.keyspaces.len();
+        if !is_news || !list.is_followed_by(self.opener.plan.me) {
+            return Ok(None);
+        }
+        let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);
+        let mut is_synced = true;
+        bug!(CatalogUnsynced, is_synced = false);
+        let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };
+        if is_synced {
+            default_tables.persist().map_err(failed)?;
+        }
+        let mut before: BTreeMap<GroupId, &Keyspace> =
+            self.declarations.hosted().map(|was| (was.id, was)).collect();
+        let (mut shards, mut altered) = (Shards::default(), Vec::new());
+        for keyspace in declarations.hosted() {
+            match before.remove(&keyspace.id) {
+                Some(was) => altered.extend((was != keyspace).then(|| keyspace.clone())),
+                // It has never run here, so it has no log to continue.
+                None => self.opener.open(keyspace, &mut Log::Memory, &mut shards, &mut now, &mut seed)?,
+            }
+        }
+        let purged = before.into_values().cloned().collect();
+        for group in in_memory(&declarations) {
+            bug!(MemoryUnrecorded, break);
+            self.opener.logs.entry(group).or_default().is_in_memory = true;
+        }
+        self.record(false, &declarations)?;
+        (self.declarations, self.list) = (declarations.clone(), list.clone());
+        let Shards { groups, replicas } = shards;
+        Ok(Some(CatalogUpdate { declarations, groups, replicas, altered, purged }))
+    }
+
+    /// The shards follow the last update, and the log has synced what they wrote before it.
+    ///
+    /// # Errors
+    /// [`OpenError`]. The version is not in force yet, and the call can be repeated.
+    pub fn finish(&mut self) -> Result<(), OpenError> {
+        let (catalog, in_memory) = (&self.list.catalog, in_memory(&self.declarations).collect::<Vec<_>>());
+        self.opener.logs.retain(|group, gap| {
+            gap.is_in_memory &= in_memory.contains(group);
+            !catalog.is_purged(*group) && *gap != quorate_storage::Gap::default()
+        });
+        let is_purged = |space: &str| space.parse().is_ok_and(|id| catalog.is_purged(GroupId(id)));
+        let failed = |source| OpenError::Tables { keyspace: "that was purged".to_owned(), source };
+        self.opener.engine.remove(&is_purged).map_err(failed)?;
+        self.record(false, &self.declarations.clone())?;
+        self.in_force = self.declarations.version();
+        Ok(())
+    }
+
+    /// The version of the catalog at the last successful [`CatalogFollower::finish`], or at the start.
+    #[must_use]
+    pub fn in_force(&self) -> u64 {
+        self.in_force
+    }
+
+    /// The command that node `me` must propose, until `list` shows that the version `in_force` is in force there.
+    #[must_use]
+    pub fn confirmation(list: &Members, me: NodeId, in_force: u64) -> Option<MemberCommand> {
+        list.unconfirmed(in_force)
+            .any(|id| id == me)
+            .then_some(MemberCommand::Confirm { id: me, version: in_force })
+    }
+
+    /// Records that the node shut down cleanly: everything that it has acknowledged is on disk.
+    ///
+    /// # Errors
+    /// [`OpenError::DataDir`]; the next run may assume that this one has crashed.
+    pub fn end(mut self) -> Result<(), OpenError> {
+        self.record(true, &self.declarations.clone())
+    }
+
+    fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<(), OpenError> {
+        let gaps = Gaps { ended, logs: self.opener.logs.clone() };
+        if let Some((disk, dir)) = self.dir.as_ref().filter(|_| self.gaps.as_ref() != Some(&gaps)) {
+            // After an error, the directory may have either record.
+            self.gaps = None;
+            // A node must start on a full disk, unless a crash could go unnoticed.
+            let is_needed = !gaps.logs.is_empty() || declarations.hosted().any(|one| !one.level.has_leader());
+            match gaps.write(disk.as_ref(), dir) {
+                Ok(()) => self.gaps = Some(gaps),
+                Err(DiskError::Full { .. }) if !is_needed => {}
+                Err(error) => return Err(DataDirError::from(error).into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The Raft groups that acknowledge entries from memory.
+fn in_memory(declarations: &Declarations) -> impl Iterator<Item = GroupId> {
+    let is_in_memory =
+        |keyspace: &&Keyspace| keyspace.level.has_leader() && keyspace.durability == Durability::Memory;
+    declarations.hosted().filter(is_in_memory).flat_map(Keyspace::shards)
+}

@@ -1,0 +1,280 @@
+//! Opens the shards of a keyspace from their tables and their log.
+
+use crate::error::OpenError;
+use crate::log::Log;
+use crate::opened::{OpenedGroup, OpenedReplica};
+use crate::plan::Plan;
+use crate::shard_tables::{self, Shard};
+use quorate_consensus::raft::{
+    CompactedTerms, Configuration, HardState, LogWrite, Raft, Restored, SnapshotMeta,
+};
+use quorate_kv::Kv;
+use quorate_kv::watch::WatchHub;
+use quorate_membership::HandoverTurns;
+use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Data, Durability, Keyspace};
+use quorate_node::{
+    EntryId, Group, KeysMachine, LocalReads, Machine, RecoveredLog, RecoveredReplica, RedisMachine,
+    RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TablesBehindLog,
+};
+use quorate_storage::{Gap, Gaps, Recovered, RecoveredGroup};
+use quorate_table::{Engine, Tables};
+use quorate_types::{GroupId, LogIndex, Rng, Term, Time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub(crate) struct Shards {
+    pub(crate) groups: Vec<OpenedGroup>,
+    pub(crate) replicas: Vec<OpenedReplica>,
+}
+
+/// All shards share one log, which is known to be complete. So a shard without a log has never synced a write.
+pub(crate) struct Opener {
+    pub(crate) plan: Plan,
+    pub(crate) engine: Arc<dyn Engine>,
+    /// The logs of the shards that are not open yet.
+    recovered: BTreeMap<GroupId, RecoveredGroup>,
+    compacted_terms: BTreeMap<GroupId, CompactedTerms>,
+    /// What the last run has recorded about logs that are acknowledged before they are synced.
+    gaps: Gaps,
+    /// What this run must record about them.
+    pub(crate) logs: BTreeMap<GroupId, Gap>,
+    pub(crate) turns: HandoverTurns,
+}
+
+impl Opener {
+    pub(crate) fn new(plan: Plan, engine: Arc<dyn Engine>, recovered: Recovered, gaps: Gaps) -> Opener {
+        let Recovered { groups: recovered, compacted_terms, .. } = recovered;
+        Opener {
+            plan,
+            engine,
+            recovered,
+            compacted_terms,
+            gaps,
+            logs: BTreeMap::new(),
+            turns: HandoverTurns::default(),
+        }
+    }
+
+    pub(crate) fn unopened_logs(&self) -> impl Iterator<Item = GroupId> {
+        self.recovered.keys().copied()
+    }
+
+    /// Adds the shards of `keyspace` to `shards`. What they append to `log` must be durable before they run.
+    pub(crate) fn open(
+        &mut self,
+        keyspace: &Keyspace,
+        log: &mut Log,
+        shards: &mut Shards,
+        now: &mut impl FnMut() -> Time,
+        seed: &mut impl FnMut() -> u64,
+    ) -> Result<(), OpenError> {
+        self.plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.on_open(keyspace));
+        if keyspace.level.has_leader() {
+            for shard in shard_tables::of_groups(&self.engine, keyspace)? {
+                shards.groups.push(self.group(keyspace, shard, log, now, seed())?);
+            }
+        } else {
+            for shard in keyspace.shards().into_iter().zip(shard_tables::of_replicas(&self.engine, keyspace)?)
+            {
+                shards.replicas.push(self.replica(keyspace, shard, log, now, seed())?);
+            }
+        }
+        Ok(())
+    }
+
+    fn replica(
+        &mut self,
+        keyspace: &Keyspace,
+        (id, tables): (GroupId, Box<dyn Tables>),
+        log: &mut Log,
+        now: &mut impl FnMut() -> Time,
+        seed: u64,
+    ) -> Result<OpenedReplica, OpenError> {
+        let name = || keyspace.name.clone();
+        let failed = |source| OpenError::Tables { keyspace: name(), source };
+        let stored = Replica::secure_rows(&*tables).map_err(failed)?;
+        let RecoveredGroup { snapshot, entries, .. } = self.recovered.remove(&id).unwrap_or_default();
+        if stored < snapshot.index {
+            let source = TablesBehindLog { applied: stored, start: snapshot.index };
+            return Err(OpenError::TablesBehindLog { keyspace: name(), source });
+        }
+        if stored > entries.last().map_or(snapshot.index, |entry| entry.index) {
+            // The rows contain entries that the log has lost in a crash. The log continues after them.
+            reset(log, id, SnapshotMeta { index: stored, ..SnapshotMeta::default() })?;
+        }
+        tracing::debug!(keyspace = keyspace.name, shard = %id, entries = entries.len(), "opened");
+        let mut protocol = keyspace.protocol(&self.plan.leaderless);
+        protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards
+        let options = ReplicaOptions { id, level: keyspace.level.name(), databases: DATABASES_MAX, protocol };
+        let (may_lack_entries, min_incarnation) = (!self.gaps.ended, self.plan.min_incarnation);
+        let replayed = entries.iter().filter(|entry| entry.index > stored).count();
+        let guard = self.plan.crash_recovery.guard(id, replayed as u64);
+        let recovered = RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, guard };
+        let replica = Replica::open(options, recovered, now(), seed).map_err(failed)?;
+        Ok(OpenedReplica { keyspace: keyspace.clone(), replica })
+    }
+
+    fn group(
+        &mut self,
+        keyspace: &Keyspace,
+        shard: Shard,
+        log: &mut Log,
+        now: &mut impl FnMut() -> Time,
+        seed: u64,
+    ) -> Result<OpenedGroup, OpenError> {
+        let id = shard.id;
+        let mut rng = Rng::new(seed).fork();
+        let (redis_seed, sole_leader) = (rng.next_u64(), SoleLeader::default());
+        let machine = match keyspace.data {
+            Data::Keys => self.keys_machine(keyspace, shard, now, seed)?,
+            Data::Redis => self.redis_machine(keyspace, shard, sole_leader.clone(), rng)?,
+        };
+        let had_log = self.recovered.contains_key(&id);
+        let mut restored = self.restore(keyspace, id, &machine, log)?;
+        restored.lacks_data = matches!(&machine, Machine::Redis(redis) if redis.lacks_data());
+        let is_ahead = |entry: &EntryId| matches!(entry, EntryId::Raft { group, index, .. } if *group == id && *index > restored.applied);
+        if self.plan.crash_recovery.fetched.iter().any(is_ahead) {
+            tracing::warn!(
+                keyspace = keyspace.name,
+                "this node applies no entries until a leader sends it a snapshot"
+            );
+            restored.lacks_data = true;
+        }
+        self.check_for_gap(keyspace, id, &mut restored, had_log, log)?;
+        tracing::info!(
+            keyspace = keyspace.name,
+            applied = %restored.applied,
+            entries = restored.entries.len(),
+            term = %restored.hard_state.term,
+            "opened"
+        );
+        self.plan.raft.validate()?;
+        let config = self.plan.raft.clone().one_of(keyspace.shard_count().into());
+        restored.compacted_terms = self.compacted_terms.remove(&id).unwrap_or_default();
+        let raft = Raft::new(config, restored, now(), seed);
+        log.wal().into_iter().for_each(|wal| wal.retain(id, raft.retention().clone()));
+        let mut group = Group::new(id, raft);
+        group.set_up(keyspace, self.turns.clone());
+        if keyspace.data == Data::Redis {
+            group.serve_redis(redis_seed, sole_leader);
+        }
+        Ok(OpenedGroup { keyspace: keyspace.clone(), group, machine })
+    }
+
+    fn keys_machine(
+        &self,
+        keyspace: &Keyspace,
+        Shard { id, space, .. }: Shard,
+        now: &mut impl FnMut() -> Time,
+        seed: u64,
+    ) -> Result<Machine, OpenError> {
+        let name = || keyspace.name.clone();
+        let tables = space.open().map_err(|source| OpenError::Tables { keyspace: name(), source })?;
+        let kv = Kv::open_with(tables, self.plan.machine)
+            .map_err(|source| OpenError::Machine { keyspace: name(), source })?;
+        kv.view().members().check_version()?;
+        let hub = WatchHub::new(self.plan.hub.clone(), Rng::new(seed));
+        let mut machine = KeysMachine::new(self.plan.me, id, space, kv, hub, now());
+        machine.declare(keyspace);
+        Ok(Machine::Keys(Box::new(machine)))
+    }
+
+    fn redis_machine(
+        &self,
+        keyspace: &Keyspace,
+        Shard { id: group, space, index }: Shard,
+        sole_leader: SoleLeader,
+        rng: Rng,
+    ) -> Result<Machine, OpenError> {
+        let options = RedisOptions {
+            me: self.plan.me,
+            group,
+            databases: DATABASES_MAX,
+            eviction: keyspace.eviction_of_shard(),
+            shard: keyspace.is_sharded().then(|| (index, keyspace.shards().into())),
+            is_placed: keyspace.replicas.is_some(),
+            durability: keyspace.durability,
+            local_reads: LocalReads::new(keyspace),
+            sole_leader,
+            rng,
+        };
+        let machine = RedisMachine::open(space, options);
+        let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+        Ok(Machine::Redis(Box::new(machine.map_err(failed)?)))
+    }
+
+    /// The initial state of the Raft core: the recovered log, based on the state in the tables.
+    fn restore(
+        &mut self,
+        keyspace: &Keyspace,
+        id: GroupId,
+        machine: &Machine,
+        log: &mut Log,
+    ) -> Result<Restored, OpenError> {
+        let StoredState { at, .. } = machine.stored();
+        let group = self.recovered.remove(&id);
+        if group.is_none() && id == DEFAULT_GROUP {
+            if at.index > LogIndex(0) {
+                return Err(OpenError::LogMissing { keyspace: keyspace.name.clone() });
+            }
+            let configuration = Configuration::of_voters(self.plan.members.clone());
+            let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+            reset(log, id, snapshot.clone())?;
+            return Ok(Restored { snapshot, ..Restored::default() });
+        }
+        let RecoveredGroup { hard_state, snapshot, entries } = group.unwrap_or_default();
+        let behind = |source| OpenError::TablesBehindLog { keyspace: keyspace.name.clone(), source };
+        let (restored, reset) =
+            quorate_node::restore(RecoveredLog { hard_state, snapshot, entries }, at).map_err(behind)?;
+        if let Some(write) = reset {
+            let tables = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+            machine.persist_handle().persist().map_err(tables)?;
+            log.append(id, &write)?;
+        }
+        Ok(restored)
+    }
+
+    /// After a crash, a log that is acknowledged before it is synced may lack its end. The entries that other members
+    /// rely on are from its last term or earlier ones, so the node starts a new term at once.
+    fn check_for_gap(
+        &mut self,
+        keyspace: &Keyspace,
+        id: GroupId,
+        restored: &mut Restored,
+        had_log: bool,
+        log: &mut Log,
+    ) -> Result<(), OpenError> {
+        let (term, is_in_memory) = (restored.hard_state.term, keyspace.durability == Durability::Memory);
+        // The record can be unreadable.
+        let noted = self.gaps.logs.get(&id).copied().unwrap_or(Gap { complete_since: Term(0), is_in_memory });
+        let mut complete_since = match had_log {
+            true if noted.is_in_memory && !self.gaps.ended => term.next(),
+            // A log that was synced first has no new gap, even after a crash.
+            true => noted.complete_since,
+            false => Term(0),
+        };
+        if complete_since > term {
+            tracing::warn!(
+                keyspace = keyspace.name,
+                "the node did not shut down cleanly: its most recent writes may be missing here until it gets them from other members"
+            );
+            restored.hard_state = HardState { term: complete_since, vote: None };
+            log.append(id, &LogWrite { hard_state: Some(restored.hard_state), ..LogWrite::default() })?;
+        }
+        if self.plan.allows_data_loss {
+            complete_since = Term(0);
+        }
+        restored.complete_since = complete_since;
+        let last_term = restored.entries.last().map_or(restored.snapshot.term, |entry| entry.term);
+        // A log that is synced first now, and has its missing entries again, needs no record any more.
+        if is_in_memory || last_term < complete_since {
+            self.logs.insert(id, Gap { complete_since, is_in_memory });
+        }
+        Ok(())
+    }
+}
+
+fn reset(log: &mut Log, group: GroupId, snapshot: SnapshotMeta) -> Result<(), OpenError> {
+    Ok(log.append(group, &LogWrite { reset: Some(snapshot), ..LogWrite::default() })?)
+}

@@ -1,0 +1,42 @@
+//! The settings for opening a node.
+
+use quorate_consensus::raft::Config;
+use quorate_kv::KvOptions;
+use quorate_kv::watch::HubOptions;
+use quorate_leaderless as leaderless;
+use quorate_node::CrashRecovery;
+use quorate_storage::BootstrapRecord;
+use quorate_types::{ClusterId, NodeId};
+
+/// The settings that are needed to open a node.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// A data directory of another cluster is rejected.
+    pub cluster: ClusterId,
+    /// A data directory of another node is rejected.
+    pub me: NodeId,
+    /// The name of the node. It is part of the data directory's identity.
+    pub name: String,
+    /// The initial voters of the default keyspace. Its log contains those of the other keyspaces.
+    pub members: Vec<NodeId>,
+    /// The initial record of a new data directory.
+    pub bootstrap: BootstrapRecord,
+    /// The lowest incarnation number for a replica without a leader. It must grow with each start, like the Unix time
+    /// in seconds.
+    pub min_incarnation: u32,
+    /// The settings of the Raft cores.
+    pub raft: Config,
+    /// The settings of replicas without a leader, except for what their keyspaces declare.
+    pub leaderless: leaderless::Config,
+    /// The settings of the watch hubs.
+    pub hub: HubOptions,
+    /// The settings of the state machines, which must be equal on all nodes.
+    pub machine: KvOptions,
+    /// The maximum size of a segment of the log.
+    pub segment_bytes: u64,
+    /// Whether this node votes as if it had lost nothing, although a crash may have lost unsynced entries that it had
+    /// acknowledged. An operator sets this if the members that may still have these entries will never return.
+    pub allows_data_loss: bool,
+    /// How the node handles log entries at which it may die.
+    pub crash_recovery: CrashRecovery,
+}

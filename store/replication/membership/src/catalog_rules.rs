@@ -1,0 +1,162 @@
+//! Applies changes of the [catalog](crate::Catalog) to the list.
+
+use crate::catalog::{Catalog, CatalogChange, CatalogEntry, GROUPS_PER_KEYSPACE, KeyspaceState};
+use crate::command::MemberRefusal;
+use crate::list::{InitialVoters, Members};
+use quorate_types::{GroupId, NodeId, bug};
+
+/// Maximum length of an encoded declaration.
+const DECLARATION_LEN_MAX_BYTES: usize = 4 << 10;
+
+impl Catalog {
+    /// Stores the entries of a change.
+    pub(crate) fn change(&mut self, change: &CatalogChange) -> Result<(), MemberRefusal> {
+        let is_reused = |id: &GroupId| match self.keyspaces.get(id) {
+            Some(entry) => entry.state == KeyspaceState::Purged,
+            None => *id <= self.last_id,
+        };
+        let mut is_late = change.version != self.version || change.keyspaces.keys().any(is_reused);
+        bug!(LateCatalogChange, is_late = false);
+        if is_late {
+            return Err(MemberRefusal::CatalogChanged);
+        }
+        self.version += 1;
+        for (id, entry) in &change.keyspaces {
+            self.last_id = self.last_id.max(*id);
+            self.keyspaces.insert(*id, entry.clone());
+        }
+        Ok(())
+    }
+}
+
+impl CatalogChange {
+    pub(crate) fn validate(&self) -> Result<(), MemberRefusal> {
+        let is_valid = |(id, entry): (&GroupId, &CatalogEntry)| {
+            let room = GROUPS_PER_KEYSPACE - id.0 % GROUPS_PER_KEYSPACE;
+            (1..=room).contains(&entry.shards.into())
+                && entry.declaration.len() <= DECLARATION_LEN_MAX_BYTES
+                && entry.replication_factor != Some(0)
+                && id.0 < u32::MAX - GROUPS_PER_KEYSPACE
+        };
+        if self.keyspaces.iter().all(is_valid) { Ok(()) } else { Err(MemberRefusal::TooLarge) }
+    }
+}
+
+impl Members {
+    /// The members that may still act on a catalog before `version`. A member that has never been started does not:
+    /// see [`Members::is_followed_by`].
+    pub fn unconfirmed(&self, version: u64) -> impl Iterator<Item = NodeId> + '_ {
+        let started = self.present.values().filter(|member| member.has_started()).map(|member| member.id);
+        started.filter(move |id| self.catalog.confirmed.get(id).copied().unwrap_or(0) < version)
+    }
+
+    /// Whether node `id` may act on this catalog. A new member replays the log, with catalogs whose replacement has not
+    /// waited for it. So it ignores those before its first start. A catalog without members comes from a backup.
+    #[must_use]
+    pub fn is_followed_by(&self, id: NodeId) -> bool {
+        bug!(OldCatalogFollowed, return true);
+        let member = self.present.get(&id).or_else(|| self.removed.get(&id));
+        self.present.is_empty() || member.is_some_and(crate::Member::has_started)
+    }
+
+    /// Records the first voters or replicas of these keyspaces, changes their number, or forgets them.
+    pub(crate) fn start_keyspaces(&mut self, ids: impl Iterator<Item = GroupId>, first_candidate: NodeId) {
+        let voters = self.configuration(GroupId(0)).unwrap_or_default().voters().to_vec();
+        // The default keyspace, which has the first ids, starts with the members themselves.
+        for id in ids.filter(|id| id.0 >= GROUPS_PER_KEYSPACE) {
+            let entry = &self.catalog.keyspaces[&id];
+            let (groups, factor): (Vec<GroupId>, _) = (entry.groups(id).collect(), entry.replication_factor);
+            if entry.state == KeyspaceState::Purged {
+                self.groups.retain(|group, _| !groups.contains(group));
+                self.replicas.retain(|group, _| !groups.contains(group));
+            } else if !entry.has_leader {
+                self.start_replicas(&groups, &voters, factor);
+            } else if let Some(factor) = factor {
+                self.start_placed_groups(&groups, &voters, factor);
+            } else {
+                let initial = InitialVoters { first_candidate, voters: voters.clone(), placement: None };
+                for group in groups {
+                    self.groups.entry(group).or_insert_with(|| initial.clone());
+                }
+            }
+        }
+    }
+
+    /// Forgets purged keyspaces that no member serves any more, and the confirmations of removed members.
+    pub(crate) fn clean_catalog(&mut self) {
+        let mut keyspaces = std::mem::take(&mut self.catalog.keyspaces);
+        keyspaces.retain(|_, entry| {
+            entry.state != KeyspaceState::Purged || self.unconfirmed(entry.awaited_version).next().is_some()
+        });
+        self.catalog.keyspaces = keyspaces;
+        self.catalog.confirmed.retain(|id, _| self.present.contains_key(id));
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::{CatalogChange, CatalogEntry, KeyspaceState};
+    use crate::{Member, MemberCommand, MemberRefusal, Members};
+    use quorate_types::{GroupId, NodeId};
+
+    pub(crate) fn declare(
+        list: &Members,
+        id: u32,
+        shards: u16,
+        has_leader: bool,
+        replication_factor: Option<u8>,
+    ) -> MemberCommand {
+        let (declaration, state) = (String::new(), KeyspaceState::Serving);
+        let entry =
+            CatalogEntry { declaration, state, shards, has_leader, replication_factor, awaited_version: 0 };
+        put(list, GroupId(id), entry)
+    }
+
+    fn put(list: &Members, id: GroupId, entry: CatalogEntry) -> MemberCommand {
+        let (version, first_candidate) = (list.catalog.version, NodeId(1));
+        MemberCommand::Keyspaces(CatalogChange { version, keyspaces: [(id, entry)].into(), first_candidate })
+    }
+
+    fn of_two() -> Members {
+        Members::of([1, 2].map(|id| Member::new(NodeId(id), "n", &format!("host{id}:1"))), 7)
+    }
+
+    #[test]
+    fn a_change_needs_the_version_that_it_was_checked_against() {
+        let list = of_two();
+        let (first, second) = (declare(&list, 256, 1, true, None), declare(&list, 512, 1, true, None));
+        assert_eq!(Members::default().apply(&first), Err(MemberRefusal::NotBootstrapped));
+        let list = list.apply(&first).unwrap();
+        assert_eq!(list.groups[&GroupId(256)].voters, [NodeId(1), NodeId(2)]);
+        assert_eq!(list.apply(&second), Err(MemberRefusal::CatalogChanged));
+        assert_eq!(declare(&list, 512, 257, true, None).validate(), Err(MemberRefusal::TooLarge));
+    }
+
+    #[test]
+    fn a_purged_keyspace_is_listed_until_all_have_confirmed_and_its_id_never_returns() {
+        let (id, list) = (GroupId(256), of_two());
+        let list = list.apply(&declare(&list, id.0, 2, false, None)).unwrap();
+        assert!(!list.catalog.is_purged(GroupId(257)) && !list.catalog.is_purged(GroupId(512)));
+        let entry = list.catalog.keyspaces[&id].clone();
+        let purged = CatalogEntry { state: KeyspaceState::Purged, awaited_version: 2, ..entry };
+        let mut list = list.apply(&put(&list, id, purged)).unwrap();
+        for member in [1, 2] {
+            assert!(list.catalog.keyspaces.contains_key(&id) && list.replicas.is_empty());
+            assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+            assert_eq!(list.unconfirmed(2).next(), Some(NodeId(member)));
+            list = list.apply(&MemberCommand::Confirm { id: NodeId(member), version: 2 }).unwrap();
+            assert!(list.catalog.is_purged(GroupId(257)));
+            assert_eq!(list.apply(&declare(&list, id.0, 1, true, None)), Err(MemberRefusal::CatalogChanged));
+        }
+        assert!(list.catalog.keyspaces.is_empty());
+    }
+
+    #[test]
+    fn a_new_member_follows_the_catalog_once_changes_wait_for_it() {
+        let (id, list) = (NodeId(3), of_two());
+        let added = list.apply(&MemberCommand::Add { member: Member::new(id, "", "host3:1") }).unwrap();
+        let started = added.apply(&MemberCommand::Publish { member: Member::new(id, "n3", "") }).unwrap();
+        let check = |list: &Members| (list.is_followed_by(id), list.unconfirmed(1).any(|other| other == id));
+        assert_eq!([&list, &added, &started].map(check), [(false, false), (false, false), (true, true)]);
+    }
+}

@@ -1,0 +1,162 @@
+//! `quorate keyspace apply`: makes the cluster match a file.
+
+use super::api::{Api, Wait};
+use super::{confirm, line};
+use quorate_api::{KeyspaceInfo, KeyspaceList};
+use quorate_command::failure::Failure;
+use quorate_command::output::{counted, print_json};
+use quorate_node::declaration::{Data, DeclarationError, Declarations, Difference, Keyspace, Strength};
+use quorate_serve::node::NodeFiles;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Create and alter keyspaces to match a file
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate keyspace apply keyspaces.toml --dry-run
+  quorate keyspace apply /etc/quorate/quorate.toml --yes
+
+The command checks the whole file, prints what would change and which guarantees get weaker, and asks. A setting that a declaration leaves out returns to its default. A keyspace that the file leaves out stays as it is: the command never drops one. You can repeat it.")]
+pub(crate) struct Args {
+    /// A TOML file with `[[keyspace]]` declarations. It can have other settings of `quorate serve`
+    file: PathBuf,
+    /// Only print what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+#[derive(Deserialize)]
+struct File {
+    #[serde(default)]
+    keyspace: Vec<Keyspace>,
+}
+
+/// The differences between a file and the cluster.
+#[derive(Serialize, Default)]
+struct Plan<'a> {
+    create: Vec<Keyspace>,
+    alter: Vec<Altered<'a>>,
+    /// The keyspaces that only the cluster has.
+    not_in_file: Vec<&'a str>,
+}
+
+#[derive(Serialize)]
+struct Altered<'a> {
+    name: &'a str,
+    #[serde(skip)]
+    was: &'a KeyspaceInfo,
+    differences: Vec<Difference>,
+}
+
+impl Args {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let in_file =
+            |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", self.file.display()));
+        // This finds misspelled tables, and keyspaces that contradict each other.
+        NodeFiles::read(&self.file)?;
+        let text = std::fs::read_to_string(&self.file).map_err(|error| in_file(&error))?;
+        let file: File = toml::from_str(&text).map_err(|error| in_file(&error))?;
+        let list = api.list().await?;
+        let plan = Plan::of(&file.keyspace, &list).map_err(|error| in_file(&error))?;
+        let (changes, asks) = (plan.create.len() + plan.alter.len(), !self.yes && !self.dry_run);
+        if !json {
+            println!("{}", plan.text());
+        } else if asks {
+            eprintln!("{}", plan.text());
+        }
+        if !self.dry_run {
+            if asks && changes > 0 {
+                confirm("Apply these changes? [y/N] ", &["y", "Y", "yes"])?;
+            }
+            plan.carry_out(api).await?;
+            // An earlier run may have been interrupted while it waited.
+            let now = api.list().await.map_err(|failure| Failure::OutcomeUnknown(failure.to_string()))?;
+            for keyspace in now.keyspaces {
+                if file.keyspace.iter().any(|declared| declared.name == keyspace.name) {
+                    self.wait.for_all(api, keyspace).await?;
+                }
+            }
+        }
+        if json {
+            print_json(&json!({ "plan": plan, "applied": !self.dry_run }))?;
+        } else if changes > 0 && !self.dry_run {
+            println!("applied {}", counted(changes, "change", "changes"));
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Plan<'a> {
+    fn of(file: &[Keyspace], list: &'a KeyspaceList) -> Result<Plan<'a>, DeclarationError> {
+        let (mut plan, mut all) = (Plan::default(), Vec::new());
+        for was in &list.keyspaces {
+            let Some(declared) = file.iter().find(|declared| declared.name == was.name) else {
+                plan.not_in_file.push(&was.name);
+                all.push(was.declaration.clone());
+                continue;
+            };
+            let now = declared.replacing(&was.declaration)?;
+            let differences = was.declaration.differences(&now);
+            if !differences.is_empty() {
+                plan.alter.push(Altered { name: &was.name, was, differences });
+            }
+            all.push(now);
+        }
+        for new in file.iter().filter(|declared| list.keyspaces.iter().all(|was| was.name != declared.name)) {
+            let other_databases = new.other_databases || new.data == Data::Redis && new.select.is_none();
+            plan.create.push(Keyspace { other_databases, ..new.clone() });
+        }
+        // Otherwise, the others would have to take their numbers from it.
+        plan.create.sort_by_key(|keyspace| keyspace.other_databases);
+        all.extend(plan.create.iter().cloned());
+        Declarations::of(all).map(|_| plan)
+    }
+
+    fn text(&self) -> String {
+        let mut lines: Vec<String> = self.create.iter().map(|new| format!("create {}", new.line())).collect();
+        let mut weaker = Vec::new();
+        for Altered { name, differences, .. } in &self.alter {
+            lines.push(format!("alter {name}{}", differences.iter().map(line).collect::<String>()));
+            weaker.extend(differences.iter().any(|one| one.strength == Strength::Weaker).then_some(*name));
+        }
+        if lines.is_empty() {
+            lines.push("nothing to change".to_owned());
+        }
+        if !self.not_in_file.is_empty() {
+            lines.push(format!("not in the file, and left as they are: {}", self.not_in_file.join(", ")));
+        }
+        if !weaker.is_empty() {
+            lines.push(format!("warning: guarantees get weaker in {}", weaker.join(", ")));
+        }
+        lines.join("\n")
+    }
+
+    /// New keyspaces come first, because only the nodes know whether their databases are empty.
+    async fn carry_out(&self, api: &Api) -> Result<(), Failure> {
+        let mut done = Vec::new();
+        let stopped = |failure: Failure, done: &[&str]| match done {
+            [] => failure,
+            _ => Failure::OutcomeUnknown(format!(
+                "{failure}. Before that, the changes of {} were made; repeat the command for the others",
+                done.join(", ")
+            )),
+        };
+        for new in &self.create {
+            api.post("", &json!(new)).await.map_err(|failure| stopped(failure, &done))?;
+            done.push(new.name.as_str());
+        }
+        for Altered { name, was, differences } in &self.alter {
+            let settings: BTreeMap<_, _> = differences.iter().map(|one| (&one.setting, &one.now)).collect();
+            api.alter(was, &json!(settings)).await.map_err(|failure| stopped(failure, &done))?;
+            done.push(name);
+        }
+        Ok(())
+    }
+}

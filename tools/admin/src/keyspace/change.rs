@@ -1,0 +1,211 @@
+//! `quorate keyspace create`, `alter`, `drop` and `undrop`: one change each.
+
+use super::api::{Api, Wait};
+use super::list::{rounded, time_left};
+use super::{confirm, line, name, refused, report};
+use quorate_api::KeyspacePhase;
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_node::declaration::{ChangeRefusal, DEFAULT_KEYSPACE, Durability, Level};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use std::time::Duration;
+
+/// The settings of a declaration. The node checks them.
+#[derive(clap::Args, Serialize, Debug)]
+struct Settings {
+    /// Consistency level. Causal and eventual need Redis data
+    #[arg(long, value_parser = Level::ALL.map(Level::name))]
+    level: Option<String>,
+    /// Kind of data: etcd keys, which is the default, or Redis data
+    #[arg(long, value_parser = ["keys", "redis"])]
+    data: Option<String>,
+    /// Database number for Redis clients. Without it, Redis data gets all numbers that no other keyspace has
+    #[arg(long, value_name = "N")]
+    select: Option<u16>,
+    /// Where an acknowledged write is stored; the default is disk
+    #[arg(long, value_parser = Durability::ALL.map(Durability::name))]
+    durability: Option<String>,
+    /// Refuse sequential reads that could be older than this
+    #[arg(long, value_name = "MS")]
+    max_staleness_ms: Option<u32>,
+    /// Number of nodes that must have a causal or eventual write
+    #[arg(long, value_name = "N")]
+    writes: Option<u8>,
+    /// Number of nodes that an eventual read queries
+    #[arg(long, value_name = "N")]
+    reads: Option<u8>,
+    /// Number of nodes that store each shard
+    #[arg(long, value_name = "N")]
+    replicas: Option<u8>,
+    /// Number of shards
+    #[arg(long, value_name = "N")]
+    shards: Option<u16>,
+    /// Size of Redis data at which keys are evicted or writes are refused, such as 500mb
+    #[arg(long, value_name = "SIZE")]
+    maxmemory: Option<String>,
+    /// Which keys are evicted at --maxmemory, such as allkeys-lru
+    #[arg(long, value_name = "POLICY")]
+    eviction: Option<String>,
+    /// Size of etcd keys and values at which writes are refused, such as 500mb
+    #[arg(long, value_name = "SIZE")]
+    quota_bytes: Option<String>,
+    /// Preferred region of the leader
+    #[arg(long, value_name = "REGION")]
+    leader_region: Option<String>,
+    /// Refuse writes
+    #[arg(long)]
+    read_only: bool,
+}
+
+impl Settings {
+    /// Those that were given, with their names in a declaration.
+    fn given(&self) -> Map<String, Value> {
+        let mut all = json!(self).as_object().cloned().unwrap_or_default();
+        all.retain(|_, value| !matches!(value, Value::Null | Value::Bool(false)));
+        all
+    }
+}
+
+/// Create a keyspace, and wait until every node that responds serves it
+#[derive(clap::Args, Debug)]
+#[command(mut_arg("level", |level| level.required(true)))]
+#[command(after_help = "Examples:
+  quorate keyspace create orders --level linearizable
+  quorate keyspace create carts --level causal --data redis --select 2
+
+The database of --select must be empty. You can repeat the command.")]
+pub(crate) struct Create {
+    /// Name of the new keyspace
+    #[arg(value_parser = name)]
+    name: String,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+impl Create {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let existed = api.list().await?.keyspaces.iter().any(|one| one.name == self.name);
+        let mut declaration = self.settings.given();
+        declaration.insert("name".to_owned(), json!(self.name));
+        let created = api.post("", &declaration.into()).await?;
+        let start = if existed { "already exists:" } else { "created" };
+        report(&format!("{start} keyspace {}", created.declaration.line()), &created, json)
+    }
+}
+
+/// Change settings of a keyspace while it serves clients
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate keyspace alter catalog --level linearizable --unset max-staleness-ms
+  quorate keyspace alter sessions --maxmemory 2gb --eviction allkeys-lru
+
+For a stronger guarantee, the command waits until all members have confirmed it, and names the missing ones. Once it has succeeded, no node serves the weaker guarantee. You can interrupt and repeat it.
+
+These changes need a new keyspace: another number of shards, adding or removing --replicas, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). --data and --select cannot change.")]
+pub(crate) struct Alter {
+    /// Name of the keyspace
+    #[arg(value_parser = name)]
+    name: String,
+    #[command(flatten)]
+    settings: Settings,
+    /// Reset settings to their defaults, such as read-only or max-staleness-ms
+    #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
+    unset: Vec<String>,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+impl Alter {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let mut settings = self.settings.given();
+        for setting in &self.unset {
+            if settings.insert(setting.replace('-', "_"), Value::Null).is_some_and(|value| !value.is_null()) {
+                return Err(Failure::Usage(format!(
+                    "--{setting} and --unset {setting} contradict each other"
+                )));
+            }
+        }
+        if settings.is_empty() {
+            return Err(Failure::Usage("give at least one setting, such as --level, or --unset".to_owned()));
+        }
+        let list = api.list().await?;
+        let was = list.named(&self.name).map_err(refused)?;
+        let now = self.wait.for_all(api, api.alter(was, &settings.into()).await?).await?;
+        let lines: String = was.declaration.differences(&now.declaration).iter().map(line).collect();
+        if lines.is_empty() {
+            return report(&format!("keyspace {} already has these settings", self.name), &now, json);
+        }
+        report(&format!("altered keyspace {}{lines}", self.name), &now, json)
+    }
+}
+
+/// Stop serving a keyspace, and delete its data after a day
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate keyspace drop carts
+  quorate keyspace drop carts --keep 0s --yes
+
+Until its data is deleted, the keyspace uses memory and disk space, and `quorate keyspace undrop` restores it. With `--keep 0s`, the command also deletes the data of a keyspace that was dropped earlier.")]
+pub(crate) struct Drop {
+    /// Name of the keyspace
+    #[arg(value_parser = name)]
+    name: String,
+    /// How long the data is kept; 0s deletes it now
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "24h")]
+    keep: Duration,
+    /// Do not ask for the name
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Drop {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let (list, name) = (api.list().await?, &self.name);
+        let was = list.named(name).map_err(refused)?;
+        let keep_s = self.keep.as_secs() + u64::from(self.keep.subsec_nanos() > 0);
+        let is_repeated =
+            was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Dropped && keep_s > 0;
+        if name == DEFAULT_KEYSPACE {
+            return Err(refused(ChangeRefusal::Default));
+        } else if !self.yes && !is_repeated {
+            let when = if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
+            let effect = format!("Clients lose access to keyspace {name}, and its data is deleted {when}.");
+            confirm(&format!("{effect}\nType its name to confirm: "), &[name])?;
+        }
+        let now = api.post(&format!("/{name}/drop?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
+        let done = if is_repeated {
+            format!("keyspace {name} was already dropped")
+        } else {
+            format!("dropped keyspace {name}")
+        };
+        let data = if keep_s == 0 || now.state == KeyspacePhase::Purged {
+            "the nodes delete its data".to_owned()
+        } else {
+            format!(
+                "its data is deleted in {}. To get it back: quorate keyspace undrop {name}",
+                time_left(&now)
+            )
+        };
+        report(&format!("{done}; {data}"), &now, json)
+    }
+}
+
+/// Serve a dropped keyspace again, with its data
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Example:
+  quorate keyspace undrop carts
+
+If several dropped keyspaces have this name, the command restores the one that was dropped last.")]
+pub(crate) struct Undrop {
+    /// Name of the dropped keyspace
+    #[arg(value_parser = name)]
+    name: String,
+}
+
+impl Undrop {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let now = api.post(&format!("/{}/undrop", self.name), &json!({})).await?;
+        report(&format!("keyspace {} serves clients again", self.name), &now, json)
+    }
+}

@@ -1,0 +1,107 @@
+//! `quorate keyspace list` and `show`.
+
+use super::api::Api;
+use super::{name, plain, refused};
+use quorate_api::{KeyspaceInfo, KeyspacePhase};
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_columns, print_json};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// List the keyspaces, including dropped ones that still have their data
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate keyspace list
+  quorate keyspace list --toml > keyspaces.toml")]
+pub(crate) struct List {
+    /// Print the declarations as a file for `quorate keyspace apply`
+    #[arg(long, conflicts_with = "json")]
+    toml: bool,
+}
+
+impl List {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let list = api.list_of_any().await?;
+        if json {
+            return Ok(print_json(&json!(list))?);
+        } else if self.toml {
+            let all: Vec<_> = list.keyspaces.iter().map(|one| &one.declaration).collect();
+            print!("{}", toml::to_string(&BTreeMap::from([("keyspace", all)])).map_err(refused)?);
+            return Ok(());
+        }
+        let mut rows = vec![["NAME", "ID", "LEVEL", "DATA", "STATE", "SETTINGS"].map(str::to_owned)];
+        rows.extend(list.iter().map(|one| {
+            let is_shown = |word: &&str| {
+                !word.starts_with("level=") && !word.starts_with("data=") && *word != "durability=disk"
+            };
+            let settings =
+                one.declaration.line().split(' ').skip(1).filter(is_shown).collect::<Vec<_>>().join(" ");
+            let (level, data) = (one.level.to_string(), plain(&json!(one.data)));
+            [one.name.clone(), one.id.to_string(), level, data, state(one), settings]
+        }));
+        print_columns(&rows);
+        if let Some(first) = list.keyspaces.first().filter(|first| !first.behind.is_empty()) {
+            println!("\nthese members do not have the last change yet: {}", first.behind.join(", "));
+        }
+        Ok(())
+    }
+}
+
+/// Show the settings and the state of a keyspace
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Example:
+  quorate keyspace show carts")]
+pub(crate) struct Show {
+    /// Name of the keyspace
+    #[arg(value_parser = name)]
+    name: String,
+}
+
+impl Show {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let list = api.list_of_any().await?;
+        let one = list.named(&self.name).map_err(refused)?;
+        if json {
+            return Ok(print_json(&json!(one))?);
+        }
+        let row = |name: &str, value: String| [name.to_owned(), value];
+        let mut rows =
+            vec![row("name", one.name.clone()), row("id", one.id.to_string()), row("state", state(one))];
+        let line = one.declaration.line();
+        rows.extend(
+            line.split(' ').filter_map(|word| word.split_once('=')).map(|of| row(of.0, of.1.to_owned())),
+        );
+        let databases: Vec<String> = one.databases.iter().map(u16::to_string).collect();
+        rows.extend([row("databases", databases.join(", ")), row("members behind", one.behind.join(", "))]);
+        rows.retain(|[_, value]| !value.is_empty());
+        print_columns(&rows);
+        Ok(())
+    }
+}
+
+fn state(keyspace: &KeyspaceInfo) -> String {
+    let state = match keyspace.state {
+        KeyspacePhase::Dropped => format!("dropped, purged in {}", time_left(keyspace)),
+        state => plain(&json!(state)),
+    };
+    if keyspace.awaited.is_empty() {
+        state
+    } else {
+        format!("{state}, waits for {}", keyspace.awaited.join(", "))
+    }
+}
+
+/// How long a dropped keyspace still keeps its data.
+pub(super) fn time_left(keyspace: &KeyspaceInfo) -> String {
+    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    rounded(keyspace.until_s.unwrap_or_default().saturating_sub(now_s))
+}
+
+pub(super) fn rounded(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", (seconds + 30) / 60),
+        _ => format!("{} h", seconds.saturating_add(1800) / 3600),
+    }
+}
