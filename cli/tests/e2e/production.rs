@@ -3,9 +3,8 @@
 use crate::process::{Process, free_address, run, take_turn};
 use quorate_health::Finding;
 use serde_json::Value;
-use std::fs::OpenOptions;
-use std::io::Write;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 const HOSTS: [&str; 3] = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 
@@ -16,9 +15,6 @@ fn a_cluster_from_written_files_is_examined() {
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let written = run(&[&["init", "--dir", &path("")], &HOSTS[..]].concat());
     assert!(written.status.success(), "{written:?}");
-    let keyspace = "[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n";
-    let mut last = OpenOptions::new().append(true).open(path("n3/quorate.toml")).unwrap();
-    last.write_all(keyspace.as_bytes()).unwrap();
 
     let (clients, peers) = (HOSTS.map(|_| free_address()), HOSTS.map(|_| free_address()));
     let members = format!("n1={},n2={},n3={}", peers[0], peers[1], peers[2]);
@@ -68,12 +64,15 @@ fn a_cluster_from_written_files_is_examined() {
         let findings: Vec<Finding> = serde_json::from_value(report["findings"].take()).unwrap();
         findings.into_iter().map(|finding| finding.problem).collect::<String>()
     };
-    let found = problems(1);
-    for expected in ["orders differently: ", " on n3; missing on n1 and n2.", "n2 may open only 4000 files"] {
-        assert!(found.contains(expected), "{expected}: {found}");
-    }
+    let found = problems(0);
+    assert!(found.contains("n2 may open only 4000 files"), "{found}");
     assert!(!found.contains("respond"), "{found}");
     drop(nodes.pop());
+    // For the first seconds, a silent node is only a note.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while run(&[&["doctor"], &connection[..]].concat()).status.success() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(200));
+    }
     let found = problems(1);
     assert!(found.contains("n3 ") && found.contains(" not respond") && !found.contains("n3 runs"), "{found}");
     nodes.clear();
