@@ -36,6 +36,10 @@ impl Cluster {
             let front = serve_node(node.handle().clone()).await;
             nodes.push((node, front));
         }
+        for (node, _) in &nodes {
+            let handle = node.handle();
+            handle.generations().wait_for(|_| handle.declarations().version() > 0).await.unwrap();
+        }
         Cluster { nodes }
     }
 

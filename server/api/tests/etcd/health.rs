@@ -30,7 +30,11 @@ async fn one_node_knows_the_status_of_all_and_who_has_shut_down() {
     let address = cluster.nodes[0].1.address;
     let all: Vec<NodeStatus> = until(address, "/v1/statuses", |all: &Vec<NodeStatus>| all.len() == 3).await;
     assert_eq!(all[0].name, "a");
-    let tolerates = |nodes| move |health: &Health| health.keyspaces[1].tolerance.nodes == Some(nodes);
+    let tolerates = |nodes| {
+        move |health: &Health| {
+            health.keyspaces.get(1).is_some_and(|second| second.tolerance.nodes == Some(nodes))
+        }
+    };
     until(address, "/v1/health", tolerates(1)).await;
     let (node, front) = cluster.nodes.pop().unwrap();
     front.close().await;
