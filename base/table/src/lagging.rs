@@ -105,6 +105,13 @@ impl LaggingEngine {
         LaggingEngine::default()
     }
 
+    /// Whether `space` has tables, which may be empty or staged.
+    #[must_use]
+    pub fn contains(&self, space: &str) -> bool {
+        let state = self.state.hold();
+        state.live.contains_key(space) || state.staged.contains_key(space)
+    }
+
     /// How many commits of `space` a power failure could still lose; 0 for a space that was never opened.
     #[must_use]
     pub fn unsynced(&self, space: &str) -> usize {

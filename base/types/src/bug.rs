@@ -213,6 +213,13 @@ bugs! {
     StrongerUnawaited, "stronger-unawaited", "A change to a stronger guarantee does not wait for all members.";
     OldLevelKept, "old-level-kept", "A replica keeps serving reads at the level that its keyspace had before.";
     MemoryUnrecorded, "memory-unrecorded", "A node begins to acknowledge from memory without recording that a crash leaves a gap.";
+    DeclarationIgnored, "declaration-ignored", "A node confirms a version of the catalog without passing its declarations to the shards.";
+    StrictQuorumUnawaited, "strict-quorum-unawaited", "A change from causal to eventual is complete while a member still acknowledges writes with too few copies.";
+    CatalogVersionUnrecorded, "catalog-version-unrecorded", "A node that has lost its tables starts, and replays catalogs before the one that it has confirmed.";
+    DropUnawaited, "drop-unawaited", "A drop does not wait for all members.";
+    DroppedDataDeleted, "dropped-data-deleted", "A node deletes the tables of a keyspace that can still be undropped.";
+    PurgedTablesKept, "purged-tables-kept", "A node keeps the tables of a purged keyspace.";
+    KeyspaceIdReused, "keyspace-id-reused", "A new keyspace gets the id of one that was purged.";
     // Tables.
     TombstonesDroppedEarly, "tombstones-dropped-early", "A merge removes tombstones although older files contain their rows.";
     GarbageIgnored, "garbage-ignored", "Replaced and deleted rows start no merge, so their files stay.";

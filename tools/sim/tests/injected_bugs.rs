@@ -20,7 +20,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How to search for a bug: with these faults and workloads, and with at most this many seeds. Empty lists mean all
-/// faults and all workloads. Only searches for related bugs include membership changes and numbered writes.
+/// faults and all workloads. Only searches for related bugs include numbered writes, and changes of members or
+/// keyspaces.
 struct Hunt {
     bug: Bug,
     seeds: u64,
@@ -31,6 +32,7 @@ struct Hunt {
     leaderless: bool,
     sharded: bool,
     broken_link: bool,
+    catalog: bool,
     faults: &'static [FaultClass],
     workloads: &'static [Workload],
 }
@@ -46,6 +48,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         leaderless: false,
         sharded: false,
         broken_link: false,
+        catalog: false,
         faults: &[],
         workloads: &[],
     }
@@ -87,6 +90,11 @@ const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
 
 const fn with_broken_link(bug: Bug, seeds: u64) -> Hunt {
     Hunt { broken_link: true, ..anywhere(bug, seeds) }
+}
+
+/// Searches while an operator changes the Redis keyspace.
+const fn with_changes(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { catalog: true, ..on_redis(bug, seeds) }
 }
 
 const fn with_numbers(bug: Bug, seeds: u64) -> Hunt {
@@ -230,29 +238,32 @@ const HUNTS: &[Hunt] = &[
     on_moving_replicas(Bug::LeftDataKept, 200),
     with_broken_link(Bug::OneWayLinkTrusted, 50),
     with_broken_link(Bug::LostRequestsForgotten, 50),
+    with_changes(Bug::CatalogUnsynced, 400),
+    Hunt { new_members: 2, nodes: Some(3), ..with_changes(Bug::OldCatalogFollowed, 200) },
+    with_changes(Bug::LateCatalogChange, 400),
+    with_changes(Bug::StrongerUnawaited, 200),
+    with_changes(Bug::OldLevelKept, 50),
+    with_changes(Bug::DeclarationIgnored, 50),
+    Hunt { catalog: true, faults: PARTITIONS, ..on_replicas(Bug::StrictQuorumUnawaited, 800) },
+    with_changes(Bug::DropUnawaited, 50),
+    with_changes(Bug::DroppedDataDeleted, 50),
+    with_changes(Bug::PurgedTablesKept, 50),
+    with_changes(Bug::KeyspaceIdReused, 50),
 ];
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 6] = [
+const TOO_RARE: [Bug; 7] = [
     Bug::ElectionDuringVote,
     Bug::UnneededElsewhere,
     Bug::ElectionsWithoutBackoff,
     Bug::StaleTime,
     Bug::AcknowledgeAfterFailure,
     Bug::FormerMemberIgnored,
+    Bug::CatalogVersionUnrecorded,
 ];
 /// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
-const STAGED: [Bug; 2] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks];
-/// No test searches for these yet. Most need a keyspace that is altered, and simulated clusters only create keyspaces.
-const NOT_SEARCHED: [Bug; 6] = [
-    Bug::CatalogUnsynced,
-    Bug::OldCatalogFollowed,
-    Bug::LateCatalogChange,
-    Bug::StrongerUnawaited,
-    Bug::OldLevelKept,
-    Bug::MemoryUnrecorded,
-];
+const STAGED: [Bug; 3] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks, Bug::MemoryUnrecorded];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next one by
 /// `quorate-redis-data`, three by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
@@ -354,6 +365,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         learners,
         detours: Some(false),
         broken_link: Some(hunt.broken_link),
+        catalog: Some(hunt.catalog),
         ..DrawOptions::default()
     };
     if !hunt.faults.is_empty() {
@@ -419,12 +431,12 @@ fn for_each_hunt<T: Send>(work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
             scope.spawn(|| {
                 while let Some(one) = hunts.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = work(one);
-                    done.lock().unwrap().push(result);
+                    done.lock().expect("no holder panics").push(result);
                 }
             });
         }
     });
-    done.into_inner().unwrap()
+    done.into_inner().expect("no holder panics")
 }
 
 #[test]
@@ -435,7 +447,7 @@ fn every_known_bug_is_hunted() {
             || STAGED.contains(bug)
             || ELSEWHERE.contains(bug)
     };
-    assert_eq!(Bug::ALL.iter().copied().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), NOT_SEARCHED);
+    assert_eq!(Bug::ALL.iter().copied().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), []);
 }
 
 #[test]

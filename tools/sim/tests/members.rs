@@ -34,6 +34,7 @@ fn with(changes: &[(u64, u64, ApiCall)], faults: Vec<Fault>) -> Scenario {
         numbered: Vec::new(),
         redis: None,
         etcd_clients: Vec::new(),
+        catalog: Vec::new(),
         leaderless: Vec::new(),
         noise: 1,
         faulty_ms: 2_500,

@@ -25,6 +25,7 @@ fn scenario() -> Scenario {
         numbered: Vec::new(),
         redis: None,
         etcd_clients: Vec::new(),
+        catalog: Vec::new(),
         leaderless: Vec::new(),
         noise: 1,
         faulty_ms: 50,

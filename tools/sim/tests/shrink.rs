@@ -47,6 +47,7 @@ fn large(seed: u64) -> Scenario {
         numbered: Vec::new(),
         redis: None,
         etcd_clients: Vec::new(),
+        catalog: Vec::new(),
         leaderless: Vec::new(),
         noise: 123_456,
         faulty_ms,

@@ -26,6 +26,7 @@ fn with(kind: FaultKind, for_ms: u64) -> Scenario {
         numbered: Vec::new(),
         redis: None,
         etcd_clients: Vec::new(),
+        catalog: Vec::new(),
         leaderless: Vec::new(),
         noise: 1,
         faulty_ms: 2500,

@@ -5,8 +5,11 @@
 //! shut down cleanly, and from which term on each such log is complete. **Invariant:** an unreadable file counts as an
 //! unclean shutdown.
 //!
+//! The file also has the version of the catalog, so that a node notices if its tables have lost it.
+//!
 //! ```text
-//! gaps file   `runs` or `ended`, then one line `GROUP TERM memory` or `GROUP TERM disk` for each such log
+//! gaps file   `runs` or `ended`, then one line `GROUP TERM memory` or `GROUP TERM disk` for each such log,
+//!             then the line `catalog VERSION`, unless the version is 0
 //! ```
 
 use crate::disk::{Disk, DiskError, read_file, replace_file};
@@ -16,6 +19,8 @@ use std::fmt::Write;
 use std::path::Path;
 
 const GAPS_FILE: &str = "gaps";
+/// The start of the last line.
+const CATALOG: &str = "\ncatalog ";
 /// The words for false and true.
 const ENDED: [&str; 2] = ["runs", "ended"];
 const IN_MEMORY: [&str; 2] = ["disk", "memory"];
@@ -26,6 +31,8 @@ pub struct Gaps {
     /// Whether the run shut down cleanly: everything that it acknowledged is on disk.
     pub ended: bool,
     pub logs: BTreeMap<GroupId, Gap>,
+    /// The tables have at least this version of the catalog on disk.
+    pub catalog_version: u64,
 }
 
 /// The state of one log.
@@ -57,12 +64,16 @@ impl Gaps {
             let _ =
                 write!(text, "\n{} {} {}", group.0, complete_since.0, IN_MEMORY[usize::from(*is_in_memory)]);
         }
+        if self.catalog_version > 0 {
+            let _ = write!(text, "{CATALOG}{}", self.catalog_version);
+        }
         replace_file(disk, &dir.join(GAPS_FILE), text.as_bytes())
     }
 }
 
 fn parse(text: &str) -> Option<Gaps> {
     let flag = |words: [&str; 2], word: &str| words.contains(&word).then(|| word == words[1]);
+    let (text, version) = text.split_once(CATALOG).unwrap_or((text, "0"));
     let mut lines = text.lines();
     let ended = flag(ENDED, lines.next()?)?;
     let logs = lines.map(|line| {
@@ -71,7 +82,7 @@ fn parse(text: &str) -> Option<Gaps> {
             (GroupId(words.next()?.parse().ok()?), Term(words.next()?.parse().ok()?));
         Some((group, Gap { complete_since, is_in_memory: flag(IN_MEMORY, words.next()?)? }))
     });
-    Some(Gaps { ended, logs: logs.collect::<Option<_>>()? })
+    Some(Gaps { ended, logs: logs.collect::<Option<_>>()?, catalog_version: version.parse().ok()? })
 }
 
 #[cfg(test)]
@@ -89,7 +100,7 @@ mod tests {
         assert_eq!(Gaps::read(&disk, dir).unwrap(), None);
         for (ended, is_in_memory) in [(false, true), (true, false)] {
             let logs = BTreeMap::from([(GroupId(7), Gap { complete_since: Term(5), is_in_memory })]);
-            let gaps = Gaps { ended, logs };
+            let gaps = Gaps { ended, logs, catalog_version: if ended { 7 } else { 0 } };
             gaps.write(&disk, dir).unwrap();
             assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(gaps));
         }

@@ -100,6 +100,7 @@ impl CatalogFollower {
                 None => self.opener.open(keyspace, &mut Log::Memory, &mut shards, &mut now, &mut seed)?,
             }
         }
+        bug!(DeclarationIgnored, altered.clear());
         let purged = before.into_values().cloned().collect();
         for group in in_memory(&declarations) {
             bug!(MemoryUnrecorded, break);
@@ -121,7 +122,10 @@ impl CatalogFollower {
             gap.is_in_memory &= in_memory.contains(group);
             !catalog.is_purged(*group) && *gap != quorate_storage::Gap::default()
         });
-        let is_purged = |space: &str| space.parse().is_ok_and(|id| catalog.is_purged(GroupId(id)));
+        let is_purged = |space: &str| {
+            bug!(PurgedTablesKept, return false);
+            space.parse().is_ok_and(|id| catalog.is_purged(GroupId(id)))
+        };
         let failed = |source| OpenError::Tables { keyspace: "that was purged".to_owned(), source };
         self.opener.engine.remove(&is_purged).map_err(failed)?;
         self.record(false, &self.declarations.clone())?;
@@ -152,7 +156,10 @@ impl CatalogFollower {
     }
 
     fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<(), OpenError> {
-        let gaps = Gaps { ended, logs: self.opener.logs.clone() };
+        // A node that replays its log finds no catalog before the first one.
+        let mut catalog_version = if declarations.version() > 1 { declarations.version() } else { 0 };
+        bug!(CatalogVersionUnrecorded, catalog_version = 0);
+        let gaps = Gaps { ended, logs: self.opener.logs.clone(), catalog_version };
         if let Some((disk, dir)) = self.dir.as_ref().filter(|_| self.gaps.as_ref() != Some(&gaps)) {
             // After an error, the directory may have either record.
             self.gaps = None;

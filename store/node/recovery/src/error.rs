@@ -34,6 +34,12 @@ pub enum OpenError {
          missing; {REPLACE_MEMBER}"
     )]
     CatalogBehindLog { group: quorate_types::GroupId },
+    /// The tables have an older catalog than the one that this node has put in force.
+    #[error(
+        "this node has served version {version} of the catalog, but its tables do not have it: parts of the data \
+         directory are missing; {REPLACE_MEMBER}"
+    )]
+    CatalogLost { version: u64 },
     #[error(transparent)]
     Catalog(#[from] quorate_node::declaration::UnreadableCatalog),
     /// The node should skip an entry that its tables contain.

@@ -106,6 +106,10 @@ fn open_keyspaces(
     if let Some(group) = opener.unopened_logs().find(|group| !list.catalog.has_had(*group)) {
         return Err(OpenError::CatalogBehindLog { group });
     }
+    if list.catalog.version < opener.gaps.catalog_version {
+        // It would replay its log, and serve levels and keyspaces whose end it has confirmed.
+        return Err(OpenError::CatalogLost { version: opener.gaps.catalog_version });
+    }
     for keyspace in declarations.hosted().filter(|keyspace| keyspace.id != DEFAULT_GROUP) {
         opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed)?;
     }

@@ -36,7 +36,7 @@ pub(crate) struct Opener {
     recovered: BTreeMap<GroupId, RecoveredGroup>,
     compacted_terms: BTreeMap<GroupId, CompactedTerms>,
     /// What the last run has recorded about logs that are acknowledged before they are synced.
-    gaps: Gaps,
+    pub(crate) gaps: Gaps,
     /// What this run must record about them.
     pub(crate) logs: BTreeMap<GroupId, Gap>,
     pub(crate) turns: HandoverTurns,

@@ -8,7 +8,7 @@
 //!
 //! **Invariant:** an id is never used twice. A purged keyspace stays listed until all members have stopped serving it.
 
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{GroupId, NodeId, bug};
 use std::collections::BTreeMap;
 
 /// The number of group ids that belong to each keyspace.
@@ -79,6 +79,7 @@ impl Catalog {
     #[must_use]
     pub fn is_purged(&self, group: GroupId) -> bool {
         let owner = self.keyspaces.range(..=group).next_back().filter(|(id, entry)| {
+            bug!(DroppedDataDeleted, return entry.state == KeyspaceState::Serving);
             entry.state != KeyspaceState::Purged && group.0 - id.0 < u32::from(entry.shards)
         });
         self.has_had(group) && owner.is_none()

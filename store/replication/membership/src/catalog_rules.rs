@@ -88,6 +88,7 @@ impl Members {
         keyspaces.retain(|_, entry| {
             entry.state != KeyspaceState::Purged || self.unconfirmed(entry.awaited_version).next().is_some()
         });
+        bug!(KeyspaceIdReused, self.catalog.last_id = keyspaces.keys().copied().max().unwrap_or_default());
         self.catalog.keyspaces = keyspaces;
         self.catalog.confirmed.retain(|id, _| self.present.contains_key(id));
     }

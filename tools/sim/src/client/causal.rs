@@ -8,7 +8,7 @@ use super::command;
 use super::state::{End, number};
 use crate::scenario::{ApiCall, FaultKind, Keyspace, Scenario};
 use quorate_check::history::{Builder, History, Invoke, Order, Return, Stamp, Value};
-use quorate_node::declaration::Durability;
+use quorate_node::declaration::Level;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct MergedRegisters {
@@ -25,7 +25,10 @@ impl MergedRegisters {
     pub(super) fn new(scenario: &Scenario, keyspace: Keyspace) -> Option<Self> {
         let settings = scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace)?;
         let loses_disks = scenario.faults.iter().any(|fault| matches!(fault.kind, FaultKind::OldCopy { .. }));
-        if keyspace != Keyspace::Causal || settings.durability == Durability::Memory || loses_disks {
+        if scenario.may_have_level(keyspace, Level::Eventual)
+            || scenario.may_be_in_memory(keyspace)
+            || loses_disks
+        {
             return None;
         }
         let of_clients = scenario.operations.iter().filter(|of| settings.clients.contains(&of.client));

@@ -154,7 +154,7 @@ impl Recorder {
             _ => None,
         });
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
-        let reads_may_lag = redis.is_some_and(|redis| redis.level == Declared::Sequential);
+        let reads_may_lag = scenario.may_have_level(keyspace, Declared::Sequential);
         Recorder {
             keyspace,
             merged: MergedRegisters::new(scenario, keyspace),

@@ -127,6 +127,7 @@ fn scenario(protocol: Protocol, nodes: u64, timing: Timing, noise: u64) -> Scena
         settings,
         redis: None,
         etcd_clients: Vec::new(),
+        catalog: Vec::new(),
         leaderless: Vec::new(),
         faults: Vec::new(),
         operations,

@@ -25,9 +25,11 @@
 //! | `numbered` | clients that number their writes |
 //! | `redis` | Redis keyspaces |
 //! | `leaderless` | leaderless keyspaces |
+//! | `catalog` | changes of keyspaces |
 //! | `protocol` | runs of a single consensus protocol |
 //! | `choice` | random choices from tables |
 
+mod catalog;
 mod choice;
 mod classes;
 mod detection;
@@ -92,6 +94,8 @@ pub struct DrawOptions {
     pub leaderless: Option<bool>,
     /// Whether eventual and linearizable Redis keyspaces are sharded.
     pub sharded: Option<bool>,
+    /// Whether an operator changes the keyspaces with Redis data, if there are any.
+    pub catalog: Option<bool>,
     /// Whether the nodes route around broken links.
     pub detours: Option<bool>,
     /// Whether the only fault is one broken link, whose clients must be served again soon. Needs three nodes.
@@ -120,6 +124,7 @@ impl Default for DrawOptions {
             etcd_clients: None,
             leaderless: None,
             sharded: None,
+            catalog: None,
             detours: None,
             broken_link: None,
             faults: FaultClass::ALL.into(),
@@ -147,6 +152,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
             if options.faults.contains(&FaultClass::Wipe) {
                 lost_disk::add(seed, &mut scenario);
             }
+            catalog::add(seed, options, &mut scenario);
             scenario
         }),
     }
@@ -217,6 +223,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
         etcd_clients,
         faults,
         leaderless,
+        catalog: Vec::new(),
         operations,
     }
 }

@@ -8,7 +8,8 @@
 //! corresponds to one such write, in the same order. Everything that a start finds is durable.
 //!
 //! In groups that acknowledge entries from memory, an entry counts as soon as the node has passed it to its log. Such a
-//! node can return without it.
+//! node can return without it, but must know that its log has a gap. A group counts as such for the whole run. While
+//! its durability is on disk, the writes of clients are checked against what is really synced.
 //!
 //! During membership changes, the quorum depends on the leader that commits. It uses the newest configuration in its
 //! log before the step that commits, and both halves of a joint configuration.
@@ -30,6 +31,8 @@ struct Disk {
     harmed: bool,
     /// The entries before the last stop, if the node may lose them.
     before: Option<Terms>,
+    /// The last entry that the node has acknowledged to a leader since its start.
+    acknowledged: Option<(LogIndex, Term)>,
 }
 
 #[derive(Default)]
@@ -91,6 +94,7 @@ impl Disks {
             truncations: VecDeque::new(),
             harmed,
             before,
+            acknowledged: None,
         };
         self.disks.insert(node, disk);
         self.groups.insert(node, GroupState::of(raft));
@@ -159,8 +163,13 @@ impl Disks {
     }
 
     /// Checks that a node has synced its votes and the entries that it acknowledges before it sends them.
-    pub(super) fn on_sent(&self, node: NodeId, raft: &Raft, to: NodeId, message: &Message) -> Check {
-        let Some(disk) = self.disks.get(&node) else { return Ok(()) };
+    pub(super) fn on_sent(&mut self, node: NodeId, raft: &Raft, to: NodeId, message: &Message) -> Check {
+        let Some(disk) = self.disks.get_mut(&node) else { return Ok(()) };
+        if let Body::AppendAccepted { matched } = message.body
+            && raft.term() == message.term
+        {
+            disk.acknowledged = raft.term_at(matched).map(|term| (matched, term));
+        }
         let HardState { term, vote } = disk.hard_state;
         if term > message.term {
             // Votes and acknowledgments from earlier terms were durable before this term began.
@@ -201,11 +210,27 @@ impl Disks {
         broken(Invariant::SyncBeforeSend, format!("Node {node} {description}."))
     }
 
-    /// Checks that an entry which other groups rely on is on the disks of a quorum, even with durability in memory.
-    pub(super) fn on_relied_on(&self, index: LogIndex, term: Term) -> Check {
+    /// Whether an entry is really on the disks of a quorum. Without durability in memory, other checks ensure that.
+    fn is_synced(&self, index: LogIndex, term: Term) -> bool {
         let has = |terms: &Terms| index <= terms.start() || terms.at(index) == Some(term);
         let holds = |node: NodeId| self.disks.get(&node).is_some_and(|disk| has(&disk.synced));
-        if !self.from_memory || self.quorum_for(index).has_quorum(holds) {
+        !self.from_memory || self.quorum_for(index).has_quorum(holds)
+    }
+
+    /// Checks the entry of a write that is acknowledged while the durability of the keyspace is on disk.
+    pub(super) fn on_durable_write(&self, index: LogIndex, term: Term) -> Check {
+        if self.is_synced(index, term) {
+            return Ok(());
+        }
+        let description = format!(
+            "A client gets the response to entry {index} of term {term}, which is only in memory, although the change to durability on disk is complete."
+        );
+        broken(Invariant::Durability, description)
+    }
+
+    /// Checks that an entry which other groups rely on is on the disks of a quorum, even with durability in memory.
+    pub(super) fn on_relied_on(&self, index: LogIndex, term: Term) -> Check {
+        if self.is_synced(index, term) {
             return Ok(());
         }
         let description =
@@ -264,7 +289,12 @@ impl Disk {
             return Err(format!("with tables at {stored}, but its log begins after {start}"));
         }
         if !keeps_entries {
-            return Ok(());
+            let is_lost = |(index, term): &(LogIndex, Term)| {
+                self.terms.at(*index) == Some(*term) && raft.last_index() < *index && !raft.has_gap()
+            };
+            return self.acknowledged.filter(is_lost).map_or(Ok(()), |(index, _)| {
+                Err(format!("without entry {index}, which it has acknowledged, and does not know of the gap"))
+            });
         }
         let certain_below = self.truncations.iter().min().copied().unwrap_or(LogIndex(u64::MAX));
         let synced = self.terms.iter().take_while(|(index, _)| *index < certain_below);

@@ -18,13 +18,17 @@
 //! | `leases` | leases |
 //! | `watches` | watches |
 //! | `deadlines`, `end` | liveness, and durability at the end of the run |
+//! | `catalog` | drops, purges and ids of keyspaces |
+//! | `declared` | which declarations a request is checked against |
 //! | `leaderless` | the guarantees of leaderless keyspaces |
 //!
 //! Not checked here: `History`, which is checked after the run, and violations that the world itself detects, such as
 //! failed assertions and refused starts.
 
 mod broken;
+mod catalog;
 mod deadlines;
+mod declared;
 mod disk;
 mod election;
 mod end;
@@ -42,6 +46,8 @@ mod streams;
 mod terms;
 mod watches;
 
+pub use catalog::CatalogOracle;
+pub use declared::Declared;
 pub use leaderless::LeaderlessOracle;
 
 use crate::client::RequestId;
@@ -52,11 +58,11 @@ use quorate_consensus::raft::{Entry, LogWrite, Role};
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::Members;
-use quorate_node::declaration::Level;
+use quorate_node::declaration::{DATABASES_MAX, Durability, Keyspace};
 use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
 use quorate_redis_data::{Dataset, ShardRequest};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
-use redis_data::RedisData;
+use redis_data::{RedisData, Terms};
 use std::time::Duration;
 
 /// Observes one Raft group; a run has one oracle per group. `now` is always simulated time. The id of a request is the
@@ -78,15 +84,26 @@ impl Oracle {
         Oracle { invariants, violation: None, now: Time(0) }
     }
 
-    /// Expects Redis data with this consistency level, maximum staleness of reads, and number of databases.
-    pub fn expect_redis(&mut self, level: Level, max_staleness: Option<Duration>, databases: u16) {
-        let base = self.invariants.machines.newest();
-        let by_true_time = |bound| self.invariants.longest(bound);
-        let max_staleness = max_staleness.and_then(by_true_time);
-        self.invariants.redis_data = Some(RedisData::new(level, max_staleness, databases, base));
+    /// Expects the Redis data of a keyspace that is created with this declaration.
+    pub fn expect_redis(&mut self, keyspace: &Keyspace) {
+        let (base, declared) = (self.invariants.machines.newest(), Declared::new(self.terms(keyspace)));
+        self.invariants.redis_data = Some(RedisData::new(declared, DATABASES_MAX, base));
     }
 
-    /// Expects that entries are acknowledged before they are on disk.
+    /// The catalog or the members have changed.
+    pub fn set_declared(&mut self, declared: &Declared<Keyspace>) {
+        let declared = declared.map(|keyspace| self.terms(keyspace));
+        if let Some(redis_data) = &mut self.invariants.redis_data {
+            redis_data.set_declared(declared);
+        }
+    }
+
+    fn terms(&self, keyspace: &Keyspace) -> Terms {
+        let max_staleness = keyspace.max_staleness().and_then(|bound| self.invariants.longest(bound));
+        Terms { level: keyspace.level, max_staleness, is_on_disk: keyspace.durability == Durability::Disk }
+    }
+
+    /// Expects that entries can be acknowledged before they are on disk, at some time of the run.
     pub fn expect_memory(&mut self) {
         self.invariants.disks.expect_memory();
     }
@@ -131,7 +148,7 @@ impl Oracle {
             invariants
                 .redis_data
                 .iter_mut()
-                .for_each(|redis_data| redis_data.on_request(now, request, body, seen, max_staleness));
+                .for_each(|redis_data| redis_data.on_request(now, node, request, body, seen, max_staleness));
             Ok(())
         });
     }
@@ -164,7 +181,13 @@ impl Oracle {
             invariants.deadlines.on_ended(request);
             match (&mut invariants.redis_data, end) {
                 (None, _) => Ok(()),
-                (Some(redis_data), Ok(response)) => redis_data.on_response(request, response),
+                (Some(redis_data), Ok(response)) => {
+                    let entries = redis_data.must_be_on_disk(request);
+                    redis_data.on_response(request, response)?;
+                    entries
+                        .into_iter()
+                        .try_for_each(|(index, term)| invariants.disks.on_durable_write(index, term))
+                }
                 (Some(redis_data), Err(failure)) => redis_data.on_failed(request, *failure),
             }
         });

@@ -6,6 +6,7 @@
 //! register value only once. So a value that appears twice in the log was applied twice.
 
 use super::broken::{Broken, Check, broken};
+use super::declared::{Declared, Position};
 use super::queues::Queues;
 use super::streams::{self, Moved};
 use crate::client::{RequestId, delivered};
@@ -31,8 +32,24 @@ type Written = (Bytes, Bytes);
 
 struct OpenRequest {
     body: ShardRequest,
-    /// The response must not be older than this log index.
-    floor: LogIndex,
+    at: Time,
+    /// The last log index that any node had applied then.
+    newest: LogIndex,
+    /// The last log index that its session knew.
+    seen: LogIndex,
+    /// The maximum staleness that it requests.
+    requested: Option<Duration>,
+    /// The oldest declaration that it may get.
+    declaration: Position,
+}
+
+/// What one declaration of the keyspace guarantees.
+#[derive(Clone, Copy)]
+pub(super) struct Terms {
+    pub(super) level: Level,
+    /// The maximum staleness of reads in simulated time, if it is limited.
+    pub(super) max_staleness: Option<Duration>,
+    pub(super) is_on_disk: bool,
 }
 
 /// The data after a log entry.
@@ -48,9 +65,7 @@ struct DataAfter {
 }
 
 pub(super) struct RedisData {
-    level: Level,
-    /// The maximum staleness of reads in simulated time, if it is limited.
-    max_staleness: Option<Duration>,
+    declared: Declared<Terms>,
     dataset: Dataset,
     last: EntrySequence,
     base: LogIndex,
@@ -101,10 +116,9 @@ fn taken_from(body: &ShardRequest) -> Option<&Bytes> {
 
 impl RedisData {
     /// All nodes start at `base` without data.
-    pub(super) fn new(level: Level, max_staleness: Option<Duration>, databases: u16, base: LogIndex) -> Self {
+    pub(super) fn new(declared: Declared<Terms>, databases: u16, base: LogIndex) -> Self {
         RedisData {
-            level,
-            max_staleness,
+            declared,
             dataset: Dataset::new(databases),
             last: EntrySequence::default(),
             base,
@@ -114,6 +128,10 @@ impl RedisData {
             queues: Queues::default(),
             open: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn set_declared(&mut self, declared: Declared<Terms>) {
+        self.declared = declared;
     }
 
     pub(super) fn dataset(&self) -> &Dataset {
@@ -286,20 +304,37 @@ impl RedisData {
     pub(super) fn on_request(
         &mut self,
         now: Time,
+        node: NodeId,
         request: RequestId,
         body: &ShardRequest,
         seen: LogIndex,
         requested: Option<Duration>,
     ) {
-        let oldest =
-            |bound: Duration| Time(now.0.saturating_sub(u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX)));
-        let bound = self.max_staleness.into_iter().chain(requested).min();
-        let floor = match bound {
-            None if self.level == Level::Linearizable => self.newest(),
-            Some(bound) => seen.max(self.newest_at(oldest(bound))),
-            None => seen,
+        let (body, newest, declaration) = (body.clone(), self.newest(), self.declared.oldest_at(node));
+        self.open.insert(request, OpenRequest { body, at: now, newest, seen, requested, declaration });
+    }
+
+    /// The response to `open` must not be older than this log index.
+    fn floor(&self, open: &OpenRequest) -> LogIndex {
+        let oldest = |bound: Duration| {
+            Time(open.at.0.saturating_sub(u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX)))
         };
-        self.open.insert(request, OpenRequest { body: body.clone(), floor });
+        let floor = |terms: &Terms| match terms.max_staleness.into_iter().chain(open.requested).min() {
+            None if terms.level == Level::Linearizable => open.newest,
+            Some(bound) => open.seen.max(self.newest_at(oldest(bound))),
+            None => open.seen,
+        };
+        self.declared.since(open.declaration).iter().map(floor).min().expect("there is a declaration")
+    }
+
+    /// The entries with the values of a pending request that must be on disk when it is acknowledged.
+    pub(super) fn must_be_on_disk(&self, request: RequestId) -> Vec<(LogIndex, Term)> {
+        let is_on_disk =
+            |open: &&OpenRequest| self.declared.since(open.declaration).iter().all(|one| one.is_on_disk);
+        let commands =
+            self.open.get(&request).filter(is_on_disk).map_or(&[][..], |open| commands(&open.body));
+        let indexes = commands.iter().filter_map(|command| self.written.get(&unique(command)?));
+        indexes.filter_map(|index| Some((*index, self.state(*index)?.term))).collect()
     }
 
     /// A request has failed.
@@ -331,8 +366,8 @@ impl RedisData {
 
     /// A request has succeeded.
     pub(super) fn on_response(&mut self, request: RequestId, response: &RedisResponse) -> Check {
-        let Some(OpenRequest { body, floor }) = self.open.remove(&request) else { return Ok(()) };
-        let seen = response.seen;
+        let Some(open) = self.open.remove(&request) else { return Ok(()) };
+        let (floor, body, seen) = (self.floor(&open), open.body, response.seen);
         if seen > self.newest() {
             let description = format!(
                 "The response to request {request} refers to log index {seen}, which no node has applied."

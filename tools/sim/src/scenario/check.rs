@@ -83,6 +83,8 @@ pub enum Mistake {
     /// The client's keyspace does not support the call.
     #[error("the keyspace `{0}` of this client does not support this; remove it")]
     NotUnderstood(&'static str),
+    #[error("the scenario has no keyspace `{0}` with Redis data; add it, or remove its changes")]
+    NotChangeable(&'static str),
     /// The scenario changes members, but does not configure new ones.
     #[error("members can change only in a scenario with `new_members`; remove this, or set `new_members`")]
     NoNewMembers,
@@ -134,6 +136,7 @@ impl Scenario {
             return Err(field("etcd_clients", Mistake::OnlyWithRedis));
         }
         self.validate_leaderless()?;
+        self.validate_catalog()?;
         self.validate_protocol()?;
         self.validate_faults()?;
         self.validate_operations()?;
@@ -296,7 +299,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn timely(&self, at_us: u64, before_us: &mut u64) -> Result<(), Mistake> {
+    pub(super) fn timely(&self, at_us: u64, before_us: &mut u64) -> Result<(), Mistake> {
         if at_us > self.faulty_ms * 1_000 {
             return Err(Mistake::TooLate { at_us, faulty_ms: self.faulty_ms });
         }
@@ -307,7 +310,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn known(&self, node: u64) -> Result<(), Mistake> {
+    pub(super) fn known(&self, node: u64) -> Result<(), Mistake> {
         let nodes = self.hosts();
         let is_known = (1..=nodes).contains(&node);
         if is_known { Ok(()) } else { Err(Mistake::NoSuchNode { node, nodes }) }

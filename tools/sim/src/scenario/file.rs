@@ -121,6 +121,9 @@ impl Scenario {
         if !self.leaderless.is_empty() {
             put("leaderless", list(&self.leaderless));
         }
+        if !self.catalog.is_empty() {
+            put("catalog", list(&self.catalog));
+        }
         put("faults", list(&self.faults));
         put("operations", list(&self.operations));
         text + &self.settings_text()

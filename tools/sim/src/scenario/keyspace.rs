@@ -11,14 +11,15 @@ const MAX_REPLICAS: u64 = 16;
 
 quorate_types::named! {
     /// The keyspaces are independent: clients of one see no data of another.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
     pub enum Keyspace (name) {
         /// Keys for etcd clients. Every cluster has this keyspace. Its log contains the list of members.
         #[default]
         Default = DEFAULT_KEYSPACE,
         /// Redis data with a leader.
         Redis = REDIS_KEYSPACE,
-        /// Redis data without a leader. See [`LeaderlessSettings`].
+        /// Redis data without a leader, named after its first level. See [`LeaderlessSettings`].
         Causal = Level::Causal.name(),
         /// Like `Causal`, with the level eventual.
         Eventual = Level::Eventual.name(),

@@ -5,6 +5,7 @@
 //! a message, depend on `noise` and on their subject, but not on earlier decisions. So a shortened scenario still
 //! behaves much like the original.
 
+mod catalog;
 mod check;
 mod cluster;
 mod defaults;
@@ -16,6 +17,7 @@ mod protocol;
 mod redis;
 mod settings;
 
+pub use catalog::{Alteration, ChangeKind, KeyspaceChange};
 pub use check::{Flaw, FlawLocation, MAX_NODES, Mistake};
 pub use fault::{Direction, Fault, FaultKind, Link, Shape, Target, Wiped};
 pub use file::BadScenario;
@@ -75,6 +77,9 @@ pub struct Scenario {
     pub etcd_clients: Vec<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaderless: Vec<LeaderlessSettings>,
+    /// The changes of keyspaces, in order of time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub catalog: Vec<KeyspaceChange>,
     /// In order of time.
     #[serde(default)]
     pub faults: Vec<Fault>,

@@ -1,4 +1,4 @@
-//! Removes faults, clients and calls with delta debugging.
+//! Removes faults, changes of keyspaces, clients and calls with delta debugging.
 
 use super::search::Search;
 use crate::scenario::Scenario;
@@ -8,6 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn fewer_faults(search: &mut Search<'_>) {
     let groups = (0..search.best().faults.len()).map(|position| vec![position]).collect();
     reduce(search, groups, |scenario, kept| scenario.faults = only(&scenario.faults, kept));
+}
+
+/// Removes changes of keyspaces until all remaining ones are necessary.
+pub(super) fn fewer_changes(search: &mut Search<'_>) {
+    let groups = (0..search.best().catalog.len()).map(|position| vec![position]).collect();
+    reduce(search, groups, |scenario, kept| scenario.catalog = only(&scenario.catalog, kept));
 }
 
 /// Removes whole clients, then single calls.

@@ -59,9 +59,10 @@ pub fn shrink(
 type Pass = fn(&mut Search<'_>);
 
 /// The passes, the most effective first.
-const PASSES: [(&str, Pass); 9] = [
+const PASSES: [(&str, Pass); 10] = [
     ("shortening the run", times::end_earlier),
     ("removing faults", lists::fewer_faults),
+    ("removing changes of keyspaces", lists::fewer_changes),
     ("removing clients and calls", lists::fewer_operations),
     ("removing nodes", nodes::fewer),
     ("simplifying faults", faults::simplify),

@@ -105,6 +105,9 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
         }
         operation.node = if operation.node == gone { heir } else { renumbered(operation.node) };
     }
+    for change in &mut smaller.catalog {
+        change.node = if change.node == gone { heir } else { renumbered(change.node) };
+    }
     smaller
 }
 

@@ -73,6 +73,7 @@ fn leave_keyspaces_out(search: &mut Search<'_>) {
             let before = scenario.clone();
             let stays = |client, is_change| is_change || before.keyspace_of(client) != keyspace;
             scenario.leaderless.retain(|settings| settings.keyspace() != keyspace);
+            scenario.catalog.retain(|change| change.keyspace != keyspace);
             if keyspace == Keyspace::Redis && scenario.redis.is_some() {
                 (scenario.redis, scenario.etcd_clients) = (None, Vec::new());
             }

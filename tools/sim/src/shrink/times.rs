@@ -36,6 +36,7 @@ pub(super) fn end_earlier(search: &mut Search<'_>) {
 fn end_at(scenario: &mut Scenario, ms: u64) {
     scenario.faulty_ms = ms;
     scenario.faults.retain(|fault| fault.at_us <= ms * MS_US);
+    scenario.catalog.retain(|change| change.at_us <= ms * MS_US);
     scenario.operations.retain(|operation| operation.at_us <= ms * MS_US);
 }
 
@@ -95,14 +96,16 @@ fn round_each(search: &mut Search<'_>) {
 /// Changes every time. `change` must preserve their order.
 fn map(scenario: &mut Scenario, change: impl Fn(u64) -> u64) {
     scenario.faults.iter_mut().for_each(|fault| fault.at_us = change(fault.at_us));
+    scenario.catalog.iter_mut().for_each(|one| one.at_us = change(one.at_us));
     scenario.operations.iter_mut().for_each(|operation| operation.at_us = change(operation.at_us));
 }
 
-/// The start times of all faults and calls, sorted and without duplicates.
+/// The start times of all faults, calls and changes of keyspaces, sorted and without duplicates.
 fn moments(scenario: &Scenario) -> Vec<u64> {
     let faults = scenario.faults.iter().map(|fault| fault.at_us);
     let operations = scenario.operations.iter().map(|operation| operation.at_us);
-    let mut moments: Vec<u64> = faults.chain(operations).collect();
+    let changes = scenario.catalog.iter().map(|change| change.at_us);
+    let mut moments: Vec<u64> = faults.chain(operations).chain(changes).collect();
     moments.sort_unstable();
     moments.dedup();
     moments

@@ -2,13 +2,17 @@
 //!
 //! A node ignores messages for shards that it has not opened, and executes no requests for them.
 
+use super::event::LogJob;
 use super::noise::Topic;
 use super::{Local, MS, World, coverage_points};
 use crate::violation::Invariant;
-use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Node, Shard};
+use quorate_consensus::raft::Role;
+use quorate_membership::MemberCommand;
+use quorate_node::declaration::{Change, DEFAULT_GROUP, Keyspace};
+use quorate_node::{MachineInput, Node, Shard};
 use quorate_recovery::{CatalogFollower, CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
-use quorate_types::NodeId;
+use quorate_types::{GroupId, NodeId};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum time until the thread looks at a new list.
@@ -19,10 +23,11 @@ const RETRY_NS: u64 = 200 * MS;
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
 impl World {
-    /// Wakes the thread of `id`, if the node has a catalog that is not in force.
+    /// Wakes the thread of `id`, if the node may have a catalog that is not in force. A purged keyspace leaves the
+    /// catalog without a new version.
     pub(super) fn wake_catalog(&mut self, id: NodeId, version: u64) {
         let host = &mut self.hosts[&id];
-        if version > host.up().catalog.in_force() {
+        if version > host.up().catalog.in_force() || self.env.catalog_changes() {
             let delay = self.env.timeline.decide(Topic::Catalog, id).below(WAKE_MAX_NS);
             self.env.timeline.schedule_local(host.incarnation(), delay, Local::FollowCatalog);
         }
@@ -33,6 +38,9 @@ impl World {
         let host = &mut self.hosts[&id];
         let (local, incarnation) = (host.clock.local(self.env.now()), host.starts());
         let running = host.up();
+        if running.awaits_barrier {
+            return;
+        }
         let default = running.machine(DEFAULT_GROUP);
         let (list, Some(tables)) = (default.view().members().clone(), default.persist_handle()) else {
             return;
@@ -40,27 +48,88 @@ impl World {
         let mut seeds = self.env.timeline.decide(Topic::Catalog, id);
         match running.catalog.follow(&list, &*tables, || local, || seeds.next_u64()) {
             Ok(None) => {}
-            Ok(Some(CatalogUpdate { declarations, groups, replicas, altered, purged })) => {
-                // So there are no earlier writes to wait for.
-                assert!(altered.is_empty() && purged.is_empty(), "scenarios only create keyspaces");
-                self.env
-                    .timeline
-                    .note(id, || format!("it follows version {} of the catalog", declarations.version()));
-                self.add_shards(id, groups, replicas);
-                if self.hosts[&id].is_running_as(incarnation) && self.env.checks.has_shards() {
-                    self.tick_node(id);
-                }
-            }
+            Ok(Some(update)) => self.install(id, update),
             Err(error) => return self.on_catalog_error(id, &error),
         }
-        let Some(running) = self.hosts[&id].running.as_mut().filter(|running| !running.log.has_failed())
-        else {
+        if self.hosts[&id].is_running_as(incarnation) {
+            self.finish_catalog(id);
+        }
+    }
+
+    /// Passes an update to the shards and the clients of `id`. The node can crash at each effect.
+    fn install(&mut self, id: NodeId, update: CatalogUpdate) {
+        let CatalogUpdate { declarations, groups, replicas, altered, purged } = update;
+        let incarnation = self.hosts[&id].starts();
+        self.env
+            .timeline
+            .note(id, || format!("it follows version {} of the catalog", declarations.version()));
+        let running = self.hosts[&id].up();
+        self.requests.routers.retire(id, |keyspace| running.serves(keyspace));
+        self.add_shards(id, groups, replicas);
+        if self.hosts[&id].is_running_as(incarnation) && self.env.checks.has_shards() {
+            self.tick_node(id);
+        }
+        for keyspace in &altered {
+            if self.hosts[&id].is_running_as(incarnation) {
+                self.declare(id, keyspace);
+            }
+        }
+        if !self.hosts[&id].is_running_as(incarnation) || altered.is_empty() && purged.is_empty() {
             return;
-        };
-        if running.catalog.in_force() < running.catalog.declarations().version()
-            && let Err(error) = running.catalog.finish()
-        {
-            self.on_catalog_error(id, &error);
+        }
+        let closed: Vec<GroupId> = purged.iter().flat_map(Keyspace::shards).collect();
+        for shard in &closed {
+            coverage_points::KEYSPACE_PURGED.reach();
+            self.host(id).up().close(*shard);
+            self.redis().on_closed(id, *shard);
+        }
+        self.host(id).up().awaits_barrier = true;
+        self.hosts[&id].queue_log(LogJob::Barrier { closed }, &mut self.env);
+    }
+
+    /// Passes a new declaration to the shards of `id`. Later requests are behind it in the queues of their machines.
+    fn declare(&mut self, id: NodeId, keyspace: &Keyspace) {
+        coverage_points::KEYSPACE_ALTERED.reach();
+        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        env.timeline.note(id, || format!("it declares {}", keyspace.line()));
+        for group in keyspace.shards().into_iter().filter(|_| keyspace.level.has_leader()) {
+            host.queue_machine(group, MachineInput::Declare(Arc::new(keyspace.clone())), env);
+        }
+        let (local, mut effects) = (host.clock.local(env.now()), Vec::new());
+        host.up().node.declare(local, keyspace, &mut effects);
+        self.on_stepped(id, None, effects);
+    }
+
+    /// The log of `id` has synced the writes from before the last update.
+    pub(super) fn on_barrier_passed(&mut self, id: NodeId) {
+        self.host(id).up().awaits_barrier = false;
+        self.finish_catalog(id);
+        self.follow_catalog(id);
+    }
+
+    /// Does the last step for a version that the shards of `id` follow, unless it must wait for the log.
+    fn finish_catalog(&mut self, id: NodeId) {
+        let running = self.hosts[&id].up();
+        let is_finished = running.catalog.in_force() == running.catalog.declarations().version();
+        if is_finished || running.awaits_barrier || running.log.has_failed() {
+            return;
+        }
+        if let Err(error) = running.catalog.finish() {
+            return self.on_catalog_error(id, &error);
+        }
+        self.check_in_force(id);
+        if self.env.catalog_changes() {
+            self.host(id).up().confirmed_at = None;
+            self.keep_up_catalog(id);
+        }
+    }
+
+    /// Checks the version of the catalog that is in force on `id` against its confirmations and its tables.
+    pub(super) fn check_in_force(&mut self, id: NodeId) {
+        let (running, disk) = self.hosts[&id].up_with_disk();
+        let checked = self.env.checks.catalog().check_in_force(id, running.catalog.in_force(), disk.tables());
+        if let Err(description) = checked {
+            self.env.report_violation(Invariant::Catalog, description);
         }
     }
 
@@ -99,15 +168,23 @@ impl World {
         self.on_stepped(id, None, effects);
     }
 
-    /// Proposes the confirmation of the catalog that is in force on `id`, until the list contains it.
-    pub(super) fn confirm_catalog(&mut self, id: NodeId) {
-        let (now, running) = (self.env.now(), self.hosts[&id].up());
+    /// Proposes the confirmation of the catalog that is in force on `id`, until the list contains it. In phase one, the
+    /// leader also purges the keyspaces whose time is over.
+    pub(super) fn keep_up_catalog(&mut self, id: NodeId) {
+        let (now, host) = (self.env.now(), &mut self.hosts[&id]);
+        let (unix_s, running) = (host.wall_clock.unix_s(now), host.up());
         if running.confirmed_at.is_some_and(|at| now.since(at) < CONFIRM_PAUSE) {
             return;
         }
         let list = running.machine(DEFAULT_GROUP).view().members().clone();
-        if let Some(command) = CatalogFollower::confirmation(&list, id, running.catalog.in_force()) {
+        let confirmation = CatalogFollower::confirmation(&list, id, running.catalog.in_force());
+        if confirmation.is_some() {
             coverage_points::CATALOG_CONFIRMED.reach();
+        }
+        let leads = running.group(DEFAULT_GROUP).is_some_and(|group| group.raft().role() == Role::Leader);
+        let due = Change::due(&list, unix_s).filter(|_| leads && self.healed_at.is_none());
+        let purge = || due?.plan(&list, id).ok()?.change.map(MemberCommand::Keyspaces);
+        if let Some(command) = confirmation.or_else(purge) {
             running.confirmed_at = Some(now);
             self.kv(id).propose(command);
         }

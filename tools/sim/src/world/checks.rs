@@ -1,16 +1,17 @@
-//! The checks of a run: an oracle for each Raft group and for each shard of a leaderless keyspace.
+//! The checks of a run: an oracle for the catalog, for each Raft group and for each shard of a leaderless keyspace.
 //!
 //! **Invariant:** the first violation is kept, and nothing after it counts.
 
+use super::coverage_points;
 use super::keyspaces::Keyspaces;
 use crate::client::RequestId;
-use crate::oracle::{LeaderlessOracle, Oracle};
+use crate::oracle::{CatalogOracle, LeaderlessOracle, Oracle};
 use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
 use quorate_consensus::raft::LogWrite;
 use quorate_kv::{Kv, View};
 use quorate_membership::Members;
-use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP};
+use quorate_node::declaration::{self, DEFAULT_GROUP};
 use quorate_node::{Effect, Input, Node, Origin, PeerMessage, RedisMessage, RedisResponse};
 use quorate_table::MemoryTables;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
@@ -19,6 +20,8 @@ use std::collections::BTreeMap;
 pub struct Checks {
     groups: BTreeMap<GroupId, Oracle>,
     shards: BTreeMap<GroupId, LeaderlessOracle>,
+    catalog: CatalogOracle,
+    has_shards: bool,
     violation: Option<Violation>,
 }
 
@@ -38,38 +41,84 @@ fn clocks_are_true(scenario: &Scenario) -> bool {
 impl Checks {
     #[must_use]
     pub fn new(scenario: &Scenario, keyspaces: &Keyspaces) -> Checks {
+        let mut checks = Checks {
+            groups: BTreeMap::new(),
+            shards: BTreeMap::new(),
+            catalog: CatalogOracle::new(&keyspaces.declarations),
+            has_shards: !scenario.leaderless.is_empty(),
+            violation: None,
+        };
+        for keyspace in keyspaces.declarations.iter() {
+            checks.add(keyspace, LogIndex(scenario.settings.first_index), scenario, keyspaces);
+        }
+        checks
+    }
+
+    /// Adds the oracles of a keyspace whose logs begin after `first`.
+    fn add(
+        &mut self,
+        keyspace: &declaration::Keyspace,
+        first: LogIndex,
+        scenario: &Scenario,
+        keyspaces: &Keyspaces,
+    ) {
         let settings = &scenario.settings;
         let drift_ppm = settings.clocks.iter().map(|clock| clock.drift_ppm.unsigned_abs()).max();
         let clocks_are_true = clocks_are_true(scenario);
-        let with_leader = keyspaces.all().filter(|(keyspace, _)| keyspace.has_leader());
-        let groups = with_leader.map(|(keyspace, group)| {
+        for group in keyspace.shards() {
+            if !keyspace.level.has_leader() {
+                let oracle =
+                    LeaderlessOracle::new(keyspace, group, scenario.hosts() as usize, clocks_are_true);
+                self.shards.insert(group, oracle);
+                continue;
+            }
             let tables = Box::new(MemoryTables::new());
             let mut kv = Kv::open_with(tables, settings.machine_options()).expect("memory");
-            age_machine(&mut kv, LogIndex(settings.first_index));
-            if group == DEFAULT_GROUP && settings.first_index > 0 {
+            age_machine(&mut kv, first);
+            if group == DEFAULT_GROUP && first > LogIndex(0) {
                 keyspaces.restore_catalog(&mut kv);
             }
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
-            if let Some(redis) = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis) {
-                oracle.expect_redis(redis.level, redis.max_staleness(), DATABASES_MAX);
+            if group != DEFAULT_GROUP {
+                oracle.expect_redis(keyspace);
+                if scenario.may_be_in_memory(Keyspace::Redis) {
+                    oracle.expect_memory();
+                }
             }
-            if keyspaces.in_memory().any(|in_memory| in_memory == group) {
-                oracle.expect_memory();
-            }
-            (group, oracle)
-        });
-        let without_leader = keyspaces.declarations.iter().filter(|keyspace| !keyspace.level.has_leader());
-        let shards = without_leader.flat_map(|keyspace| {
-            let new =
-                |shard| LeaderlessOracle::new(keyspace, shard, scenario.hosts() as usize, clocks_are_true);
-            keyspace.shards().into_iter().map(move |shard| (shard, new(shard)))
-        });
-        Checks { groups: groups.collect(), shards: shards.collect(), violation: None }
+            self.groups.insert(group, oracle);
+        }
     }
 
-    /// All Raft groups.
+    /// A node is about to apply an entry of the default keyspace, and its oracle has done so. Passes changes of the
+    /// catalog to the other oracles, and new keyspaces to `keyspaces`.
+    pub fn follow_catalog(&mut self, now: Time, scenario: &Scenario, keyspaces: &mut Keyspaces) {
+        let list = self.groups[&DEFAULT_GROUP].members();
+        if !self.catalog.is_news(list) {
+            return;
+        }
+        let created = match self.catalog.on_list(list) {
+            Ok(created) => created,
+            Err(description) => return self.fail(now, Invariant::Catalog, description),
+        };
+        for keyspace in created {
+            coverage_points::KEYSPACE_CREATED.reach();
+            keyspaces.on_created(&keyspace);
+            self.add(&keyspace, LogIndex(0), scenario, keyspaces);
+        }
+        for (shard, declared) in self.catalog.shards() {
+            self.groups.get_mut(&shard).into_iter().for_each(|oracle| oracle.set_declared(declared));
+            self.shards.get_mut(&shard).into_iter().for_each(|oracle| oracle.set_declared(declared));
+        }
+    }
+
+    #[must_use]
+    pub fn catalog(&self) -> &CatalogOracle {
+        &self.catalog
+    }
+
+    /// All Raft groups that are not purged.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
-        self.groups.keys().copied()
+        self.groups.keys().copied().filter(|group| !self.catalog.is_purged(*group))
     }
 
     /// All shards of leaderless keyspaces.
@@ -77,9 +126,10 @@ impl Checks {
         self.shards.keys().copied()
     }
 
+    /// Whether the run has leaderless keyspaces, now or later.
     #[must_use]
     pub fn has_shards(&self) -> bool {
-        !self.shards.is_empty()
+        self.has_shards
     }
 
     /// The oracle of a Raft group; `None` for a leaderless shard.
@@ -199,7 +249,7 @@ impl Checks {
         running: &[(NodeId, &'a Node)],
         view: impl Fn(NodeId, GroupId) -> &'a View,
     ) {
-        for (group, oracle) in &mut self.groups {
+        for (group, oracle) in self.groups.iter_mut().filter(|(group, _)| !self.catalog.is_purged(**group)) {
             let keeps = |node: &Node| {
                 node.groups().find(|kept| kept.id() == *group).is_some_and(|group| !group.is_elsewhere())
             };

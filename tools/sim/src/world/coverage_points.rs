@@ -23,6 +23,11 @@ quorate_types::coverage_points! {
     LOST_MEMBER_REMOVED, "sim: a member that had lost its disk during a membership change was removed";
     MEMBER_LEFT, "sim: a removed node learned of its removal and stopped";
     CLUSTER_UPGRADED, "sim: the last member was upgraded, and the cluster version grew";
-    CATALOG_CONFIRMED, "sim: a new member confirmed the catalog";
+    CATALOG_CONFIRMED, "sim: a member confirmed the catalog";
+    KEYSPACE_CREATED, "sim: a keyspace was created while the cluster ran";
+    KEYSPACE_ALTERED, "sim: a node passed a new declaration to its shards";
+    KEYSPACE_UNDROPPED, "sim: a dropped keyspace was restored";
+    KEYSPACE_PURGED, "sim: a node closed the shards of a purged keyspace";
+    WRITE_DURING_DROP, "sim: a write was not acknowledged because its keyspace was dropped meanwhile";
     LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";
 }

@@ -11,6 +11,8 @@ use crate::oracle::Oracle;
 use crate::scenario::Scenario;
 use crate::trace::{Actor, EventKind, Trace};
 use crate::violation::Invariant;
+use quorate_consensus::raft::Entry;
+use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{GroupId, NodeId, Time};
 
 pub struct Environment {
@@ -42,6 +44,21 @@ impl Environment {
     #[must_use]
     pub fn members_change(&self) -> bool {
         self.scenario.new_members > 0
+    }
+
+    /// Whether an operator changes keyspaces in this run.
+    #[must_use]
+    pub fn catalog_changes(&self) -> bool {
+        !self.scenario.catalog.is_empty()
+    }
+
+    /// `id` is about to apply an entry of `group`.
+    pub fn on_apply(&mut self, id: NodeId, group: GroupId, entry: &Entry) {
+        let now = self.now();
+        self.oracle(group).on_apply(now, id, entry);
+        if group == DEFAULT_GROUP && self.catalog_changes() {
+            self.checks.follow_catalog(now, &self.scenario, &mut self.keyspaces);
+        }
     }
 
     /// Whether the first leader writes the initial members and keyspaces to the log. It does so only if necessary, to

@@ -35,6 +35,8 @@ pub enum Event {
         /// Whether the last jump was forward.
         forward: bool,
     },
+    /// An operator tries a change of the scenario's `catalog`, unless the cluster has accepted the last `proposal`.
+    ChangeKeyspace { change: usize, attempt: u64, proposal: Option<u64> },
     /// A client has something to do.
     Clients,
 }
@@ -91,10 +93,28 @@ pub enum Local {
     ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// The node looks for a new version of the catalog.
     FollowCatalog,
+    /// The log has passed a [`LogJob::Barrier`].
+    BarrierPassed,
     /// The timer of the clients that cache values.
     Caches,
     /// A client receives a message of its watch stream.
     Watched { client: u64, stream: StreamId, message: WatchMessage },
+}
+
+impl Local {
+    /// The shard that must be open for this event.
+    #[must_use]
+    pub fn shard(&self) -> Option<GroupId> {
+        match self {
+            Local::MachineTick { group, .. }
+            | Local::MachineDone { group }
+            | Local::Persist { group }
+            | Local::Persisted { group, .. }
+            | Local::ReplicaPersisted { group, .. }
+            | Local::ReadSnapshot { group, .. } => Some(*group),
+            _ => None,
+        }
+    }
 }
 
 /// The time of the one scheduled event that counts. Events cannot be canceled, so all others are void.
@@ -137,6 +157,8 @@ pub enum LogJob {
     },
     /// Reads old entries for a follower.
     Read { group: GroupId, request: LogRequest },
+    /// Reports when the earlier writes are durable. The log then forgets the `closed` shards.
+    Barrier { closed: Vec<GroupId> },
 }
 
 /// The event queue: in order of time, then in order of scheduling.

@@ -22,6 +22,9 @@ impl World {
     pub(super) fn handle_local(&mut self, id: NodeId, what: Local) {
         let (host, env) = (&mut self.hosts[&id], &mut self.env);
         let (running, disk) = host.up_with_disk();
+        if what.shard().is_some_and(|shard| !running.has_opened(shard)) {
+            return;
+        }
         match what {
             Local::Tick { at } => {
                 if host.on_timer(None, at, env) {
@@ -76,6 +79,7 @@ impl World {
                 self.step(id, input);
             }
             Local::FollowCatalog => self.follow_catalog(id),
+            Local::BarrierPassed => self.on_barrier_passed(id),
             Local::Caches => self.tick_caches(id),
             Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
         }
@@ -170,7 +174,7 @@ impl World {
             Effect::Apply { group, entries } => {
                 host.queue_machine(group, MachineInput::Apply { entries }, env);
             }
-            Effect::ChangeMembers { command } => self.kv(id).propose(command),
+            Effect::ChangeMembers { command } => _ = self.kv(id).propose(command),
             Effect::StoreSnapshot { group, chunk } => {
                 host.queue_machine(group, MachineInput::StoreSnapshot { chunk }, env);
             }

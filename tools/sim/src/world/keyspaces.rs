@@ -3,7 +3,7 @@
 use crate::scenario::{Keyspace, Scenario};
 use quorate_kv::Kv;
 use quorate_membership::Members;
-use quorate_node::declaration::{self, Declarations, Durability, Level};
+use quorate_node::declaration::{self, Declarations, Durability};
 use quorate_router::ShardMap;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -11,9 +11,10 @@ use std::fmt::Write;
 
 #[derive(Clone, Debug)]
 pub struct Keyspaces {
+    /// Those that the cluster starts with.
     pub declarations: Declarations,
+    declared: BTreeMap<Keyspace, declaration::Keyspace>,
     shards: BTreeMap<Keyspace, Vec<GroupId>>,
-    shard_maps: BTreeMap<Keyspace, ShardMap>,
 }
 
 impl Keyspaces {
@@ -56,15 +57,32 @@ impl Keyspaces {
             );
             declare(settings.keyspace(), settings.level, settings.durability, &copies);
         }
-        let declarations = Declarations::parse(&text).expect("the declarations are valid");
-        let declared = || {
-            Keyspace::ALL
-                .into_iter()
-                .filter_map(|keyspace| Some((keyspace, declarations.get(keyspace.name())?)))
-        };
-        let shards = declared().map(|(keyspace, declared)| (keyspace, declared.shards())).collect();
-        let shard_maps = declared().map(|(keyspace, declared)| (keyspace, declared.shard_map())).collect();
-        Keyspaces { declarations, shards, shard_maps }
+        let all = Declarations::parse(&text).expect("the declarations are valid");
+        let declared = Keyspace::ALL
+            .into_iter()
+            .filter_map(|keyspace| Some((keyspace, all.get(keyspace.name())?.clone())));
+        let declared: BTreeMap<_, _> = declared.collect();
+        let first = declared.iter().filter(|(keyspace, _)| !scenario.is_created_later(**keyspace));
+        let declarations =
+            Declarations::of(first.map(|(_, one)| one.clone()).collect()).expect("so is a part of them");
+        let of_first = |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
+        let shards = declared.keys().map(|keyspace| (*keyspace, of_first(keyspace.name()))).collect();
+        Keyspaces { declarations, declared, shards }
+    }
+
+    /// The declaration with which an operator creates a keyspace of the run.
+    #[must_use]
+    pub fn declared(&self, keyspace: Keyspace) -> &declaration::Keyspace {
+        &self.declared[&keyspace]
+    }
+
+    /// A keyspace was added to the catalog. Clients use it if it is the first one with its name.
+    pub fn on_created(&mut self, created: &declaration::Keyspace) {
+        for (keyspace, shards) in &mut self.shards {
+            if keyspace.name() == created.name && shards.is_empty() {
+                *shards = created.shards();
+            }
+        }
     }
 
     /// Whether there are others than the default keyspace.
@@ -85,7 +103,7 @@ impl Keyspaces {
         }
     }
 
-    /// The group ids of the shards of a keyspace.
+    /// The group ids of the shards that the clients of a keyspace use. Empty until it is created.
     ///
     /// # Panics
     /// If the run does not have this keyspace.
@@ -97,34 +115,15 @@ impl Keyspaces {
     /// The mapping from keys to the shards of a keyspace.
     #[must_use]
     pub fn shard_map(&self, keyspace: Keyspace) -> ShardMap {
-        self.shard_maps[&keyspace]
-    }
-
-    /// How many replicas a leaderless keyspace needs to serve reads and writes.
-    #[must_use]
-    pub fn needed(&self, keyspace: Keyspace) -> usize {
-        let declared =
-            self.declarations.get(keyspace.name()).filter(|declared| declared.level == Level::Eventual);
-        let copies = |declared: &declaration::Keyspace| declared.writes.max(declared.reads).unwrap_or(1);
-        declared.map_or(1, copies).into()
-    }
-
-    pub fn all(&self) -> impl Iterator<Item = (Keyspace, GroupId)> + '_ {
-        self.shards.iter().flat_map(|(keyspace, shards)| shards.iter().map(|shard| (*keyspace, *shard)))
-    }
-
-    /// The Raft groups that acknowledge entries before they are on disk.
-    pub fn in_memory(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let with_leader = self.declarations.iter().filter(|keyspace| keyspace.level.has_leader());
-        let in_memory = with_leader.filter(|keyspace| keyspace.durability == Durability::Memory);
-        in_memory.flat_map(declaration::Keyspace::shards)
+        self.declared[&keyspace].shard_map()
     }
 
     /// The main group. Faults that affect "the leader" affect the leader of this group, and the trace shows its roles
     /// and log positions.
     #[must_use]
     pub fn main(&self) -> GroupId {
-        self.shards.get(&Keyspace::Redis).map_or(declaration::DEFAULT_GROUP, |shards| shards[0])
+        let first = self.shards.get(&Keyspace::Redis).and_then(|shards| shards.first());
+        first.copied().unwrap_or(declaration::DEFAULT_GROUP)
     }
 }
 

@@ -44,9 +44,10 @@ impl<'a> KvFrontEnd<'a> {
     }
 
     /// Proposes a change of the member list. The node repeats it until the list contains the change.
-    pub fn propose(&mut self, command: MemberCommand) {
+    pub fn propose(&mut self, command: MemberCommand) -> RequestId {
         let request = self.requests.next_proposal();
         self.write(request, Envelope::by_node(Command::Members(command)), PROBE_TIMEOUT);
+        request
     }
 
     pub fn read(&mut self, request: RequestId, timeout: Duration, max_staleness: Duration) {

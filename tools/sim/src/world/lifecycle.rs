@@ -102,6 +102,7 @@ impl World {
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });
+        self.check_in_force(id);
         self.add_shards(id, groups, replicas);
         if self.env.records_members() {
             let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
@@ -150,7 +151,7 @@ impl World {
     /// Whether data in the memory of `id` may exist nowhere else, because the other nodes have lost it or never had it.
     /// Keyspaces with `durability = "memory"` permit losing such data, so the simulator does not test that case.
     fn is_last_resort(&self, id: NodeId) -> bool {
-        self.env.keyspaces.in_memory().any(|group| self.is_last_resort_of(id, group))
+        self.env.checks.catalog().in_memory().any(|group| self.is_last_resort_of(id, group))
     }
 
     fn is_last_resort_of(&self, id: NodeId, group: GroupId) -> bool {

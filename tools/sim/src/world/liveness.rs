@@ -7,7 +7,7 @@ use super::requests::FIRST_PROBE;
 use super::wall_clocks::true_unix_ms;
 use super::{MS, World, coverage_points};
 use crate::client::RequestId;
-use crate::scenario::Settings;
+use crate::scenario::{Keyspace, Settings};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
 use quorate_membership::{GroupPlacement, MemberCommand};
@@ -153,6 +153,10 @@ impl<'a> LivenessCheck<'a> {
         let World { hosts, env, sessions, healed_at, .. } = self.world;
         check_leader_region(core, hosts, env);
         check_clocks(core, hosts, env);
+        if let Some(id) = env.checks.catalog().unconfirmed_among(core) {
+            let description = format!("after healing, node {id} does not confirm the newest catalog");
+            env.report_violation(Invariant::Liveness, description);
+        }
         sessions.check(core, hosts, env);
         if env.checks.violation().is_some() {
             return;
@@ -193,6 +197,7 @@ fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool 
 /// Checks that the leader of the Redis data is in the preferred region, if a node there can lead.
 fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     let declared = env.scenario.redis.as_ref().and_then(|redis| redis.leader_region).map(region_name);
+    let declared = declared.filter(|_| !env.keyspaces.shards(Keyspace::Redis).is_empty());
     let (Some(region), Some(leader)) = (declared, hosts.leader_of(env.keyspaces.main())) else { return };
     let members = &env.checks.members().present;
     let placement = env.checks.members().placement(env.keyspaces.main());

@@ -27,6 +27,8 @@ struct Batch {
     newest: BTreeMap<GroupId, WriteId>,
     then: Vec<(NodeId, GroupId, PeerMessage)>,
     reads: Vec<(GroupId, LogRequest)>,
+    /// The shards that a barrier closes, if the batch has one.
+    barrier: Option<Vec<GroupId>>,
 }
 
 /// Writes `jobs` as one batch. All of it is durable when this returns.
@@ -43,6 +45,7 @@ fn write_batch(log: &mut Log, jobs: impl Iterator<Item = LogJob>) -> Result<Batc
             }
             LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
             LogJob::Read { group, request } => batch.reads.push((group, request)),
+            LogJob::Barrier { closed } => batch.barrier = Some(closed),
         }
     }
     if !batch.writes.is_empty() {
@@ -50,6 +53,9 @@ fn write_batch(log: &mut Log, jobs: impl Iterator<Item = LogJob>) -> Result<Batc
     }
     for (group, upto, retention) in compactions {
         log.compact(group, upto, retention)?;
+    }
+    for group in batch.barrier.iter().flatten() {
+        log.forget(*group)?;
     }
     Ok(batch)
 }
@@ -222,6 +228,10 @@ impl LogWorker {
             }
             None => return false,
         };
+        if let Some(closed) = &batch.barrier {
+            self.snapshots.retain(|(group, _), _| !closed.contains(group));
+            env.timeline.schedule_local(self.owner, 0, Local::BarrierPassed);
+        }
         for (group, request) in std::mem::take(&mut batch.reads) {
             self.read(group, request, disk, env);
         }

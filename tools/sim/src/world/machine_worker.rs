@@ -158,10 +158,10 @@ impl MachineWorker {
         env: &mut Environment,
     ) -> Option<Vec<MachineEffect>> {
         let (now, id, group) = (env.now(), self.owner.node, self.group);
-        let (machine, oracle) = (self.machine.as_mut()?, env.oracle(group));
+        let machine = self.machine.as_mut()?;
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
-                oracle.on_apply(now, id, entry);
+                env.on_apply(id, group, entry);
             }
         }
         let installs = installs_snapshot(&input);
@@ -178,7 +178,7 @@ impl MachineWorker {
             machine.check_invariants();
             if !machine.lacks_data() {
                 let (index, hash) = machine.state();
-                oracle.on_redis_state(now, id, index, hash);
+                env.oracle(group).on_redis_state(now, id, index, hash);
             }
         }
         if let Some((index, term)) = applies {

@@ -122,7 +122,8 @@ impl World {
         // Groups are placed on a few nodes once all of them are upgraded.
         let is_placed = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
         let has_detours = self.env.scenario.settings.detours;
-        if self.env.members_change() || self.env.checks.has_shards() || is_placed || has_detours {
+        let has_changes = self.env.members_change() || self.env.catalog_changes();
+        if has_changes || self.env.checks.has_shards() || is_placed || has_detours {
             let late = self.env.timeline.decide(Topic::LocalRead, id).below(POLL_LATE_MAX_NS);
             let incarnation = self.hosts[&id].starts();
             self.env
@@ -147,7 +148,7 @@ impl World {
         }
         if self.env.records_members() {
             self.publish_version(id);
-            self.confirm_catalog(id);
+            self.keep_up_catalog(id);
         }
         if self.env.checks.has_shards() {
             self.compare_clocks(id);

@@ -5,9 +5,9 @@
 //! decision that production code makes.
 //!
 //! [`World`] runs the event loop and does everything that affects several components: it carries out effects
-//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), opens keyspaces (`catalog`), and injects faults
-//! (`faults`). The components do not depend on it. Each one keeps its own state, and gets the `Environment` as an
-//! argument. Only `liveness` and `broken_link` drive the world.
+//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces (`operator`, `catalog`), and
+//! injects faults (`faults`). The components do not depend on it. Each one keeps its own state, and gets the
+//! `Environment` as an argument. Only `liveness` and `broken_link` drive the world.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
@@ -37,6 +37,7 @@ mod machine_worker;
 mod membership;
 pub(crate) mod network;
 pub(crate) mod noise;
+mod operator;
 mod probes;
 mod redis;
 mod requests;
@@ -115,6 +116,10 @@ impl World {
         for (fault, planned) in self.env.scenario.faults.iter().enumerate() {
             self.env.timeline.schedule(1000 * planned.at_us, Event::BeginFault { fault });
         }
+        for (change, planned) in self.env.scenario.catalog.iter().enumerate() {
+            let event = Event::ChangeKeyspace { change, attempt: 0, proposal: None };
+            self.env.timeline.schedule(1000 * planned.at_us, event);
+        }
         self.requests.schedule_clients(&mut self.env);
     }
 
@@ -184,6 +189,9 @@ impl World {
             Event::BeginFault { fault } => self.begin_fault(fault),
             Event::EndFault { fault } => self.end_fault(fault),
             Event::Strobe { fault, forward } => self.strobe(fault, forward),
+            Event::ChangeKeyspace { change, attempt, proposal } => {
+                self.change_keyspace(change, attempt, proposal);
+            }
             Event::Clients => self.requests.on_timer(&mut self.env),
         }
     }

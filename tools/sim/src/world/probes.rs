@@ -7,6 +7,7 @@ use super::requests::{FIRST_LINK_PROBE, PROBE_TIMEOUT};
 use crate::client::{RedisCall, RedisWork, RequestId};
 use crate::scenario::Keyspace;
 use quorate_kv::PutRequest;
+use quorate_node::declaration::{self, Level};
 use quorate_redis_data::{Command, Request};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId};
 use std::time::Duration;
@@ -17,25 +18,29 @@ const PROBE_KEYS: u64 = 10_000;
 const ACROSS_KEYS: u64 = 8;
 
 impl World {
-    /// Sends a write and a read to each keyspace at `node`, and returns their ids, which begin with `next`. Skips
-    /// leaderless keyspaces for which too few nodes are `healed`.
+    /// Sends a write and a read to each serving keyspace at `node`, and returns their ids, which begin with `next`.
+    /// Skips leaderless keyspaces for which too few nodes are `healed`.
     pub(super) fn probe(&mut self, node: NodeId, healed: &[NodeId], next: &mut RequestId) -> Vec<RequestId> {
         let first = *next;
         let put = PutRequest { key: format!("probe/{node}").into(), ..PutRequest::default() };
         self.kv(node).write(first, quorate_kv::Command::Put(put).into(), PROBE_TIMEOUT);
         self.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
         *next += 2;
-        for (keyspace, group) in self.env.keyspaces.all().collect::<Vec<_>>() {
-            if keyspace == Keyspace::Default
-                || !keyspace.has_leader() && !can_serve(keyspace, group, healed, &self.env)
-            {
+        for keyspace in Keyspace::ALL.into_iter().filter(|keyspace| *keyspace != Keyspace::Default) {
+            let Some(declared) = self.env.checks.catalog().serving(keyspace.name()).cloned() else {
                 continue;
+            };
+            for (shard, group) in declared.shards().into_iter().enumerate() {
+                if !keyspace.has_leader() && !can_serve(&declared, group, healed, &self.env) {
+                    continue;
+                }
+                let is_last = first < FIRST_LINK_PROBE;
+                for (request, call) in (*next..).zip(for_shard(keyspace, shard, is_last, &self.env.keyspaces))
+                {
+                    self.redis().request(node, request, call);
+                }
+                *next += 2;
             }
-            let is_last = first < FIRST_LINK_PROBE;
-            for (request, call) in (*next..).zip(for_shard(keyspace, group, is_last, &self.env.keyspaces)) {
-                self.redis().request(node, request, call);
-            }
-            *next += 2;
         }
         (first..*next).collect()
     }
@@ -51,9 +56,9 @@ pub fn across_shards(id: RequestId, keyspaces: &Keyspaces) -> Option<RedisCall> 
 }
 
 /// The requests for a shard. In the end, no client waits for elements of queues, so new elements must stay there.
-fn for_shard(keyspace: Keyspace, group: GroupId, is_last: bool, keyspaces: &Keyspaces) -> [RedisCall; 2] {
+fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, keyspaces: &Keyspaces) -> [RedisCall; 2] {
     let shards = keyspaces.shard_map(keyspace);
-    let is_here = |key: &&str| keyspaces.shards(keyspace)[shards.of(key.as_bytes())] == group;
+    let is_here = |key: &&str| shards.of(key.as_bytes()) == shard;
     let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
     let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
     let mut others = others.iter().map(String::as_str);
@@ -87,12 +92,13 @@ fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
 
 /// Whether enough replicas of a shard are in `healed`. A sharded keyspace needs all of them, because a node can still
 /// send requests to one that is down.
-fn can_serve(keyspace: Keyspace, group: GroupId, healed: &[NodeId], env: &Environment) -> bool {
+fn can_serve(declared: &declaration::Keyspace, group: GroupId, healed: &[NodeId], env: &Environment) -> bool {
     let Some(placement) = env.checks.members().replicas.get(&group) else {
         return false;
     };
     let nodes = placement.replicas.next.keys();
     let working = nodes.clone().filter(|node| healed.contains(node)).count();
-    let needed = env.keyspaces.needed(keyspace).min(nodes.len());
+    let copies = declared.writes.max(declared.reads).filter(|_| declared.level == Level::Eventual);
+    let needed = usize::from(copies.unwrap_or(1)).min(nodes.len());
     working >= if placement.replication_factor.is_some() { nodes.len() } else { needed }
 }

@@ -1,23 +1,26 @@
 //! Redis requests between clients and nodes. As in the driver, a router gets each request. Its requests to shards go
 //! directly to the state machine, or to the executor if the keyspace has no leader.
+//!
+//! Also as in the driver, a keyspace that is dropped on this node refuses requests, and acknowledges no more writes.
 
-use super::MS;
 use super::backup::BackupReader;
 use super::environment::Environment;
 use super::event::{Local, Timer};
 use super::hosts::Hosts;
 use super::noise::Topic;
-use super::requests::{PROBE_TIMEOUT, Requests, due};
+use super::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
 use super::routers::Routed;
 use super::sessions::Sessions;
+use super::{MS, coverage_points};
 use crate::client::{RedisCall, RedisWork, RequestId, Response};
+use crate::violation::Invariant;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
 use quorate_redis_data::{Response as Replies, ShardRequest};
 use quorate_router::{
     self as router, BackupStep, CallId, Effect, RoutedResponse, Router, Routing, Session, ShardCall,
 };
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Maximum time until a request reaches the executor.
@@ -42,9 +45,18 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     pub fn request(&mut self, node: NodeId, request: RequestId, call: RedisCall) {
-        let first = self.env.keyspaces.shards(call.keyspace)[0];
-        if !self.hosts.running(node).is_some_and(|running| running.has_opened(first)) {
+        // The history of the clients is about one keyspace. Probes also use one that has replaced it.
+        let id = if request < FIRST_PROBE {
+            self.env.keyspaces.shards(call.keyspace).first().copied()
+        } else {
+            self.env.checks.catalog().serving(call.keyspace.name()).map(|keyspace| keyspace.id)
+        };
+        let Some((id, running)) = id.zip(self.hosts.running(node)).filter(|(id, up)| up.has_opened(*id))
+        else {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
+        };
+        if !running.serves(id) {
+            return self.requests.respond(request, Response::Failed(RequestFailure::NoKeyspace), self.env);
         }
         let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
         let (shards, timeout) = (self.env.keyspaces.shard_map(keyspace), timeout.unwrap_or(PROBE_TIMEOUT));
@@ -56,16 +68,33 @@ impl<'a> RedisFrontEnd<'a> {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
             RedisWork::ReadBackup(reads) => (false, router::Input::Backup, Some(BackupReader::new(reads))),
         };
-        self.requests.add(request, node, first, is_write);
+        self.requests.add(request, node, id, is_write);
         // A position in the log of one shard says nothing about another one.
         let (seen, max_staleness) =
             if shards.is_sharded { (LogIndex(0), None) } else { (seen, max_staleness) };
-        let (timer, shown) = (Timer::default(), BTreeMap::new());
-        self.step(
-            request,
-            Routed { router, node, keyspace, seen, max_staleness, timeout, timer, shown, backup },
-            input,
-        );
+        let routed = Routed {
+            router,
+            node,
+            keyspace,
+            id,
+            is_write,
+            is_retired: false,
+            is_after_drop: self.env.checks.catalog().is_closed(id, node),
+            seen,
+            max_staleness,
+            timeout,
+            timer: Timer::default(),
+            shown: BTreeMap::new(),
+            backup,
+        };
+        self.step(request, routed, input);
+    }
+
+    /// `node` has closed a shard. Its pending requests end with an unknown outcome.
+    pub fn on_closed(&mut self, node: NodeId, shard: GroupId) {
+        for request in self.requests.to_shard(node, shard) {
+            self.on_response(request, Err(RequestFailure::TimedOut));
+        }
     }
 
     /// The client of a request has disconnected.
@@ -114,10 +143,17 @@ impl<'a> RedisFrontEnd<'a> {
     /// Passes an input to a router, carries out its effects, and keeps it unless it has ended.
     fn step(&mut self, request: RequestId, mut routed: Routed, input: router::Input) {
         let (now, mut next, mut effects) = (self.env.now(), Some(input), Vec::new());
-        while let Some(input) = next.take() {
+        let mut refused = VecDeque::new();
+        while let Some(input) = next.take().or_else(|| refused.pop_front()) {
             routed.router.step(self.hosts[&routed.node].clock.local(now), input, &mut effects);
             for effect in effects.drain(..) {
                 match effect {
+                    Effect::Send(call) if routed.is_retired => {
+                        refused.push_back(router::Input::Failed {
+                            call: call.id,
+                            failure: RequestFailure::NoKeyspace,
+                        });
+                    }
                     Effect::Send(call) => self.send(request, &routed, call),
                     Effect::Cancel(call) => self.cancel_call(request, call),
                     Effect::Publish(_) | Effect::Warn(_) => {}
@@ -164,18 +200,28 @@ impl<'a> RedisFrontEnd<'a> {
             self.sessions.on_response(client, routed.keyspace, token, std::mem::take(&mut routed.shown));
         }
         let response = match response {
+            Ok(_) if routed.is_write && routed.is_retired => {
+                coverage_points::WRITE_DURING_DROP.reach();
+                Response::Failed(RequestFailure::TimedOut)
+            }
             Ok(response) if response.failures.is_empty() => Response::Redis(response),
             // Some commands were executed.
             Ok(_) => Response::Failed(RequestFailure::TimedOut),
             Err(failure) => Response::Failed(failure),
         };
+        let Routed { id, node, is_write, is_after_drop, .. } = *routed;
+        let is_closed = self.env.checks.catalog().is_closed(id, node);
+        if matches!(response, Response::Redis(_)) && is_closed && (is_write || is_after_drop) {
+            let what = if is_write { "acknowledges a write to" } else { "serves a read of" };
+            let description = format!("Node {node} {what} keyspace {id}, although its drop is complete.");
+            self.env.report_violation(Invariant::Catalog, description);
+        }
         self.requests.respond(request, response, self.env);
     }
 
     fn send(&mut self, request: RequestId, routed: &Routed, call: ShardCall) {
         let ShardCall { id, shard, body, deadline, seen, max_staleness } = call;
-        let (node, group, now) =
-            (routed.node, self.env.keyspaces.shards(routed.keyspace)[shard], self.env.now());
+        let (node, group, now) = (routed.node, GroupId(routed.id.0 + shard as u32), self.env.now());
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());
         let due = due(now, routed.timeout);
@@ -228,6 +274,8 @@ impl<'a> RedisFrontEnd<'a> {
         let Some((node, group)) = self.requests.remove(id) else { return };
         self.requests.on_canceled(self.env.now());
         self.env.oracle(group).on_redis_cancel(id);
-        self.hosts[&node].send_to_redis(group, ToMachine::Cancel { origin: Origin::Here(id) }, self.env);
+        if self.hosts[&node].up().has_opened(group) {
+            self.hosts[&node].send_to_redis(group, ToMachine::Cancel { origin: Origin::Here(id) }, self.env);
+        }
     }
 }

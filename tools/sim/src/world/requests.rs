@@ -8,7 +8,7 @@ use crate::scenario::Scenario;
 use crate::violation::Invariant;
 use quorate_router::RoutedResponse;
 use quorate_types::{GroupId, NodeId, Time};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Maximum time after a missed deadline until the node responds.
@@ -46,6 +46,8 @@ pub struct Requests {
     /// When a client last disconnected while it waited for a response.
     canceled_at: Time,
     proposals: u64,
+    /// The proposals whose node has seen them succeed.
+    accepted: BTreeSet<RequestId>,
     /// The responses to those requests for a broken link that have failed.
     failed: BTreeMap<RequestId, String>,
     pub routers: Routers,
@@ -65,6 +67,7 @@ impl Requests {
             waiting: BTreeMap::new(),
             canceled_at: Time(0),
             proposals: 0,
+            accepted: BTreeSet::new(),
             failed: BTreeMap::new(),
             routers: Routers::default(),
             queued: VecDeque::new(),
@@ -156,6 +159,19 @@ impl Requests {
         FIRST_PROPOSAL + self.proposals
     }
 
+    /// Whether the node that has made this proposal has seen it succeed.
+    #[must_use]
+    pub fn is_accepted(&self, proposal: RequestId) -> bool {
+        self.accepted.contains(&proposal)
+    }
+
+    /// The pending requests of routers to this shard on `node`.
+    #[must_use]
+    pub fn to_shard(&self, node: NodeId, group: GroupId) -> Vec<RequestId> {
+        let of_routers = self.waiting.range(FIRST_SHARD..);
+        of_routers.filter(|(_, one)| (one.node, one.group) == (node, group)).map(|(id, _)| *id).collect()
+    }
+
     /// Registers a pending request.
     pub fn add(&mut self, request: RequestId, node: NodeId, group: GroupId, is_write: bool) {
         self.waiting.insert(request, Waiting { node, group, is_write });
@@ -184,7 +200,8 @@ impl Requests {
 
     pub fn respond(&mut self, request: RequestId, response: Response, env: &mut Environment) {
         if request >= FIRST_PROPOSAL {
-            return;
+            let is_accepted = matches!(response, Response::Written(result) if result.outcome.is_ok());
+            return self.accepted.extend(is_accepted.then_some(request));
         }
         let has_result =
             matches!(response, Response::Written(_) | Response::Readable(_) | Response::Redis(_));

@@ -17,6 +17,13 @@ pub(super) struct Routed {
     pub router: Router,
     pub node: NodeId,
     pub keyspace: Keyspace,
+    /// The id of the keyspace.
+    pub id: GroupId,
+    pub is_write: bool,
+    /// Whether the keyspace has stopped serving on the node since the request began.
+    pub is_retired: bool,
+    /// Whether the drop of the keyspace was complete when the request began.
+    pub is_after_drop: bool,
     /// What the client requires of an unsharded keyspace. The oracle gets it from here, not from the router.
     pub seen: LogIndex,
     pub max_staleness: Option<Duration>,
@@ -60,6 +67,13 @@ impl Routers {
     /// Removes a request to a shard. Returns the request of its client, and the router's name for it.
     pub fn remove_call(&mut self, id: RequestId) -> Option<(RequestId, CallId)> {
         self.calls.remove(&id)
+    }
+
+    /// Marks the requests at `node` whose keyspace no longer `serves` there.
+    pub fn retire(&mut self, node: NodeId, serves: impl Fn(GroupId) -> bool) {
+        for routed in self.running.values_mut().filter(|routed| routed.node == node) {
+            routed.is_retired |= !serves(routed.id);
+        }
     }
 
     /// The routers of this node are gone.

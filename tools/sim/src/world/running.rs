@@ -47,7 +47,9 @@ pub struct Running {
     /// Whether the node may take part in the cluster. Keeps the data directory locked.
     pub bootstrap: Bootstrap,
     pub catalog: CatalogFollower,
-    /// When the node last proposed its confirmation of the catalog.
+    /// Whether the thread of the catalog waits for the log.
+    pub awaits_barrier: bool,
+    /// When the node last proposed its confirmation of the catalog, or a purge.
     pub confirmed_at: Option<Time>,
     pub connections: Connections,
     pub caches: Option<Caches>,
@@ -94,6 +96,7 @@ impl Running {
             timer: Timer::default(),
             bootstrap,
             catalog,
+            awaits_barrier: false,
             confirmed_at: None,
             connections: Connections::new(owner),
             caches: None,
@@ -112,7 +115,20 @@ impl Running {
         self.node.add(local, Shard::Leaderless(Box::new(replica)), out);
     }
 
-    /// Whether the node has opened this shard.
+    /// Stops a shard. Its requests get no response.
+    pub fn close(&mut self, shard: GroupId) {
+        self.node.remove(shard);
+        self.machines.remove(&shard);
+        self.replica_tables.remove(&shard);
+    }
+
+    /// Whether keyspace `id` serves clients on this node.
+    #[must_use]
+    pub fn serves(&self, id: GroupId) -> bool {
+        self.catalog.declarations().iter().any(|keyspace| keyspace.id == id)
+    }
+
+    /// Whether the node has opened this shard, and not closed it.
     #[must_use]
     pub fn has_opened(&self, shard: GroupId) -> bool {
         self.machines.contains_key(&shard) || self.replica_tables.contains_key(&shard)

@@ -13,11 +13,15 @@ use quorate_router::SeenUpdates;
 use quorate_types::{GroupId, NodeId, VersionVector};
 use std::collections::BTreeMap;
 
-/// The durability of a shard whose clients use session tokens. `None` if they do not.
+/// The weakest durability of a shard whose clients use session tokens. `None` if they do not.
 fn durability_seen(group: GroupId, env: &Environment) -> Option<Durability> {
     let mut with_tokens = env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
     let settings = with_tokens.find(|of| env.keyspaces.shards(of.keyspace()).contains(&group))?;
-    Some(settings.durability)
+    Some(if env.scenario.may_be_in_memory(settings.keyspace()) {
+        Durability::Memory
+    } else {
+        Durability::Disk
+    })
 }
 
 /// A client and a shard.

@@ -35,6 +35,12 @@ impl WallClock {
         UnixMs(true_unix_ms(now) + self.ahead_ms)
     }
 
+    /// The time that it shows, in seconds.
+    #[must_use]
+    pub fn unix_s(&self, now: Time) -> u64 {
+        u64::try_from(self.unix(now).0 / 1000).unwrap_or_default()
+    }
+
     #[must_use]
     pub fn ahead_ms(&self) -> i64 {
         self.ahead_ms

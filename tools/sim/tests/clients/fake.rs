@@ -129,6 +129,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         numbered: Vec::new(),
         redis: None,
         etcd_clients: Vec::new(),
+        catalog: Vec::new(),
         leaderless: Vec::new(),
         noise: 7,
         faulty_ms: 1000,

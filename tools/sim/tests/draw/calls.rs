@@ -59,15 +59,15 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
         let scenario =
             draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::default() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
-        let redis = scenario.redis.expect("the options include it");
+        let redis = scenario.redis.as_ref().expect("the options include it");
         levels.insert(redis.level);
         right += u32::from(redis.skews_ms.is_empty());
         let plain =
             draw(seed, &DrawOptions { redis: Some(false), new_members: Some(0), ..DrawOptions::default() });
         assert_eq!(scenario.settings.bounds, plain.settings.bounds);
         let mut faults = plain.faults;
-        if redis.durability == Durability::Memory {
-            from_memory += 1;
+        from_memory += u32::from(redis.durability == Durability::Memory);
+        if scenario.may_be_in_memory(Keyspace::Redis) {
             faults.retain(|fault| !FaultClass::of(&fault.kind).loses_unsynced());
             assert_eq!(
                 scenario.core.len() as u64,

@@ -6,7 +6,9 @@
 //! **Idea:** a change that clients will rely on is complete only when all members have confirmed it. A name or number
 //! gets another keyspace only after all members have stopped accepting writes for it.
 
-use super::{DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Strength, UnreadableCatalog};
+use super::{
+    DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
+};
 use quorate_membership::{CatalogChange, CatalogEntry, KeyspaceState, Members};
 use quorate_types::{GroupId, NodeId, bug};
 
@@ -94,7 +96,9 @@ impl Change {
             Change::Alter { keyspace } => vec![planner.alter(keyspace)?],
             Change::Drop { name, until_s } => {
                 let state = KeyspaceState::Dropped { until_s: *until_s };
-                vec![planner.removable(name)?.entry(state, planner.next_version())]
+                let mut awaited_version = planner.next_version();
+                bug!(DropUnawaited, awaited_version = 0);
+                vec![planner.removable(name)?.entry(state, awaited_version)]
             }
             Change::Undrop { name } => vec![planner.undrop(name)?],
             Change::Purge { id } => vec![planner.purge(*id)?],
@@ -217,6 +221,10 @@ impl Planner<'_> {
         let was = self.serving(&keyspace.name)?;
         let now = keyspace.replacing(was)?;
         let mut is_stronger = was.differences(&now).iter().any(|one| one.strength == Strength::Stronger);
+        // An eventual keyspace always waits for its write quorum. A causal one waits only for reachable nodes.
+        let mut is_stricter = (was.level, now.level) == (Level::Causal, Level::Eventual);
+        bug!(StrictQuorumUnawaited, is_stricter = false);
+        is_stronger |= is_stricter;
         bug!(StrongerUnawaited, is_stronger = false);
         if was.read_only && !now.read_only {
             // After a swap, a member may still read the other keyspace.

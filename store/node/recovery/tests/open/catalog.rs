@@ -86,9 +86,10 @@ fn a_keyspace_keeps_its_votes_until_it_is_purged() {
     assert_eq!(change(&mut opened, &Change::Purge { id: FIRST }).purged.len(), 1);
     let opened = after_power_failure(&machinery, opened, &plan()).unwrap();
     assert_eq!(opened.groups.len(), 1);
-    // Without a catalog, the node would refuse a log that still has the group.
+    // If the log still had the group, the error would name it.
     machinery.tables.wipe();
-    assert!(after_power_failure(&machinery, opened, &plan()).is_ok());
+    let reopened = after_power_failure(&machinery, opened, &plan());
+    assert!(matches!(reopened, Err(OpenError::CatalogLost { version: 3 })));
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod updates;
 
 use super::broken::{Broken, Check};
 use super::deadlines::Deadlines;
+use super::declared::Declared;
 use crate::client::RequestId;
 use crate::violation::Violation;
 use counters::Counters;
@@ -25,16 +26,40 @@ use requests::Requests;
 use std::time::Duration;
 use updates::Updates;
 
-/// The settings of the keyspace, and the maximum number of nodes with its data.
+/// What a declaration of the keyspace guarantees.
 #[derive(Clone, Copy, Debug)]
 struct Terms {
-    level: Level,
     from_memory: bool,
     write_quorum: usize,
     read_quorum: usize,
-    nodes: usize,
+    /// Whether a write needs its quorum even if too few nodes can be reached.
+    is_strict: bool,
     /// Whether every node must respond, whatever other nodes it can reach.
     is_available: bool,
+}
+
+impl Terms {
+    /// `nodes` is the maximum number of nodes with the data.
+    fn of(keyspace: &Keyspace, nodes: usize, clocks_are_true: bool) -> Terms {
+        Terms {
+            from_memory: keyspace.durability == Durability::Memory,
+            write_quorum: usize::from(keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM)).min(nodes),
+            read_quorum: usize::from(keyspace.reads.unwrap_or(1)).min(nodes),
+            is_strict: keyspace.level == Level::Eventual,
+            is_available: clocks_are_true && keyspace.level == Level::Causal,
+        }
+    }
+
+    /// What holds while some nodes have these terms, and others have `other`.
+    fn common(self, other: Terms) -> Terms {
+        Terms {
+            from_memory: self.from_memory || other.from_memory,
+            write_quorum: self.write_quorum.min(other.write_quorum),
+            read_quorum: self.read_quorum.min(other.read_quorum),
+            is_strict: self.is_strict && other.is_strict,
+            is_available: self.is_available && other.is_available,
+        }
+    }
 }
 
 /// Observes one shard of a leaderless keyspace. `now` is always simulated time. Like [`Oracle`](super::Oracle), it
@@ -49,26 +74,25 @@ pub struct LeaderlessOracle {
 }
 
 impl LeaderlessOracle {
-    /// The oracle at the start of a run. Deadlines and availability are checked only if `clocks_are_true`.
+    /// The oracle of a new shard. Deadlines and availability are checked only if `clocks_are_true`.
     #[must_use]
     pub fn new(keyspace: &Keyspace, shard: GroupId, hosts: usize, clocks_are_true: bool) -> Self {
         let nodes = keyspace.replicas.map_or(hosts, |replicas| hosts.min(replicas.into()));
-        let terms = Terms {
-            level: keyspace.level,
-            from_memory: keyspace.durability == Durability::Memory,
-            write_quorum: usize::from(keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM)).min(nodes),
-            read_quorum: usize::from(keyspace.reads.unwrap_or(1)).min(nodes),
-            nodes,
-            is_available: clocks_are_true && keyspace.level == Level::Causal,
-        };
+        let declared = Declared::new(Terms::of(keyspace, nodes, clocks_are_true));
         LeaderlessOracle {
             updates: Updates::new(shard, keyspace.level),
-            requests: Requests::new(terms),
+            requests: Requests::new(declared, nodes),
             counters: Counters::default(),
             deadlines: Deadlines::default(),
             clocks_are_true,
             violation: None,
         }
+    }
+
+    /// The catalog or the members have changed.
+    pub fn set_declared(&mut self, declared: &Declared<Keyspace>) {
+        let nodes = self.requests.nodes();
+        self.requests.set_declared(declared.map(|keyspace| Terms::of(keyspace, nodes, self.clocks_are_true)));
     }
 
     /// The first violation.
@@ -175,6 +199,7 @@ impl LeaderlessOracle {
         self.run_check(now, |this| {
             let Some(mut open) = this.requests.take(request) else { return Ok(()) };
             open.find_executor(responder, response, &this.updates);
+            responder.into_iter().for_each(|responder| this.requests.on_responder(&mut open, responder));
             this.counters.on_response(&open, response);
             this.requests.on_response(now, &open, response, &this.updates, &keeping)
         });
@@ -195,7 +220,7 @@ impl LeaderlessOracle {
             this.updates.check_end(&keeping, is_whole)?;
             this.updates.check_left(&others)?;
             this.requests.check_end(&this.updates, &keeping, &healed)?;
-            let may_lose = this.requests.terms().from_memory || !is_whole;
+            let may_lose = this.requests.was_in_memory() || !is_whole;
             for (node, replica) in &keeping {
                 this.counters.check_end(*node, replica, may_lose)?;
             }

@@ -8,8 +8,8 @@ use super::Terms;
 use super::updates::Updates;
 use crate::client::RequestId;
 use crate::oracle::broken::{Check, broken};
+use crate::oracle::declared::{Declared, Position};
 use crate::violation::Invariant;
-use quorate_node::declaration::Level;
 use quorate_node::{RedisResponse, Replica};
 use quorate_redis_data::{Command, ShardRequest};
 use quorate_types::{Dot, NodeId, RequestFailure, Time, VersionVector};
@@ -22,12 +22,17 @@ const TIMEOUT: Duration = Duration::from_millis(2_200);
 /// an error and written a newer value.
 const HELD_UP_MAX: Duration = Duration::from_secs(1);
 
+/// Writes that were acknowledged on disk with the declared number of copies, by that number.
+type Acknowledged = BTreeMap<usize, VersionVector>;
+
 pub(super) struct OpenRequest {
     node: NodeId,
     at: Time,
     pub(super) body: ShardRequest,
-    /// The updates that the response must include.
-    floor: VersionVector,
+    /// The oldest declaration that it may get.
+    declaration: Position,
+    /// For a read, the writes that were acknowledged before it.
+    earlier: Acknowledged,
     /// The update of the request, after it was executed.
     pub(super) written: Option<Dot>,
     /// Whether the node stored the data when it received the request.
@@ -42,7 +47,9 @@ pub(super) struct OpenRequest {
 }
 
 pub(super) struct Requests {
-    terms: Terms,
+    declared: Declared<Terms>,
+    /// The maximum number of nodes with the data.
+    nodes: usize,
     open: BTreeMap<RequestId, OpenRequest>,
     /// The request that the next step handles, and the number that its update would get.
     next: Option<(RequestId, Dot)>,
@@ -54,8 +61,7 @@ pub(super) struct Requests {
     /// Whether a disk was replaced by an old copy. Others still count the copies of updates that it has lost, so reads
     /// can miss them.
     has_reverted: bool,
-    /// All acknowledged writes that have the declared number of copies.
-    acknowledged: VersionVector,
+    acknowledged: Acknowledged,
 }
 
 impl OpenRequest {
@@ -74,7 +80,7 @@ impl OpenRequest {
         };
         if self.is_local {
             // The node may have executed the request itself, or forwarded it after it stopped storing the data.
-            (self.floor, self.shown) = (VersionVector::new(), VersionVector::new());
+            (self.earlier, self.shown) = (Acknowledged::new(), VersionVector::new());
         } else {
             (self.executor, self.written) = (Some(executor), updates.newest(executor, seen.0));
         }
@@ -89,38 +95,60 @@ fn commands(body: &ShardRequest) -> &[Command] {
 }
 
 impl Requests {
-    pub(super) fn new(terms: Terms) -> Self {
-        let (open, acknowledged) = (BTreeMap::new(), VersionVector::new());
+    pub(super) fn new(declared: Declared<Terms>, nodes: usize) -> Self {
+        let (open, acknowledged) = (BTreeMap::new(), Acknowledged::new());
         Requests {
-            terms,
+            declared,
+            nodes,
             open,
             next: None,
             late: None,
-            fewest: terms.nodes,
+            fewest: nodes,
             has_reverted: false,
             acknowledged,
         }
     }
 
-    pub(super) fn terms(&self) -> Terms {
-        self.terms
+    pub(super) fn nodes(&self) -> usize {
+        self.nodes
     }
 
-    /// Whether every read must return all acknowledged writes.
-    fn reads_are_fresh(&self) -> bool {
-        let Terms { level, from_memory, write_quorum, read_quorum, nodes, .. } = self.terms;
-        let overlap = read_quorum > 1 && write_quorum + read_quorum > nodes;
-        level == Level::Eventual && !from_memory && overlap && !self.has_reverted
+    pub(super) fn set_declared(&mut self, declared: Declared<Terms>) {
+        self.declared = declared;
+    }
+
+    /// What all declarations from `oldest` on guarantee.
+    fn terms(&self, oldest: Position) -> Terms {
+        self.declared.since(oldest).iter().copied().reduce(Terms::common).expect("there is a declaration")
+    }
+
+    /// Whether the keyspace has ever acknowledged writes from memory.
+    pub(super) fn was_in_memory(&self) -> bool {
+        self.terms(Position::default()).from_memory
+    }
+
+    /// The updates that a response must include: the earlier writes whose quorum overlaps with that of the read.
+    fn floor(&self, open: &OpenRequest) -> VersionVector {
+        let Terms { from_memory, read_quorum, .. } = self.terms(open.declaration);
+        let may_be_stale = read_quorum == 1 || from_memory || self.has_reverted;
+        let met =
+            open.earlier.iter().filter(|(copies, _)| !may_be_stale && *copies + read_quorum > self.nodes);
+        merged(met.map(|(_, writes)| writes))
+    }
+
+    /// Another node has executed the request.
+    pub(super) fn on_responder(&self, open: &mut OpenRequest, responder: NodeId) {
+        open.declaration = open.declaration.min(self.declared.oldest_at(responder));
     }
 
     pub(super) fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &ShardRequest) {
-        let must_be_fresh =
-            self.reads_are_fresh() && commands(body).iter().any(|command| command.spec().is_read());
+        let is_read = commands(body).iter().any(|command| command.spec().is_read());
         let open = OpenRequest {
             node,
             at: now,
             body: body.clone(),
-            floor: if must_be_fresh { self.acknowledged.clone() } else { VersionVector::new() },
+            declaration: self.declared.oldest_at(node),
+            earlier: if is_read { self.acknowledged.clone() } else { Acknowledged::new() },
             written: None,
             is_local: true,
             executor: None,
@@ -148,7 +176,6 @@ impl Requests {
 
     pub(super) fn on_reverted(&mut self) {
         self.has_reverted = true;
-        self.open.values_mut().for_each(|open| open.floor = VersionVector::new());
     }
 
     pub(super) fn on_hindered(&mut self, node: NodeId) {
@@ -210,9 +237,9 @@ impl Requests {
         updates: &Updates,
         keeping: &[NodeId],
     ) -> Check {
-        let node = open.executor.unwrap_or(open.node);
+        let (node, terms) = (open.executor.unwrap_or(open.node), self.terms(open.declaration));
         if let Err(failure) = response {
-            let must_respond = self.terms.is_available && !open.is_hindered;
+            let must_respond = terms.is_available && !open.is_hindered;
             if must_respond && now.since(open.at) > TIMEOUT {
                 let description = format!(
                     "Node {node} did not respond to a request to a causal keyspace in time: {failure}."
@@ -224,13 +251,13 @@ impl Requests {
         // The other node may have crashed or left since it responded.
         let has = if open.executor.is_some() { updates.ever(node) } else { updates.now(node) };
         // A removed node that does not know of its removal can still accept writes. Other nodes do not wait for them.
-        if let Some(dot) = missing(&open.floor, has, updates, keeping) {
+        if let Some(dot) = missing(&self.floor(open), has, updates, keeping) {
             let description = format!(
                 "Node {node} serves a read with the updates {has}, but without {dot}, which was acknowledged before."
             );
             return broken(Invariant::FreshReads, description);
         }
-        if !self.terms.from_memory && open.executor.is_none() && !updates.stored(node).includes(&open.shown) {
+        if !terms.from_memory && open.executor.is_none() && !updates.stored(node).includes(&open.shown) {
             let description = format!(
                 "Node {node} shows the updates {}, but only {} is on its disk.",
                 open.shown,
@@ -242,12 +269,10 @@ impl Requests {
     }
 
     fn on_acknowledged(&mut self, dot: Dot, open: &OpenRequest, updates: &Updates) -> Check {
-        let copies = updates.copies(dot, self.terms.from_memory);
-        let declared = self.terms.write_quorum.min(self.fewest);
-        let needed = match self.terms.level {
-            Level::Eventual => declared,
-            _ => declared.min(open.reachable),
-        };
+        let terms = self.terms(open.declaration);
+        let copies = updates.copies(dot, terms.from_memory);
+        let declared = terms.write_quorum.min(self.fewest);
+        let needed = if terms.is_strict { declared } else { declared.min(open.reachable) };
         if copies < needed && !self.has_reverted {
             let description = format!(
                 "Node {} acknowledges the update {dot}, which has {copies} of {needed} copies.",
@@ -255,8 +280,8 @@ impl Requests {
             );
             return broken(Invariant::Durability, description);
         }
-        if copies >= declared {
-            self.acknowledged.raise(dot.replica, dot.sequence);
+        if copies >= declared && !terms.from_memory {
+            self.acknowledged.entry(terms.write_quorum).or_default().raise(dot.replica, dot.sequence);
         }
         Ok(())
     }
@@ -269,17 +294,23 @@ impl Requests {
         keeping: &[(NodeId, &Replica)],
         healed: &[NodeId],
     ) -> Check {
-        let Some((node, replica)) = keeping.first().filter(|_| !self.terms.from_memory) else {
+        let Some((node, replica)) = keeping.first() else {
             return Ok(());
         };
         let version = replica.core().version();
-        if let Some(dot) = missing(&self.acknowledged, version, updates, healed) {
+        if let Some(dot) = missing(&merged(self.acknowledged.values()), version, updates, healed) {
             let description =
                 format!("At the end, node {node} has {version}, but {dot} was acknowledged and is lost.");
             return broken(Invariant::Durability, description);
         }
         Ok(())
     }
+}
+
+fn merged<'a>(versions: impl Iterator<Item = &'a VersionVector>) -> VersionVector {
+    let mut all = VersionVector::new();
+    versions.for_each(|version| _ = all.merge(version));
+    all
 }
 
 /// An update that is in `required` but not in `version`, although one of `nodes` had it on its disk.

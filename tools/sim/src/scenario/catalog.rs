@@ -1,0 +1,100 @@
+//! Changes of the catalog that an operator makes during a run.
+
+use super::check::{Flaw, Mistake, field};
+use super::{Keyspace, Scenario};
+use quorate_node::declaration::{Durability, Level};
+use serde::{Deserialize, Serialize};
+
+/// An operator changes a keyspace. The product decides whether that is allowed, so a refused change is no mistake.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyspaceChange {
+    pub at_us: u64,
+    /// The node that gets the request first. If that fails, the operator tries the next ones for a while.
+    pub node: u64,
+    pub keyspace: Keyspace,
+    pub change: ChangeKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum ChangeKind {
+    /// Creates the keyspace with the settings of the scenario. If this is its first change, the cluster starts without
+    /// it. Clients only use the first keyspace that has the name.
+    Create,
+    Alter(Alteration),
+    /// The leader purges the keyspace after `keep_s` seconds.
+    Drop {
+        keep_s: u32,
+    },
+    Undrop,
+    /// Deletes the data of the oldest dropped keyspace with this name.
+    Purge,
+}
+
+/// New settings of a keyspace. Those that are absent stay as they are.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Alteration {
+    /// Also resets `max_staleness_ms` and `reads`, which only some levels have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<Level>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_staleness_ms: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<Durability>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writes: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reads: Option<u8>,
+}
+
+impl Scenario {
+    /// The level and the durability with which `keyspace` is created. `None` unless it is one with Redis data that the
+    /// scenario has.
+    fn first_settings(&self, keyspace: Keyspace) -> Option<(Level, Durability)> {
+        if keyspace == Keyspace::Redis {
+            return self.redis.as_ref().map(|redis| (redis.level, redis.durability));
+        }
+        let settings = self.leaderless.iter().find(|settings| settings.keyspace() == keyspace)?;
+        Some((settings.level, settings.durability))
+    }
+
+    fn changes_of(&self, keyspace: Keyspace) -> impl Iterator<Item = ChangeKind> + '_ {
+        self.catalog.iter().filter(move |one| one.keyspace == keyspace).map(|one| one.change)
+    }
+
+    fn is_altered(&self, keyspace: Keyspace, is_wanted: impl Fn(Alteration) -> bool) -> bool {
+        self.changes_of(keyspace).any(|change| matches!(change, ChangeKind::Alter(to) if is_wanted(to)))
+    }
+
+    /// Whether the cluster starts without `keyspace`.
+    #[must_use]
+    pub fn is_created_later(&self, keyspace: Keyspace) -> bool {
+        self.changes_of(keyspace).next() == Some(ChangeKind::Create)
+    }
+
+    /// Whether `keyspace` can have this level at some time of the run.
+    #[must_use]
+    pub fn may_have_level(&self, keyspace: Keyspace, level: Level) -> bool {
+        self.first_settings(keyspace).is_some_and(|(first, _)| first == level)
+            || self.is_altered(keyspace, |to| to.level == Some(level))
+    }
+
+    /// Whether `keyspace` can acknowledge writes from memory at some time of the run.
+    #[must_use]
+    pub fn may_be_in_memory(&self, keyspace: Keyspace) -> bool {
+        self.first_settings(keyspace).is_some_and(|(_, first)| first == Durability::Memory)
+            || self.is_altered(keyspace, |to| to.durability == Some(Durability::Memory))
+    }
+
+    pub(super) fn validate_catalog(&self) -> Result<(), Flaw> {
+        let (wrong, mut before_us) = (|what| field("catalog", what), 0);
+        for KeyspaceChange { at_us, node, keyspace, .. } in &self.catalog {
+            self.timely(*at_us, &mut before_us).map_err(wrong)?;
+            self.known(*node).map_err(wrong)?;
+            self.first_settings(*keyspace).ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?;
+        }
+        Ok(())
+    }
+}
