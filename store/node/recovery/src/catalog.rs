@@ -162,12 +162,13 @@ impl CatalogFollower {
         let gaps = Gaps { ended, logs: self.opener.logs.clone(), catalog_version };
         if let Some((disk, dir)) = self.dir.as_ref().filter(|_| self.gaps.as_ref() != Some(&gaps)) {
             // After an error, the directory may have either record.
-            self.gaps = None;
+            let same_logs = self.gaps.take().filter(|was| was.ended == ended && was.logs == gaps.logs);
             // A node must start on a full disk, unless a crash could go unnoticed.
             let is_needed = !gaps.logs.is_empty() || declarations.hosted().any(|one| !one.level.has_leader());
             match gaps.write(disk.as_ref(), dir) {
                 Ok(()) => self.gaps = Some(gaps),
-                Err(DiskError::Full { .. }) if !is_needed => {}
+                // The version alone must not delay a catalog, which may be a purge that frees the disk.
+                Err(DiskError::Full { .. }) if !is_needed || same_logs.is_some() => self.gaps = same_logs,
                 Err(error) => return Err(DataDirError::from(error).into()),
             }
         }
