@@ -223,7 +223,7 @@ const HUNTS: &[Hunt] = &[
     on_replicas(Bug::CopyClaimedBeforeSync, 20),
     on_replicas(Bug::OwnCopyCountedTwice, 20),
     on_replicas(Bug::RowsClaimedBeforeStored, 50),
-    on_replicas(Bug::StableWithoutOne, 800),
+    on_replicas(Bug::StableWithoutOne, 6400),
     on_replicas(Bug::TieByArrival, 120),
     on_replicas(Bug::ClearEndsNewer, 20),
     on_replicas(Bug::ShareAddedTwice, 20),
