@@ -1,4 +1,4 @@
-//! One generation of a space: its rows, their directory, and the thread that writes and merges files.
+//! One generation of a space: its rows, their directory, and the worker that writes and merges files.
 
 use super::TableOptions;
 use super::directory::Directory;
@@ -11,7 +11,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 
 /// A cleanup leaves free space for this many buffers.
 const RESERVED_BUFFERS: u64 = 3;
@@ -20,7 +19,7 @@ const RESERVED_BUFFERS: u64 = 3;
 pub(super) struct Generation {
     /// `None` only while this is dropped: the files must be closed before they are removed.
     store: Option<Arc<Store>>,
-    worker: Option<JoinHandle<()>>,
+
     dir: PathBuf,
     number: u64,
     options: TableOptions,
@@ -34,11 +33,12 @@ impl Generation {
         let directory = Directory::open(dir, options.memtable_bytes / 2, caches)?;
         let store = Arc::new(Store::new(directory.files().clone(), options.memtable_bytes));
         let worker = Worker::new(Arc::clone(&store), directory, dir.to_path_buf(), options);
-        let worker = thread::Builder::new().name("tables".to_owned()).spawn(move || worker.run());
-        let failed = |source| TableError::Io { detail: format!("cannot start a thread: {source}").into() };
+        // It first looks for merges that are left from the last run.
+        store.park(worker, Worker::run);
+        store.resume();
         Ok(Generation {
             store: Some(store),
-            worker: Some(worker.map_err(failed)?),
+
             dir: dir.to_path_buf(),
             number: number.expect("a generation's directory is its number"),
             options: *options,
@@ -71,9 +71,7 @@ impl Generation {
 impl Drop for Generation {
     fn drop(&mut self) {
         self.store().stop();
-        if let Some(worker) = self.worker.take() {
-            let _ = worker.join();
-        }
+
         if self.retired.load(Ordering::Acquire) {
             // This also closes them. An open file would keep its space.
             self.store().newest().versions.newest().files.files().for_each(TableFile::retire);

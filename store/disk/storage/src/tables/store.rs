@@ -15,6 +15,7 @@ use quorate_types::Lock;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// Commits wait while more full buffers than this are not written. A buffer with long rows counts as several.
@@ -47,6 +48,16 @@ struct Work {
     is_over: bool,
     /// Why the worker has stopped.
     failure: Option<TableError>,
+    /// Continues the worker, while that has no thread.
+    parked: Option<Box<dyn FnOnce() + Send>>,
+    /// The last thread of the worker.
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Work {
+    fn is_idle(&self) -> bool {
+        !self.is_over && self.full.is_empty() && self.defragment_requested <= self.defragment_ended
+    }
 }
 
 /// The work that waits.
@@ -88,8 +99,8 @@ impl Store {
             if newest.buffers[0].get(change.table).is_none() {
                 Arc::make_mut(&mut Arc::make_mut(&mut newest.buffers)[0]).add(change.table);
             }
-            if change.value.is_none() {
-                self.has_deletes.store(true, Ordering::Relaxed);
+            if change.value.is_none() && !self.has_deletes.swap(true, Ordering::Relaxed) {
+                self.resume();
             }
         }
         newest.commit += 1;
@@ -111,7 +122,7 @@ impl Store {
             newest.forget_written();
             self.has_deletes.store(false, Ordering::Relaxed);
             self.work.hold().full.push_back((full, newest.commit));
-            self.changed.notify_all();
+            self.resume();
         }
         newest.buffers[0].after
     }
@@ -137,7 +148,7 @@ impl Store {
             work.defragment_requested += 1;
             work.defragment_requested
         };
-        self.changed.notify_all();
+        self.resume();
         self.wait_until(|work| work.defragment_ended >= request)?;
         if self.work.hold().defragment_succeeded >= request { Ok(()) } else { Err(TableError::Full) }
     }
@@ -160,10 +171,39 @@ impl Store {
     pub(super) fn jobs(&self, timeout: Duration) -> Option<Jobs> {
         let defragment =
             |work: &Work| Some(work.defragment_requested).filter(|last| *last > work.defragment_ended);
-        let is_idle = |work: &mut Work| !work.is_over && work.full.is_empty() && defragment(work).is_none();
-        let waited = self.changed.wait_timeout_while(self.work.hold(), timeout, is_idle);
+        let waited = self.changed.wait_timeout_while(self.work.hold(), timeout, |work| work.is_idle());
         let (work, _) = waited.unwrap_or_else(PoisonError::into_inner);
         (!work.is_over).then(|| Jobs { full: work.full.front().cloned(), defragment: defragment(&work) })
+    }
+
+    /// Keeps the worker until there is work, so that its thread can end. Returns it if there is work already.
+    pub(super) fn park<W: Send + 'static>(&self, worker: W, run: fn(W)) -> Option<W> {
+        let mut work = self.work.hold();
+        if !work.is_idle() || self.has_deletes.load(Ordering::Relaxed) {
+            return Some(worker);
+        }
+        work.parked = Some(Box::new(move || run(worker)));
+        None
+    }
+
+    /// Wakes the worker, and gives it a thread if it is parked. If the system starts none, the tables fail.
+    pub(super) fn resume(&self) {
+        let mut work = self.work.hold();
+        if let Some(worker) = work.parked.take() {
+            let previous = work.thread.take();
+            let run = move || {
+                drop(previous.map(JoinHandle::join));
+                worker();
+            };
+            match thread::Builder::new().name("tables".to_owned()).spawn(run) {
+                Ok(thread) => work.thread = Some(thread),
+                Err(source) => {
+                    work.failure =
+                        Some(TableError::Io { detail: format!("cannot start a thread: {source}").into() });
+                }
+            }
+        }
+        self.changed.notify_all();
     }
 
     /// The oldest full buffer, which ends with `commit`, is in `files`.
@@ -197,9 +237,15 @@ impl Store {
         self.changed.notify_all();
     }
 
-    /// Ends the worker after its current step. Rows that are only in memory are lost, just as in a crash.
+    /// Ends the worker after its current step, and waits for that. Rows that are only in memory are lost, just as in
+    /// a crash.
     pub(super) fn stop(&self) {
-        self.work.hold().is_over = true;
+        let (parked, thread) = {
+            let mut work = self.work.hold();
+            work.is_over = true;
+            (work.parked.take(), work.thread.take())
+        };
         self.changed.notify_all();
+        drop((parked, thread.map(JoinHandle::join)));
     }
 }

@@ -1,4 +1,6 @@
-//! The thread that flushes and merges the files of a space. [`quorate_table::FileSet`] decides what is merged.
+//! Flushes and merges the files of a space. [`quorate_table::FileSet`] decides what is merged.
+//!
+//! A node can have hundreds of idle spaces, so the worker gives up its thread while it has nothing to do.
 
 use super::TableOptions;
 use super::directory::{Directory, Files};
@@ -13,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// How often an idle worker checks the free space.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A worker keeps its thread while there is more garbage than this part of a buffer. A low disk needs that space.
+const GARBAGE_DIVISOR: u64 = 32;
 /// Deletes are flushed after this time, so that their space is freed even if nothing else is written.
 const DELETES_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of merge steps before each flush, while flushes outrun merges.
@@ -26,6 +30,7 @@ pub(super) struct Worker {
     directory: Directory,
     path: PathBuf,
     reserve_bytes: Option<u64>,
+    buffer_bytes: u64,
     /// The request to defragment whose merges are in progress.
     defragmenting: Option<u64>,
     flushed_at: Instant,
@@ -41,17 +46,36 @@ impl Worker {
         options: &TableOptions,
     ) -> Worker {
         let (reserve_bytes, flushed_at) = (options.reserve_bytes, Instant::now());
-        Worker { store, directory, path, reserve_bytes, defragmenting: None, flushed_at, flushed: Vec::new() }
-    }
-
-    /// Works until [`Store::stop`] or an error.
-    pub(super) fn run(mut self) {
-        if let Err(error) = self.work() {
-            self.store.on_failed(error);
+        Worker {
+            store,
+            directory,
+            path,
+            reserve_bytes,
+            buffer_bytes: options.memtable_bytes,
+            defragmenting: None,
+            flushed_at,
+            flushed: Vec::new(),
         }
     }
 
-    fn work(&mut self) -> Result<(), TableError> {
+    /// Works until it is parked, or until [`Store::stop`] or an error.
+    pub(super) fn run(self) {
+        let (store, mut worker) = (self.store.clone(), self);
+        loop {
+            match worker.work() {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => return store.on_failed(error),
+            }
+            match store.park(worker, Worker::run) {
+                Some(needed) => worker = needed,
+                None => return,
+            }
+        }
+    }
+
+    /// Returns true when it is idle, and false after [`Store::stop`].
+    fn work(&mut self) -> Result<bool, TableError> {
         let mut timeout = Duration::ZERO;
         while let Some(Jobs { full, defragment }) = self.store.jobs(timeout) {
             self.flushed.retain(|buffer| Arc::strong_count(buffer) > 1);
@@ -66,9 +90,21 @@ impl Worker {
             if self.flushed_at.elapsed() >= DELETES_INTERVAL {
                 self.store.flush_deletes();
             }
+            if !is_busy
+                && !timeout.is_zero()
+                && self.garbage_len_bytes() <= self.buffer_bytes / GARBAGE_DIVISOR
+            {
+                return Ok(true);
+            }
             timeout = if is_busy { Duration::ZERO } else { IDLE_INTERVAL };
         }
-        Ok(())
+        Ok(false)
+    }
+
+    /// What it may be able to free later, in files and in memory. The last flushed buffer stays until the next flush.
+    fn garbage_len_bytes(&self) -> u64 {
+        let buffers = self.flushed.iter().rev().skip(1).map(|buffer| buffer.len_bytes());
+        self.directory.files().garbage_len_bytes() + buffers.sum::<u64>()
     }
 
     fn flush(&mut self, buffer: Arc<Buffer>, commit: u64) -> Result<(), TableError> {
