@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 22] = [
+pub const INTEROP_TESTS: [Trial; 23] = [
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -93,6 +93,10 @@ pub const INTEROP_TESTS: [Trial; 22] = [
     Trial {
         name: "soak",
         about: "load three nodes for `--minutes N`, and check that nothing keeps growing; `--smoke` runs short checks with small files",
+    },
+    Trial {
+        name: "teams",
+        about: "run unchanged programs of two teams (`programs`), flood one keyspace (`flood`), or measure 100 idle keyspaces (`idle`)",
     },
     Trial {
         name: "upgrade",

@@ -23,7 +23,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use quorate_admin::{bench, doctor, import, init, keyspace, member, saga, snapshot, status};
+use quorate_admin::{
+    audit, bench, doctor, import, init, keyspace, member, role, saga, snapshot, status, user,
+};
 use quorate_command::failure::{EXIT_CODES, Failure};
 use quorate_lab::{demo, up};
 use quorate_serve::{etcd, node, sidecar, variables};
@@ -59,6 +61,9 @@ enum Command {
     Experiment(experiment::Args),
     Diagnose(diagnose::Args),
     Keyspace(keyspace::Args),
+    User(user::Args),
+    Role(role::Args),
+    Audit(audit::Args),
     Member(member::Args),
     Snapshot(snapshot::Args),
     Import(import::Args),
@@ -121,6 +126,9 @@ impl Cli {
             Command::Experiment(args) => args.run(),
             Command::Diagnose(args) => args.run(),
             Command::Keyspace(args) => args.run(),
+            Command::User(args) => args.run(),
+            Command::Role(args) => args.run(),
+            Command::Audit(args) => args.run(),
             Command::Member(args) => args.run(),
             Command::Snapshot(args) => args.run(),
             Command::Import(args) => args.run(),

@@ -118,7 +118,7 @@ fn refusals_change_nothing(cluster: &Cluster) {
         ("drop default --yes", "cannot be dropped"),
         ("drop team", "not confirmed"),
         ("undrop missing", "no dropped keyspace"),
-        ("swap team catalog", "cannot be swapped"),
+        ("swap team catalog", "has database numbers of its own"),
         ("swap team default", "cannot be dropped or swapped"),
     ] {
         check(cluster, line, 1, reason);
@@ -166,7 +166,9 @@ fn swap(cluster: &Cluster) {
         assert!(kv(0, name, &format!("put page {value}")).0);
     }
     let id = show(cluster, "staged")["id"].clone();
-    check(cluster, "swap orders staged", 0, "are swapped");
+    check(cluster, "swap orders staged", 1, "differs from orders in 1 key, such as \"page\"");
+    assert!(kv(0, "orders", "put still writable").0);
+    check(cluster, "swap orders staged --different-data", 0, "are swapped");
     check(cluster, "swap orders staged", 1, &format!("To finish that swap, add --id {id}"));
     // This is the state after an interruption before the last step.
     check(cluster, "alter orders --read-only", 0, "read_only: default -> true");

@@ -38,6 +38,7 @@ mod redis_files;
 mod serve;
 mod sim;
 mod snapshots;
+mod teams;
 mod tls;
 mod unix_sockets;
 mod up;

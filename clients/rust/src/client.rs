@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 
 use crate::call::{Core, Rpc};
 use crate::leaderboard::Leaderboard;
+use crate::pb::auth_client::AuthClient;
 use crate::pb::cluster_client::ClusterClient;
 use crate::pb::kv_client::KvClient;
 use crate::pb::lease_client::LeaseClient;
@@ -48,6 +49,55 @@ macro_rules! unary {
             $client::new(channel).max_decoding_message_size(usize::MAX).$method(request).await
         }))
     };
+}
+
+/// The calls of the Auth service, which take etcd's messages.
+macro_rules! auth_calls {
+    ($($(#[$doc:meta])* $kind:ident $method:ident($request:ident) -> $response:ident;)*) => {
+        impl Client {$(
+            $(#[$doc])*
+            pub fn $method(&self, request: pb::$request) -> CallFuture<'_, pb::$response> {
+                unary!(self, Rpc::$kind(stringify!($method)), AuthClient.$method(request))
+            }
+        )*}
+    };
+}
+
+auth_calls! {
+    /// Enables access control. The user `root` must have the role `root`.
+    write_once auth_enable(AuthEnableRequest) -> AuthEnableResponse;
+    /// Adds a user without roles. Its password counts once access control is enabled.
+    write_once user_add(AuthUserAddRequest) -> AuthUserAddResponse;
+    /// Deletes a user.
+    write_once user_delete(AuthUserDeleteRequest) -> AuthUserDeleteResponse;
+    /// Changes a password, and ends the logins with the old one.
+    write_once user_change_password(AuthUserChangePasswordRequest) -> AuthUserChangePasswordResponse;
+    /// Gives a user a role.
+    write_once user_grant_role(AuthUserGrantRoleRequest) -> AuthUserGrantRoleResponse;
+    /// Takes a role from a user.
+    write_once user_revoke_role(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse;
+    /// Replaces the home keyspaces of a user. etcd does not have this call.
+    write_once user_set_homes(AuthUserSetHomesRequest) -> AuthChangeResponse;
+    /// The roles and the homes of a user.
+    read user_get(AuthUserGetRequest) -> AuthUserGetResponse;
+    /// The names of all users.
+    read user_list(AuthUserListRequest) -> AuthUserListResponse;
+    /// Adds a role without permissions.
+    write_once role_add(AuthRoleAddRequest) -> AuthRoleAddResponse;
+    /// Deletes a role, and takes it from all users.
+    write_once role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse;
+    /// Adds a permission for the home keyspaces of the users of a role.
+    write_once role_grant_permission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse;
+    /// Removes such a permission.
+    write_once role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse;
+    /// Adds a permission that names its keyspace. etcd does not have this call.
+    write_once role_grant_keyspace(AuthRoleKeyspaceRequest) -> AuthChangeResponse;
+    /// Removes such a permission.
+    write_once role_revoke_keyspace(AuthRoleKeyspaceRequest) -> AuthChangeResponse;
+    /// The permissions of a role.
+    read role_get(AuthRoleGetRequest) -> AuthRoleGetResponse;
+    /// The names of all roles.
+    read role_list(AuthRoleListRequest) -> AuthRoleListResponse;
 }
 
 impl Client {

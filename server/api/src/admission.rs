@@ -11,9 +11,11 @@
 //! The token of a login without a majority shows the status of the cluster. For any other call, a majority must
 //! confirm its user first. The other HTTP APIs refuse it.
 //!
+//! A call uses the keyspace in its metadata, or else the home of its user, or else the default keyspace.
+//!
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
 
-use crate::access::{Caller, Right, rights};
+use crate::access::{Caller, Right, rights, scope};
 use crate::call::{KEYSPACE, Rpc};
 use crate::counters::Method;
 use crate::error;
@@ -23,8 +25,9 @@ use crate::tls::PeerIdentity;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{Extensions, HeaderMap, header};
-use quorate_driver::Freshness;
-use quorate_kv::{Auth, Need, ROOT};
+use quorate_driver::{AuditEvent, Freshness, audit_name};
+use quorate_kv::{Auth, Need, User, View};
+use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tonic::Status;
@@ -46,56 +49,95 @@ pub(crate) async fn authorize(
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Rpc, Status> {
-    let is_user = |server: &Server| may(server, headers, extensions, Right::User.needs());
-    if headers.contains_key(KEYSPACE) && !is_user(&server) {
-        // An unauthenticated client gets the same response for all keyspaces, whether they exist or not.
-        let mut plain = headers.clone();
-        plain.remove(KEYSPACE);
-        let call = admit(server.clone(), method, &plain, extensions).await?;
-        if rights::of(method) == Right::Open {
-            return Ok(call);
-        }
-        // Meanwhile, this node may have learned of a new user.
-        if !is_user(&server) {
-            return Err(error::invalid_token());
-        }
-    }
-    admit(server, method, headers, extensions).await
-}
-
-/// Like [`authorize`], but its errors describe the keyspace of the call.
-async fn admit(
-    server: Arc<Server>,
-    method: Method,
-    headers: &HeaderMap,
-    extensions: &Extensions,
-) -> Result<Rpc, Status> {
-    if let Some(name) = headers.get(crate::call::KEYSPACE).and_then(|name| name.to_str().ok())
-        && !method.is_about_cluster()
-        && server.handle.keyspace(name).is_none()
-    {
-        // The keyspace may be newer than the catalog of this node.
-        Box::pin(server.handle.sync_catalog()).await.map_err(|failure| error::failure(failure, false))?;
-    }
     let mut call = Rpc::read(server, method, headers)?;
-    call.await_leader().await?;
     call.peer_identity = extensions.get().and_then(|PeerIdentity(name)| name.clone());
-    call.caller = caller(&call, method, headers).await?;
+    let (users, caller) = caller(&call, method, headers).await?;
+    let (right, auth) = (rights::of(method), users.auth());
+    let user = caller.as_ref().and_then(|caller| auth.user(&caller.name));
+    call.is_tenant = user.is_some_and(User::is_tenant);
+    let named = headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()));
+    let name = match (&named, user) {
+        _ if right == Right::Open || method.is_about_cluster() => DEFAULT_KEYSPACE,
+        (Some(name), _) => name,
+        (None, Some(user)) if !user.homes.is_empty() => home(&call, user).await?,
+        (None, _) => DEFAULT_KEYSPACE,
+    };
+    // The stream of a client with an invalid token is accepted, but each watch on it is refused.
+    if right != Right::Open && caller.as_ref().is_none_or(|caller| !caller.name.is_empty()) {
+        // This comes first, so that the response is the same whether or not the keyspace exists.
+        let by = caller.as_ref().map(|caller| caller.by(auth));
+        let permitted = users.permit_with(auth, by.as_ref(), scope(&call.server.handle, name), right.needs());
+        permitted.map_err(|refused| error::read(&refused))?;
+    }
+    call.caller = caller;
+    if name != DEFAULT_KEYSPACE {
+        if call.server.handle.keyspace(name).is_none() {
+            sync_catalog(&call).await?;
+        }
+        call.enter(name)?;
+    }
+    call.read_level(headers)?;
+    call.await_leader().await?;
     Ok(call)
 }
 
-/// The user who makes `call`; none while access control is disabled.
+/// The event for a gRPC call or an HTTP request.
+pub(crate) fn audit_event(
+    server: &Server,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    action: &str,
+) -> AuditEvent {
+    AuditEvent {
+        user: claimed_user(server, headers, extensions),
+        from: server.address.to_canonical().to_string(),
+        action: audit_name(action.as_bytes()),
+        keyspace: headers.get(KEYSPACE).map(|name| audit_name(name.as_bytes())),
+        ..AuditEvent::default()
+    }
+}
+
+/// A keyspace may be newer than the catalog of this node.
+async fn sync_catalog(call: &Rpc) -> Result<(), Status> {
+    Box::pin(call.server.handle.sync_catalog())
+        .await
+        .map(drop)
+        .map_err(|failure| error::failure(failure, false))
+}
+
+/// The home keyspace of a user that has etcd keys.
+async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
+    let find = || {
+        let keyspaces = call.server.keyspaces();
+        user.homes.iter().find(|name| keyspaces.contains_key(*name)).map(String::as_str)
+    };
+    if find().is_none() && user.homes.iter().any(|name| call.server.handle.keyspace(name).is_none()) {
+        sync_catalog(call).await?;
+    }
+    find().ok_or_else(|| {
+        let text = "this user has no home keyspace with etcd keys, or it was dropped: `quorate user show` shows the homes";
+        Status::failed_precondition(text)
+    })
+}
+
+/// The users, and the one who makes `call`; none while access control is disabled.
 ///
 /// # Errors
-/// The status for the client, if it may not call `method`.
-async fn caller(call: &Rpc, method: Method, headers: &HeaderMap) -> Result<Option<Caller>, Status> {
+/// The status for the client, if its token is invalid.
+async fn caller(
+    call: &Rpc,
+    method: Method,
+    headers: &HeaderMap,
+) -> Result<(Arc<View>, Option<Caller>), Status> {
     let right = rights::of(method);
     let users = &call.server.default_keyspace().keyspace;
     let mut view = users.local_view();
     let token = token(headers);
     if right == Right::Open {
         // Everybody may call it, but the user still matters if there is one.
-        return Ok(identify(&call.server, call.peer_identity.as_deref(), token, view.auth()).unwrap_or(None));
+        let caller =
+            identify(&call.server, call.peer_identity.as_deref(), token, view.auth()).unwrap_or(None);
+        return Ok((view, caller));
     }
     // The member that issued the token may know newer users and roles than this one.
     let hint = token.and_then(|token| call.server.tokens.revision_hint(token));
@@ -112,18 +154,14 @@ async fn caller(call: &Rpc, method: Method, headers: &HeaderMap) -> Result<Optio
         }
         identified = unconfirmed(&call.server, token, view.auth()).map(Some).ok_or_else(error::invalid_token);
     }
-    let auth = view.auth();
     let caller = match identified {
-        // The stream is accepted, but each watch on it is refused. As with etcd, clients then log in again.
-        Err(_) if method == Method::Watch && call.is_of_default_keyspace() => {
-            return Ok(Some(Caller::unknown(auth.revision())));
+        // As with etcd, clients log in again when a watch is refused.
+        Err(_) if method == Method::Watch && !headers.contains_key(KEYSPACE) => {
+            Some(Caller::unknown(view.auth().revision()))
         }
         identified => identified?,
     };
-    let by = caller.as_ref().map(|caller| caller.by(auth));
-    let needs = if call.is_of_default_keyspace() { right.needs() } else { &[Need::Root] };
-    view.permit(by.as_ref(), needs).map_err(|refused| error::read(&refused))?;
-    Ok(caller)
+    Ok((view, caller))
 }
 
 /// The user of a token from a login without a majority.
@@ -131,34 +169,76 @@ fn unconfirmed(server: &Server, token: Option<&str>, auth: &Auth) -> Option<Call
     server.tokens.unconfirmed_caller(token?, auth, SystemTime::now())
 }
 
-/// Whether the client may see the status, the health and the overview. A login without a majority is enough.
-pub(crate) async fn may_see_health(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> bool {
-    may_see_cluster(server, headers, extensions).await
-        || unconfirmed(server, token(headers), server.default_keyspace().keyspace.local_view().auth())
-            .is_some()
+/// The client of an HTTP request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Visitor {
+    /// It has not logged in.
+    Stranger,
+    /// This user, who sees only its own keyspaces.
+    Tenant(String),
+    /// Any other user, or anybody while access control is disabled. It may see the pages that describe the cluster.
+    Operator,
 }
 
-/// Whether the client may see a page that describes the cluster: every user may, and everybody while access control is
-/// disabled. Instead of a token, the client can send a name and a password (`Authorization: Basic`): logging in needs a
-/// leader, and operators look at these pages when there is none.
-pub(crate) async fn may_see_cluster(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> bool {
-    let Some((name, password)) = name_and_password(headers) else {
-        return may(server, headers, extensions, Right::User.needs());
-    };
+impl Visitor {
+    fn named(auth: &Auth, name: Option<String>) -> Visitor {
+        match name.and_then(|name| Some((auth.user(&name)?, name))) {
+            _ if !auth.is_enabled() => Visitor::Operator,
+            None => Visitor::Stranger,
+            Some((user, name)) if user.is_tenant() => Visitor::Tenant(name),
+            Some(_) => Visitor::Operator,
+        }
+    }
+}
+
+/// Like [`visitor`], for the status, the health and the overview. A login without a majority is enough.
+pub(crate) async fn observer(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> Visitor {
+    match visitor(server, headers, extensions).await {
+        // With a wrong password, `is_root` would trust the name beside it.
+        Visitor::Stranger if name_and_password(headers).is_none() => {
+            let view = server.default_keyspace().keyspace.local_view();
+            Visitor::named(
+                view.auth(),
+                unconfirmed(server, token(headers), view.auth()).map(|caller| caller.name),
+            )
+        }
+        visitor => visitor,
+    }
+}
+
+/// Authenticates the client of an HTTP request. Instead of a token, it can send a name and a password (`Authorization:
+/// Basic`): logging in needs a leader, and operators look at the cluster when there is none.
+pub(crate) async fn visitor(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> Visitor {
     let view = server.default_keyspace().keyspace.local_view();
-    let hash = view.auth().user(&name).and_then(|user| user.password_hash.clone());
-    let checked = server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT);
-    !view.auth().is_enabled() || checked.await.unwrap_or(false)
+    let name = match name_and_password(headers).filter(|_| view.auth().is_enabled()) {
+        Some((name, password)) => {
+            let hash = view.auth().user(&name).and_then(|user| user.password_hash.clone());
+            let checked =
+                server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT).await;
+            checked.unwrap_or(false).then_some(name)
+        }
+        None => {
+            user(server, headers, extensions).filter(|_| may(server, headers, extensions, &[Need::Anybody]))
+        }
+    };
+    Visitor::named(view.auth(), name)
 }
 
-/// Whether a client that [may see the cluster](may_see_cluster) has the root role. It does not check the password
+/// The user that a request names, for the audit log. It does not check a password.
+fn claimed_user(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> Option<String> {
+    let Some((name, _)) = name_and_password(headers) else { return user(server, headers, extensions) };
+    // An unknown name may be a password in the wrong field.
+    server.default_keyspace().keyspace.local_view().auth().user(&name).map(|_| name)
+}
+
+/// Whether a [`Visitor::Operator`] has the root role. It does not check the password
 /// again. Without a leader, a password may be out of date, and does not count.
 pub(crate) fn is_root(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> bool {
     let Some((name, _)) = name_and_password(headers) else {
         return may(server, headers, extensions, &[Need::Root]);
     };
     let view = server.default_keyspace().keyspace.local_view();
-    let has_role = view.auth().user(&name).is_some_and(|user| user.roles.contains(ROOT));
+    let has_role = view.auth().user(&name).is_some_and(User::is_root);
     !view.auth().is_enabled() || has_role && server.default_keyspace().has_leader()
 }
 

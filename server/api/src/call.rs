@@ -6,7 +6,8 @@
 //! never older than what the session has already seen. With `quorate-max-staleness-ms`, it misses no write that was
 //! acknowledged earlier than that.
 
-use crate::access::Caller;
+use crate::access::{Caller, Right, rights};
+use crate::audit;
 use crate::budget::Permit;
 use crate::counters::Method;
 use crate::error;
@@ -21,16 +22,18 @@ use crate::session::{self, Seen};
 use crate::staleness;
 use http::{HeaderMap, HeaderValue};
 use prost::Message;
-use quorate_driver::{Freshness, Keyspace, RequestFailure, RequestOptions, counted_if, is_counted};
+use quorate_driver::{
+    AuditEvent, AuditKind, Freshness, Keyspace, RequestFailure, RequestOptions, counted_if, is_counted,
+};
 use quorate_kv::{
-    By, Command, Cost, Envelope, Need, Operation, Outcome, ReadError, Refusal, SessionWrite, TxnRequest,
-    View, deleted_len_bytes, growth_len_bytes,
+    By, Command, Cost, Envelope, KeyRange, Need, Operation, Outcome, ReadError, Refusal, Scope, SessionWrite,
+    TxnRequest, View, deleted_len_bytes, growth_len_bytes,
 };
 use quorate_node::RefusalCause;
 use quorate_node::WriteResult;
 use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
-use quorate_types::{LogIndex, Revision, SessionId};
+use quorate_types::{Lock, LogIndex, Revision, SessionId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -57,6 +60,9 @@ pub(crate) struct Rpc {
     pub(crate) peer_identity: Option<String>,
     /// The authenticated user; `None` if it does not matter.
     pub(crate) caller: Option<Caller>,
+    /// Whether that user sees only its own keyspaces.
+    pub(crate) is_tenant: bool,
+    method: Method,
     /// The length of the request; 0 for a stream.
     pub(crate) request_len_bytes: usize,
     pub(crate) member_option: Option<MemberOption>,
@@ -83,15 +89,9 @@ pub(crate) struct WriteOutcome {
 }
 
 impl Rpc {
-    /// Reads a call's metadata. The user is not known yet: only `admission` may create calls.
+    /// Reads a call's metadata. The user and the keyspace are not known yet: only `admission` may create calls.
     pub(crate) fn read(server: Arc<Server>, method: Method, headers: &HeaderMap) -> Result<Self, Status> {
-        let named = headers.get(KEYSPACE).filter(|_| !method.is_about_cluster());
-        let redis_keyspace =
-            named.filter(|_| method == Method::Snapshot).and_then(|name| redis_keyspace(&server, name));
-        let served = match named {
-            Some(name) if redis_keyspace.is_none() => find(&server, name)?,
-            _ => server.default_keyspace().clone(),
-        };
+        let served = server.default_keyspace().clone();
         if headers.get(API_VERSION).is_some_and(|version| str::from_utf8(version.as_bytes()).is_err()) {
             return Err(error::invalid_api_version());
         }
@@ -100,7 +100,6 @@ impl Rpc {
             .get(session::HEADER)
             .map(|token| Seen::decode(token.as_bytes(), server.handle.cluster_id()));
         let session = session.transpose().map_err(|bad| Status::invalid_argument(bad.to_string()))?;
-        let level = level(&served, headers.get(CONSISTENCY))?;
         let max_staleness = staleness::requested(headers).map_err(Status::invalid_argument)?;
         let numbered = headers.get(numbered::HEADER).map(|value| {
             Numbered::parse(value.as_bytes()).ok_or_else(|| {
@@ -117,19 +116,84 @@ impl Rpc {
         Ok(Rpc {
             server,
             served,
-            redis_keyspace,
+            method,
+            redis_keyspace: None,
+            is_tenant: false,
             options,
             peer_identity,
             caller,
             request_len_bytes: 0,
             member_option: member_option.and_then(|value| MemberOption::parse(value.as_bytes())),
             started,
-            level,
+            level: Level::Linearizable,
             max_staleness: max_staleness.filter(|_| !method.is_about_cluster()),
             session,
             numbered,
             steps: None,
         })
+    }
+
+    /// Selects the keyspace of the call, which the caller may use.
+    pub(crate) fn enter(&mut self, name: &str) -> Result<(), Status> {
+        if let Some(served) = self.server.keyspaces().get(name) {
+            self.served = served.clone();
+            return Ok(());
+        }
+        self.redis_keyspace =
+            self.server.handle.keyspace(name).filter(|keyspace| keyspace.data() == Data::Redis);
+        match self.redis_keyspace {
+            Some(_) if self.method == Method::Snapshot => Ok(()),
+            Some(_) => Err(Status::failed_precondition(format!(
+                "keyspace {name:?} contains Redis data: use the Redis protocol, or HTTP (/v1/keyspaces/NAME/keys/KEY)"
+            ))),
+            None if self.is_tenant => Err(Status::not_found(format!("there is no keyspace {name:?}"))),
+            None => {
+                let declarations = self.server.handle.declarations();
+                let declared: Vec<&str> =
+                    declarations.iter().map(|declared| declared.name.as_str()).collect();
+                let declared = declared.join(", ");
+                Err(Status::not_found(format!(
+                    "there is no keyspace {name:?}; the declared ones are {declared}"
+                )))
+            }
+        }
+    }
+
+    pub(crate) fn read_level(&mut self, headers: &HeaderMap) -> Result<(), Status> {
+        self.level = level(&self.served, headers.get(CONSISTENCY))?;
+        Ok(())
+    }
+
+    fn keyspace(&self) -> &Keyspace {
+        self.redis_keyspace.as_ref().unwrap_or(&self.served.keyspace)
+    }
+
+    /// Counts the call and its connection for the quotas of its keyspace.
+    pub(crate) async fn check_quotas(&self) -> Result<(), Status> {
+        if self.method.is_about_cluster() || rights::of(self.method) == Right::Open {
+            return Ok(());
+        }
+        let admitted = self.keyspace().admit(&mut self.server.connection.permits.hold(), 1);
+        let Err(quota) = admitted else { return Ok(()) };
+        Box::pin(self.keyspace().pace_refusal(1)).await;
+        Err(Status::resource_exhausted(quota.to_string()))
+    }
+
+    /// What the audit log says about this call.
+    pub(crate) fn audit_event(&self) -> AuditEvent {
+        AuditEvent {
+            user: self.caller.as_ref().map(|caller| caller.name.clone()),
+            from: self.server.address.to_canonical().to_string(),
+            action: self.method.name().to_owned(),
+            keyspace: (!self.method.is_about_cluster()).then(|| self.keyspace().name().to_owned()),
+            ..AuditEvent::default()
+        }
+    }
+
+    /// Records that an operation on a whole keyspace begins.
+    pub(crate) fn audit_start(&self) {
+        let event = || AuditEvent { outcome: "started".to_owned(), ..self.audit_event() };
+        self.server.handle.audit().record(AuditKind::Keyspace, event);
     }
 
     /// Waits for a leader if the call needs one: this member may have just started, or an election is in progress.
@@ -165,24 +229,46 @@ impl Rpc {
         Arc::ptr_eq(&self.served, self.server.default_keyspace())
     }
 
-    /// Checks the caller's permissions, with the rules in the state that the response is made from. Other keyspaces
-    /// have no permissions for single keys.
+    /// Checks the caller's permissions for a response that is made from `view`. Only the default keyspace has users, so
+    /// the others use this node's copy of it.
     pub(crate) fn permit(&self, view: &View, needs: &[Need<'_>]) -> Result<(), Status> {
-        let auth = view.auth();
-        if !self.is_of_default_keyspace() || !auth.is_enabled() {
+        let users =
+            (!self.is_of_default_keyspace()).then(|| self.server.default_keyspace().keyspace.local_view());
+        let auth = users.as_deref().unwrap_or(view).auth();
+        if !auth.is_enabled() {
             return Ok(());
         }
         if self.caller.as_ref().is_some_and(|caller| !caller.is_current(auth)) {
             return Err(error::invalid_token());
         }
         let by = self.caller.as_ref().map(|caller| caller.by(auth));
-        view.permit(by.as_ref(), needs).map_err(|refused| error::read(&refused))
+        let scope = Scope { keyspace: self.served.keyspace.name(), is_shared: users.is_none() };
+        view.permit_with(auth, by.as_ref(), scope, needs).map_err(|refused| error::read(&refused))
     }
 
-    /// The user of a write; the permissions are checked when it is applied.
+    /// Checks the permissions for a write. The default keyspace does that itself, when it applies the write.
+    async fn permit_write(&self, command: &Command) -> Result<(), Status> {
+        if self.is_of_default_keyspace() {
+            return Ok(());
+        }
+        let (needs, mut view) = (quorate_kv::needs(command), self.served.keyspace.local_view());
+        let uses_lease = needs.iter().any(|need| matches!(need, Need::WriteLease(_)));
+        if uses_lease && self.permit(&view, &[Need::Write(&KeyRange::all())]).is_err() {
+            // Another user may have attached a key a moment ago.
+            view = Box::pin(self.newest_view()).await?;
+        }
+        self.permit(&view, &needs)
+    }
+
+    /// The user of a write.
     fn by(&self) -> Option<By> {
-        let caller = self.caller.as_ref().filter(|_| self.is_of_default_keyspace())?;
-        Some(caller.by(self.served.keyspace.local_view().auth()))
+        Some(self.caller.as_ref()?.by(self.server.default_keyspace().keyspace.local_view().auth()))
+    }
+
+    /// Converts between the id of a write session in its keyspace and the one that clients see. After a swap, a client
+    /// must not continue the session of another one.
+    fn mapped(&self, session: SessionId) -> SessionId {
+        SessionId(session.0 ^ u64::from(self.served.keyspace.id().keyspace().0) << 32)
     }
 
     /// The header of most responses.
@@ -190,7 +276,8 @@ impl Rpc {
         ResponseHeader {
             cluster_id: self.server.handle.cluster_id().0,
             member_id: self.server.handle.node_id().0,
-            revision: revision.0,
+            // It would show how much the users of the default keyspace write.
+            revision: if self.is_tenant && self.method.is_about_cluster() { 0 } else { revision.0 },
             raft_term: self.served.term().0,
         }
     }
@@ -204,7 +291,7 @@ impl Rpc {
             let recent = self.served.keyspace.view(Freshness::Within(max), self.options).await;
             let _ = recent.map_err(|error| self.failed(error))?;
         }
-        let seen = self.session.as_ref().map(|seen| seen.position(self.served.keyspace.name()));
+        let seen = self.session.as_ref().map(|seen| seen.position(self.served.keyspace.id()));
         let freshness = match (self.level, seen) {
             (Level::Linearizable, _) if !serializable && self.max_staleness.is_none() => {
                 Freshness::Linearizable
@@ -222,13 +309,30 @@ impl Rpc {
         }
         let session = match self.numbered {
             None => None,
-            Some(Numbered::Write(write)) => Some(write),
+            Some(Numbered::Write(write)) => {
+                Some(SessionWrite { session: self.mapped(write.session), ..write })
+            }
             Some(Numbered::Open) => {
                 let text = format!("{}: open a session with a Status request", numbered::HEADER);
                 return Err(Status::invalid_argument(text));
             }
         };
-        let done = self.propose(command, session).await?;
+        let audited =
+            audit::of_write(&command, self.served.keyspace.declaration().audit).map(|(kind, targets)| {
+                Box::new(audit::Pending::new(
+                    &self.server.handle,
+                    kind,
+                    AuditEvent { targets, ..self.audit_event() },
+                ))
+            });
+        let done = self.propose(command, session).await;
+        if let Some(audited) = audited {
+            audited.end(match &done {
+                Ok(_) => Some(audit::OK.to_owned()),
+                Err(status) => (!error::is_denial(status)).then(|| status.message().to_owned()),
+            });
+        }
+        let done = done?;
         if done.outcome == Outcome::DoneBefore {
             return Err(error::response_not_kept(done.revision));
         }
@@ -241,7 +345,7 @@ impl Rpc {
             return Ok(None);
         }
         match self.propose(Command::SessionOpen, None).await?.outcome {
-            Outcome::SessionOpened { id } => Ok(Some(id)),
+            Outcome::SessionOpened { id } => Ok(Some(self.mapped(id))),
             other => unreachable!("a session is opened, not {other:?}"),
         }
     }
@@ -249,6 +353,7 @@ impl Rpc {
     async fn propose(&self, command: Command, session: Option<SessionWrite>) -> Result<WriteOutcome, Status> {
         let start = self.begin_step();
         quorate_kv::validate(&command).map_err(error::refusal)?;
+        self.permit_write(&command).await?;
         self.admit(&command).await?;
         first_key(&command).into_iter().for_each(|key| self.served.keyspace.count_key(key));
         self.end_step("admit", start);
@@ -419,7 +524,7 @@ impl Rpc {
 
     fn token(&self, seen: LogIndex) -> Option<HeaderValue> {
         let mut session = self.session.clone()?;
-        session.note_position(self.served.keyspace.name(), seen);
+        session.note_position(self.served.keyspace.id(), seen);
         Some(session.token(self.server.handle.cluster_id()))
     }
 }
@@ -469,29 +574,6 @@ fn with_margin(cost: Cost, margin: Cost) -> Cost {
         written_len_bytes: more(cost.written_len_bytes, margin.written_len_bytes),
         steps: more(cost.steps, margin.steps),
     }
-}
-
-/// The keyspace with Redis data and this name.
-fn redis_keyspace(server: &Server, name: &HeaderValue) -> Option<Keyspace> {
-    let keyspace = name.to_str().ok().and_then(|name| server.handle.keyspace(name))?;
-    (keyspace.data() == Data::Redis).then_some(keyspace)
-}
-
-fn find(server: &Server, name: &HeaderValue) -> Result<Arc<Served>, Status> {
-    let found = name.to_str().ok().and_then(|name| server.keyspaces().get(name).cloned());
-    found.ok_or_else(|| {
-        if redis_keyspace(server, name).is_some() {
-            return Status::failed_precondition(format!(
-                "keyspace {name:?} contains Redis data: use the Redis protocol, or HTTP (/v1/keyspaces/NAME/keys/KEY)"
-            ));
-        }
-        let declarations = server.handle.declarations();
-        let declared: Vec<&str> = declarations.iter().map(|declared| declared.name.as_str()).collect();
-        Status::not_found(format!(
-            "there is no keyspace {name:?}; the declared ones are {}",
-            declared.join(", ")
-        ))
-    })
 }
 
 /// The level of a call's reads: the keyspace's own, or a weaker one that the call requests.

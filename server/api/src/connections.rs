@@ -10,9 +10,10 @@
 
 use crate::flag::Flag;
 use crate::slow_log::Limit;
+use quorate_driver::ConnectionPermits;
 use quorate_tls::Incomplete;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::watch;
 
@@ -42,6 +43,7 @@ pub(crate) struct Connection {
     pub(crate) responses: PendingResponses,
     /// The number of login attempts that have not succeeded, for [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
+    pub(crate) permits: Mutex<ConnectionPermits>,
 }
 
 /// The responses on a connection that count against a budget.
@@ -83,6 +85,7 @@ impl Connections {
                 stalled,
                 responses: PendingResponses::default(),
                 login_attempts: AtomicU64::new(0),
+                permits: Mutex::default(),
             });
         }
         shared.refused.fetch_add(1, Ordering::Relaxed);

@@ -123,6 +123,13 @@ pub(crate) fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
     status(code, text)
 }
 
+/// Whether a call was refused because of who its client is.
+pub(crate) fn is_denial(status: &Status) -> bool {
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
+        || status.code() == Code::InvalidArgument
+            && status.message() == refusal(Refusal::UserNameEmpty).message()
+}
+
 /// The status of a failed read.
 pub(crate) fn read(error: &ReadError) -> Status {
     match error {

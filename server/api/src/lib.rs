@@ -18,12 +18,14 @@ mod access;
 mod admission;
 #[cfg(all(test, debug_assertions))]
 mod amplification;
+mod audit;
 mod authority;
 mod budget;
 mod call;
 mod client;
 mod connections;
 pub mod console;
+mod copy;
 mod counters;
 mod error;
 mod etcd;
@@ -33,6 +35,8 @@ pub mod fuzzing;
 mod grpc;
 mod http_api;
 mod initial_root;
+#[cfg(test)]
+mod isolation;
 mod json_api;
 mod large_requests;
 mod leadership;
@@ -60,6 +64,7 @@ mod write_batching;
 
 pub use access::{AuthOptions, AuthOptionsError, JwtKeys, TokenKind};
 pub use connections::Connections;
+pub use copy::{CopyMode, CopyPosition, CopyRequest, CopyResponse};
 pub use counters::Counters;
 pub use http_api::{KeyspaceInfo, KeyspaceList, KeyspacePhase, METRICS};
 pub use initial_root::{Gate, InitialRoot, InitialRootError};

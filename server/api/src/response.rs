@@ -1,6 +1,7 @@
 //! Handles one call, from its HTTP request to its HTTP response.
 
-use crate::admission::authorize;
+use crate::admission::{self, authorize};
+
 use crate::call::Rpc;
 use crate::counters::Method;
 use crate::error;
@@ -12,8 +13,10 @@ use crate::numbered;
 use crate::request_trace::RequestTrace;
 use crate::server::Server;
 use crate::session;
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use prost::Message;
+use quorate_driver::{AuditEvent, AuditKind};
 use quorate_kv::{OPERATIONS_MAX, Refusal};
 use quorate_types::Bytes;
 use std::pin::{Pin, pin};
@@ -80,6 +83,7 @@ async fn exchange(
             let authorize = || authorize(server.clone(), method, &parts.headers, &parts.extensions);
             // This comes first, so that unauthorized requests use no memory or time.
             let mut call = authorize().await?;
+            call.check_quotas().await?;
             let bytes = messages.only().await?;
             if messages.has_waited() {
                 // The permissions may have changed.
@@ -92,9 +96,7 @@ async fn exchange(
                 steps.end("receive", start);
             }
             let call = call.traced(steps.clone());
-            if method == Method::Txn
-                && (len_bytes > TXN_DECODED_AT_ONCE_LEN_BYTES || operation_count(&bytes) > FREE_OPERATIONS)
-            {
+            if method == Method::Txn && is_long_txn(&bytes) {
                 return Box::pin(handle_long_txn(call, bytes, handle)).await;
             }
             handle(call, bytes).await
@@ -121,8 +123,22 @@ async fn exchange(
         }
         Err(status) => {
             handled.with(status.code());
+            audit_denial(&own, method, &parts, &status);
             refuse(&status)
         }
+    }
+}
+
+fn is_long_txn(request: &Bytes) -> bool {
+    request.len() > TXN_DECODED_AT_ONCE_LEN_BYTES || operation_count(request) > FREE_OPERATIONS
+}
+
+fn audit_denial(server: &Server, method: Method, request: &Parts, status: &Status) {
+    if error::is_denial(status) {
+        server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
+            outcome: status.message().to_owned(),
+            ..admission::audit_event(server, &request.headers, &request.extensions, method.name())
+        });
     }
 }
 
@@ -169,13 +185,15 @@ where
         .within(server.inbox())
         .encoded(&parts.headers);
     let response = async {
-        let call = authorize(server, method, &parts.headers, &parts.extensions).await?;
+        let call = authorize(server.clone(), method, &parts.headers, &parts.extensions).await?;
+        call.check_quotas().await?;
         handler(call, messages).await
     };
     match response.await {
         Ok(streamed) => respond(streamed.into_body(handled), None),
         Err(status) => {
             handled.with(status.code());
+            audit_denial(&server, method, &parts, &status);
             refuse(&status)
         }
     }

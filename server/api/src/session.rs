@@ -5,7 +5,7 @@
 //! writes-follow-reads hold on all nodes, over gRPC, HTTP and the Redis protocol. The format is private:
 //!
 //! ```text
-//! base64url( cluster varint | count, (keyspace | kind u8 | seen)* | crc32c of all before u32 LE )
+//! base64url( cluster varint | count, (keyspace id | kind u8 | seen)* | crc32c of all before u32 LE )
 //! seen  =  position varint, if the kind is 1   or   count, (shard | version vector)*, if it is 2
 //! ```
 
@@ -15,7 +15,7 @@ use http::HeaderValue;
 use quorate_driver::SeenUpdates;
 use quorate_node::declaration::MAX_KEYSPACES;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
-use quorate_types::{Bytes, ClusterId, LogIndex};
+use quorate_types::{Bytes, ClusterId, GroupId, LogIndex};
 use std::collections::BTreeMap;
 
 /// The header for tokens in requests and responses. An empty value requests the first token.
@@ -36,13 +36,13 @@ pub(crate) enum BadToken {
     OtherCluster,
 }
 
-/// What a client has seen of each keyspace, by name.
+/// What a client has seen of each keyspace, by id. A position means nothing in the keyspace that gets the name next.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Seen {
     /// For keyspaces with a leader.
-    positions: BTreeMap<String, LogIndex>,
+    positions: BTreeMap<GroupId, LogIndex>,
     /// For keyspaces without a leader.
-    updates: BTreeMap<String, SeenUpdates>,
+    updates: BTreeMap<GroupId, SeenUpdates>,
 }
 
 impl Seen {
@@ -68,15 +68,15 @@ impl Seen {
             return Err(malformed);
         }
         for _ in 0..count {
-            let name = String::from_utf8(reader.bytes()?.to_vec()).map_err(|_| malformed)?;
+            let id = reader.read()?;
             match reader.u8()? {
-                POSITION => drop(seen.positions.insert(name, LogIndex(reader.varint()?))),
+                POSITION => drop(seen.positions.insert(id, LogIndex(reader.varint()?))),
                 UPDATES => {
                     let shard = |reader: &mut Reader| {
                         let position = usize::try_from(reader.varint()?).map_err(|_| malformed)?;
                         Ok((position, reader.read()?))
                     };
-                    seen.updates.insert(name, reader.list(shard)?.into_iter().collect());
+                    seen.updates.insert(id, reader.list(shard)?.into_iter().collect());
                 }
                 _ => return Err(malformed),
             }
@@ -90,13 +90,13 @@ impl Seen {
         let mut bytes = Vec::new();
         bytes.put_varint(cluster.0);
         bytes.put_varint((self.positions.len() + self.updates.len()) as u64);
-        for (name, position) in &self.positions {
-            bytes.put_bytes(name.as_bytes());
+        for (id, position) in &self.positions {
+            id.encode(&mut bytes);
             bytes.put_u8(POSITION);
             bytes.put_varint(position.0);
         }
-        for (name, shards) in &self.updates {
-            bytes.put_bytes(name.as_bytes());
+        for (id, shards) in &self.updates {
+            id.encode(&mut bytes);
             bytes.put_u8(UPDATES);
             bytes.put_varint(shards.len() as u64);
             for (position, version) in shards {
@@ -111,7 +111,7 @@ impl Seen {
     }
 
     /// Adds what another session has seen of one keyspace.
-    pub(crate) fn add(&mut self, keyspace: &str, other: &Seen) {
+    pub(crate) fn add(&mut self, keyspace: GroupId, other: &Seen) {
         self.note_position(keyspace, other.position(keyspace));
         if let Some(updates) = other.updates(keyspace) {
             self.note_updates(keyspace, updates);
@@ -119,28 +119,28 @@ impl Seen {
     }
 
     /// The log index that the client has seen; 0 if it has not used the keyspace.
-    pub(crate) fn position(&self, keyspace: &str) -> LogIndex {
-        self.positions.get(keyspace).copied().unwrap_or_default()
+    pub(crate) fn position(&self, keyspace: GroupId) -> LogIndex {
+        self.positions.get(&keyspace).copied().unwrap_or_default()
     }
 
     /// The updates that the client has seen, if it has used the keyspace.
-    pub(crate) fn updates(&self, keyspace: &str) -> Option<&SeenUpdates> {
-        self.updates.get(keyspace)
+    pub(crate) fn updates(&self, keyspace: GroupId) -> Option<&SeenUpdates> {
+        self.updates.get(&keyspace)
     }
 
     /// The client has seen the log up to here.
-    pub(crate) fn note_position(&mut self, keyspace: &str, position: LogIndex) {
+    pub(crate) fn note_position(&mut self, keyspace: GroupId, position: LogIndex) {
         if position == LogIndex(0) {
             return;
         }
-        let seen = self.positions.entry(keyspace.to_owned()).or_default();
+        let seen = self.positions.entry(keyspace).or_default();
         *seen = position.max(*seen);
     }
 
     /// The client has seen these updates.
-    pub(crate) fn note_updates(&mut self, keyspace: &str, updates: &SeenUpdates) {
+    pub(crate) fn note_updates(&mut self, keyspace: GroupId, updates: &SeenUpdates) {
         if !updates.is_empty() {
-            merge(self.updates.entry(keyspace.to_owned()).or_default(), updates);
+            merge(self.updates.entry(keyspace).or_default(), updates);
         }
     }
 }
@@ -162,9 +162,12 @@ mod tests {
     fn seen() -> Seen {
         let (mut seen, mut version) = (Seen::default(), VersionVector::new());
         version.raise(ReplicaId { node: NodeId(u64::MAX >> 1), incarnation: 1 }, 300);
-        seen.note_position("orders", LogIndex(u64::MAX));
-        seen.note_position("orders", LogIndex(7));
-        seen.note_updates("carts", &[(0, version.clone()), (31, version)].into_iter().collect());
+        seen.note_position(quorate_types::GroupId(256), LogIndex(u64::MAX));
+        seen.note_position(quorate_types::GroupId(256), LogIndex(7));
+        seen.note_updates(
+            quorate_types::GroupId(512),
+            &[(0, version.clone()), (31, version)].into_iter().collect(),
+        );
         seen
     }
 
@@ -173,9 +176,12 @@ mod tests {
         let token = seen().token(CLUSTER);
         let back = Seen::decode(token.as_bytes(), CLUSTER).expect("valid");
         assert_eq!(back, seen());
-        assert_eq!(back.position("orders"), LogIndex(u64::MAX));
-        assert_eq!((back.position("carts"), back.updates("orders")), (LogIndex(0), None));
-        assert!(back.updates("carts").is_some());
+        assert_eq!(back.position(quorate_types::GroupId(256)), LogIndex(u64::MAX));
+        assert_eq!(
+            (back.position(quorate_types::GroupId(512)), back.updates(quorate_types::GroupId(256))),
+            (LogIndex(0), None)
+        );
+        assert!(back.updates(quorate_types::GroupId(512)).is_some());
         assert_eq!(Seen::decode(b"", CLUSTER), Ok(Seen::default()));
         assert_eq!(Seen::decode(token.as_bytes(), ClusterId(1)), Err(BadToken::OtherCluster));
     }

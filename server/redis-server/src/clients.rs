@@ -67,22 +67,30 @@ impl Drop for Entry {
     }
 }
 
+impl Counts {
+    /// The counters of some open connections.
+    pub(crate) fn of<'a>(open: impl Iterator<Item = &'a Arc<Connected>>) -> Counts {
+        let mut counts = Counts::default();
+        for connected in open {
+            let seen = connected.seen();
+            counts.open += 1;
+            counts.waiting += usize::from(seen.is_waiting);
+            counts.traffic += seen.traffic;
+        }
+        counts
+    }
+}
+
 impl List {
     /// Since the start.
     fn counts(&self) -> Counts {
-        let (mut waiting, mut traffic) = (0, self.past);
-        for connected in self.open.values() {
-            let seen = connected.seen();
-            waiting += usize::from(seen.is_waiting);
-            traffic += seen.traffic;
-        }
+        let mut counts = Counts::of(self.open.values());
+        counts.traffic += self.past;
         Counts {
-            open: self.open.len(),
-            waiting,
             accepted: self.last_id,
             refused: self.refused,
             commands_per_second: self.commands_per_second,
-            traffic,
+            ..counts
         }
     }
 }

@@ -1,10 +1,11 @@
 //! The state of a connection that other connections can read.
 
-use crate::store::Login;
+use crate::store::{Homes, Login};
 use bytes::Bytes;
 use quorate_resp::Protocol;
 use quorate_tls::ClientAddress;
-use quorate_types::Lock;
+use quorate_types::{GroupId, Lock};
+use std::collections::BTreeSet;
 use std::ops::{AddAssign, Sub};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -54,6 +55,9 @@ pub(crate) struct ClientInfo {
     pub(crate) name: Bytes,
     pub(crate) user: String,
     pub(crate) login: Option<Login>,
+    pub(crate) homes: Homes,
+    /// The databases and keyspaces of its subscriptions and cached keys. It ends if one gets another keyspace.
+    pub(crate) listens_to: BTreeSet<(u16, GroupId)>,
     pub(crate) protocol: Protocol,
     pub(crate) database: u16,
     pub(crate) command: &'static str,
@@ -104,6 +108,8 @@ impl Connected {
             name: Bytes::new(),
             user: String::new(),
             login: None,
+            homes: Homes::default(),
+            listens_to: BTreeSet::new(),
             protocol: Protocol::default(),
             database: 0,
             command: "NULL",

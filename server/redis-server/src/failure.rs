@@ -5,7 +5,7 @@
 //! unknown outcome has a code that no client retries automatically.
 
 use quorate_resp::Reply;
-use quorate_types::RequestFailure;
+use quorate_types::{OverQuota, RequestFailure};
 use std::fmt;
 use std::time::Duration;
 
@@ -15,15 +15,24 @@ pub enum CommandFailure {
     /// The store did not respond; the failure says whether writes may have been applied.
     Failed(RequestFailure),
     /// This node cannot prove that its data is as fresh as declared, and no leader responded. Nothing was read.
-    TooStale { max_staleness: Duration },
+    TooStale {
+        max_staleness: Duration,
+    },
     /// The client requests a maximum staleness, and the keyspace has no leader. Nothing was read.
     StalenessUnknown,
     /// This node may lack what the session has seen on another one. Nothing was done.
     BehindSession,
     /// The disk of this node is almost full, and the command may add data. Nothing was done.
     DiskAlmostFull,
+    OverQuota(OverQuota),
+    /// The keyspace was dropped or swapped during the command. Nothing was done.
+    KeyspaceReplaced,
+    /// The user may not use this keyspace, or it does not exist. Nothing was done.
+    KeyspaceNotPermitted,
     /// The user may not run this command. Nothing was done.
-    CommandNotPermitted { command: &'static str },
+    CommandNotPermitted {
+        command: &'static str,
+    },
     /// The user may not access one of the keys. Nothing was done.
     KeyNotPermitted,
     /// The user may not use one of the channels. Nothing was done.
@@ -55,7 +64,7 @@ impl fmt::Display for CommandFailure {
                 "CLUSTERDOWN this node reaches fewer nodes than the keyspace declares, or the client demands, so nothing was done: try again, or use another node"
             }
             CommandFailure::Failed(RequestFailure::NoKeyspace) => {
-                "ERR no keyspace has this database, so nothing was done: `quorate keyspace list` shows the keyspaces, also dropped ones"
+                "ERR no keyspace has this database or this name, so nothing was done: `quorate keyspace list` shows the keyspaces, also dropped ones"
             }
             CommandFailure::Failed(RequestFailure::ReadOnly) => "READONLY the keyspace is read-only, so nothing was done",
             CommandFailure::Failed(RequestFailure::Loading) => {
@@ -94,6 +103,11 @@ impl fmt::Display for CommandFailure {
             CommandFailure::CommandNotPermitted { command } => {
                 return write!(f, "NOPERM this user has no permissions to run the '{command}' command");
             }
+            CommandFailure::OverQuota(quota) => return write!(f, "QUOTA {quota}"),
+            CommandFailure::KeyspaceReplaced => {
+                "TRYAGAIN the keyspace was dropped or swapped, so nothing was done: try again"
+            }
+            CommandFailure::KeyspaceNotPermitted => "NOPERM this user has no permissions in a keyspace with this name",
             CommandFailure::KeyNotPermitted => {
                 "NOPERM this user has no permissions to access one of the keys used as arguments"
             }

@@ -46,5 +46,5 @@ pub use info::{Address, DatabaseInfo, Info, Node, ShardInfo, Synced};
 pub use listener::{ServeError, serve};
 pub use memory::Memory;
 pub use quorate_redis_data::VALUE_LEN_MAX_BYTES;
-pub use store::{AuthFailure, Client, DumpFile, Login, Quorum, Session, Store};
+pub use store::{AuthFailure, Client, DumpFile, Homes, Login, Quorum, Session, Store};
 pub use threads::Threads;

@@ -5,10 +5,11 @@ use crate::connection::{Connection, forget_tracked_keys};
 use crate::outages::{self, Outages};
 use crate::port::Port;
 use crate::state::ConnectionState;
-use crate::store::{Client, Store};
+use crate::store::{Client, Homes, Store};
 use crate::table;
 use crate::threads::Threads;
 use quorate_tls::{Accepted, ClientListener, HandshakeError, NewConnection};
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -93,22 +94,32 @@ pub async fn serve<S: Store>(
     Ok(())
 }
 
-/// Ends the connections that a long outage makes useless, so that their clients look for another node.
-fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages) {
-    let (now, timeout) = (Instant::now(), port.config.outage_timeout);
-    let is_due = |database: &u16| outages.observe(now, *database, store.is_cut_off(*database), timeout);
-    let databases: Vec<u16> = (0..store.databases()).filter(is_due).collect();
-    if databases.is_empty() || port.clients.all().is_empty() {
-        return;
+/// Ends the connections that a long outage makes useless, so that their clients look for another node. Also ends those
+/// that wait for messages of a keyspace that was dropped or swapped.
+fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u16)>) {
+    let (now, timeout, mut is_due) = (Instant::now(), port.config.outage_timeout, BTreeMap::new());
+    let mut count = 0;
+    for connected in port.clients.all() {
+        let seen = connected.seen().clone();
+        let store = store.within(&seen.homes);
+        let is_due = *is_due.entry((seen.homes.clone(), seen.database)).or_insert_with_key(|database| {
+            outages.observe(now, database.clone(), store.is_cut_off(seen.database), timeout)
+        });
+        let waits_in_vain = is_due && outages::waits_in_vain(&seen, &store);
+        count += usize::from(waits_in_vain);
+        if waits_in_vain
+            || seen.listens_to.iter().any(|(database, id)| store.keyspace_id(*database) != Some(*id))
+        {
+            connected.end();
+        }
     }
-    tracing::warn!(
-        ?databases,
-        "closing connections of Redis clients: this node reaches no leader, or its disk has failed"
-    );
-    port.clients.end(|connected| {
-        let seen = connected.seen();
-        databases.contains(&seen.database) && outages::waits_in_vain(&seen, store)
-    });
+    outages.retain(|database| is_due.contains_key(database));
+    if count > 0 {
+        tracing::warn!(
+            connections = count,
+            "closing connections of Redis clients: this node reaches no leader, or its disk has failed"
+        );
+    }
 }
 
 /// Accepts a connection, if there are not too many.

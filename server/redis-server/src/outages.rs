@@ -28,20 +28,19 @@ pub(crate) fn waits_in_vain(client: &ClientInfo, store: &impl Store) -> bool {
 
 /// The databases from which this node is cut off.
 #[derive(Default)]
-pub(crate) struct Outages {
+pub(crate) struct Outages<K> {
     /// When each outage began. `None` after it was reported.
-    since: BTreeMap<u16, Option<Instant>>,
+    since: BTreeMap<K, Option<Instant>>,
 }
 
-impl Outages {
+impl<K: Ord> Outages<K> {
+    /// Forgets the databases that no client uses.
+    pub(crate) fn retain(&mut self, is_used: impl Fn(&K) -> bool) {
+        self.since.retain(|database, _| is_used(database));
+    }
+
     /// Notes the state of a database. Returns true once for each outage, when it has lasted for `timeout`.
-    pub(crate) fn observe(
-        &mut self,
-        now: Instant,
-        database: u16,
-        is_cut_off: bool,
-        timeout: Duration,
-    ) -> bool {
+    pub(crate) fn observe(&mut self, now: Instant, database: K, is_cut_off: bool, timeout: Duration) -> bool {
         if !is_cut_off {
             self.since.remove(&database);
             return false;

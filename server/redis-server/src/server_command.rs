@@ -61,6 +61,7 @@ pub(crate) enum Step {
     Sync,
     Monitor,
     Track,
+    Keyspace,
 }
 
 /// The implementation of a command.
@@ -115,18 +116,7 @@ impl ServerCommand {
 
     /// Whether it reads or changes the state of other clients.
     pub(crate) fn is_administration(&self) -> bool {
-        let names = [
-            "client|kill",
-            "client|list",
-            "client|pause",
-            "client|unblock",
-            "client|unpause",
-            "config|resetstat",
-            "config|set",
-            "monitor",
-            "sync",
-        ];
-        names.contains(&self.name)
+        ["client|pause", "client|unpause", "config|resetstat", "config|set", "monitor"].contains(&self.name)
     }
 
     /// Whether it is only for clients of a Redis Cluster.
@@ -137,6 +127,6 @@ impl ServerCommand {
     /// Whether it is executed immediately between `MULTI` and `EXEC`.
     pub(crate) fn is_never_queued(&self) -> bool {
         matches!(self.run, Run::Step(Step::Reset | Step::Multi | Step::Exec | Step::Discard | Step::Watch))
-            || self.name == "quit"
+            || ["quit", "keyspace"].contains(&self.name)
     }
 }

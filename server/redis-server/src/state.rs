@@ -5,6 +5,7 @@ use crate::connected::Connected;
 use crate::port::Port;
 use bytes::Bytes;
 use quorate_resp::Protocol;
+use quorate_types::GroupId;
 use std::sync::Arc;
 
 /// Which replies the client wants (`CLIENT REPLY`).
@@ -34,6 +35,8 @@ pub(crate) struct TrackingOptions {
     pub(crate) mode: TrackingMode,
     /// At least one in [`TrackingMode::Broadcast`], otherwise none.
     pub(crate) prefixes: Vec<Bytes>,
+    /// The keyspace of the prefixes.
+    pub(crate) keyspace: GroupId,
     /// The id of the client that gets the messages instead.
     pub(crate) redirect: Option<u64>,
     pub(crate) has_noloop: bool,
@@ -47,6 +50,12 @@ pub(crate) struct ConnectionState {
     pub(crate) database: u16,
     /// The number of databases.
     pub(crate) databases: u16,
+    /// [`Session::first_database`](crate::Session::first_database).
+    pub(crate) first_database: u16,
+    /// Whether the user sees the connections of all users. It is set before each command of the connection.
+    pub(crate) is_administrator: bool,
+    /// [`Session::is_tenant`](crate::Session::is_tenant), set at the same time.
+    pub(crate) is_tenant: bool,
     pub(crate) wanted: ReplyMode,
     /// Whether the client reads from this node instead of the leader (`READONLY`).
     pub(crate) reads_here: bool,
@@ -72,6 +81,9 @@ impl ConnectionState {
             protocol: Protocol::default(),
             database: 0,
             databases,
+            first_database: 0,
+            is_administrator: false,
+            is_tenant: false,
             wanted: ReplyMode::All,
             reads_here: false,
             is_forwarded: false,
@@ -86,6 +98,20 @@ impl ConnectionState {
     /// The state that other connections see.
     pub(crate) fn connected(&self) -> &Arc<Connected> {
         &self.entry.connected
+    }
+
+    /// Whether this connection may see, unblock and close another one.
+    pub(crate) fn may_see(&self, other: &Connected) -> bool {
+        self.is_administrator || {
+            // The other one can be this one, so the two are not locked together.
+            let user = other.seen().user.clone();
+            user == self.connected().seen().user
+        }
+    }
+
+    /// The connection relies on messages from this keyspace, which contains `database` now.
+    pub(crate) fn listen_to(&self, database: u16, keyspace: GroupId) {
+        self.connected().seen().listens_to.insert((database, keyspace));
     }
 
     pub(crate) fn is_caching(&self) -> bool {
@@ -122,6 +148,7 @@ impl ConnectionState {
         seen.subscribed = self.subscribed;
         seen.accepts_stale_reads = false;
         seen.is_caching = false;
+        seen.listens_to.clear();
     }
 
     pub(crate) fn select(&mut self, database: u16) {

@@ -10,6 +10,8 @@ use quorate_redis_data::pubsub::{Broker, Message, Notifications, Pause, Subscrib
 use quorate_redis_data::{Command, Request, Response, ShardUsage};
 use quorate_resp::Reply;
 use quorate_tls::ClientAddress;
+use quorate_types::{GroupId, RequestFailure};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,9 @@ pub struct DumpFile {
     pub permit: OwnedSemaphorePermit,
 }
 
+/// The names among which a connection finds its keyspace. Without any, it selects keyspaces by database numbers.
+pub type Homes = Arc<BTreeSet<String>>;
+
 /// The databases for the Redis clients of a node. Clones share everything.
 pub trait Store: Clone + Send + Sync + 'static {
     /// The session of a connection.
@@ -32,6 +37,17 @@ pub trait Store: Clone + Send + Sync + 'static {
 
     /// Creates a session for a new client, or after `RESET`.
     fn session(&self, client: &Client) -> Self::Session;
+
+    /// This store, with the databases that a connection with these homes sees.
+    #[must_use]
+    fn within(&self, _homes: &Homes) -> Self {
+        self.clone()
+    }
+
+    /// The id of the keyspace that contains this database.
+    fn keyspace_id(&self, _database: u16) -> Option<GroupId> {
+        Some(GroupId::default())
+    }
 
     /// The number of databases. Clients select them by number, starting with 0.
     fn databases(&self) -> u16;
@@ -123,14 +139,50 @@ pub trait Session: Send + 'static {
     /// The reason, if not.
     fn permit(&self, command: &Command) -> Result<(), CommandFailure>;
 
-    /// Whether the client may change server settings and other clients' connections.
+    /// Whether the client may change server settings, and see and close the connections of other users.
     fn may_administer(&self) -> bool;
+
+    /// Whether the user may get a dump file of the keyspace that contains this database.
+    fn may_dump(&self, _database: u16) -> bool {
+        self.may_administer()
+    }
+
+    /// Whether the user must learn nothing about the clients of other keyspaces.
+    fn is_tenant(&self) -> bool {
+        false
+    }
+
+    /// They change with a login, and with [`Session::enter`].
+    fn homes(&self) -> Homes {
+        Homes::default()
+    }
+
+    /// The number that database 0 stands for. A keyspace with one number has its keys under that one.
+    fn first_database(&self) -> u16 {
+        0
+    }
+
+    /// Uses only the keyspace with this name from now on. After an error, nothing has changed.
+    fn enter(&mut self, _keyspace: &str) -> impl Future<Output = Result<(), CommandFailure>> + Send {
+        async { Err(RequestFailure::NoKeyspace.into()) }
+    }
+
+    /// Admits a request for the channels of the keyspace that contains this database, and returns its id.
+    fn use_channels(
+        &mut self,
+        _database: u16,
+    ) -> impl Future<Output = Result<GroupId, CommandFailure>> + Send {
+        async { Ok(GroupId::default()) }
+    }
+
+    /// Records a command in the audit log, if it belongs there. [`Session::execute`] records data commands itself.
+    fn audit(&self, _name: &str, _database: u16, _arguments: &[Bytes], _reply: Option<&Reply>) {}
 
     /// Whether the user may receive the messages of a topic.
     fn may_subscribe(&self, topic: &Topic) -> bool;
 
-    /// Whether the user may send messages to a channel.
-    fn may_publish(&self, channel: &Bytes) -> bool;
+    /// Whether the user may send this message.
+    fn may_publish(&self, message: &Message) -> bool;
 
     /// The leader's address for a key in this database, if it is another node that serves Redis clients. `None` if this
     /// node can execute the read or write without the leader. A node that is cut off names a member that it does not

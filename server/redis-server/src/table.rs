@@ -26,7 +26,7 @@ const fn row(name: &'static str, arity: i8, flags: u16, run: Run) -> ServerComma
 const USUAL: u16 = NOSCRIPT | LOADING | STALE;
 
 #[rustfmt::skip]
-static COMMANDS: [ServerCommand; 108] = [
+static COMMANDS: [ServerCommand; 109] = [
     row("acl", -2, 0, Run::Container),
     row("acl|help", 2, LOADING | STALE, Run::Listed(command::help)),
     row("acl|whoami", 2, USUAL, Run::Here(server::whoami)),
@@ -77,6 +77,7 @@ static COMMANDS: [ServerCommand; 108] = [
     row("exec", 1, USUAL | SKIP_SLOWLOG, Run::Step(Step::Exec)),
     row("hello", -1, USUAL | FAST | NO_AUTH | ALLOW_BUSY, Run::Step(Step::Hello)),
     row("info", -1, LOADING | STALE, Run::Informed(info::info)),
+    row("keyspace", 2, USUAL | FAST, Run::Step(Step::Keyspace)),
     row("lastsave", 1, LOADING | STALE | FAST, Run::Informed(server::lastsave)),
     row("latency", -2, 0, Run::Container),
     row("latency|help", 2, LOADING | STALE, Run::Listed(command::help)),

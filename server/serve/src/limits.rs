@@ -34,6 +34,12 @@ pub(crate) struct LimitArgs {
     /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
     #[arg(long, value_name = "TIME")]
     watch_progress_notify_interval: Option<String>,
+    /// Directory of the audit log [default: audit in the data directory]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) audit_dir: Option<std::path::PathBuf>,
+    /// Size of the audit log for each of its four kinds of events; 0 turns it off [default: 33554432]
+    #[arg(long, value_name = "BYTES")]
+    pub(crate) audit_bytes: Option<u64>,
 }
 
 impl LimitArgs {

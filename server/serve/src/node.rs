@@ -408,6 +408,8 @@ impl Options {
             watch_progress_interval: self.limits.watch_progress_interval()?,
             maintenance: self.maintenance.options()?,
             allows_data_loss,
+            audit_dir: self.limits.audit_dir.clone(),
+            audit_len_bytes: self.limits.audit_bytes,
             script_instructions_max: self.redis.script_instructions_max(),
             ..NodeConfig::default()
         };

@@ -27,7 +27,7 @@ pub(crate) struct ServerTlsArgs {
     /// Require client certificates that one of these authorities has issued
     #[arg(long, value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
-    /// Require client certificates; needs --trusted-ca-file, which already implies it
+    /// Log clients in as the common name of their certificate; needs --trusted-ca-file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     client_cert_auth: Option<bool>,
     /// Revocation list for client certificates

@@ -30,6 +30,7 @@ mod redis_packages;
 mod redis_smoke;
 mod redis_suite;
 mod soak;
+mod teams;
 mod upgrade;
 
 use std::path::Path;
@@ -39,7 +40,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 22] = [
+const COMMANDS: [(&str, Run); 23] = [
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
     ("console", console::run),
@@ -60,6 +61,7 @@ const COMMANDS: [(&str, Run); 22] = [
     ("redis-partition", faults::redis_clients::run),
     ("scaling", faults::scaling::run),
     ("soak", soak::run),
+    ("teams", teams::run),
     ("upgrade", upgrade::run),
     ("doc-commands", doc_commands::run),
 ];

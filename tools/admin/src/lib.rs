@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod audit;
 pub mod bench;
 pub mod check_limits;
 pub mod collector;
@@ -13,7 +14,9 @@ pub mod import;
 pub mod init;
 pub mod keyspace;
 pub mod member;
+pub mod role;
 pub mod saga;
 pub mod snapshot;
 pub mod status;
 pub mod survey;
+pub mod user;

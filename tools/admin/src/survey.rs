@@ -246,6 +246,9 @@ async fn page<T: DeserializeOwned>(
             Err("the user name or the password is wrong".to_owned())
         }
         StatusCode::UNAUTHORIZED => Err("authentication is required: use --user".to_owned()),
+        StatusCode::FORBIDDEN => {
+            Err("permission denied: a user with a home cannot see the cluster".to_owned())
+        }
         status => Err(format!("HTTP status {}: is this a Quorate server?", status.as_u16())),
     }
 }

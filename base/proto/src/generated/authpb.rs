@@ -16,6 +16,9 @@ pub struct User {
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "4")]
     pub options: ::core::option::Option<UserAddOptions>,
+    /// not in etcd: the keyspaces of a tenant
+    #[prost(string, repeated, tag = "100")]
+    pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Permission {
@@ -53,4 +56,19 @@ pub struct Role {
     pub name: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "2")]
     pub key_permission: ::prost::alloc::vec::Vec<Permission>,
+    /// not in etcd
+    #[prost(message, repeated, tag = "100")]
+    pub keyspace_permission: ::prost::alloc::vec::Vec<KeyspacePermission>,
+}
+/// Not in etcd: a permission that names its keyspace. It is a message of its own, so that etcd and its tools do not
+/// mistake it for a permission in their only keyspace.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyspacePermission {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub perm: ::core::option::Option<Permission>,
+    /// instead of `perm`: all keys, compaction and backups
+    #[prost(bool, tag = "3")]
+    pub owner: bool,
 }

@@ -786,6 +786,9 @@ pub struct AuthUserGetResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(string, repeated, tag = "2")]
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// not in etcd
+    #[prost(string, repeated, tag = "100")]
+    pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthUserListRequest {}
@@ -865,6 +868,9 @@ pub struct AuthRoleGetResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub perm: ::prost::alloc::vec::Vec<super::authpb::Permission>,
+    /// not in etcd
+    #[prost(message, repeated, tag = "100")]
+    pub keyspace_perm: ::prost::alloc::vec::Vec<super::authpb::KeyspacePermission>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleListRequest {}
@@ -908,6 +914,26 @@ pub struct AuthRoleRevokePermissionRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleRevokePermissionResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthUserSetHomesRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// at most one with etcd keys, and one with Redis data
+    #[prost(string, repeated, tag = "2")]
+    pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthRoleKeyspaceRequest {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub perm: ::core::option::Option<super::authpb::KeyspacePermission>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthChangeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
 }
@@ -964,4 +990,7 @@ client! { auth_client::AuthClient {
     unary role_delete "/etcdserverpb.Auth/RoleDelete" AuthRoleDeleteRequest => AuthRoleDeleteResponse;
     unary role_grant_permission "/etcdserverpb.Auth/RoleGrantPermission" AuthRoleGrantPermissionRequest => AuthRoleGrantPermissionResponse;
     unary role_revoke_permission "/etcdserverpb.Auth/RoleRevokePermission" AuthRoleRevokePermissionRequest => AuthRoleRevokePermissionResponse;
+    unary user_set_homes "/etcdserverpb.Auth/UserSetHomes" AuthUserSetHomesRequest => AuthChangeResponse;
+    unary role_grant_keyspace "/etcdserverpb.Auth/RoleGrantKeyspace" AuthRoleKeyspaceRequest => AuthChangeResponse;
+    unary role_revoke_keyspace "/etcdserverpb.Auth/RoleRevokeKeyspace" AuthRoleKeyspaceRequest => AuthChangeResponse;
 }}

@@ -11,7 +11,9 @@ pub use options::{AuthOptions, AuthOptionsError, TokenKind};
 pub(crate) use rights::Right;
 pub(crate) use tokens::Tokens;
 
-use quorate_kv::{Auth, By};
+use quorate_driver::Handle;
+use quorate_kv::{Auth, By, Scope};
+use quorate_node::declaration::DEFAULT_KEYSPACE;
 
 /// An authenticated user.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,4 +44,14 @@ impl Caller {
         let since = auth.user(&self.name).map(|user| user.since);
         self.since.is_none() || self.since == since
     }
+}
+
+/// What permissions know about the keyspace with this name.
+pub(crate) fn scope<'a>(handle: &Handle, keyspace: &'a str) -> Scope<'a> {
+    let has_database_0 = || {
+        handle.declarations().get(keyspace).is_some_and(|one| {
+            one.has_numbers() && handle.declarations().selected(0).is_some_and(|first| first.id == one.id)
+        })
+    };
+    Scope { keyspace, is_shared: keyspace == DEFAULT_KEYSPACE || has_database_0() }
 }

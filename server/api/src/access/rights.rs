@@ -9,6 +9,12 @@ pub(crate) enum Right {
     Open,
     /// An authenticated user. The handler checks further permissions.
     User,
+    /// Like [`Right::User`], but the user must have the keyspace as a home, or a permission in it.
+    Admitted,
+    /// Any user except a tenant.
+    Cluster,
+    /// An owner of the keyspace.
+    Owner,
     /// The root role.
     Root,
 }
@@ -18,6 +24,9 @@ impl Right {
         match self {
             Right::Open => &[],
             Right::User => &[Need::Anybody],
+            Right::Admitted => &[Need::Admitted],
+            Right::Cluster => &[Need::Cluster],
+            Right::Owner => &[Need::Owner],
             Right::Root => &[Need::Root],
         }
     }
@@ -40,19 +49,18 @@ pub(crate) fn of(method: Method) -> Right {
         | Method::LeaseKeepAlive
         | Method::LeaseTimeToLive
         | Method::LeaseLeases
-        | Method::UserGet
-        | Method::RoleGet
         | Method::Lock
         | Method::Unlock
         | Method::Campaign
         | Method::Proclaim
         | Method::Leader
         | Method::Observe
-        | Method::Resign
-        | Method::ShouldRateLimit => Right::User,
-        // Every user may read the members, their status and the alarms. Changing an alarm needs the root role, which is
-        // checked when the change is applied.
-        Method::MemberList | Method::Status | Method::Alarm => Right::User,
+        | Method::Resign => Right::Admitted,
+        // Changing an alarm needs the root role, which is checked with the change.
+        Method::Status | Method::Alarm => Right::Admitted,
+        Method::MemberList | Method::UserGet | Method::RoleGet => Right::User,
+        Method::ShouldRateLimit => Right::Cluster,
+        Method::Compact | Method::Snapshot | Method::Hash | Method::HashKv => Right::Owner,
         _ => Right::Root,
     }
 }
@@ -73,23 +81,18 @@ mod tests {
     use crate::counters::Method;
 
     #[test]
-    fn what_manages_the_cluster_or_shows_it_whole_needs_root() {
-        let names: Vec<&str> = Method::ALL
-            .iter()
-            .filter(|method| of(**method) == Right::Root)
-            .map(|method| method.name())
-            .collect();
+    fn what_manages_the_cluster_needs_root_and_what_shows_a_whole_keyspace_its_owner() {
+        let needing = |right| -> Vec<&str> {
+            Method::ALL.iter().filter(|method| of(**method) == right).map(|method| method.name()).collect()
+        };
+        assert_eq!(needing(Right::Owner), ["Compact", "Hash", "HashKV", "Snapshot"]);
         let expect = [
-            "Compact",
             "MemberAdd",
             "MemberRemove",
             "MemberUpdate",
             "MemberPromote",
             "Defragment",
             "MoveLeader",
-            "Hash",
-            "HashKV",
-            "Snapshot",
             "Downgrade",
             "AuthStatus",
             "AuthEnable",
@@ -105,7 +108,10 @@ mod tests {
             "RoleDelete",
             "RoleGrantPermission",
             "RoleRevokePermission",
+            "UserSetHomes",
+            "RoleGrantKeyspace",
+            "RoleRevokeKeyspace",
         ];
-        assert_eq!(names, expect);
+        assert_eq!(needing(Right::Root), expect);
     }
 }

@@ -11,9 +11,11 @@ use crate::access::Tokens;
 use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Reply, Status};
+use quorate_driver::{AuditEvent, AuditKind, Keyspace};
 use quorate_kv::{AuthCommand, Command, Envelope, View};
+use quorate_node::declaration::ChangeRefusal;
 use quorate_proto::etcdserverpb as pb;
-use quorate_types::Bytes;
+use quorate_types::{Bytes, Revision};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -25,6 +27,12 @@ const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Changes users or roles.
 pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<WriteOutcome, Status> {
     call.execute(Command::Auth(change)).await
+}
+
+/// A keyspace that a home or a permission names. It must exist, so that a typing error is noticed.
+pub(super) async fn keyspace(call: &Rpc, name: &str) -> Result<Keyspace, Status> {
+    let found = call.server.handle.find_keyspace(name).await.map_err(|failure| call.failed(failure))?;
+    found.ok_or_else(|| Status::not_found(ChangeRefusal::NotFound { name: name.to_owned() }.to_string()))
 }
 
 /// The newest users and roles.
@@ -100,12 +108,19 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
     let hash = auth.user(&request.name).and_then(|user| user.password_hash.clone());
     let claimed = call.server.claim(&request.name);
     if !call.server.passwords.matches(claimed, request.password, hash, call.timeout()).await? {
-        tracing::info!(user = request.name, "login failed: wrong password");
+        // An unknown name may be a password in the wrong field.
+        let user = auth.user(&request.name).map(|_| request.name);
+        tracing::info!(user, "login failed: wrong password");
+        let event =
+            || AuditEvent { user, outcome: "wrong name or password".to_owned(), ..call.audit_event() };
+        call.server.handle.audit().record(AuditKind::Refusal, event);
         return Err(if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() });
     }
     let token = match is_newest {
         true => call.server.tokens.issue(auth, &request.name, SystemTime::now())?,
         false => Tokens::issue_unconfirmed(auth, &request.name, SystemTime::now()),
     };
-    Reply::new(&pb::AuthenticateResponse { header: Some(call.header(view.revision())), token })
+    let is_tenant = auth.user(&request.name).is_some_and(quorate_kv::User::is_tenant);
+    let revision = if is_tenant { Revision(0) } else { view.revision() };
+    Reply::new(&pb::AuthenticateResponse { header: Some(call.header(revision)), token })
 }

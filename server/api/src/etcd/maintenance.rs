@@ -48,6 +48,7 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
 
 /// Frees the space of all keyspaces on this node. Unlike etcd, the node serves clients meanwhile.
 pub(super) async fn defragment(call: Rpc, _: pb::DefragmentRequest) -> Result<Reply, Status> {
+    call.audit_start();
     call.server.handle.defragment().await.map_err(|source| error::defragment_failed(&source))?;
     Reply::new(&pb::DefragmentResponse::default())
 }
@@ -64,6 +65,7 @@ pub(super) async fn move_leader(call: Rpc, request: pb::MoveLeaderRequest) -> Re
     }
     let mut response = pb::MoveLeaderResponse::default();
     if to != me {
+        call.audit_start();
         call.served.keyspace.transfer_leadership(to).map_err(|failure| call.failed(failure))?;
         let mut status = call.served.keyspace.status();
         let moved = status.wait_for(|status| status.leader == Some(to));

@@ -83,6 +83,9 @@ pub(crate) fn dispatch(server: Arc<Server>, method: Method, request: Request<Inc
         Method::RoleDelete => unary(server, method, request, roles::delete),
         Method::RoleGrantPermission => unary(server, method, request, roles::grant_permission),
         Method::RoleRevokePermission => unary(server, method, request, roles::revoke_permission),
+        Method::UserSetHomes => unary(server, method, request, users::set_homes),
+        Method::RoleGrantKeyspace => unary(server, method, request, roles::grant_keyspace),
+        Method::RoleRevokeKeyspace => unary(server, method, request, roles::revoke_keyspace),
         Method::Downgrade => unary(server, method, request, downgrade::downgrade),
     }
 }

@@ -9,7 +9,8 @@ pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) 
     let domain = request.domain.clone();
     let descriptors = envoy::descriptors(request).map_err(Status::invalid_argument)?;
     let server = &call.server;
-    let mut session = server.redis.session_of(call.caller.as_ref().map(|caller| caller.name.as_str()));
+    let mut session =
+        server.redis.session_of(call.caller.as_ref().map(|caller| caller.name.as_str()), server.address);
     let permitted =
         descriptors.iter().try_for_each(|(entries, _)| crate::limits::permit(&session, &domain, entries));
     permitted.map_err(|refusal| Status::unavailable(String::from_utf8_lossy(&refusal)))?;

@@ -1,11 +1,13 @@
 //! The Auth service's roles.
 
-use super::auth::{change, rules};
+use super::auth::{change, keyspace, rules};
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::large_requests::{SizedReading, list_len_bytes};
+use quorate_backup::{keyspace_permission, permission, role_message};
 use quorate_kv::{Access, AuthCommand, KeyRange, Need, Permission, ROOT, Refusal};
+use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_proto::authpb;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
@@ -24,12 +26,10 @@ pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Re
     let ranges = role.permissions.iter().map(|permission| &permission.range);
     let len_bytes = list_len_bytes(ranges.map(|range| range.key.len() + range.end.len()));
     let read = move || {
-        let permissions = view.auth().role(&request.role).into_iter().flat_map(|role| &role.permissions);
-        let perm = match request.role == ROOT {
-            true => vec![root_permission()],
-            false => permissions.map(permission).collect(),
-        };
-        Reply::new(&pb::AuthRoleGetResponse { header, perm })
+        let role =
+            role_message(&request.role, view.auth().role(&request.role).expect("it was found in this view"));
+        let perm = if request.role == ROOT { vec![root_permission()] } else { role.key_permission };
+        Reply::new(&pb::AuthRoleGetResponse { header, perm, keyspace_perm: role.keyspace_permission })
     };
     call.respond(SizedReading { len_bytes, read }).await
 }
@@ -56,14 +56,7 @@ pub(super) async fn grant_permission(
     request: pb::AuthRoleGrantPermissionRequest,
 ) -> Result<Reply, Status> {
     let given = request.perm.ok_or_else(error::permission_not_given)?;
-    let access = match authpb::permission::Type::try_from(given.perm_type) {
-        Ok(authpb::permission::Type::Read) => Access::Read,
-        Ok(authpb::permission::Type::Write) => Access::Write,
-        Ok(authpb::permission::Type::Readwrite) => Access::ReadWrite,
-        Err(_) => return Err(error::refusal(Refusal::InvalidAuthManagement)),
-    };
-    let range = KeyRange { key: given.key, end: given.range_end };
-    let permission = Permission { access, range };
+    let permission = permission(given).ok_or_else(|| error::refusal(Refusal::InvalidAuthManagement))?;
     let done = change(&call, AuthCommand::RoleGrantPermission { role: request.name, permission }).await?;
     Reply::new(&pb::AuthRoleGrantPermissionResponse { header: Some(call.header(done.revision)) })
 }
@@ -73,18 +66,35 @@ pub(super) async fn revoke_permission(
     request: pb::AuthRoleRevokePermissionRequest,
 ) -> Result<Reply, Status> {
     let range = KeyRange { key: request.key, end: request.range_end };
-    let done = change(&call, AuthCommand::RoleRevokePermission { role: request.role, range }).await?;
+    let done = change(
+        &call,
+        AuthCommand::RoleRevokePermission { role: request.role, keyspace: String::new(), range },
+    )
+    .await?;
     Reply::new(&pb::AuthRoleRevokePermissionResponse { header: Some(call.header(done.revision)) })
 }
 
-fn permission(permission: &Permission) -> authpb::Permission {
-    let kind = match permission.access {
-        Access::Read => authpb::permission::Type::Read,
-        Access::Write => authpb::permission::Type::Write,
-        Access::ReadWrite => authpb::permission::Type::Readwrite,
-    };
-    let KeyRange { key, end } = permission.range.clone();
-    authpb::Permission { perm_type: kind.into(), key, range_end: end }
+pub(super) async fn grant_keyspace(call: Rpc, request: pb::AuthRoleKeyspaceRequest) -> Result<Reply, Status> {
+    let permission = request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
+    if permission.access == Access::Owner && permission.keyspace == DEFAULT_KEYSPACE {
+        return Err(Status::invalid_argument(
+            "keyspace \"default\" contains the users, so only root can own it",
+        ));
+    }
+    keyspace(&call, &permission.keyspace).await?;
+    let done = change(&call, AuthCommand::RoleGrantPermission { role: request.role, permission }).await?;
+    Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
+}
+
+pub(super) async fn revoke_keyspace(
+    call: Rpc,
+    request: pb::AuthRoleKeyspaceRequest,
+) -> Result<Reply, Status> {
+    let Permission { keyspace, range, .. } =
+        request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
+    let done =
+        change(&call, AuthCommand::RoleRevokePermission { role: request.role, keyspace, range }).await?;
+    Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
 }
 
 /// The permission of the root role, as etcd shows it.

@@ -35,6 +35,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn snapshot(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let _: pb::SnapshotRequest = decode(messages.only().await?)?;
     let permit = call.server.snapshots.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
+    call.audit_start();
     let (responses, streamed) = Streamed::channel(call.server.outbox());
     tokio::spawn(async move {
         let stopping = call.server.stopping();

@@ -1,6 +1,6 @@
 //! The Auth service's users. Passwords are hashed here, so they are never in the log.
 
-use super::auth::{change, rules};
+use super::auth::{change, keyspace, rules};
 use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
 use crate::large_requests::{SizedReading, list_len_bytes};
@@ -10,6 +10,7 @@ use base64::prelude::BASE64_STANDARD as BASE64;
 use quorate_kv::{AuthCommand, Need, Refusal};
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
+use std::collections::BTreeSet;
 
 pub(super) async fn add(call: Rpc, request: pb::AuthUserAddRequest) -> Result<Reply, Status> {
     if request.name.is_empty() {
@@ -33,8 +34,9 @@ pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Re
     let (header, len_bytes) =
         (Some(call.header(view.revision())), list_len_bytes(user.roles.iter().map(String::len)));
     let read = move || {
-        let roles = view.auth().user(&request.name).into_iter().flat_map(|user| user.roles.iter().cloned());
-        Reply::new(&pb::AuthUserGetResponse { header, roles: roles.collect() })
+        let user = view.auth().user(&request.name).expect("it was found in this view");
+        let [roles, homes] = [&user.roles, &user.homes].map(|names| names.iter().cloned().collect());
+        Reply::new(&pb::AuthUserGetResponse { header, roles, homes })
     };
     call.respond(SizedReading { len_bytes, read }).await
 }
@@ -73,6 +75,20 @@ pub(super) async fn grant_role(call: Rpc, request: pb::AuthUserGrantRoleRequest)
 pub(super) async fn revoke_role(call: Rpc, request: pb::AuthUserRevokeRoleRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::UserRevokeRole { user: request.name, role: request.role }).await?;
     Reply::new(&pb::AuthUserRevokeRoleResponse { header: Some(call.header(done.revision)) })
+}
+
+pub(super) async fn set_homes(call: Rpc, request: pb::AuthUserSetHomesRequest) -> Result<Reply, Status> {
+    let (homes, mut kinds) = (request.homes.into_iter().collect::<BTreeSet<_>>(), Vec::new());
+    for home in &homes {
+        let data = keyspace(&call, home).await?.data();
+        if kinds.contains(&data) {
+            let text = "a user has at most one home keyspace with etcd keys, and one with Redis data";
+            return Err(Status::invalid_argument(text));
+        }
+        kinds.push(data);
+    }
+    let done = change(&call, AuthCommand::UserSetHomes { name: request.name, homes }).await?;
+    Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
 }
 
 /// Hashes `password`. If the client sent only a hash in base64, returns that.

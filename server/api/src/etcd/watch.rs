@@ -14,6 +14,7 @@ use crate::grpc::{Code, Incoming, Messages, Responses, Status, Streamed, decode,
 use crate::server::Server;
 use bytes::BytesMut;
 use quorate_driver::WatchStream;
+use quorate_driver::{AuditEvent, AuditKind};
 use quorate_kv::watch::{EventRef, StreamEnd, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
 use quorate_kv::{EventKind, KeyRange, Need, Refusal};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
@@ -102,7 +103,11 @@ impl Task {
         }
         match self.call.permit(&view, &[Need::Anybody, Need::Read(&watched(&spec))]) {
             Ok(()) => Ok(WatchRequest::Create(spec)),
-            Err(status) => denial(&status).map(WatchRequest::Refuse).ok_or(status),
+            Err(status) => {
+                let event = || AuditEvent { outcome: status.message().to_owned(), ..self.call.audit_event() };
+                self.call.server.handle.audit().record(AuditKind::Refusal, event);
+                denial(&status).map(WatchRequest::Refuse).ok_or(status)
+            }
         }
     }
 

@@ -1,17 +1,24 @@
-//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `drop`, `undrop` and `swap`.
+//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `drop`, `undrop`, `swap` and
+//! `copy`.
 //!
-//! Every user may read the catalog, and only root may change it. A change responds with the state of its keyspace. The
-//! status is 202 as long as a member may still act as before a change that needs all of them.
+//! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
+//! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
+//! change that needs all of them.
 
-use super::extract::{Authenticated, Node, Page};
+use super::extract::{Node, Page};
 use super::{body_of, keys};
-use crate::admission;
+use crate::admission::{self, Visitor};
+use crate::audit;
+use crate::copy::{self, CopyError, CopyMode, CopyRequest};
 use crate::server::Server;
 use axum::extract::Request;
 use http::request::Parts;
-use http::{Method, StatusCode, Uri};
-use quorate_driver::{ChangeError, Changed, RequestFailure};
+use http::{Method, StatusCode};
+use quorate_driver::{
+    AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name, without_client,
+};
 use quorate_http::{Query, Response, json_error, json_response};
+use quorate_kv::{By, Need, Scope};
 use quorate_membership::Members;
 use quorate_node::declaration::{
     Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
@@ -24,6 +31,8 @@ use serde_json::{Map, Value};
 const KEEP_S: u64 = 24 * 3600;
 const KEEP_MAX_S: u64 = 30 * KEEP_S;
 const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
+/// The position of a copy contains a key.
+const COPY_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
 
 /// The response to `GET /v1/keyspaces`.
 #[derive(Serialize, Deserialize, Debug)]
@@ -40,7 +49,7 @@ pub struct KeyspaceInfo {
     pub name: String,
     pub level: Level,
     pub data: Data,
-    /// The numbers with which Redis clients select it.
+    /// The numbers with which Redis clients select it. Without any, they reach it by its name or as their home.
     pub databases: Vec<u16>,
     /// It stays with the data in a swap, and is never used again.
     pub id: u32,
@@ -62,23 +71,6 @@ pub enum KeyspacePhase {
     Serving,
     Dropped,
     Purged,
-}
-
-impl KeyspaceInfo {
-    /// Redis keys are stored under their database number, so clients would not find them under another one.
-    ///
-    /// # Errors
-    /// A text for the user, if this keyspace has Redis data.
-    pub fn check_swappable(&self) -> Result<(), String> {
-        match self.data {
-            Data::Keys => Ok(()),
-            Data::Redis => Err(format!(
-                "keyspace {:?} has Redis data, which cannot be swapped: save a backup, drop the keyspace, create it \
-                 with the new settings, and load the backup",
-                self.name
-            )),
-        }
-    }
 }
 
 impl KeyspaceList {
@@ -115,6 +107,21 @@ impl KeyspaceList {
         })
     }
 
+    /// Only the keyspaces that a client may see.
+    fn seen_by(mut self, server: &Server, visitor: &Visitor) -> KeyspaceList {
+        if let Visitor::Tenant(name) = visitor {
+            let users = server.default_keyspace().keyspace.local_view();
+            let by = By::User { name: name.clone(), auth_revision: users.auth().revision() };
+            let is_admitted = |one: &KeyspaceInfo| {
+                let scope = Scope { keyspace: &one.name, is_shared: false };
+                users.permit_with(users.auth(), Some(&by), scope, &[Need::Admitted]).is_ok()
+            };
+            self.keyspaces.retain(is_admitted);
+            self.hidden.retain(is_admitted);
+        }
+        self
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &KeyspaceInfo> {
         self.keyspaces.iter().chain(self.hidden.iter().rev())
     }
@@ -129,25 +136,49 @@ impl KeyspaceList {
 }
 
 /// `GET /v1/keyspaces`. It needs a majority only with `?fresh`.
-pub(super) async fn list(Authenticated(server): Authenticated, uri: Uri) -> Result<Page, Page> {
-    let query = Query::of(&uri).only(&["fresh"]).map_err(|text| invalid(&text))?;
+pub(super) async fn list(Node(server): Node, parts: Parts) -> Result<Page, Page> {
+    let visitor = authenticate(&server, &parts).await?;
+    let query = Query::of(&parts.uri).only(&["fresh"]).map_err(|text| invalid(&text))?;
     let list = if query.has("fresh") {
         fresh(&server).await?
     } else {
         KeyspaceList::of(server.handle.default_keyspace().local_view().members())?
     };
-    Ok(Page(json_response(StatusCode::OK, &list)))
+    Ok(Page(json_response(StatusCode::OK, &list.seen_by(&server, &visitor))))
 }
 
-/// `POST /v1/keyspaces`.
+/// `POST /v1/keyspaces`. With `?keep_rights`, homes and permissions may name the keyspace already.
 pub(super) async fn create(Node(server): Node, request: Request) -> Result<Page, Page> {
     let (mut parts, body) = request.into_parts();
     authenticate(&server, &parts).await?;
-    authorize(&server, &parts).await?;
-    Query::of(&parts.uri).only(&[]).map_err(|text| invalid(&text))?;
+    let list = authorize(&server, &parts).await?;
+    let keeps_rights =
+        Query::of(&parts.uri).only(&["keep_rights"]).map_err(|text| invalid(&text))?.has("keep_rights");
     let keyspace: Keyspace = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
-    let changed = server.handle.create_keyspace(&keyspace).await;
-    Ok(Page(report(&described(&server, changed)?)))
+    if !keeps_rights && list.keyspaces.iter().all(|one| one.name != keyspace.name) {
+        check_no_heirs(&server, &keyspace.name)?;
+    }
+    let audited = begin_audit(&server, &parts, "create", &keyspace.name, vec![keyspace.line()]);
+    report(audited, described(&server, server.handle.create_keyspace(&keyspace).await))
+}
+
+/// Rights name their keyspace, so those of a dropped one would open the next one with this name.
+fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
+    let view = server.handle.default_keyspace().local_view();
+    let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));
+    let roles =
+        view.auth().roles().filter(|(_, role)| role.permissions.iter().any(|one| one.keyspace == name));
+    let heirs =
+        users.map(|(user, _)| format!("user {user}")).chain(roles.map(|(role, _)| format!("role {role}")));
+    let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
+    if heirs.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "keyspace {name:?} was not created, because these still have rights for its name: {heirs}. Remove them with \
+         `quorate user` and `quorate role`, or keep them with `quorate keyspace create --keep-rights`"
+    );
+    Err(json_error(StatusCode::CONFLICT, &text))
 }
 
 /// Handles a request whose path starts with [`keys::PREFIX`].
@@ -155,32 +186,81 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     let uri = request.uri().clone();
     let path = uri.path().strip_prefix(keys::PREFIX).unwrap_or_default();
     let (name, action) = path.split_once('/').unwrap_or((path, ""));
-    if name.is_empty() || !["", "alter", "drop", "undrop", "swap"].contains(&action) {
+    if name.is_empty() || !["", "alter", "drop", "undrop", "swap", "copy"].contains(&action) {
         return keys::respond(Node(server), request).await;
     }
     let (mut parts, body) = request.into_parts();
-    authenticate(&server, &parts).await?;
+    let visitor = authenticate(&server, &parts).await?;
     let query = Query::of(&uri).only(if matches!(action, "" | "undrop") { &[] } else { &["id"] });
     let id = query.map_err(|text| invalid(&text))?.value("id").map(str::parse::<u32>).transpose();
     let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
     let wrong_method = |text| Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, text)));
     if action.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
-        let list = fresh(&server).await?;
+        let list = fresh(&server).await?.seen_by(&server, &visitor);
         return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
     } else if action.is_empty() {
-        return wrong_method("use GET, or POST to /v1/keyspaces/NAME/alter, drop, undrop or swap");
+        return wrong_method("use GET, or POST to /v1/keyspaces/NAME/alter, drop, undrop, swap or copy");
     } else if parts.method != Method::POST {
         return wrong_method("use POST");
     }
     let list = authorize(&server, &parts).await?;
-    let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
+    let body =
+        body_of(&mut parts, body, if action == "copy" { COPY_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES })
+            .await?;
+    if action == "copy" {
+        return Ok(Page(copy(&server, &parts, target, &parse(&body)?).await?));
+    }
+    let settings =
+        parse::<Map<String, Value>>(&body)?.into_iter().map(|(name, value)| format!("{name}={value}"));
+    let audited = begin_audit(&server, &parts, action, name, settings.collect());
     let info = match action {
         "alter" => alter(&server, target, &parse(&body)?).await,
         "drop" => drop_keyspace(&server, &list, target, parse(&body)?).await,
         "undrop" => undrop(&server, &list, name, parse(&body)?).await,
-        _ => swap(&server, &list, target, parse(&body)?).await,
+        _ => swap(&server, target, parse(&body)?).await,
     };
-    Ok(Page(report(&info?)))
+    report(audited, info)
+}
+
+/// One step of a copy into the keyspace `to`.
+async fn copy(
+    server: &Server,
+    parts: &Parts,
+    to: Target<'_>,
+    request: &CopyRequest,
+) -> Result<Response, Response> {
+    let find = |target: Target<'_>| {
+        let found = server.handle.keyspace(target.name).ok_or_else(|| refused(&not_found(target.name)))?;
+        let is_meant = target.id.is_none_or(|id| id == found.id().0);
+        is_meant.then_some(found).ok_or_else(|| refused(&ChangeRefusal::Overtaken))
+    };
+    let (from, to) = (find(Target { name: &request.from, id: request.from_id })?, find(to)?);
+    if request.mode == CopyMode::Copy && request.position.is_none() {
+        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "copy keyspace");
+        let (keyspace, targets) = (Some(to.name().to_owned()), vec![format!("from {}", from.name())]);
+        let event = || AuditEvent { keyspace, targets, outcome: "started".to_owned(), ..event };
+        server.handle.audit().record(AuditKind::Keyspace, event);
+    }
+    match without_client(copy::step(&server.handle, &from, &to, request)).await {
+        Ok(response) => Ok(json_response(StatusCode::OK, &response)),
+        Err(CopyError::Failed(failure)) => {
+            Err(json_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string()))
+        }
+        Err(CopyError::Refused(text)) => Err(json_error(StatusCode::CONFLICT, &text)),
+    }
+}
+
+fn begin_audit(
+    server: &Server,
+    parts: &Parts,
+    action: &str,
+    name: &str,
+    targets: Vec<String>,
+) -> audit::Pending {
+    let event =
+        admission::audit_event(server, &parts.headers, &parts.extensions, &format!("{action} keyspace"));
+    let keyspace = Some(audit_name(name.as_bytes()));
+    audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { keyspace, targets, ..event })
 }
 
 /// The keyspace that a request means. With an id, a request that is late or repeated cannot change another one.
@@ -298,19 +378,12 @@ struct SwapOptions {
 /// The id is that of the keyspace that has the name afterwards, so a repeated request does not swap back.
 async fn swap(
     server: &Server,
-    list: &KeyspaceList,
     Target { name, id }: Target<'_>,
     SwapOptions { other }: SwapOptions,
 ) -> Result<KeyspaceInfo, Response> {
     if id.is_none() {
         return Err(invalid("a swap needs `?id=` with the id of the other keyspace"));
     }
-    // The id belongs to one of the two, and they must have the same kind of data.
-    let wanted = list.keyspaces.iter().find(|one| Some(one.id) == id);
-    wanted
-        .ok_or_else(|| refused(&ChangeRefusal::Overtaken))?
-        .check_swappable()
-        .map_err(|text| invalid(&text))?;
     let change = |declarations: &Declarations| match (Target { name, id }).find(declarations) {
         Ok(swapped) if name != other => Ok(Change::Alter { keyspace: swapped.clone() }),
         _ => {
@@ -321,11 +394,11 @@ async fn swap(
     described(server, server.handle.change_keyspace(change).await)
 }
 
-async fn authenticate(server: &Server, parts: &Parts) -> Result<(), Response> {
-    let is_user = admission::may_see_cluster(server, &parts.headers, &parts.extensions).await;
-    is_user
-        .then_some(())
-        .ok_or_else(|| json_error(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED.trim_end()))
+async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
+    match admission::visitor(server, &parts.headers, &parts.extensions).await {
+        Visitor::Stranger => Err(json_error(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED.trim_end())),
+        visitor => Ok(visitor),
+    }
 }
 
 /// Checks that the client is root according to the newest users, and returns the newest catalog.
@@ -364,8 +437,15 @@ fn described(server: &Server, changed: Result<Changed, ChangeError>) -> Result<K
     current(server, changed)?.ok_or_else(|| refused(&ChangeRefusal::Overtaken))
 }
 
-fn report(info: &KeyspaceInfo) -> Response {
-    json_response(if info.awaited.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, info)
+fn report(audited: audit::Pending, info: Result<KeyspaceInfo, Response>) -> Result<Page, Page> {
+    audited.end(Some(
+        info.as_ref().map_or_else(|refusal| refusal.status().to_string(), |_| audit::OK.to_owned()),
+    ));
+    let info = info?;
+    Ok(Page(json_response(
+        if info.awaited.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED },
+        &info,
+    )))
 }
 
 fn not_found(name: &str) -> ChangeRefusal {

@@ -4,7 +4,7 @@
 //! use the session.
 
 use super::extract::{Node, Observer, Page};
-use crate::admission;
+use crate::admission::{self, Visitor};
 use crate::console::Overview;
 use crate::grpc::Body;
 use crate::monitor;
@@ -105,7 +105,7 @@ pub(super) fn stream(server: Arc<Server>, request: &Request<RequestBody>) -> Res
                 () = tokio::time::sleep(INTERVAL) => {}
                 () = stopping.raised() => return None,
             }
-            if !admission::may_see_health(&server, &credentials.0, &credentials.1).await {
+            if admission::observer(&server, &credentials.0, &credentials.1).await != Visitor::Operator {
                 return None;
             }
         }

@@ -1,6 +1,6 @@
 //! The arguments and the result of axum's handlers.
 
-use crate::admission;
+use crate::admission::{self, Visitor};
 use crate::server::Server;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -31,10 +31,8 @@ impl FromRequestParts<()> for Authenticated {
 
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Authenticated, Page> {
         let Ok(Node(server)) = Node::from_request_parts(parts, &()).await;
-        if admission::may_see_cluster(&server, &parts.headers, &parts.extensions).await {
-            return Ok(Authenticated(server));
-        }
-        Err(Page(unauthorized()))
+        admit(&admission::visitor(&server, &parts.headers, &parts.extensions).await)
+            .map(|()| Authenticated(server))
     }
 }
 
@@ -46,19 +44,29 @@ impl FromRequestParts<()> for Observer {
 
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Observer, Page> {
         let Ok(Node(server)) = Node::from_request_parts(parts, &()).await;
-        let may_see = admission::may_see_health(&server, &parts.headers, &parts.extensions).await;
-        if may_see { Ok(Observer(server)) } else { Err(Page(unauthorized())) }
+        admit(&admission::observer(&server, &parts.headers, &parts.extensions).await)
+            .map(|()| Observer(server))
     }
 }
 
-fn unauthorized() -> Response {
-    text_response(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED)
+/// Checks that a client may see a page that describes the cluster.
+pub(super) fn admit(visitor: &Visitor) -> Result<(), Page> {
+    match visitor {
+        Visitor::Operator => Ok(()),
+        Visitor::Stranger => Err(Page(text_response(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED))),
+        Visitor::Tenant(_) => Err(Page::not_for_tenants()),
+    }
 }
 
 /// A response with its whole body, so that its memory can be counted.
 pub(super) struct Page(pub(super) Response);
 
 impl Page {
+    pub(super) fn not_for_tenants() -> Page {
+        let text = "permission denied: a user with a home keyspace can use only its own keyspaces\n";
+        Page(text_response(StatusCode::FORBIDDEN, text))
+    }
+
     pub(super) fn not_found() -> Page {
         Page(text_response(StatusCode::NOT_FOUND, "404 page not found\n"))
     }

@@ -52,9 +52,13 @@ impl Check {
     }
 }
 
-/// Whether any keyspace has an alarm of this type.
+/// Whether a keyspace has an alarm of this type. Only the default keyspace counts when it is full: the node still
+/// serves
+/// the others.
 fn has_alarm(server: &Server, kind: AlarmKind) -> bool {
-    server.keyspaces().values().any(|served| served.keyspace.local_view().has_alarm(kind))
+    let counts =
+        |served: &&Arc<Served>| kind != AlarmKind::NoSpace || Arc::ptr_eq(served, server.default_keyspace());
+    server.keyspaces().values().filter(counts).any(|served| served.keyspace.local_view().has_alarm(kind))
 }
 
 /// The first active alarm that is not excluded.

@@ -11,10 +11,10 @@ use axum::extract::Request;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use quorate_http::{Query, json_error, parsed_len_bytes};
-use quorate_node::declaration::{DATABASES_MAX, Data, Declarations, Level};
-use quorate_redis_server::{Quorum, Session};
+use quorate_node::declaration::{Data, Declarations, Level};
+use quorate_redis_server::{CommandFailure, Quorum, Session};
 use quorate_resp::Reply;
-use quorate_types::Bytes;
+use quorate_types::{Bytes, RequestFailure};
 use std::time::Duration;
 
 pub(super) const PREFIX: &str = "/v1/keyspaces/";
@@ -42,10 +42,17 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         )));
     };
     let quorum = quorum(Query::of(&uri)).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
-    // The keyspace may be newer than the catalog of this node.
-    let found = server.handle.find_keyspace(keyspace).await;
-    found.map_err(|failure| json_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string()))?;
+    match session.enter(keyspace).await {
+        Ok(()) | Err(CommandFailure::Failed(RequestFailure::NoKeyspace)) => {}
+        Err(CommandFailure::Failed(failure)) => {
+            return Err(Page(json_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string())));
+        }
+        Err(refusal) => return Err(Page(failed(refusal.to_string().as_bytes()))),
+    }
     let declarations = server.handle.declarations();
+    if session.is_tenant() && declarations.get(keyspace).is_none() {
+        return Err(Page(json_error(StatusCode::NOT_FOUND, &format!("there is no keyspace {keyspace:?}"))));
+    }
     let (database, level) = database(&declarations, keyspace, Query::of(&uri).value("database"))
         .map_err(|text| json_error(StatusCode::NOT_FOUND, &text))?;
     if quorum != Quorum::default() && level.has_leader() {
@@ -116,8 +123,8 @@ fn quorum(query: Query) -> Result<Quorum, String> {
 
 /// The database numbers of a keyspace, and its level; none if it does not exist or has other data.
 fn databases(declarations: &Declarations, keyspace: &str) -> impl Iterator<Item = (u16, Level)> {
-    let found = move |number: u16| declarations.selected(number).filter(|found| found.name == keyspace);
-    (0..DATABASES_MAX).filter_map(move |number| Some((number, found(number)?.level)))
+    let found = declarations.get(keyspace).into_iter();
+    found.flat_map(|found| declarations.databases_of(found).map(|number| (number, found.level)))
 }
 
 /// The requested database of a keyspace, or else its lowest one, and its level.

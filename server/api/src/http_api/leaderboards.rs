@@ -15,6 +15,7 @@ use percent_encoding::percent_decode_str;
 use quorate_http::{Query, Response, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
+use quorate_redis_server::Session;
 use quorate_redis_server::Store;
 use quorate_resp::Reply;
 use quorate_types::Bytes;
@@ -59,7 +60,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         }
         BadRequest::Request(text) => json_error(StatusCode::BAD_REQUEST, &text),
     })?;
-    let Ok(database) = query.value("database").unwrap_or("0").parse() else {
+    let Ok(database) = query.value("database").map_or(Ok(session.first_database()), str::parse) else {
         return Err(Page(json_error(StatusCode::BAD_REQUEST, "the number of the database is invalid")));
     };
     if database >= server.redis.databases() {

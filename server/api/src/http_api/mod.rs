@@ -4,6 +4,7 @@
 #![expect(clippy::result_large_err, reason = "an error is the response for the client")]
 
 mod access;
+mod audit_log;
 mod catalog;
 mod commands;
 mod console;
@@ -23,7 +24,7 @@ mod vars;
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use metrics::METRICS;
 
-use crate::admission;
+use crate::admission::{self, Visitor};
 use crate::grpc::Body;
 use crate::json_api;
 use crate::large_requests::MemoryWaiter;
@@ -34,7 +35,7 @@ use extract::Node;
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use quorate_driver::counted_if;
+use quorate_driver::{AuditEvent, AuditKind, audit_name, counted_if};
 use quorate_http::{json_error, text_response};
 use quorate_node::RefusalCause;
 use quorate_types::Bytes;
@@ -69,7 +70,7 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> 
         counted_if(is_load, json_api::respond(server, request)).await
     } else if request.uri().path() == console::STREAM
         && request.method() == Method::GET
-        && admission::may_see_health(&server, request.headers(), request.extensions()).await
+        && admission::observer(&server, request.headers(), request.extensions()).await == Visitor::Operator
     {
         console::stream(server, &request)
     } else {
@@ -102,8 +103,14 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
         permit
     };
     let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let event = admission::audit_event(server, request.headers(), request.extensions(), method.as_str());
     request.extensions_mut().insert(Node(server.clone()));
     let Ok(page) = ROUTER.clone().call(request).await;
+    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status()) {
+        let (targets, outcome) = (vec![audit_name(uri.path().as_bytes())], page.status().to_string());
+        server.handle.audit().record(AuditKind::Refusal, || AuditEvent { targets, outcome, ..event });
+    }
     let (parts, body) = page.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
     let mut page = Response::from_parts(parts, body);

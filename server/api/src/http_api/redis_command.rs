@@ -94,7 +94,7 @@ pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSessi
         let text = "authentication is required: send a token in the header Authorization";
         return Err(json_error(StatusCode::UNAUTHORIZED, text));
     }
-    let mut session = server.redis.session_of(caller.as_deref());
+    let mut session = server.redis.session_of(caller.as_deref(), server.address);
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
         session.resume_from(&seen.map_err(|bad| json_error(StatusCode::BAD_REQUEST, &bad.to_string()))?);
@@ -114,6 +114,7 @@ pub(super) fn failed(text: &[u8]) -> Response {
         "NOPERM" => StatusCode::FORBIDDEN,
         "CLUSTERDOWN" | "LOADING" | "TRYAGAIN" | "MISCONF" => StatusCode::SERVICE_UNAVAILABLE,
         "UNKNOWN" => StatusCode::GATEWAY_TIMEOUT,
+        "QUOTA" => StatusCode::TOO_MANY_REQUESTS,
         "OOM" => StatusCode::INSUFFICIENT_STORAGE,
         _ => StatusCode::BAD_REQUEST,
     };

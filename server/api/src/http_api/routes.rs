@@ -4,7 +4,7 @@
 //! its prefix, and authenticates the client before it says whether a path exists.
 
 use super::extract::{Authenticated, Node, Page};
-use super::{catalog, console, health, leaderboards, locks, metrics, services, status, vars};
+use super::{audit_log, catalog, console, health, leaderboards, locks, metrics, services, status, vars};
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::slow_log;
 use axum::Router;
@@ -24,6 +24,7 @@ pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
         ("/v1/sagas/*", any(services::saga)),
         ("/v1/idempotency/*", any(services::idempotency_key)),
         ("/v1/limits/*", any(services::limit)),
+        ("/v1/audit", page(audit_log::recent)),
         ("/v1/locks", page(locks::locks)),
         ("/v1/status", page(status::own)),
         ("/v1/statuses", page(status::all)),
@@ -41,7 +42,7 @@ pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
         ("/livez/*", page(health::live)),
         ("/readyz", page(health::ready)),
         ("/readyz/*", page(health::ready)),
-        ("/metrics", page(async |Node(server)| Page(metrics::metrics(&server).await))),
+        ("/metrics", page(metrics::page)),
         ("/version", page(version)),
         ("/", page(console::root)),
         ("/console/*", page(console::files)),

@@ -7,7 +7,7 @@
 use super::extract::{Node, Page};
 use super::redis_command::{failed, session};
 use super::{body_of, to_parse};
-use crate::admission;
+use crate::admission::{self, Visitor};
 use crate::sagas::NodeRecordStore;
 use crate::server::Server;
 use axum::extract::Request;
@@ -16,6 +16,7 @@ use quorate_http::{Response, json_error, parsed_document_len_bytes, parsed_len_b
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
 use quorate_limits::driver::{KEYS as RULES, api as limits};
+use quorate_redis_server::Session;
 use quorate_saga::driver::api as sagas;
 
 /// Paths of sagas, idempotency keys and rate limits start with these.
@@ -40,7 +41,8 @@ async fn authorized(
              Authorization"
         );
         // A user without this right is still signed in.
-        let is_known = admission::may_see_cluster(server, &parts.headers, &parts.extensions).await;
+        let is_known =
+            admission::visitor(server, &parts.headers, &parts.extensions).await != Visitor::Stranger;
         return Err(json_error(
             if is_known { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED },
             &text,
@@ -83,6 +85,9 @@ pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, 
         }
     };
     let mut session = session(&server, request.headers())?;
+    if session.is_tenant() {
+        return Err(Page::not_for_tenants());
+    }
     crate::limits::permit(&session, &domain, &entries).map_err(|refusal| failed(&refusal))?;
     let view = server.default_keyspace().keyspace.local_view();
     let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;

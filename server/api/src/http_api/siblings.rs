@@ -190,7 +190,10 @@ mod tests {
             assert_eq!(decode(malformed, CLUSTER), None);
         }
         let update = (ReplicaId { node: NodeId(3), incarnation: 1 }, 12);
-        seen.note_updates("carts", &[(0, [update].into_iter().collect())].into_iter().collect());
+        seen.note_updates(
+            quorate_types::GroupId(512),
+            &[(0, [update].into_iter().collect())].into_iter().collect(),
+        );
         let whole = [&context[..], &token(&seen, CLUSTER)].concat();
         assert!(whole.len() > 3 * FIELD_LEN_BYTES);
         assert_eq!(decode(&whole, CLUSTER), Some((new, seen)));

@@ -13,7 +13,7 @@ mod lines;
 mod output;
 mod refusal;
 mod response;
-mod routes;
+pub(crate) mod routes;
 mod socket;
 
 #[cfg(test)]

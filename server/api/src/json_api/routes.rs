@@ -65,6 +65,10 @@ pub(crate) const PATHS: &[(&str, Method)] = &[
     ("auth/role/delete", Method::RoleDelete),
     ("auth/role/grant", Method::RoleGrantPermission),
     ("auth/role/revoke", Method::RoleRevokePermission),
+    // These are not in etcd.
+    ("auth/user/sethomes", Method::UserSetHomes),
+    ("auth/role/grantkeyspace", Method::RoleGrantKeyspace),
+    ("auth/role/revokekeyspace", Method::RoleRevokeKeyspace),
     ("lock/lock", Method::Lock),
     ("lock/unlock", Method::Unlock),
     ("election/campaign", Method::Campaign),

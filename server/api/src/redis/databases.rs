@@ -1,8 +1,11 @@
-//! Which keyspace has each database number, in one version of the catalog.
+//! Which keyspace has each database number, for the connections with the same homes, in one version of the catalog.
 
 use quorate_driver::{Handle, Keyspace};
-use quorate_node::declaration::DATABASES_MAX;
+use quorate_kv::Scope;
+use quorate_node::declaration::{DATABASES_MAX, Data};
 use quorate_redis_data::Request;
+use quorate_redis_server::Homes;
+use quorate_types::GroupId;
 
 /// The position of a keyspace that does not exist.
 const NONE: usize = usize::MAX;
@@ -10,7 +13,10 @@ const NONE: usize = usize::MAX;
 pub(super) struct Databases {
     /// The value of [`Handle::generation`].
     pub generation: u64,
+    pub homes: Homes,
     pub keyspaces: Vec<Keyspace>,
+    /// The keyspace with database 0, which is the home of users who have none.
+    shared: Option<GroupId>,
     /// The position of the keyspace for each database number.
     indexes: [usize; DATABASES_MAX as usize],
     /// The numbers that a new keyspace can take at any time, as bits.
@@ -18,11 +24,24 @@ pub(super) struct Databases {
 }
 
 impl Databases {
-    pub fn of(handle: &Handle) -> Databases {
+    pub fn of(handle: &Handle, homes: &Homes) -> Databases {
         let (generation, indexes) = (handle.generation(), [NONE; DATABASES_MAX as usize]);
-        let mut databases = Databases { generation, keyspaces: Vec::new(), indexes, others: 0 };
+        let (shared, declarations) = (handle.selected(0).map(|shared| shared.id()), handle.declarations());
+        let mut databases =
+            Databases { generation, homes: homes.clone(), keyspaces: Vec::new(), shared, indexes, others: 0 };
+        let home =
+            homes.iter().filter_map(|name| handle.keyspace(name)).find(|home| home.data() == Data::Redis);
+        let own: Vec<u16> = home
+            .iter()
+            .flat_map(|home| declarations.databases_of(&home.declaration()).collect::<Vec<_>>())
+            .collect();
         for number in 0..DATABASES_MAX {
-            let Some(keyspace) = handle.selected(number) else { continue };
+            let found = if homes.is_empty() {
+                handle.selected(number)
+            } else {
+                home.clone().filter(|_| own.contains(&number))
+            };
+            let Some(keyspace) = found else { continue };
             databases.others |= u16::from(keyspace.declaration().other_databases) << number;
             let known = databases.keyspaces.iter().position(|known| known.id() == keyspace.id());
             databases.indexes[usize::from(number)] = known.unwrap_or(databases.keyspaces.len());
@@ -38,6 +57,17 @@ impl Databases {
 
     pub fn get(&self, database: u16) -> Option<&Keyspace> {
         self.keyspaces.get(self.index(database))
+    }
+
+    /// The number that database 0 stands for.
+    pub fn first(&self) -> u16 {
+        let home = self.keyspaces.first().filter(|_| !self.homes.is_empty());
+        home.and_then(|home| home.declaration().select).unwrap_or(0)
+    }
+
+    /// What permissions know about one of `keyspaces`.
+    pub fn scope<'a>(&self, keyspace: &'a Keyspace) -> Scope<'a> {
+        Scope { keyspace: keyspace.name(), is_shared: self.shared == Some(keyspace.id()) }
     }
 
     /// The databases that `request` may write to, and that a new keyspace can take, as bits.

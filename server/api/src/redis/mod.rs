@@ -2,8 +2,9 @@
 //!
 //! **Problem.** A Redis client selects databases by number and knows one list of users. Here, databases are in
 //! keyspaces with declared guarantees, and users belong to the cluster. **Idea.** Each number maps to a keyspace with
-//! Redis data. Each connection has a session that remembers its user and what it has seen. **Invariant.** Nothing is
-//! decided here that replicas must agree on, and only [`quorate_kv::View::permit`] decides about permissions.
+//! Redis data. A user with a home sees only that keyspace. Each connection has a session that remembers its
+//! user and what it has seen. **Invariant.** Nothing is
+//! decided here that replicas must agree on, and only [`quorate_redis_data::Rights`] decides about permissions.
 
 mod databases;
 mod dump;
@@ -25,13 +26,15 @@ use quorate_node::{RedisStatus, RefusalCause, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched};
 use quorate_redis_server::{
-    Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Info, Login, Memory, Node, ServeError,
-    Session, ShardInfo, Store, Synced,
+    Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory, Node,
+    ServeError, Session, ShardInfo, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
-use quorate_types::{Bytes, NodeId};
+use quorate_types::{Bytes, GroupId, NodeId};
 use quorate_types::{Lock, RequestFailure};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,6 +54,7 @@ const DUMPS_MAX: usize = 2;
 #[derive(Clone)]
 pub struct RedisStore {
     inner: Arc<Inner>,
+    homes: Homes,
 }
 
 struct Inner {
@@ -58,7 +62,7 @@ struct Inner {
     /// The keyspace with users and roles.
     rules: Keyspace,
     /// Access it with [`Inner::databases`].
-    databases: Mutex<Arc<Databases>>,
+    databases: Mutex<BTreeMap<Homes, Arc<Databases>>>,
     passwords: Passwords,
     waiting: Waiting,
     slow: SlowLog,
@@ -70,21 +74,15 @@ struct Inner {
 
 impl Inner {
     /// As of the newest catalog on this node.
-    fn databases(&self) -> Arc<Databases> {
-        let mut databases = self.databases.hold();
-        if databases.generation != self.handle.generation() {
-            *databases = Arc::new(Databases::of(&self.handle));
+    fn databases(&self, homes: &Homes) -> Arc<Databases> {
+        let (mut all, generation) = (self.databases.hold(), self.handle.generation());
+        if let Some(current) = all.get(homes).filter(|databases| databases.generation == generation) {
+            return current.clone();
         }
-        databases.clone()
-    }
-
-    /// The keyspace whose state the clients of a database see. If it has none, that is the default one.
-    fn shown(&self, database: u16) -> Keyspace {
-        self.databases().get(database).unwrap_or(&self.rules).clone()
-    }
-
-    fn count_refusal(&self, database: u16, cause: RefusalCause) {
-        self.shown(database).count_refusals(cause, 1);
+        all.retain(|_, databases| databases.generation == generation);
+        let databases = Arc::new(Databases::of(&self.handle, homes));
+        all.insert(homes.clone(), databases.clone());
+        databases
     }
 
     /// Another node's address for Redis clients, if it has one.
@@ -129,11 +127,10 @@ impl Inner {
         let keyspaces = self.handle.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
         keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
     }
+}
 
-    fn evicts(&self, database: u16) -> bool {
-        let eviction = self.databases().get(database).and_then(|keyspace| keyspace.declaration().eviction());
-        eviction.is_some_and(|eviction| eviction.policy.evicts())
-    }
+fn evicts(keyspace: &Keyspace) -> bool {
+    keyspace.declaration().eviction().is_some_and(|eviction| eviction.policy.evicts())
 }
 
 /// The shards that clients see. A keyspace without leaders looks like one shard, because every node accepts all keys.
@@ -147,7 +144,7 @@ impl RedisStore {
     /// of two.
     #[must_use]
     pub fn new(handle: &Handle, bcrypt_cost: u32) -> RedisStore {
-        let (rules, databases) = (handle.default_keyspace(), Mutex::new(Arc::new(Databases::of(handle))));
+        let (rules, databases) = (handle.default_keyspace(), Mutex::default());
         let (passwords, waiting) = (Passwords::new(bcrypt_cost), Waiting::default());
         let handle = handle.clone();
         let inner = Inner {
@@ -160,7 +157,16 @@ impl RedisStore {
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
             redirects: AtomicUsize::new(0),
         };
-        RedisStore { inner: Arc::new(inner) }
+        RedisStore { inner: Arc::new(inner), homes: Homes::default() }
+    }
+
+    fn current(&self) -> Arc<Databases> {
+        self.inner.databases(&self.homes)
+    }
+
+    /// The keyspace whose state the clients of a database see. If it has none, that is the default one.
+    fn shown(&self, database: u16) -> Keyspace {
+        self.current().get(database).unwrap_or(&self.inner.rules).clone()
     }
 
     /// Serves Redis clients on `listener` until `shutdown` completes.
@@ -199,7 +205,7 @@ impl RedisStore {
     pub(crate) async fn measure_for_caches(self, memory: Memory) {
         let mut generations = self.inner.handle.generations();
         loop {
-            if (0..DATABASES_MAX).any(|database| self.inner.evicts(database)) {
+            if self.inner.handle.keyspaces().any(|keyspace| evicts(&keyspace)) {
                 memory.poll(|| self.usage());
                 tokio::time::sleep(Memory::INTERVAL).await;
             } else if generations.changed().await.is_err() {
@@ -209,8 +215,8 @@ impl RedisStore {
     }
 
     /// A session for an authenticated user who has no Redis connection.
-    pub(crate) fn session_of(&self, user: Option<&str>) -> RedisSession {
-        RedisSession::of(self.inner.clone(), user)
+    pub(crate) fn session_of(&self, user: Option<&str>, address: IpAddr) -> RedisSession {
+        RedisSession::of(self.inner.clone(), user, address)
     }
 }
 
@@ -262,8 +268,11 @@ impl RedisSession {
         };
         memory.poll(|| self.store.usage());
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
-        if takes_memory && memory.is_full() && !self.store.evicts(database) {
-            self.store.count_refusal(database, RefusalCause::Memory);
+        if takes_memory
+            && memory.is_full()
+            && let Some(keyspace) = self.databases.get(database).filter(|keyspace| !evicts(keyspace))
+        {
+            keyspace.count_refusals(RefusalCause::Memory, 1);
             return ResourceLimit::Memory.refusal();
         }
         match self.execute(request(commands)).await {
@@ -279,6 +288,14 @@ impl Store for RedisStore {
 
     fn session(&self, client: &Client) -> RedisSession {
         RedisSession::new(self.inner.clone(), client)
+    }
+
+    fn within(&self, homes: &Homes) -> RedisStore {
+        RedisStore { inner: self.inner.clone(), homes: homes.clone() }
+    }
+
+    fn keyspace_id(&self, database: u16) -> Option<GroupId> {
+        self.current().get(database).map(Keyspace::id)
     }
 
     fn databases(&self) -> u16 {
@@ -314,11 +331,11 @@ impl Store for RedisStore {
     }
 
     fn on_out_of_memory(&self, database: u16) {
-        self.inner.count_refusal(database, RefusalCause::Memory);
+        self.shown(database).count_refusals(RefusalCause::Memory, 1);
     }
 
     fn on_too_many_clients(&self) {
-        self.inner.count_refusal(0, RefusalCause::Connections);
+        self.shown(0).count_refusals(RefusalCause::Connections, 1);
     }
 
     fn broker<T>(&self, read: impl FnOnce(&Broker) -> T) -> T {
@@ -330,7 +347,7 @@ impl Store for RedisStore {
     }
 
     fn reports_changes(&self, database: u16) -> bool {
-        self.inner.shown(database).level().has_leader()
+        self.shown(database).level().has_leader()
     }
 
     fn rules_revision(&self) -> u64 {
@@ -346,14 +363,14 @@ impl Store for RedisStore {
     }
 
     fn accepts(&self, login: &Login) -> bool {
-        session::accepts(self.inner.rules.local_view().auth(), login)
+        rights::accepts(self.inner.rules.local_view().auth(), login)
     }
 
     async fn dump(&self, database: u16) -> Result<DumpFile, Reply> {
         let busy =
             |_| Reply::error("TRYAGAIN this node is already sending other dump files: try again later");
         let permit = self.inner.dumps.clone().try_acquire_owned().map_err(busy)?;
-        let keyspace = self.inner.handle.selected(database);
+        let keyspace = self.current().get(database).cloned();
         let keyspace = &keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
         let scratch = self.inner.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
         match dump(keyspace, scratch, || true).await {
@@ -370,20 +387,20 @@ impl Store for RedisStore {
     }
 
     fn evicts(&self, database: u16) -> bool {
-        self.inner.evicts(database)
+        self.current().get(database).is_some_and(evicts)
     }
 
     fn is_cut_off(&self, database: u16) -> bool {
-        let (handle, keyspace) = (&self.inner.handle, &self.inner.shown(database));
+        let (handle, keyspace) = (&self.inner.handle, &self.shown(database));
         handle.failure().borrow().is_some() || reach::lacks_leaders(handle, keyspace)
     }
 
     fn reads_without_leader(&self, database: u16) -> bool {
-        self.inner.shown(database).level() != Level::Linearizable
+        self.shown(database).level() != Level::Linearizable
     }
 
     async fn info(&self, database: u16) -> Info {
-        if self.inner.databases().keyspaces.is_empty() {
+        if self.current().keyspaces.is_empty() {
             // A new cluster gets its keyspaces right after its first leader.
             let _ = tokio::time::timeout(
                 self.inner.handle.timing().election_max,
@@ -391,7 +408,7 @@ impl Store for RedisStore {
             )
             .await;
         }
-        let (keyspace, all) = (&self.inner.shown(database), self.inner.databases());
+        let (keyspace, all) = (&self.shown(database), self.current());
         let has_leader = keyspace.level().has_leader();
         let shards = visible_shards(keyspace);
         let shard = |(shard, status): (usize, &ShardStatus)| ShardInfo {
@@ -415,7 +432,7 @@ impl Store for RedisStore {
         let hits = total(|status| status.lookups.hits);
         let lookups = Lookups { hits, misses: total(|status| status.lookups.misses) };
         let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
-        let topics = |kind| self.broker(|broker| broker.topics(kind).count());
+        let topics = |kind| self.broker(|broker| broker.topics(keyspace.id(), kind).count());
         Info {
             node: self.inner.handle.name().to_owned(),
             synced,

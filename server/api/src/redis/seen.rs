@@ -8,7 +8,7 @@
 use crate::session::{self, Seen};
 use quorate_driver::{Handle, Keyspace, RequestFailure, SeenUpdates};
 use quorate_node::declaration::Level;
-use quorate_types::LogIndex;
+use quorate_types::{GroupId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Keyspaces are identified by their positions in the list of the store.
@@ -47,10 +47,9 @@ impl SeenKeyspaces {
         self.used = self.used.iter().filter_map(|position| moved(*position)).collect();
         for (position, keyspace) in now.iter().enumerate() {
             // The token of the session can be newer than the catalog of this node was.
-            if before.iter().all(|known| known.name() != keyspace.name()) {
-                self.positions[position] =
-                    self.positions[position].max(self.resumed.position(keyspace.name()));
-                if let Some(updates) = self.resumed.updates(keyspace.name()) {
+            if before.iter().all(|known| known.id() != keyspace.id()) {
+                self.positions[position] = self.positions[position].max(self.resumed.position(keyspace.id()));
+                if let Some(updates) = self.resumed.updates(keyspace.id()) {
                     session::merge(self.updates.entry(position).or_default(), updates);
                 }
             }
@@ -95,10 +94,10 @@ impl SeenKeyspaces {
     }
 
     /// What the session has seen of one keyspace, if that has no leader and other nodes may lack any of it.
-    pub fn of_leaderless(&self, keyspace: usize, name: &str) -> Seen {
+    pub fn of_leaderless(&self, keyspace: usize, id: GroupId) -> Seen {
         let mut seen = Seen::default();
         if let Some(updates) = self.updates.get(&keyspace) {
-            seen.note_updates(name, updates);
+            seen.note_updates(id, updates);
         }
         seen
     }
@@ -106,10 +105,10 @@ impl SeenKeyspaces {
     /// The session continues another one, which has seen this.
     pub fn resume(&mut self, handle: &Handle, keyspaces: &[Keyspace], seen: &Seen) {
         self.has_token = true;
-        handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.name(), seen));
+        handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.id(), seen));
         for (position, keyspace) in keyspaces.iter().enumerate() {
-            self.note_position(position, seen.position(keyspace.name()));
-            if let Some(updates) = seen.updates(keyspace.name()) {
+            self.note_position(position, seen.position(keyspace.id()));
+            if let Some(updates) = seen.updates(keyspace.id()) {
                 self.note_updates(position, updates);
             }
         }
@@ -128,9 +127,9 @@ impl SeenKeyspaces {
         let mut seen = self.resumed.clone();
         for (position, keyspace) in keyspaces.iter().enumerate() {
             if keyspace.level().has_leader() {
-                seen.note_position(keyspace.name(), self.positions[position]);
+                seen.note_position(keyspace.id(), self.positions[position]);
             } else if let Some(updates) = self.updates.get(&position) {
-                seen.note_updates(keyspace.name(), updates);
+                seen.note_updates(keyspace.id(), updates);
             }
         }
         Ok(seen)

@@ -4,7 +4,8 @@
 use super::{Inner, visible_shards};
 use quorate_redis_data::pubsub::{Kind, Message};
 use quorate_redis_server::{Address, MASTER_NAME, sentinel_master};
-use quorate_types::Bytes;
+use quorate_types::{Bytes, GroupId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,19 +15,21 @@ const CHANNEL: Bytes = Bytes::from_static(b"+switch-master");
 
 /// Runs until it is dropped.
 pub(super) async fn announce_leaders(store: Arc<Inner>) {
-    let mut last: Option<Address> = None;
+    let mut last: BTreeMap<GroupId, Address> = BTreeMap::new();
     loop {
-        let nodes = store.nodes(&visible_shards(&store.shown(0)));
-        if let Some(new) = sentinel_master(&nodes).map(|master| master.address.clone())
-            && last.as_ref() != Some(&new)
-        {
-            if let Some(old) = &last {
+        let subscribed =
+            store.handle.pubsub().broker(|broker| broker.keyspaces_with(&CHANNEL).collect::<Vec<_>>());
+        last.retain(|keyspace, _| subscribed.contains(keyspace));
+        for keyspace in subscribed.iter().filter_map(|id| store.handle.hosted_keyspace(*id)) {
+            let nodes = store.nodes(&visible_shards(&keyspace));
+            let (keyspace, Some(new)) = (keyspace.id(), sentinel_master(&nodes)) else { continue };
+            let new = &new.address;
+            if let Some(old) = last.insert(keyspace, new.clone()).filter(|old| old != new) {
                 let payload =
                     format!("{MASTER_NAME} {} {} {} {}", old.host, old.port, new.host, new.port).into();
-                let message = Message { kind: Kind::Channel, channel: CHANNEL, payload };
+                let message = Message { keyspace, kind: Kind::Channel, channel: CHANNEL, payload };
                 store.handle.pubsub().broker(|broker| broker.deliver(&message));
             }
-            last = Some(new);
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -3,19 +3,26 @@
 use super::Inner;
 use super::databases::{self, Databases};
 use super::own_shards::own_shards;
-use super::rights::{self, Rules};
+use super::rights::Identity;
 use super::seen::SeenKeyspaces;
+use crate::access;
+use crate::audit;
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use crate::session::Seen;
-use quorate_driver::{Keyspace, RedisOptions, ReplyBudget, RequestFailure, RoutedResponse};
-use quorate_kv::{Auth, By};
-use quorate_node::declaration::{DATABASES_MAX, Level};
-use quorate_redis_data::pubsub::Topic;
-use quorate_redis_data::{Command, Request, ResourceLimit, Response, Watched};
-use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Login, Quorum, Session};
+use quorate_driver::{
+    AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
+    RoutedResponse, audit_name,
+};
+use quorate_kv::{Auth, By, Need, User};
+use quorate_node::RefusalCause;
+use quorate_node::declaration::{DATABASES_MAX, Data, Level};
+use quorate_redis_data::pubsub::{Message, Topic};
+use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
+use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session};
 use quorate_resp::Reply;
-use quorate_types::Bytes;
-use std::net::{IpAddr, Ipv4Addr};
+use quorate_types::{Bytes, GroupId};
+use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -29,11 +36,13 @@ pub struct RedisSession {
     client: u64,
     /// The client's address.
     address: IpAddr,
-    login: Option<Login>,
+    identity: Identity,
+    /// The keyspaces for whose quotas the connection counts.
+    permits: ConnectionPermits,
     /// The number of login attempts that have not succeeded, for [`Claim`].
     login_attempts: AtomicU64,
     /// As of the last request. `seen` refers to the positions of its keyspaces.
-    databases: Arc<Databases>,
+    pub(super) databases: Arc<Databases>,
     seen: SeenKeyspaces,
     /// The client's quorum, which overrides the declared one in keyspaces without a leader.
     quorum: Quorum,
@@ -44,20 +53,22 @@ pub struct RedisSession {
 
 impl RedisSession {
     pub(super) fn new(store: Arc<Inner>, client: &Client) -> RedisSession {
-        let (id, address) = (client.id, client.address.ip());
-        RedisSession { client: id, address, ..RedisSession::of(store, client.certificate_name.as_deref()) }
+        let user = client.certificate_name.as_deref();
+        RedisSession { client: client.id, ..RedisSession::of(store, user, client.address.ip()) }
     }
 
     /// A session for this user, and for a client that never blocks.
-    pub(super) fn of(store: Arc<Inner>, user: Option<&str>) -> RedisSession {
-        let databases = store.databases();
+    pub(super) fn of(store: Arc<Inner>, user: Option<&str>, address: IpAddr) -> RedisSession {
+        let users = store.rules.local_view();
+        let identity = user.map(|name| Identity::of(users.auth(), name)).unwrap_or_default();
+        let databases = store.databases(&identity.homes(users.auth()));
         let seen = SeenKeyspaces::new(databases.keyspaces.len());
-        let login = user.and_then(|name| login(store.rules.local_view().auth(), name));
         RedisSession {
             store,
             client: 0,
-            address: Ipv4Addr::UNSPECIFIED.into(),
-            login,
+            address,
+            identity,
+            permits: ConnectionPermits::default(),
             login_attempts: AtomicU64::new(0),
             databases,
             seen,
@@ -67,31 +78,55 @@ impl RedisSession {
         }
     }
 
-    /// The user of the connection, if it is still valid for these rules.
-    fn known(&self, auth: &Auth) -> Option<&str> {
-        if !auth.is_enabled() {
-            return Some(ANYBODY);
-        }
-        self.login.as_ref().filter(|login| accepts(auth, login)).map(|login| &*login.user)
+    /// Whether `check` holds for the user's rights in the keyspace with this id.
+    fn has_rights(&self, id: GroupId, check: impl FnOnce(&Rights) -> bool) -> bool {
+        let keyspace = self.databases.keyspaces.iter().find(|keyspace| keyspace.id() == id);
+        self.identity.has(self.store.rules.local_view().auth(), &self.databases, keyspace, check)
     }
 
-    /// The user for permission checks; `None` while access control is disabled.
-    ///
-    /// # Errors
-    /// The front end only accepts commands after authentication, but the rules may have changed since.
-    fn by(&self, auth: &Auth) -> Result<Option<By>, CommandFailure> {
-        if !auth.is_enabled() {
-            return Ok(None);
+    fn audit_event(&self, action: &str, database: u16, targets: Vec<String>) -> AuditEvent {
+        AuditEvent {
+            user: self.identity.login.as_ref().map(|login| login.user.clone()),
+            from: self.address.to_canonical().to_string(),
+            action: action.to_uppercase(),
+            keyspace: self.databases.get(database).map(|keyspace| keyspace.name().to_owned()),
+            targets,
+            outcome: String::new(),
         }
-        let name = self.known(auth).ok_or(CommandFailure::KeyNotPermitted)?.to_owned();
-        Ok(Some(By::User { name, auth_revision: auth.revision() }))
+    }
+
+    fn command_event(&self, command: &Command) -> AuditEvent {
+        let keys = command.keys().map(|key| audit_name(key)).collect();
+        self.audit_event(command.spec().name, command.database(), keys)
+    }
+
+    /// The commands of a request that the audit log records, with their positions.
+    fn begin_audit(&self, keyspace: &Keyspace, request: &Request) -> Vec<(usize, audit::Pending)> {
+        let setting = keyspace.declaration().audit;
+        let pending = |(position, command)| {
+            let kind = audit::of_command(command, setting)?;
+            Some((position, audit::Pending::new(&self.store.handle, kind, self.command_event(command))))
+        };
+        request.commands().iter().enumerate().filter_map(pending).collect()
+    }
+
+    /// Counts requests and this connection for the quotas of a keyspace.
+    async fn check_quotas(
+        &mut self,
+        keyspace_index: usize,
+        requests: usize,
+    ) -> Result<GroupId, CommandFailure> {
+        let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
+        let Err(quota) = keyspace.admit(&mut self.permits, requests) else { return Ok(keyspace.id()) };
+        Box::pin(keyspace.pace_refusal(requests)).await;
+        Err(CommandFailure::OverQuota(quota))
     }
 
     /// What the session has seen of a database, if its keyspace has no leader and other nodes may lack any of it.
     pub(crate) fn seen_updates(&self, database: u16) -> Seen {
         let keyspace_index = self.databases.index(database);
-        let name = self.databases.get(database).map_or("", Keyspace::name);
-        self.seen.of_leaderless(keyspace_index, name)
+        self.seen
+            .of_leaderless(keyspace_index, self.databases.get(database).map(Keyspace::id).unwrap_or_default())
     }
 
     /// The session continues another one, which has seen this.
@@ -103,9 +138,13 @@ impl RedisSession {
     /// Uses the newest catalog of this node.
     fn follow_catalog(&mut self) {
         if self.databases.generation != self.store.handle.generation() {
-            let before = std::mem::replace(&mut self.databases, self.store.databases());
-            self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
+            self.move_to(&self.homes());
         }
+    }
+
+    fn move_to(&mut self, homes: &Homes) {
+        let before = std::mem::replace(&mut self.databases, self.store.databases(homes));
+        self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
     }
 
     /// Whether the catalog of this node may be too old to decide which keyspace gets `request`.
@@ -136,12 +175,79 @@ impl RedisSession {
         Ok(true)
     }
 
-    /// Executes a request in one keyspace, which shows at least what the session has seen there.
+    /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys from the replies.
     async fn execute_in(
         &mut self,
         keyspace_index: usize,
-        request: Request,
+        mut request: Request,
     ) -> Result<Response, CommandFailure> {
+        let id = self.check_quotas(keyspace_index, request.commands().len().max(1)).await?;
+        let (keyspace, users) = (&self.databases.keyspaces[keyspace_index], self.store.rules.local_view());
+        let rights =
+            users.auth().is_enabled().then(|| self.identity.rights(users.auth(), &self.databases, keyspace));
+        let (mut listing, mut scripts) = (Vec::new(), Vec::new());
+        if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
+            (&rights, &mut request)
+        {
+            let is_limited = !rights.has_all(false);
+            for (position, command) in commands.iter_mut().enumerate() {
+                scripts.extend(command.runs_script().then(|| (position, command.clone())));
+                listing.extend((is_limited && command.lists_keys()).then_some(position));
+                rights.restrict(command);
+            }
+        }
+        let quota_bytes = keyspace.declaration().quota_bytes;
+        if let Request::Transaction { watched, .. } = &mut request {
+            bind(watched, id);
+        }
+        let is_transaction = matches!(request, Request::Transaction { .. });
+        let audited = if request.is_read() { Vec::new() } else { self.begin_audit(keyspace, &request) };
+        let mut response = self.send(keyspace_index, request).await;
+        let replies = match &mut response {
+            Ok(Response::Watching(watched)) => {
+                bind(watched, id);
+                return response;
+            }
+            Ok(Response::Replies(replies)) => replies,
+            Err(failure) => {
+                audited
+                    .into_iter()
+                    .for_each(|(_, pending)| pending.end(Some(audit::outcome_of(&failure.reply()))));
+                return response;
+            }
+        };
+        if let Some(quota) = quota_bytes {
+            replies.iter_mut().for_each(|reply| name_quota(reply, quota.0));
+        }
+        let replies = match &mut replies[..] {
+            [Reply::Array(replies)] if is_transaction => replies,
+            // It was not executed.
+            _ if is_transaction => &mut [][..],
+            replies => replies,
+        };
+        audited
+            .into_iter()
+            .for_each(|(position, pending)| pending.end(replies.get(position).map(audit::outcome_of)));
+        for position in listing {
+            rights.iter().zip(replies.get_mut(position)).for_each(|(rights, reply)| rights.filter(reply));
+        }
+        for (position, script) in scripts {
+            if let Some(reply @ Reply::Error(text)) = replies.get(position)
+                && text.starts_with(b"NOPERM")
+            {
+                self.audit_refusal(&script, reply);
+            }
+        }
+        response
+    }
+
+    fn audit_refusal(&self, command: &Command, reply: &Reply) {
+        let event = || AuditEvent { outcome: audit::outcome_of(reply), ..self.command_event(command) };
+        self.store.handle.audit().record(AuditKind::Refusal, event);
+    }
+
+    /// Executes a request in one keyspace, which shows at least what the session has seen there.
+    async fn send(&mut self, keyspace_index: usize, request: Request) -> Result<Response, CommandFailure> {
         let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
         let (level, is_read, at_risk) =
             (keyspace.level(), request.is_read(), self.databases.at_risk(&request));
@@ -168,7 +274,13 @@ impl RedisSession {
             only_shards,
         };
         let (name, len_bytes, begun) = (name(&request), request.len_bytes(), Instant::now());
-        let response = keyspace.execute_redis(request, options).await;
+        let response = {
+            let response = pin!(keyspace.execute_redis(request, options));
+            match may_wait {
+                true => Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await,
+                false => response.await,
+            }
+        };
         if !may_wait {
             self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
         }
@@ -186,16 +298,51 @@ impl RedisSession {
         Ok(body)
     }
 
-    /// Checks whether the command is allowed and needs only one keyspace.
+    /// Checks whether the user may run the command, and whether there is space for it.
+    fn check(&self, auth: &Auth, command: &Command) -> Result<(), CommandFailure> {
+        self.identity.permit(auth, &self.databases, command)?;
+        if !command.spec().may_take_memory() {
+            return Ok(());
+        } else if self.store.handle.disk_is_low() {
+            return Err(CommandFailure::DiskAlmostFull);
+        }
+        let keyspace = self.databases.get(command.database());
+        keyspace
+            .map_or(Ok(()), |keyspace| keyspace.admit_growth(command.len_bytes()))
+            .map_err(CommandFailure::OverQuota)
+    }
+
+    /// Like [`RedisSession::check`], but records a refusal. The command must also need only one keyspace.
     ///
     /// # Errors
-    /// The error reply, if not.
-    fn admit(&self, rules: &Rules<'_>, command: &Command) -> Result<(), Reply> {
-        rules.permit(command).map_err(|refusal| refusal.reply())?;
-        if command.spec().may_take_memory() && self.store.handle.disk_is_low() {
-            self.store.count_refusal(command.database(), quorate_node::RefusalCause::Disk);
-            return Err(CommandFailure::DiskAlmostFull.reply());
+    /// The error reply.
+    fn admit(&self, auth: &Auth, command: &Command) -> Result<(), Reply> {
+        let Err(failure) = self.check(auth, command) else { return self.check_other_database(command) };
+        let (keyspace, reply) =
+            (self.databases.get(command.database()).unwrap_or(&self.store.rules), failure.reply());
+        match failure {
+            CommandFailure::DiskAlmostFull => keyspace.count_refusals(RefusalCause::Disk, 1),
+            CommandFailure::OverQuota(_) => keyspace.count_refusals(RefusalCause::Quota, 1),
+            CommandFailure::Failed(_) => {}
+            _ => self.audit_refusal(command, &reply),
         }
+        Err(reply)
+    }
+
+    /// Checks whether the user may learn that these keys have changed.
+    fn may_watch<'a>(
+        &self,
+        auth: &Auth,
+        mut keys: impl Iterator<Item = (u16, &'a Bytes)>,
+    ) -> Result<(), CommandFailure> {
+        let may_read = |(database, key): (u16, &Bytes)| {
+            self.identity
+                .has(auth, &self.databases, self.databases.get(database), |rights| rights.may_read(key))
+        };
+        keys.all(may_read).then_some(()).ok_or(CommandFailure::KeyNotPermitted)
+    }
+
+    fn check_other_database(&self, command: &Command) -> Result<(), Reply> {
         let keyspace_index = |number| {
             Some(self.databases.index(u16::try_from(number).ok().filter(|number| *number < DATABASES_MAX)?))
         };
@@ -209,38 +356,35 @@ impl RedisSession {
     }
 
     /// Whether the command is allowed, and belongs to this keyspace.
-    fn is_for(&self, keyspace_index: usize, rules: &Rules<'_>, command: &Command) -> bool {
-        // A command is refused later, and must count only once.
-        let lacks_space = command.spec().may_take_memory() && self.store.handle.disk_is_low();
-        !lacks_space
-            && self.databases.index(command.database()) == keyspace_index
-            && self.admit(rules, command).is_ok()
+    fn is_for(&self, keyspace_index: usize, auth: &Auth, command: &Command) -> bool {
+        self.databases.index(command.database()) == keyspace_index
+            && self.check(auth, command).is_ok()
+            && self.check_other_database(command).is_ok()
     }
 
     /// Executes commands in order, with one request for successive commands of a keyspace. Commands without permission
     /// are rejected, and the others are executed.
     async fn execute_commands(
         &mut self,
-        rules: &Rules<'_>,
+        auth: &Auth,
         commands: Vec<Command>,
     ) -> Result<Response, CommandFailure> {
         let keyspace_index = self.databases.index(commands.first().map_or(0, Command::database));
-        if commands.iter().all(|command| self.is_for(keyspace_index, rules, command)) {
+        if commands.iter().all(|command| self.is_for(keyspace_index, auth, command)) {
             return self.execute_in(keyspace_index, Request::Commands(commands)).await;
         }
         let count = commands.len();
         let mut replies = Vec::with_capacity(count);
         let (mut rest, mut reply_budget) = (commands.into_iter().peekable(), None::<ReplyBudget>);
         while let Some(first) = rest.next() {
-            if let Some(refusal) =
-                self.admit(rules, &first).err().or_else(|| reply_budget.as_ref()?.refusal())
+            if let Some(refusal) = self.admit(auth, &first).err().or_else(|| reply_budget.as_ref()?.refusal())
             {
                 replies.push(refusal);
                 continue;
             }
             let keyspace_index = self.databases.index(first.database());
             let mut chunk = vec![first];
-            while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, rules, next)) {
+            while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, auth, next)) {
                 chunk.push(next);
             }
             let chunk_len = chunk.len();
@@ -271,11 +415,11 @@ impl RedisSession {
     /// Executes commands that take effect atomically, which must be in one keyspace.
     async fn execute_transaction(
         &mut self,
-        rules: &Rules<'_>,
+        auth: &Auth,
         watched: Vec<Watched>,
         commands: Vec<Command>,
     ) -> Result<Response, CommandFailure> {
-        if let Some(refusal) = commands.iter().find_map(|command| self.admit(rules, command).err()) {
+        if let Some(refusal) = commands.iter().find_map(|command| self.admit(auth, command).err()) {
             return Ok(Response::Replies(vec![refusal]));
         }
         let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
@@ -285,7 +429,26 @@ impl RedisSession {
             let text = "ERR a transaction cannot use databases of different keyspaces";
             return Ok(Response::Replies(vec![Reply::error(text)]));
         }
+        let growth =
+            commands.iter().filter(|command| command.spec().may_take_memory()).map(Command::len_bytes).sum();
+        if let Some(keyspace) = self.databases.keyspaces.get(keyspace_index).filter(|_| growth > 0) {
+            let admitted = keyspace
+                .admit_growth(growth)
+                .inspect_err(|_| keyspace.count_refusals(RefusalCause::Quota, 1));
+            admitted.map_err(CommandFailure::OverQuota)?;
+        }
         self.execute_in(keyspace_index, Request::Transaction { watched, commands }).await
+    }
+}
+
+/// Adds the quota to an error that names only `maxmemory`, as in Redis. Clients recognize its beginning.
+fn name_quota(reply: &mut Reply, quota_bytes: u64) {
+    if let Reply::Error(text) = reply
+        && text.ends_with(b"'maxmemory'.")
+    {
+        let advice =
+            format!(" The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes");
+        *text = [&text[..], advice.as_bytes()].concat().into();
     }
 }
 
@@ -300,37 +463,101 @@ fn name(request: &Request) -> &'static str {
 
 impl Session for RedisSession {
     fn user(&self) -> Option<&str> {
-        self.known(self.store.rules.local_view().auth())
+        let users = self.store.rules.local_view();
+        let login = self.login().filter(|_| self.identity.user(users.auth()).is_some());
+        if users.auth().is_enabled() { login.map(|login| &*login.user) } else { Some(ANYBODY) }
     }
 
     fn login(&self) -> Option<&Login> {
-        self.login.as_ref()
+        self.identity.login.as_ref()
     }
 
     fn permit(&self, command: &Command) -> Result<(), CommandFailure> {
-        let view = self.store.rules.local_view();
-        Rules { view: &view, by: self.by(view.auth())? }.permit(command)
+        self.identity.permit(self.store.rules.local_view().auth(), &self.databases, command)
     }
 
     fn may_administer(&self) -> bool {
-        let view = self.store.rules.local_view();
-        let by = self.by(view.auth());
-        by.is_ok_and(|by| by.is_none_or(|by| rights::has_all(&view, &by, true)))
+        let users = self.store.rules.local_view();
+        !users.auth().is_enabled() || self.identity.user(users.auth()).is_some_and(User::is_root)
+    }
+
+    fn may_dump(&self, database: u16) -> bool {
+        // The dump is of the keyspace that has the database now.
+        let (users, databases) = (self.store.rules.local_view(), self.store.databases(&self.databases.homes));
+        self.identity.has(users.auth(), &databases, databases.get(database), |rights| rights.has_all(false))
+    }
+
+    fn is_tenant(&self) -> bool {
+        self.identity.user(self.store.rules.local_view().auth()).is_some_and(User::is_tenant)
+    }
+
+    fn homes(&self) -> Homes {
+        self.databases.homes.clone()
+    }
+
+    fn first_database(&self) -> u16 {
+        self.databases.first()
+    }
+
+    async fn enter(&mut self, keyspace: &str) -> Result<(), CommandFailure> {
+        // This comes first, so that the response is the same whether or not the keyspace exists.
+        let (users, handle) = (self.store.rules.local_view(), &self.store.handle);
+        let by = self
+            .user()
+            .map(|name| By::User { name: name.to_owned(), auth_revision: users.auth().revision() });
+        let permitted =
+            users.permit_with(users.auth(), by.as_ref(), access::scope(handle, keyspace), &[Need::Admitted]);
+        permitted.map_err(|_| CommandFailure::KeyspaceNotPermitted)?;
+        if handle.find_keyspace(keyspace).await?.is_none_or(|found| found.data() != Data::Redis) {
+            return Err(RequestFailure::NoKeyspace.into());
+        }
+        self.move_to(&Homes::new([keyspace.to_owned()].into()));
+        Ok(())
+    }
+
+    async fn use_channels(&mut self, database: u16) -> Result<GroupId, CommandFailure> {
+        self.follow_catalog();
+        if self.databases.get(database).is_none() {
+            self.store.handle.sync_catalog().await?;
+            self.follow_catalog();
+        }
+        let id = self.databases.get(database).ok_or(RequestFailure::NoKeyspace)?.id();
+        if !self.has_rights(id, |rights| !rights.is_empty()) {
+            return Err(CommandFailure::ChannelNotPermitted);
+        }
+        self.check_quotas(self.databases.index(database), 1).await
+    }
+
+    fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
+        let is_denial = |text: &Bytes| text.starts_with(b"NOPERM") || text.starts_with(b"NOAUTH");
+        let kind = match name {
+            _ if matches!(reply, Some(Reply::Error(text)) if is_denial(text)) => AuditKind::Refusal,
+            "client|pause" | "client|unpause" | "config|set" | "monitor" => AuditKind::Change,
+            "client|kill" | "sync" => AuditKind::Keyspace,
+            _ => return,
+        };
+        self.store.handle.audit().record(kind, || {
+            let settings = arguments.iter().skip(2).step_by(2).filter(|_| name == "config|set");
+            let event = self.audit_event(
+                &name.replace('|', " "),
+                database,
+                settings.map(|name| audit_name(name)).collect(),
+            );
+            AuditEvent { outcome: audit::outcome_of(reply.unwrap_or(&Reply::OK)), ..event }
+        });
     }
 
     fn may_subscribe(&self, topic: &Topic) -> bool {
-        let view = self.store.rules.local_view();
-        self.by(view.auth()).is_ok_and(|by| by.is_none_or(|by| rights::may_subscribe(&view, &by, topic)))
+        self.has_rights(topic.keyspace, |rights| rights.may_subscribe(topic))
     }
 
-    fn may_publish(&self, channel: &Bytes) -> bool {
-        let view = self.store.rules.local_view();
-        self.by(view.auth()).is_ok_and(|by| by.is_none_or(|by| rights::may_publish(&view, &by, channel)))
+    fn may_publish(&self, message: &Message) -> bool {
+        self.has_rights(message.keyspace, |rights| rights.may_write(&message.channel))
     }
 
     fn leader_elsewhere(&self, (database, key): (u16, &Bytes), is_read: bool) -> Option<Address> {
         let is_current = self.databases.generation == self.store.handle.generation();
-        let newest = (!is_current).then(|| self.store.databases());
+        let newest = (!is_current).then(|| self.store.databases(&self.databases.homes));
         let keyspace = newest.as_ref().unwrap_or(&self.databases).get(database)?.route(key);
         let may_be_stale = keyspace.level() != Level::Linearizable || self.max_staleness.is_some();
         if is_read && may_be_stale {
@@ -358,11 +585,28 @@ impl Session for RedisSession {
         let claimed = Claim { user: name, address: self.address, attempts: &self.login_attempts };
         match self.store.passwords.matches(claimed, password.to_owned(), hash, PASSWORD_TIMEOUT).await {
             Ok(true) => {
-                self.login = login(auth, name);
+                let identity = Identity::of(auth, name);
+                let homes = identity.homes(auth);
+                // Idle connections of a tenant count, too.
+                if let Some(home) =
+                    self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
+                    && let Err(quota) = home.admit(&mut self.permits, 0)
+                {
+                    home.pace_refusal(1).await;
+                    return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
+                }
+                self.identity = identity;
+                self.move_to(&homes);
                 Ok(())
             }
             Ok(false) => {
-                tracing::info!(user = name, "login failed: wrong password");
+                // An unknown name may be a password in the wrong field.
+                let user = auth.user(name).map(|_| name.to_owned());
+                tracing::info!(user, "login failed: wrong password");
+                let (keyspace, outcome) = (None, "WRONGPASS".to_owned());
+                let event =
+                    || AuditEvent { user, keyspace, outcome, ..self.audit_event("auth", 0, Vec::new()) };
+                self.store.handle.audit().record(AuditKind::Refusal, event);
                 Err(AuthFailure::Wrong)
             }
             Err(_) => Err(AuthFailure::CommandFailure(RequestFailure::Overloaded.into())),
@@ -413,7 +657,7 @@ impl Session for RedisSession {
         }
         if let Request::Requeue { command, .. } = &request {
             // This needs no permission: the user may have lost it, and must not keep what was taken.
-            return self.execute_in(self.databases.index(command.database()), request).await;
+            return self.send(self.databases.index(command.database()), request).await;
         }
         while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
             tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
@@ -423,17 +667,17 @@ impl Session for RedisSession {
             Box::pin(self.update_catalog(&request)).await?;
         }
         let view = self.store.rules.local_view();
-        let rules = Rules { view: &view, by: self.by(view.auth())? };
+        let auth = view.auth();
         match request {
-            Request::Commands(commands) => self.execute_commands(&rules, commands).await,
+            Request::Commands(commands) => self.execute_commands(auth, commands).await,
             Request::Watch(keys) => {
-                rules.may_watch(keys.iter().map(|(_, key)| key))?;
+                self.may_watch(auth, keys.iter().map(|(database, key)| (*database, key)))?;
                 let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
                 self.execute_in(keyspace_index, Request::Watch(keys)).await
             }
             Request::Transaction { watched, commands } => {
-                rules.may_watch(watched.iter().map(|watched| &watched.key))?;
-                self.execute_transaction(&rules, watched, commands).await
+                self.may_watch(auth, watched.iter().map(|watched| (watched.database, &watched.key)))?;
+                self.execute_transaction(auth, watched, commands).await
             }
             Request::Requeue { .. } => unreachable!("it was executed above"),
         }
@@ -456,17 +700,32 @@ fn explain(
             RequestFailure::NotApplied | RequestFailure::NoLeader | RequestFailure::NoMajority,
             Some(max_staleness),
         ) => CommandFailure::TooStale { max_staleness },
+        (RequestFailure::NoKeyspace, _) => CommandFailure::KeyspaceReplaced,
         (RequestFailure::NotApplied, _) if may_be_ahead => CommandFailure::BehindSession,
         (RequestFailure::NotApplied, _) if has_no_leader() => RequestFailure::NoLeader.into(),
         (failure, _) => failure.into(),
     }
 }
 
-fn login(auth: &Auth, name: &str) -> Option<Login> {
-    auth.user(name).map(|user| Login { user: name.to_owned(), since: user.since })
+/// Converts between the versions of a keyspace and those that the connection keeps. So they match no version in another
+/// keyspace, and `EXEC` fails after a swap.
+fn bind(watched: &mut [Watched], keyspace: GroupId) {
+    watched.iter_mut().for_each(|watched| watched.epoch ^= u64::from(keyspace.0) << 32);
 }
 
-/// Whether a login is still valid.
-pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
-    !auth.is_enabled() || auth.user(&login.user).is_some_and(|user| user.since == login.since)
+/// Waits for the response to a blocking command, which ends when its keyspace is dropped or swapped.
+async fn until_replaced(
+    store: &Inner,
+    client: u64,
+    keyspace: &Keyspace,
+    mut response: impl Future<Output = Result<RoutedResponse, RequestFailure>> + Unpin,
+) -> Result<RoutedResponse, RequestFailure> {
+    tokio::select! {
+        biased;
+        response = &mut response => return response,
+        () = keyspace.retired() => store.waiting.unblock(client),
+    };
+    // The shards of a purged keyspace do not respond.
+    let response = tokio::time::timeout(store.handle.timing().request_timeout(), response).await;
+    response.unwrap_or(Err(RequestFailure::NoKeyspace))
 }

@@ -182,13 +182,14 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
         (response.session().to_owned(), response.body)
     };
     // What was seen of a keyspace for etcd clients stays in the token wherever it goes.
-    let has_default = |token: &str| {
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(token).unwrap();
-        bytes.windows(7).any(|name| name == b"default")
-    };
     let written = fixture.kv().await.put(with(put("a", "1"), "quorate-session", "")).await.unwrap();
     let token = written.metadata().get("quorate-session").unwrap().to_str().unwrap().to_owned();
-    assert!(has_default(&token));
+    let first = BASE64_URL_SAFE_NO_PAD.decode(&token).unwrap();
+    // The only entry is between the cluster with the count, and the checksum.
+    let entry = &first[first.iter().position(|byte| *byte < 0x80).unwrap() + 2..first.len() - 4];
+    let has_default = |token: &str| {
+        BASE64_URL_SAFE_NO_PAD.decode(token).unwrap().windows(entry.len()).any(|other| other == entry)
+    };
     let (token, _) = http("PUT /v1/keyspaces/my-carts/keys/a", &token).await;
     assert!(has_default(&token));
     let redis = RedisStore::new(fixture.node.handle(), 4);

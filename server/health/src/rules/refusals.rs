@@ -33,6 +33,8 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
     let is_expected = had_restart(cluster) || had_election && requests == 1;
     let severity = match is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
         true => Severity::Note,
+        // The cluster does what the keyspace declares.
+        false if all.iter().all(|(_, refusals)| refusals.cause == RefusalCause::Quota) => Severity::Warning,
         false => critical_if(all.iter().any(|(_, refusals)| refusals.seconds > 1)),
     };
     let (count, name, cause) = (counted(requests, "request"), keyspace.name, main.cause.text());
@@ -41,11 +43,14 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
     let first = nodes.first()?;
     let finding = Finding::new(Kind::RequestsFail, severity, problem)
         .keyspace(name)
-        .impact(format!("Some requests fail on {}.", list(&nodes)))
-        .fix(
+        .impact(format!("Some requests fail on {}.", list(&nodes)));
+    let finding = match main.cause {
+        RefusalCause::Quota => finding.fix(format!("quorate keyspace show {name}"), "shows its quotas"),
+        _ => finding.fix(
             "journalctl -u quorate --since=-5min",
             format!("on {first}: shows elections, and why requests were slow"),
-        );
+        ),
+    };
     Some(if nodes.len() == 1 { finding.node(first) } else { finding })
 }
 

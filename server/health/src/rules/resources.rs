@@ -135,10 +135,11 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         return None;
     };
     let database = keyspace.declaration.select.unwrap_or(0);
-    let advice =
-        format!("on each node in turn, after you have changed maxmemory or eviction of {}", keyspace.name);
     let finding = finding.fix(format!("redis-cli -n {database} --bigkeys"), "shows which keys to delete");
-    Some(finding.fix("systemctl restart quorate", advice))
+    let setting = if keyspace.declaration.maxmemory.is_some() { "maxmemory" } else { "quota-bytes" };
+    Some(
+        finding.fix(format!("quorate keyspace alter {} --{setting} SIZE", keyspace.name), "raises the limit"),
+    )
 }
 
 fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
@@ -161,8 +162,12 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
         Finding::new(Kind::QuotaAlmostUsed, Severity::Warning, problem)
             .impact("At the quota, writes that add data will be refused.")
     };
-    let advice = "on each node in turn, after you have raised --quota-backend-bytes. Or delete keys";
-    Some(finding.fix("systemctl restart quorate", advice))
+    Some(
+        finding.fix(
+            format!("quorate keyspace alter {name} --quota-bytes SIZE"),
+            "raises the quota. Or delete keys",
+        ),
+    )
 }
 
 fn connections(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {

@@ -18,7 +18,9 @@ fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
             let (keyspace, seconds) = (any(world.statuses[at].keyspaces.len()), 4 + any(7) as u64);
             world.refuse(node, keyspace, cause, (seconds + any(3) as u64, seconds));
             let severity = world.health().severity;
-            assert_eq!(severity, Some(Severity::Critical), "{cause:?} on n{node}, with {case:?}");
+            // A client that exceeds its own quota must not be able to page the operators.
+            let least = if cause == RefusalCause::Quota { Severity::Warning } else { Severity::Critical };
+            assert!(severity >= Some(least), "{cause:?} on n{node}, with {case:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `CLIENT`: lists connections, and closes or unblocks them.
+//! `CLIENT`: lists connections, and closes or unblocks them. Only an administrator sees those of other users.
 
 use super::{is, syntax_error};
 use crate::connected::Connected;
@@ -53,7 +53,7 @@ pub(crate) fn list(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
         }
         _ => return syntax_error(),
     };
-    text(chosen.iter().map(line).collect())
+    text(chosen.iter().filter(|other| state.may_see(other)).map(line).collect())
 }
 
 fn text(text: String) -> Reply {
@@ -182,7 +182,9 @@ pub(crate) fn kill(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
         Err(refusal) => return refusal,
     };
     let mut count = 0;
-    for connected in state.port.clients.all().into_iter().filter(|connected| wanted.is_met_by(connected)) {
+    let mut chosen = state.port.clients.all();
+    chosen.retain(|other| state.may_see(other) && wanted.is_met_by(other));
+    for connected in chosen {
         if connected.id != state.connected().id {
             connected.close();
         } else if wanted.spares_itself {

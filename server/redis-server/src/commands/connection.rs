@@ -42,5 +42,6 @@ pub(crate) fn database(state: &ConnectionState, arguments: &[Bytes]) -> Result<u
     let number = quorate_resp::parse_integer(&arguments[1])
         .ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
     let number = u16::try_from(number).ok().filter(|number| *number < state.databases);
+    let number = number.map(|number| if number == 0 { state.first_database } else { number });
     number.ok_or_else(|| Reply::error("ERR DB index is out of range"))
 }

@@ -1,8 +1,10 @@
 //! `INFO`: sections with Redis' field names.
 //!
-//! Exporters and `redis-cli --stat` read them. All values are real; fields that do not apply are left out.
+//! Exporters and `redis-cli --stat` read them. All values are real; fields that do not apply are left out. A tenant
+//! gets the figures of its own keyspace and of its open connections, and none about the load of the node.
 
 use super::server::{COMPATIBILITY_VERSION, last_save};
+use crate::clients::Counts;
 use crate::info::{Address, Info, Node, Synced};
 use crate::state::ConnectionState;
 use bytes::Bytes;
@@ -62,6 +64,9 @@ pub(crate) fn info(state: &ConnectionState, info: &Info, arguments: &[Bytes]) ->
     let (has_default, has_all) = (wanted.is_empty() || is_any(&["default"]), is_any(&["all", "everything"]));
     let mut text = String::new();
     for (name, write_section) in SECTIONS {
+        if state.is_tenant && ["CPU", "Commandstats", "Errorstats"].contains(&name) {
+            continue;
+        }
         let is_included = has_all || (has_default && name != "Commandstats");
         if is_included || wanted.iter().any(|wanted| is(wanted, name)) {
             if !text.is_empty() {
@@ -92,8 +97,17 @@ fn server(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("config_file", "");
 }
 
+fn counts(state: &ConnectionState) -> Counts {
+    let clients = &state.port.clients;
+    if state.is_tenant {
+        Counts::of(clients.all().iter().filter(|other| state.may_see(other)))
+    } else {
+        clients.counts()
+    }
+}
+
 fn clients(state: &ConnectionState, _: &Info, lines: &mut Lines) {
-    let counts = state.port.clients.counts();
+    let counts = counts(state);
     lines.put("connected_clients", counts.open);
     lines.put("maxclients", state.port.changeable.clients_max.load(Ordering::Relaxed));
     lines.put("blocked_clients", counts.waiting);
@@ -102,7 +116,9 @@ fn clients(state: &ConnectionState, _: &Info, lines: &mut Lines) {
 
 /// The memory of the process, and of the data alone. The limit of the process is Redis' `maxmemory`.
 fn memory(state: &ConnectionState, info: &Info, lines: &mut Lines) {
-    if let Ok(memory) = Process::current().memory() {
+    if state.is_tenant {
+        lines.put_size("used_memory", info.data_memory_bytes);
+    } else if let Ok(memory) = Process::current().memory() {
         lines.put_size("used_memory", memory.resident_bytes);
         lines.put_size("used_memory_rss", memory.resident_bytes);
         lines.put_size("used_memory_peak", memory.resident_peak_bytes.unwrap_or(memory.resident_bytes));
@@ -127,14 +143,16 @@ fn persistence(state: &ConnectionState, info: &Info, lines: &mut Lines) {
 }
 
 fn stats(state: &ConnectionState, info: &Info, lines: &mut Lines) {
-    let counts = state.port.clients.counts();
+    let counts = counts(state);
     lines.put("total_connections_received", counts.accepted);
     lines.put("total_commands_processed", counts.traffic.commands);
     lines.put("instantaneous_ops_per_sec", counts.commands_per_second);
     lines.put("total_net_input_bytes", counts.traffic.received_len_bytes);
     lines.put("total_net_output_bytes", counts.traffic.sent_len_bytes);
     lines.put("rejected_connections", counts.refused);
-    lines.put("total_error_replies", state.port.statistics.error_count());
+    if !state.is_tenant {
+        lines.put("total_error_replies", state.port.statistics.error_count());
+    }
     lines.put("evicted_keys", info.evicted);
     lines.put("keyspace_hits", info.lookups.hits);
     lines.put("keyspace_misses", info.lookups.misses);

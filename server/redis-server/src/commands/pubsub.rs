@@ -2,7 +2,7 @@
 
 use crate::visible_topics::VisibleTopics;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Kind, Topic};
+use quorate_redis_data::pubsub::Kind;
 use quorate_resp::{GlobMatcher, Reply};
 
 fn names(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
@@ -24,7 +24,7 @@ fn names(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
 
 fn counts(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
     let count = |name: &Bytes| {
-        let count = topics.subscribers(&Topic { kind, name: name.clone() });
+        let count = topics.subscribers(kind, name);
         [Reply::Bulk(name.clone()), Reply::count(count)]
     };
     Reply::Array(arguments[2..].iter().flat_map(count).collect())

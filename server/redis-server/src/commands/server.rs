@@ -61,6 +61,9 @@ pub(crate) fn none(_: &mut ConnectionState, _: &[Bytes]) -> Reply {
 
 /// `LATENCY HISTOGRAM`.
 pub(crate) fn latencies(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
+    if state.is_tenant {
+        return Reply::Map(Vec::new());
+    }
     state.port.statistics.histograms(&arguments[2..])
 }
 

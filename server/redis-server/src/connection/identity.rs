@@ -1,4 +1,4 @@
-//! Authentication and protocol version: `AUTH`, `HELLO`, `RESET`.
+//! Authentication and protocol version: `AUTH`, `HELLO`, `KEYSPACE`, `RESET`.
 
 use super::{Connection, buffer_limits, limits};
 use crate::commands::server::COMPATIBILITY_VERSION;
@@ -69,6 +69,37 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.wire.input.set_limits(limits(&self.state, &self.session));
         self.wire.buffer_limits = buffer_limits(&self.session);
         self.note_user();
+        // They were checked for the previous user.
+        self.subscriptions.iter_mut().for_each(|subscriptions| subscriptions.rules = u64::MAX);
+        self.follow_homes();
+    }
+
+    /// Uses the keyspace of the session, if that has changed.
+    fn follow_homes(&mut self) {
+        let homes = self.session.homes();
+        if self.state.connected().seen().homes != homes {
+            self.store = self.store.within(&homes);
+            self.state.connected().seen().homes = homes;
+            // Some clients select a database before they log in.
+            let is_first = self.state.database == self.state.first_database;
+            self.state.first_database = self.session.first_database();
+            self.state.select(if is_first { self.state.first_database } else { self.state.database });
+        }
+    }
+
+    /// `KEYSPACE name`.
+    pub(super) async fn enter(&mut self, name: &Bytes) -> Reply {
+        if self.transaction.is_some() || self.subscriptions.is_some() {
+            return Reply::error(
+                "ERR KEYSPACE is not allowed in a transaction, or with subscriptions or tracking",
+            );
+        }
+        if let Err(failure) = self.session.enter(&String::from_utf8_lossy(name)).await {
+            return failure.reply();
+        }
+        self.follow_homes();
+        self.state.select(self.state.first_database);
+        Reply::OK
     }
 
     fn note_user(&self) {
@@ -149,6 +180,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.reset();
         self.session = self.store.session(&self.client);
         self.begin_session();
+        self.state.select(self.state.first_database);
         Reply::Status(Bytes::from_static(b"RESET"))
     }
 }

@@ -165,6 +165,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         };
         // The user can change only between two batches, and the store checks again.
         if self.batch.is_empty() && self.session.user().is_none() {
+            self.session.audit(spec.name, database, &[], Some(&unauthenticated()));
             return self.refuse(&unauthenticated()).await;
         }
         if let Some(refusal) = self.only_for_others(spec.name) {
@@ -222,6 +223,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
         };
         if self.session.user().is_none() && !command.is_allowed_before_auth() {
+            self.session.audit(command.name, self.state.database, &[], Some(&unauthenticated()));
             return self.refuse_own(&request[0], &unauthenticated()).await;
         }
         if let Some(refusal) = self.only_for_others(command.name) {
@@ -280,6 +282,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Box::pin(async move {
             let started_at = Instant::now();
             let reply = self.run_now(command, arguments).await;
+            self.session.audit(command.name, self.state.database, arguments, reply.as_ref());
             let has_failed = reply.as_ref().is_some_and(Reply::is_error);
             self.state.port.statistics.served(table::position(command), started_at.elapsed(), has_failed);
             reply
@@ -287,7 +290,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     }
 
     async fn run_now(&mut self, command: &'static ServerCommand, arguments: &[Bytes]) -> Option<Reply> {
-        if command.is_administration() && !self.session.may_administer() {
+        (self.state.is_administrator, self.state.is_tenant) =
+            (self.session.may_administer(), self.session.is_tenant());
+        let is_refused = match command.run {
+            Run::Step(Step::Sync) => !self.session.may_dump(self.state.database),
+            _ => command.is_administration() && !self.state.is_administrator,
+        };
+        if is_refused {
             return Some(CommandFailure::CommandNotPermitted { command: command.name }.reply());
         }
         if command.is_for_clusters() && !self.state.port.config.redirects {
@@ -299,13 +308,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 let info = self.store.info(self.state.database).await;
                 respond(&self.state, &info, arguments)
             }
-            Run::Subscribed(respond) => self.store.broker(|broker| {
-                let may_see = &|topic: &_| self.session.may_subscribe(topic);
-                respond(
-                    &VisibleTopics { broker, may_see, is_local: self.state.is_cluster_client() },
-                    arguments,
-                )
-            }),
+            Run::Subscribed(respond) => match self.session.use_channels(self.state.database).await {
+                Ok(keyspace) => self.store.broker(|broker| {
+                    let (may_see, is_local) =
+                        (&|topic: &_| self.session.may_subscribe(topic), self.state.is_cluster_client());
+                    respond(&VisibleTopics { broker, keyspace, may_see, is_local }, arguments)
+                }),
+                Err(failure) => failure.reply(),
+            },
             Run::Listed(respond) => respond(table::commands(), arguments),
             Run::Container => unreachable!("a container alone has too few arguments"),
             Run::Step(step) => return self.step(step, arguments).await,
@@ -314,7 +324,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 self.unsubscribe(command.name, kind, &arguments[1..]);
                 return None;
             }
-            Run::Publish(kind) => self.publish(kind, arguments),
+            Run::Publish(kind) => self.publish(kind, arguments).await,
         })
     }
 
@@ -322,6 +332,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Some(match step {
             Step::Auth => self.auth(arguments).await,
             Step::Hello => self.hello(arguments).await,
+            Step::Keyspace => self.enter(&arguments[1]).await,
             Step::Reset => self.reset(),
             Step::Multi => self.multi(),
             Step::Exec => return self.exec().await,

@@ -10,8 +10,9 @@ use crate::state::ReplyMode;
 use crate::store::{Session, Store};
 use crate::wire::Wire;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Broker, Kind, Message, Subscriber, Topic};
+use quorate_redis_data::pubsub::{Kind, Message, Subscriber, Topic};
 use quorate_resp::{Protocol, Reply};
+use quorate_types::GroupId;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The maximum number of subscriptions of a connection.
 const TOPICS_MAX: usize = 1 << 20;
-/// The maximum number of different patterns of all clients. Each message is compared with all of them.
+/// The maximum number of different patterns in a keyspace. Each of its messages is compared with all of them.
 const PATTERNS_MAX: usize = 1 << 14;
 /// Messages that are sent together, while the others wait in the mailbox.
 const TOGETHER_LEN_BYTES: usize = 256 << 10;
@@ -28,6 +29,7 @@ const TOGETHER_LEN_BYTES: usize = 256 << 10;
 pub(super) struct Subscriptions<S: Store> {
     store: S,
     pub(super) mailbox: Arc<Mailbox>,
+    /// All belong to the keyspace that the connection used when it subscribed to the first one.
     topics: BTreeSet<Topic>,
     /// The revision of the permissions that allowed all topics.
     pub(super) rules: u64,
@@ -47,8 +49,8 @@ fn memory_bytes(topic: &Topic) -> usize {
 }
 
 /// The topic that needs the same permission as the names of all keys with this prefix.
-pub(super) fn keys_with(prefix: &[u8]) -> Topic {
-    Topic { kind: Kind::Pattern, name: [b"__keyspace@0__:", prefix, b"*"].concat().into() }
+pub(super) fn keys_with(keyspace: GroupId, prefix: &[u8]) -> Topic {
+    Topic { keyspace, kind: Kind::Pattern, name: [b"__keyspace@0__:", prefix, b"*"].concat().into() }
 }
 
 /// Returns when the client closes the connection, and sends published messages until then.
@@ -106,8 +108,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let rules = self.store.rules_revision();
         if subscriptions.rules != rules {
             let may_monitor = !self.state.is_monitor || self.session.may_administer();
-            let prefixes = self.state.tracking.as_ref().map_or(&[][..], |tracking| &tracking.prefixes);
-            let may_track = prefixes.iter().all(|prefix| self.session.may_subscribe(&keys_with(prefix)));
+            let may_track = self.state.tracking.iter().all(|tracking| {
+                tracking
+                    .prefixes
+                    .iter()
+                    .all(|prefix| self.session.may_subscribe(&keys_with(tracking.keyspace, prefix)))
+            });
             if !may_monitor
                 || !may_track
                 || !subscriptions.topics.iter().all(|topic| self.session.may_subscribe(topic))
@@ -139,6 +145,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         })
     }
 
+    fn subscribed_keyspace(&self) -> Option<GroupId> {
+        Some(self.subscriptions.as_ref()?.topics.first()?.keyspace)
+    }
+
     pub(super) async fn subscribe(
         &mut self,
         name: &'static str,
@@ -148,22 +158,32 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.is_in_exec && kind == Kind::ShardChannel {
             return Some(Reply::error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"));
         }
+        let selected = match self.session.use_channels(self.state.database).await {
+            Ok(selected) => selected,
+            Err(failure) => return Some(failure.reply()),
+        };
+        let keyspace = self.subscribed_keyspace().unwrap_or(selected);
         // The names are kept for long, so they must not keep the read buffer.
-        let topic = |name: &Bytes| Topic { kind, name: Bytes::copy_from_slice(name) };
+        let topic = |name: &Bytes| Topic { keyspace, kind, name: Bytes::copy_from_slice(name) };
         let topics: Vec<Topic> = names.iter().map(topic).collect();
         let rules = self.store.rules_revision();
         if !topics.iter().all(|topic| self.session.may_subscribe(topic)) {
             return Some(CommandFailure::ChannelNotPermitted.reply());
         }
-        if kind == Kind::Pattern && self.store.broker(Broker::patterns) + topics.len() > PATTERNS_MAX {
+        if kind == Kind::Pattern
+            && self.store.broker(|broker| broker.patterns(keyspace)) + topics.len() > PATTERNS_MAX
+        {
             return Some(Reply::error(
-                "ERR too many patterns: all clients together can subscribe to 16384. Use SUBSCRIBE for single channels",
+                "ERR too many patterns: the clients of a keyspace can subscribe to 16384. Use SUBSCRIBE for single channels",
             ));
         }
         if self.wire.topics_len_bytes + topics.iter().map(memory_bytes).sum::<usize>()
             > self.state.port.held_len_max_bytes() / 2
         {
             return Some(Reply::error("ERR too many subscriptions"));
+        }
+        if keyspace == selected {
+            self.state.listen_to(self.state.database, keyspace);
         }
         let subscriptions = self.open_subscriptions(rules);
         if subscriptions.topics.len() + topics.len() > TOPICS_MAX {
@@ -198,7 +218,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let topics: Vec<Topic> = if names.is_empty() {
             known.filter(|topic| topic.kind == kind).cloned().collect()
         } else {
-            names.iter().map(|name| Topic { kind, name: name.clone() }).collect()
+            let keyspace = self.subscribed_keyspace().unwrap_or_default();
+            names.iter().map(|name| Topic { keyspace, kind, name: name.clone() }).collect()
         };
         if let Some(subscriptions) = &self.subscriptions {
             self.store.unsubscribe(subscriptions.mailbox.id(), &topics);
@@ -223,13 +244,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.connected().seen().subscribed = self.state.subscribed;
         if !self.state.is_subscriber() && !self.state.is_monitor && !self.state.is_caching() {
             self.subscriptions = None;
+            self.state.connected().seen().listens_to.clear();
             self.wire.topics_len_bytes = 0;
         }
     }
 
-    pub(super) fn publish(&mut self, kind: Kind, arguments: &[Bytes]) -> Reply {
-        let message = Message { kind, channel: arguments[1].clone(), payload: arguments[2].clone() };
-        if !self.session.may_publish(&message.channel) {
+    pub(super) async fn publish(&mut self, kind: Kind, arguments: &[Bytes]) -> Reply {
+        let message = match self.session.use_channels(self.state.database).await {
+            Ok(keyspace) => {
+                Message { keyspace, kind, channel: arguments[1].clone(), payload: arguments[2].clone() }
+            }
+            Err(failure) => return failure.reply(),
+        };
+        if !self.session.may_publish(&message) {
             return CommandFailure::ChannelNotPermitted.reply();
         }
         if message.channel == "+switch-master" {

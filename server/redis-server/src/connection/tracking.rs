@@ -81,6 +81,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !is(&arguments[2], "ON") {
             return Err(syntax_error());
         }
+        let selected = self.session.use_channels(self.state.database).await;
+        options.keyspace = selected.map_err(|failure| failure.reply())?;
         if let Some(before) = &self.state.tracking {
             if (before.mode == TrackingMode::Broadcast) != (options.mode == TrackingMode::Broadcast) {
                 return Err(Reply::error(
@@ -92,19 +94,25 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         options.prefixes.sort();
         options.prefixes.dedup();
-        self.check_prefixes(&options.prefixes)?;
+        self.check_prefixes(&options)?;
         options.redirect.map_or(Ok(()), |id| self.check_redirect(id))?;
         self.store.begin_tracking().await;
         let mailbox = self.open_subscriptions(rules).mailbox.clone();
         mailbox.set_redirect(options.redirect);
         let client: Weak<dyn CachingClient> = Arc::<crate::mailbox::Mailbox>::downgrade(&mailbox);
-        self.store.broker(|broker| broker.tracked_keys().add(mailbox.id(), client, &options.prefixes));
+        self.store.broker(|broker| {
+            broker.tracked_keys().add(mailbox.id(), client, options.keyspace, &options.prefixes);
+        });
+        self.state.listen_to(self.state.database, options.keyspace);
         self.state.tracking = Some(Box::new(options));
         self.state.connected().seen().is_caching = true;
         Ok(Reply::OK)
     }
 
-    fn check_prefixes(&self, prefixes: &[Bytes]) -> Result<(), Reply> {
+    fn check_prefixes(
+        &self,
+        TrackingOptions { keyspace, prefixes, .. }: &TrackingOptions,
+    ) -> Result<(), Reply> {
         if prefixes.len() > PREFIXES_MAX || prefixes.iter().any(|prefix| prefix.len() > PREFIX_LEN_MAX_BYTES)
         {
             return Err(Reply::error("ERR a client can track 256 prefixes, each of up to 256 bytes"));
@@ -112,7 +120,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !prefixes.is_empty() && !self.store.reports_changes(self.state.database) {
             return Err(Reply::error("ERR BCAST needs a linearizable or sequential keyspace"));
         }
-        let is_permitted = prefixes.iter().all(|prefix| self.session.may_subscribe(&keys_with(prefix)));
+        let is_permitted =
+            prefixes.iter().all(|prefix| self.session.may_subscribe(&keys_with(*keyspace, prefix)));
         if is_permitted { Ok(()) } else { Err(CommandFailure::KeyNotPermitted.reply()) }
     }
 
@@ -147,12 +156,22 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         let reads = |command: &&Command| command.spec().only_reads() || command.spec().group == Group::Script;
         for command in commands.iter().filter(reads).filter(|command| is_permitted(command)) {
-            // The scores of a leaderboard are in other keys.
-            if !self.store.reports_changes(command.database()) || command.spec().group == Group::Leaderboard {
+            let (database, is_broadcast) = (command.database(), tracking.mode == TrackingMode::Broadcast);
+            let is_reported = |keyspace: &_| {
+                // The scores of a leaderboard are in other keys.
+                self.store.reports_changes(database)
+                    && command.spec().group != Group::Leaderboard
+                    && (!is_broadcast || *keyspace == tracking.keyspace)
+            };
+            match self.store.keyspace_id(database).filter(is_reported) {
                 // The message follows the reply, so the client keeps nothing.
-                command.keys().for_each(|key| mailbox.invalidate(Some(key)));
-            } else if tracking.mode != TrackingMode::Broadcast {
-                self.store.broker(|broker| broker.tracked_keys().read(mailbox.id(), command.keys()));
+                None => command.keys().for_each(|key| mailbox.invalidate(Some(key))),
+                Some(_) if is_broadcast => {}
+                Some(keyspace) => {
+                    self.state.listen_to(database, keyspace);
+                    self.store
+                        .broker(|broker| broker.tracked_keys().read(mailbox.id(), keyspace, command.keys()));
+                }
             }
         }
         if self.store.rules_revision() != rules {
@@ -163,5 +182,5 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
 /// Permissions have changed, so clients must read their keys again.
 pub(crate) fn forget_tracked_keys(store: &impl Store) {
-    store.broker(|broker| broker.tracked_keys().changed(None));
+    store.broker(|broker| broker.tracked_keys().invalidate_all());
 }

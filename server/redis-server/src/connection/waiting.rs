@@ -198,6 +198,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Reply::error("ERR value is not an integer or out of range");
         };
         let connected = u64::try_from(id).ok().and_then(|id| self.state.port.clients.get(id));
+        let connected = connected.filter(|other| self.state.may_see(other));
         let Some(connected) = connected.filter(|connected| connected.unblock(fails_on_unblock)) else {
             return Reply::Integer(0);
         };

@@ -123,7 +123,7 @@ impl Inner {
     }
 
     fn serve(&mut self, effects: &[Effect]) {
-        self.broker.2.changed(self.dataset.changed_keys(effects).as_deref());
+        self.broker.2.changed(Default::default(), self.dataset.changed_keys(effects).as_deref());
         for message in self.dataset.take_published() {
             self.broker.0.read().unwrap_or_else(PoisonError::into_inner).deliver(&message);
         }
@@ -264,7 +264,7 @@ impl Session for InMemorySession {
         true
     }
 
-    fn may_publish(&self, _channel: &Bytes) -> bool {
+    fn may_publish(&self, _message: &Message) -> bool {
         true
     }
 

@@ -18,7 +18,8 @@ const INFO_ITEMS: usize = 9;
 const DIFFERS: [&[u8]; 5] = [b"memory", b"object", b"xgroup", b"xinfo", b"replconf"];
 
 /// The prefixes of commands that Redis does not have.
-const OWN: [&[u8]; 7] = [b"cache.", b"cl.", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
+const OWN: [&[u8]; 8] =
+    [b"cache.", b"cl.", b"keyspace", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
 
 /// The reply without descriptions, and with unordered elements sorted.
 fn plain(reply: Reply) -> Reply {

@@ -62,6 +62,7 @@ fn writes(command: &Command) -> bool {
         Command::Put(_)
             | Command::Delete(_)
             | Command::Txn(_)
+            | Command::Copy(_)
             | Command::Compact { .. }
             | Command::LeaseGrant { .. }
             | Command::LeaseRevoke { .. }

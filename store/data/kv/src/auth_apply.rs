@@ -2,7 +2,7 @@
 //!
 //! Each change first does all checks that can reject it. The messages and the order of the checks match etcd.
 
-use crate::auth::{Auth, AuthCommand, By, Permission, ROOT, Role, User};
+use crate::auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
 use crate::auth_rows as rows;
 use crate::envelope::Envelope;
 use crate::lease;
@@ -21,10 +21,18 @@ pub struct ImportedAuth {
     pub enabled: bool,
     /// The revision of the access rules.
     pub revision: u64,
-    /// Name, password hash if there is one, and roles.
-    pub users: Vec<(String, Option<Bytes>, Vec<String>)>,
+    pub users: Vec<ImportedUser>,
     /// Name and permissions.
     pub roles: Vec<(String, Vec<Permission>)>,
+}
+
+/// A [`User`] with its name.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ImportedUser {
+    pub name: String,
+    pub password_hash: Option<Bytes>,
+    pub roles: BTreeSet<String>,
+    pub homes: BTreeSet<String>,
 }
 
 /// Checks the permissions for a command and returns the name of the user. The name is empty for a node, and for
@@ -41,9 +49,12 @@ pub(crate) fn authorize<'a>(
     };
     if auth.is_enabled() {
         let rows = rows.read();
-        auth.decide::<ReadError>(envelope.by.as_ref(), &needs(&envelope.command), &|id, check| {
-            Ok(lease::all_keys(&rows, id, check)?)
-        })?;
+        auth.decide::<ReadError>(
+            envelope.by.as_ref(),
+            Scope::DEFAULT,
+            &needs(&envelope.command),
+            &|id, check| Ok(lease::all_keys(&rows, id, check)?),
+        )?;
     }
     Ok(user)
 }
@@ -71,7 +82,10 @@ impl AuthChange<'_> {
             AuthCommand::RoleGrantPermission { role, permission } => {
                 self.role_grant_permission(role, permission)?;
             }
-            AuthCommand::RoleRevokePermission { role, range } => self.role_revoke_permission(role, range)?,
+            AuthCommand::RoleRevokePermission { role, keyspace, range } => {
+                self.role_revoke_permission(role, (keyspace, range))?;
+            }
+            AuthCommand::UserSetHomes { name, homes } => self.user_set_homes(name, homes)?,
         }
         Ok(Outcome::Done)
     }
@@ -102,7 +116,12 @@ impl AuthChange<'_> {
             return Err(Refusal::UserExists);
         }
         let since = self.move_auth_revision();
-        let user = User { password_hash: password_hash.cloned(), since, roles: BTreeSet::new() };
+        let user = User {
+            password_hash: password_hash.cloned(),
+            since,
+            roles: BTreeSet::new(),
+            homes: BTreeSet::new(),
+        };
         self.set_user(name, Some(user));
         Ok(())
     }
@@ -122,6 +141,15 @@ impl AuthChange<'_> {
         let password_hash = user.password_hash.as_ref().map(|_| password_hash.clone());
         let since = self.move_auth_revision();
         self.set_user(name, Some(User { password_hash, since, ..user }));
+        Ok(())
+    }
+
+    fn user_set_homes(&mut self, name: &str, homes: &BTreeSet<String>) -> Result<(), Refusal> {
+        let user = self.auth.user(name).ok_or(Refusal::UserNotFound)?.clone();
+        if user.homes != *homes {
+            let since = self.move_auth_revision();
+            self.set_user(name, Some(User { homes: homes.clone(), since, ..user }));
+        }
         Ok(())
     }
 
@@ -182,10 +210,13 @@ impl AuthChange<'_> {
 
     fn role_grant_permission(&mut self, name: &str, permission: &Permission) -> Result<(), Refusal> {
         let mut role = self.auth.role(name).ok_or(Refusal::RoleNotFound)?.clone();
-        if permission.range.key.is_empty() || permission.range.is_empty() {
+        let can_be_owned = !["", Scope::DEFAULT.keyspace].contains(&&*permission.keyspace)
+            && permission.range == KeyRange::all();
+        let is_valid = permission.access != Access::Owner || can_be_owned;
+        if !is_valid || permission.range.key.is_empty() || permission.range.is_empty() {
             return Err(Refusal::InvalidAuthManagement);
         }
-        let at = role.permissions.binary_search_by(|known| known.range.cmp(&permission.range));
+        let at = role.permissions.binary_search_by(|known| known.id().cmp(&permission.id()));
         match at {
             Ok(at) => role.permissions[at] = permission.clone(),
             Err(at) => role.permissions.insert(at, permission.clone()),
@@ -195,9 +226,9 @@ impl AuthChange<'_> {
         Ok(())
     }
 
-    fn role_revoke_permission(&mut self, name: &str, range: &KeyRange) -> Result<(), Refusal> {
+    fn role_revoke_permission(&mut self, name: &str, id: (&str, &KeyRange)) -> Result<(), Refusal> {
         let mut role = self.auth.role(name).ok_or(Refusal::RoleNotFound)?.clone();
-        let at = role.permissions.iter().position(|known| known.range == *range);
+        let at = role.permissions.iter().position(|known| known.id() == id);
         role.permissions.remove(at.ok_or(Refusal::PermissionNotGranted)?);
         self.move_auth_revision();
         self.set_role(name, Some(role));
@@ -210,9 +241,7 @@ impl AuthChange<'_> {
         if !enabled && users.is_empty() && roles.is_empty() {
             return Some(());
         }
-        let is_root = |(name, _, roles): &(String, Option<Bytes>, Vec<String>)| {
-            name == ROOT && roles.iter().any(|role| role == ROOT)
-        };
+        let is_root = |user: &ImportedUser| user.name == ROOT && user.roles.contains(ROOT);
         if enabled && !users.iter().any(is_root) {
             return None;
         }
@@ -222,15 +251,15 @@ impl AuthChange<'_> {
             if name.is_empty() || self.auth.role(&name).is_some() {
                 return None;
             }
-            permissions.sort_by(|a, b| a.range.cmp(&b.range));
-            permissions.dedup_by(|a, b| a.range == b.range);
+            permissions.sort_by(|a, b| a.id().cmp(&b.id()));
+            permissions.dedup_by(|a, b| a.id() == b.id());
             self.set_role(&name, Some(Role { permissions }));
         }
-        for (name, password_hash, roles) in users {
+        for ImportedUser { name, password_hash, roles, homes } in users {
             if name.is_empty() || self.auth.user(&name).is_some() {
                 return None;
             }
-            let user = User { password_hash, since: revision, roles: roles.into_iter().collect() };
+            let user = User { password_hash, since: revision, roles, homes };
             self.set_user(&name, Some(user));
         }
         Some(())

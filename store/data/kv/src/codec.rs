@@ -3,8 +3,9 @@
 
 use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 use crate::auth::{Access, AuthCommand, Permission, Role, User};
+
 use crate::request::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation,
+    Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue, Operation,
     OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, SortOrder, SortTarget, TxnRequest,
     TxnResponse,
 };
@@ -25,6 +26,7 @@ layout! {
         7 = LeaseRenew { ids },
         8 = LeaseExpire { leases, term },
         9 = Tick,
+        11 = Copy(copied),
         40 = SessionOpen,
         41 = SessionClose { id },
         45 = Auth(change),
@@ -37,6 +39,7 @@ layout! {
         3 = Txn(request),
         10 = Range(request),
     }
+    struct Copied { revision, leases, pairs, deleted }
     struct DeleteRequest { range, prev_kv }
     struct KeyRange { key, end }
 
@@ -93,15 +96,17 @@ layout! {
         8 = RoleAdd { name },
         9 = RoleDelete { name },
         10 = RoleGrantPermission { role, permission },
-        11 = RoleRevokePermission { role, range },
+        11 = RoleRevokePermission { role, range, keyspace },
+        12 = UserSetHomes { name, homes },
     }
-    struct User { since, password_hash, roles }
+    struct User { since, password_hash, roles, homes }
     struct Role { permissions }
-    struct Permission { access, range }
+    struct Permission { access, range, keyspace }
     enum Access: "access" {
         0 = Read,
         1 = Write,
         2 = ReadWrite,
+        3 = Owner,
     }
 
     enum Outcome: "outcome" {

@@ -24,7 +24,7 @@ fn guarded() -> Kv {
     let name = |name: &str| name.to_owned();
     let root = |role: &str, user: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
     let add = |user: &str| AuthCommand::UserAdd { name: name(user), password_hash: None };
-    let permission = Permission { access: Access::Write, range: KeyRange::one("a") };
+    let permission = Permission { keyspace: String::new(), access: Access::Write, range: KeyRange::one("a") };
     for change in [
         add("root"),
         root("root", "root"),

@@ -10,6 +10,12 @@ use std::ops::Bound;
 pub(crate) const REVISION_MAX: Revision = Revision(i64::MAX);
 
 impl KeyRange {
+    /// All keys.
+    #[must_use]
+    pub fn all() -> Self {
+        KeyRange::prefix(&[])
+    }
+
     #[must_use]
     pub fn one(key: impl Into<quorate_types::Bytes>) -> Self {
         KeyRange { key: key.into(), end: quorate_types::Bytes::new() }

@@ -221,6 +221,7 @@ impl Kv {
             Command::LeaseRevoke { id } => leases.revoke(store, *id, &execution.meter),
             Command::LeaseRenew { ids } => leases.renew(store, ids),
             Command::LeaseExpire { leases: due, term } => leases.expire(store, due, *term),
+            Command::Copy(copied) => copied.apply(store, leases),
             Command::Tick => Ok(Outcome::Done),
             Command::SessionOpen => sessions.begin(store, user, options.sessions_max),
             Command::SessionClose { id } => sessions.close(store, *id),

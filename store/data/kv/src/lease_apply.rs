@@ -40,6 +40,21 @@ impl LeaseIndex {
         self.set(&mut store.rows, id, None, Some(lease));
     }
 
+    /// Adds a lease, or gives an existing one these times. That counts as a renewal.
+    pub(crate) fn replace(
+        &mut self,
+        store: &mut Store,
+        id: LeaseId,
+        ttl_s: i64,
+        remaining_ttl_s: i64,
+    ) -> Result<(), TableError> {
+        let was = find(&store.rows.read(), id)?;
+        let renewal = was.map_or(0, |was| was.renewal + 1);
+        let lease = Lease { ttl_s, expiry_ns: expiry_after(store, remaining_ttl_s), renewal };
+        self.set(&mut store.rows, id, was, Some(lease));
+        Ok(())
+    }
+
     pub(crate) fn revoke(
         &mut self,
         store: &mut Store,

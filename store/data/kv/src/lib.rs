@@ -23,6 +23,7 @@ mod auth_rows;
 mod codec;
 mod compact;
 mod compare;
+mod copy;
 mod count;
 mod count_cache;
 mod count_tree;
@@ -64,8 +65,9 @@ pub mod watch;
 
 pub use alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 pub use alarm_rule::ALARMS_MAX;
-pub use auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, User};
-pub use auth_apply::ImportedAuth;
+pub use auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
+pub use auth_apply::{ImportedAuth, ImportedUser};
+
 pub use coverage_points::COVERAGE_POINTS;
 pub use envelope::{Envelope, SessionWrite};
 pub use event::{Event, EventKind, History, HistoryError};
@@ -75,11 +77,11 @@ pub use kv::{Applied, Committed, Kv, KvOptions, OpenError};
 pub use meter::{Cost, ENTRY_LEN_MAX_BYTES, PAIR_LEN_BYTES, REPEATED_LEN_MAX_BYTES, REPEATED_STEPS_MAX};
 pub use quota::{Quota, deleted_len_bytes, growth_len_bytes};
 pub use request::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, LeaseStatus,
+    Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue, LeaseStatus,
     Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, Refusal, SortOrder,
     SortTarget, TxnRequest, TxnResponse,
 };
-pub use rights::{Need, needs, txn_needs};
+pub use rights::{KeySpan, Need, needs, txn_needs};
 pub use session::{KEPT_LEN_MAX_BYTES, WINDOW as SESSION_WINDOW};
 pub use session_rows::SESSIONS_MAX;
 pub use state::ReadError;

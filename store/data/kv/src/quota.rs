@@ -30,6 +30,9 @@ pub fn growth_len_bytes(command: &Command) -> u64 {
     match command {
         Command::Put(put) => put_len_bytes(put),
         Command::Txn(txn) => txn_len_bytes(txn),
+        Command::Copy(copied) => {
+            copied.pairs.iter().map(|pair| PAIR_LEN_BYTES + (pair.key.len() + pair.value.len()) as u64).sum()
+        }
         Command::LeaseGrant { .. } => LEASE_LEN_BYTES,
         _ => 0,
     }

@@ -2,6 +2,7 @@
 
 use crate::alarm::{Alarm, AlarmCommand};
 use crate::auth::AuthCommand;
+
 pub use crate::keys::KeyRange;
 use quorate_membership::{MemberCommand, MemberRefusal, Members};
 use quorate_types::{Bytes, LeaseId, Revision, SessionId};
@@ -199,6 +200,8 @@ pub enum Command {
     SessionOpen,
     /// Closes a session. Later writes in it are rejected.
     SessionClose { id: SessionId },
+    /// Stores pairs of another keyspace, with their revisions.
+    Copy(Copied),
     /// Raises or ends an alarm.
     Alarm(AlarmCommand),
     /// Changes the list of members.
@@ -326,4 +329,16 @@ pub struct LeaseStatus {
     pub remaining_ttl_s: i64,
     /// The keys of the lease, if the request asks for them.
     pub keys: Vec<Bytes>,
+}
+
+/// A part of another keyspace.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Copied {
+    /// The revision of the source.
+    pub revision: Revision,
+    /// Leases with their granted times to live in seconds. They are created or renewed.
+    pub leases: Vec<(LeaseId, i64)>,
+    pub pairs: Vec<KeyValue>,
+    /// Keys that the source does not have.
+    pub deleted: Vec<Bytes>,
 }

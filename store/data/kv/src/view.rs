@@ -2,7 +2,7 @@
 
 use crate::alarm::{Alarm, AlarmKind};
 use crate::alarm_rows::Alarms;
-use crate::auth::{Auth, By};
+use crate::auth::{Auth, By, Scope};
 use crate::count_cache::CountCache;
 use crate::count_tree::CountTree;
 use crate::lease::{self, LeaseIndex};
@@ -260,7 +260,21 @@ impl View {
     /// # Errors
     /// [`ReadError`] if a permission is missing or if the tables failed.
     pub fn permit(&self, by: Option<&By>, needs: &[Need<'_>]) -> Result<(), ReadError> {
-        self.indexes.auth.decide(by, needs, &|id, check| Ok(lease::all_keys(&*self.rows, id, check)?))
+        self.permit_with(self.auth(), by, Scope::DEFAULT, needs)
+    }
+
+    /// Like [`View::permit`], for a keyspace whose users are in another one. This view has its leases.
+    ///
+    /// # Errors
+    /// Like [`View::permit`].
+    pub fn permit_with(
+        &self,
+        auth: &Auth,
+        by: Option<&By>,
+        scope: Scope<'_>,
+        needs: &[Need<'_>],
+    ) -> Result<(), ReadError> {
+        auth.decide(by, scope, needs, &|id, check| Ok(lease::all_keys(&*self.rows, id, check)?))
     }
 
     /// The lease `id` at the log time `now_ns`; `None` if it does not exist. `with_keys` includes its keys.

@@ -147,9 +147,13 @@ fn the_layout_of_users_and_roles_has_not_changed() {
     auth(AuthCommand::RoleAdd { name: r() }, &[8, 1, b'r']);
     auth(AuthCommand::RoleDelete { name: r() }, &[9, 1, b'r']);
     for (access, number) in [(Access::Read, 0), (Access::Write, 1), (Access::ReadWrite, 2)] {
-        let permission = Permission { access, range: range.clone() };
+        let permission = Permission { keyspace: String::new(), access, range: range.clone() };
         let grant = AuthCommand::RoleGrantPermission { role: r(), permission };
-        auth(grant, &[10, 1, b'r', number, 1, b'a', 1, b'b']);
+        auth(grant, &[10, 1, b'r', number, 1, b'a', 1, b'b', 0]);
     }
-    auth(AuthCommand::RoleRevokePermission { role: r(), range }, &[11, 1, b'r', 1, b'a', 1, b'b']);
+    auth(
+        AuthCommand::RoleRevokePermission { role: r(), keyspace: String::new(), range },
+        &[11, 1, b'r', 1, b'a', 1, b'b', 0],
+    );
+    auth(AuthCommand::UserSetHomes { name: u(), homes: [r()].into() }, &[12, 1, b'u', 1, 1, b'r']);
 }

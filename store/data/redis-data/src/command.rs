@@ -5,10 +5,12 @@
 use crate::argument::{is, printed};
 use crate::commands::sort::reads_computed_keys;
 use crate::failure::Failure;
+use crate::rights::Rights;
 use crate::spec::{Group, Run, Script, Spec};
 use crate::table;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
+use std::sync::Arc;
 
 /// The default number of databases, as in Redis.
 pub const DATABASES_DEFAULT: u16 = 16;
@@ -24,6 +26,8 @@ pub struct Command {
     /// Why its script may not add data, if so.
     pub(crate) resource_limit: Option<ResourceLimit>,
     pub(crate) mode: Mode,
+    /// What its script may access. `None`: everything.
+    pub(crate) rights: Option<Arc<Rights>>,
 }
 
 /// What a router knows about a command.
@@ -92,7 +96,7 @@ impl Command {
         if !spec.takes(arguments.len()) {
             return Err(Failure::wrong_count(spec.name).into());
         }
-        Ok(Command { spec, arguments, database, resource_limit: None, mode: Mode::Plain })
+        Ok(Command { spec, arguments, database, resource_limit: None, mode: Mode::Plain, rights: None })
     }
 
     /// If it runs a script, the commands in it that may add data are refused. Unlike other commands, a script must run
@@ -137,6 +141,21 @@ impl Command {
             self.spec.run,
             Run::Script(Script::Text { .. } | Script::Name { .. } | Script::Function { .. })
         )
+    }
+
+    /// Like [`Spec::only_reads`], but also true for the subcommands that only show scripts and functions.
+    #[must_use]
+    pub fn only_reads(&self) -> bool {
+        let shows =
+            || ["dump", "exists", "list", "show", "stats"].iter().any(|name| is(&self.arguments[1], name));
+        self.spec.only_reads()
+            || matches!(self.spec.run, Run::Script(Script::Cache | Script::Libraries)) && shows()
+    }
+
+    /// Whether it is `KEYS` or `SCAN`.
+    #[must_use]
+    pub fn lists_keys(&self) -> bool {
+        matches!(self.spec.name, "keys" | "scan")
     }
 
     /// The script of `EVAL`, `EVAL_RO` or `SCRIPT LOAD`.

@@ -401,8 +401,8 @@ impl Dataset {
     }
 
     /// Adds a message, and returns how many clients will get it.
-    pub(crate) fn publish(&mut self, message: Message) -> usize {
-        self.budget.note(ELEMENT_LEN_BYTES + message.channel.len() + message.payload.len());
+    pub(crate) fn publish(&mut self, message: (crate::pubsub::Kind, Bytes, Bytes)) -> usize {
+        self.budget.note(ELEMENT_LEN_BYTES + message.1.len() + message.2.len());
         self.published.add(message)
     }
 

@@ -305,14 +305,16 @@ impl Dataset {
                 response.map(BlockingResult::Done)
             }
             Run::Script(Script::Function { only_reads }) => {
-                functions::call(&mut edit, only_reads, resource_limit).map(BlockingResult::Done)
+                functions::call(&mut edit, only_reads, resource_limit, command.rights.as_ref())
+                    .map(BlockingResult::Done)
             }
             Run::Script(Script::Libraries) => {
                 functions::manage(&mut edit, resource_limit).map(BlockingResult::Done)
             }
             Run::Script(kind) => {
                 edit.dataset.check_script(command);
-                script::evaluate(&mut edit, kind, resource_limit).map(BlockingResult::Done)
+                script::evaluate(&mut edit, kind, resource_limit, command.rights.as_ref())
+                    .map(BlockingResult::Done)
             }
             Run::Wait(attempt) => {
                 edit.dataset.remember_expiries(database, command.keys());

@@ -10,6 +10,7 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
+use crate::rights::Rights;
 use crate::script::{self, Rules};
 use crate::spec::CommandResult;
 use crate::stored_scripts::COMPILE_STEPS;
@@ -17,6 +18,7 @@ use crate::value::StringEncoding;
 use crate::write_limits::ENTRY_LEN_MAX_BYTES;
 use bytes::Bytes;
 use quorate_resp::{Reply, glob_matches};
+use std::sync::Arc;
 
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
@@ -28,12 +30,14 @@ pub(crate) fn call(
     edit: &mut Edit<'_>,
     must_only_read: bool,
     resource_limit: Option<ResourceLimit>,
+    rights: Option<&Arc<Rights>>,
 ) -> CommandResult {
     let name = edit.argument(1);
     let info = edit.dataset.libraries().find(name).ok_or(Failure::fixed("ERR Function not found"))?;
     let rules = Rules {
         only_reads: must_only_read || info.only_reads(),
         resource_limit: resource_limit.filter(|_| !info.allows_growth()),
+        rights: rights.cloned(),
     };
     let (only_reads, rest) = (info.only_reads(), &edit.arguments[3..]);
     let keys = integer(edit.argument(2)).map_err(|_| Failure::fixed("ERR Bad number of keys provided"))?;

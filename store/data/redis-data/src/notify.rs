@@ -7,7 +7,7 @@ use crate::argument::is;
 use crate::command::Command;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Effect, Expiry};
-use crate::pubsub::{Kind, Message};
+use crate::pubsub::Kind;
 use crate::value::{End, StreamChange};
 use bytes::Bytes;
 
@@ -165,7 +165,7 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
         let name = Bytes::from_static(name.as_bytes());
         let mut publish = |about: &str, subject: &[u8], payload: Bytes| {
             let channel = [format!("__{about}@{database}__:").as_bytes(), subject].concat().into();
-            dataset.publish(Message { kind: Kind::Channel, channel, payload });
+            dataset.publish((Kind::Channel, channel, payload));
         };
         if wanted.has(b'K') {
             publish("keyspace", &key, name.clone());

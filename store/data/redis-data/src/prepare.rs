@@ -133,7 +133,7 @@ impl Dataset {
                 effects.push(effect);
             }
             for message in messages::decode(&mut prepare).expect(VALID) {
-                self.publish(message);
+                self.publish((message.kind, message.channel, message.payload));
             }
         }
         effects

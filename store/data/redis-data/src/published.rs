@@ -3,7 +3,8 @@
 //! Like replies, they may only leave once the effects of their commands are committed. So they wait here until the
 //! caller takes them, and disappear if the effects are undone. They are not part of the state.
 
-use crate::pubsub::{Message, SubscriberInterest};
+use crate::pubsub::{Kind, Message, SubscriberInterest};
+use bytes::Bytes;
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
@@ -25,8 +26,10 @@ impl Published {
     }
 
     /// Adds a message, and returns how many clients will get it.
-    pub(crate) fn add(&mut self, message: Message) -> usize {
-        let count = self.interest.as_ref().map_or(0, |interest| interest.count(&message));
+    pub(crate) fn add(&mut self, (kind, channel, payload): (Kind, Bytes, Bytes)) -> usize {
+        let Some(interest) = &self.interest else { return 0 };
+        let message = Message { keyspace: interest.keyspace(), kind, channel, payload };
+        let count = interest.count(&message);
         if count > 0 {
             self.messages.push(message);
         }

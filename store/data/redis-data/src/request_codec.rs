@@ -6,6 +6,7 @@ use crate::entry::Version;
 use crate::pubsub::{Message, PeerMessage};
 use crate::refusal::Refusal;
 use crate::request::Watched;
+use crate::rights::Rights;
 use crate::shard_request::{
     BarrierRequest, CrossShardTransaction, Decision, DryRun, LockId, ShardRequest, ShardResponse, Step, Vote,
 };
@@ -109,19 +110,28 @@ pub(crate) mod messages {
     }
 }
 
-/// One number, then the arguments. The number has 16 bits for the database, 2 for the resource limit, and the mode.
+/// The bit that says that the rights of a script follow its arguments.
+const HAS_RIGHTS: u64 = 1 << (u16::BITS + 4);
+
+/// One number, then the arguments. The number has 16 bits for the database, 2 for the resource limit, 2 for the mode,
+/// and `HAS_RIGHTS`.
 impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) {
         let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
-        out.put_varint(((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database));
+        let number = ((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database);
+        out.put_varint(if self.rights.is_some() { number | HAS_RIGHTS } else { number });
         encode_list(&self.arguments, out);
+        self.rights.iter().for_each(|rights| Rights::encode(rights, out));
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let number = input.varint()?;
         let command = Command::parse(input.read()?, number as u16);
         let mut command = command.map_err(|_| DecodeError::Invalid { field: "command" })?;
-        command.mode = match number >> (u16::BITS + 2) {
+        if number & HAS_RIGHTS != 0 {
+            command.rights = Some(input.read::<Rights>()?.into());
+        }
+        command.mode = match (number & !HAS_RIGHTS) >> (u16::BITS + 2) {
             0 => Mode::Plain,
             1 => Mode::Searched,
             2 => Mode::Silent,
@@ -350,8 +360,12 @@ mod tests {
         let session =
             Response::Session { shown: version(), response: Box::new(Response::Replies(Vec::new())) };
         let rows = Response::Rows { rows: Bytes::from_static(b"rows"), is_last: true };
-        let message =
-            Message { kind: Kind::ShardChannel, channel: Bytes::new(), payload: Bytes::from_static(b"m") };
+        let message = Message {
+            keyspace: quorate_types::GroupId(256),
+            kind: Kind::ShardChannel,
+            channel: Bytes::new(),
+            payload: Bytes::from_static(b"m"),
+        };
         for response in [
             Response::Committed(vec![replies.clone(), Vec::new()]),
             Response::Replies(replies),

@@ -15,8 +15,9 @@ use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
 use crate::lua::{Host, Ran, Script, ScriptArguments, digest_of};
-use crate::pubsub::{Kind as Channel, Message};
+use crate::pubsub::Kind as Channel;
 use crate::refusal::{self, Refusal};
+use crate::rights::Rights;
 use crate::scope::KeyScope;
 use crate::spec::flag::NOSCRIPT;
 use crate::spec::{BlockingResult, CommandResult, Group, Script as Kind};
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::Rng;
 use std::any::Any;
+use std::sync::Arc;
 
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
@@ -76,10 +78,11 @@ const NOT_FOR_SCRIPTS: [&str; 35] = [
 ];
 
 /// Commands that Redis has for scripts, too. They describe a node or a connection, but a script has neither.
-const ONLY_FOR_CLIENTS: [&str; 12] = [
+const ONLY_FOR_CLIENTS: [&str; 13] = [
     "asking",
     "command",
     "info",
+    "keyspace",
     "lastsave",
     "pubsub",
     "quorum",
@@ -96,6 +99,7 @@ pub(crate) fn evaluate(
     edit: &mut Edit<'_>,
     kind: Kind,
     resource_limit: Option<ResourceLimit>,
+    rights: Option<&Arc<Rights>>,
 ) -> CommandResult {
     match kind {
         // Redis checks this before other errors.
@@ -110,7 +114,7 @@ pub(crate) fn evaluate(
                 find(edit.dataset, named)
             };
             let ran = script.and_then(|script| {
-                let reply = run_one(edit, &script, call, only_reads, resource_limit)?;
+                let reply = run_one(edit, &script, call, only_reads, resource_limit, rights)?;
                 if has_text {
                     store(edit, script.digest(), named, Source::Eval, resource_limit.is_some());
                 }
@@ -143,6 +147,7 @@ fn run_one(
     (keys, arguments): (&[Bytes], &[Bytes]),
     must_only_read: bool,
     resource_limit: Option<ResourceLimit>,
+    rights: Option<&Arc<Rights>>,
 ) -> Result<Reply, Reply> {
     if must_only_read && !script.may_only_read() {
         return Ok(Reply::error("ERR Can not execute a script with write flag using *_ro command."));
@@ -153,6 +158,7 @@ fn run_one(
     let rules = Rules {
         only_reads: must_only_read || script.only_reads(),
         resource_limit: resource_limit.filter(|_| !script.allows_growth()),
+        rights: rights.cloned(),
     };
     charge_copies(edit)?;
     let mut seeds = edit.view().rng();
@@ -218,6 +224,8 @@ pub(crate) struct Rules {
     pub(crate) only_reads: bool,
     /// Why they may not add data. This ends with the first write, so that no script is stopped halfway.
     pub(crate) resource_limit: Option<ResourceLimit>,
+    /// Those of the user. `None`: everything.
+    pub(crate) rights: Option<Arc<Rights>>,
 }
 
 /// The commands of a script. They own the data while it runs.
@@ -251,6 +259,18 @@ impl Host for Commands {
         !self.missing.is_empty() || self.dataset.budget().check().is_err()
     }
 
+    fn permits(&self, arguments: &[Bytes]) -> bool {
+        let Some(spec) = table::find(&arguments[0]) else {
+            let publishes = is(&arguments[0], "publish") || is(&arguments[0], "spublish");
+            let channel = arguments.get(1).filter(|_| publishes);
+            return self.rules.rights.iter().zip(channel).all(|(rights, channel)| rights.may_write(channel));
+        };
+        Command::new(spec, arguments.to_vec(), self.database)
+            .ok()
+            .and_then(|command| self.denial(&command))
+            .is_none()
+    }
+
     fn knows(&self, arguments: &[Bytes]) -> bool {
         let name = &arguments[0];
         let others = ["echo", "ping", "publish", "select", "spublish", "time"];
@@ -272,6 +292,9 @@ impl Commands {
         let Ok(command) = Command::new(spec, arguments, self.database) else { return wrong_count() };
         if !is_allowed {
             return not_allowed();
+        }
+        if let Some(denial) = self.denial(&command) {
+            return Reply::error(denial);
         }
         if spec.group == Group::Stream && command.may_wait() {
             let name = String::from_utf8_lossy(&command.arguments[0]);
@@ -307,9 +330,21 @@ impl Commands {
         }
         self.show(&command.arguments);
         let seed = self.seeds.next_u64();
-        let (BlockingResult::Done(reply) | BlockingResult::Empty { otherwise: reply, .. }) =
+        let (BlockingResult::Done(mut reply) | BlockingResult::Empty { otherwise: mut reply, .. }) =
             self.dataset.run(self.now, seed, &command, &mut self.effects);
+        if let Some(rights) = self.rules.rights.as_ref().filter(|_| command.lists_keys()) {
+            rights.filter(&mut reply);
+        }
         reply
+    }
+
+    /// The error if the user may not run this command in a script.
+    fn denial(&self, command: &Command) -> Option<&'static str> {
+        if self.rules.rights.as_ref()?.permit(command).is_err() {
+            return Some("NOPERM the user has no permissions for a key or a command in this script");
+        }
+        let text = "NOPERM a script cannot flush while access control is on: send the command directly";
+        matches!(command.spec.name, "flushall" | "flushdb").then_some(text)
     }
 
     /// The error if a key of this command, or of an earlier one, is in another shard.
@@ -346,9 +381,14 @@ impl Commands {
                 Err(failure) => failure.into(),
             },
             (b"publish" | b"spublish", [_, _]) if self.rules.only_reads => only_reads(),
+            (b"publish" | b"spublish", [channel, _])
+                if self.rules.rights.as_ref().is_some_and(|rights| !rights.may_write(channel)) =>
+            {
+                Reply::error("NOPERM the user has no permissions for a channel in this script")
+            }
             (name @ (b"publish" | b"spublish"), [channel, payload]) => {
                 let kind = if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
-                let message = Message { kind, channel: channel.clone(), payload: payload.clone() };
+                let message = (kind, channel.clone(), payload.clone());
                 match self.dataset.budget().allocate(channel.len() + payload.len()) {
                     Ok(()) => Reply::count(self.dataset.publish(message)),
                     Err(failure) => failure.into(),

@@ -32,7 +32,7 @@ impl Subscriber for Client {
 }
 
 fn topic(kind: Kind, name: &'static str) -> Topic {
-    Topic { kind, name: Bytes::from_static(name.as_bytes()) }
+    Topic { keyspace: Default::default(), kind, name: Bytes::from_static(name.as_bytes()) }
 }
 
 const TOPICS: [(Kind, &str); 5] = [
@@ -115,12 +115,19 @@ impl Cluster {
             let expect = self.clients.values().filter(|(_, topics)| topics.contains(&topic)).count();
             for (id, broker) in &self.nodes {
                 assert_eq!(broker.subscribers(&topic), expect, "{id} {topic:?}");
-                assert_eq!(broker.topics(kind).any(|(known, _)| *known == topic.name), expect > 0);
+                assert_eq!(
+                    broker.topics(Default::default(), kind).any(|(known, _)| *known == topic.name),
+                    expect > 0
+                );
             }
         }
         for (id, broker) in &self.nodes {
-            let message =
-                Message { kind: Kind::Channel, channel: "ab".into(), payload: id.to_string().into() };
+            let message = Message {
+                keyspace: Default::default(),
+                kind: Kind::Channel,
+                channel: "ab".into(),
+                payload: id.to_string().into(),
+            };
             let (nodes, mut count) = broker.publish(&message);
             nodes.iter().for_each(|node| self.nodes[node].deliver(&message));
             for (client, topics) in self.clients.values() {
@@ -260,8 +267,8 @@ fn a_long_list_is_sent_in_chunks() {
     for number in 0..3_000 {
         let name = format!("{number:0>100}").into();
         let broker = cluster.nodes.get_mut(&NodeId(1)).unwrap();
-        broker.subscribe(&client, &Topic { kind: Kind::Channel, name });
+        broker.subscribe(&client, &Topic { keyspace: Default::default(), kind: Kind::Channel, name });
     }
     cluster.heal();
-    assert_eq!(cluster.nodes[&NodeId(2)].topics(Kind::Channel).count(), 3_000);
+    assert_eq!(cluster.nodes[&NodeId(2)].topics(Default::default(), Kind::Channel).count(), 3_000);
 }

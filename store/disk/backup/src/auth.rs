@@ -7,7 +7,7 @@ use crate::bolt::{Value, WriteError, Writer};
 use crate::layout;
 use crate::{Backup, BackupError};
 use prost::Message;
-use quorate_kv::{Access, Auth, ImportedAuth, KeyRange, Permission, ROOT, Role, User};
+use quorate_kv::{Access, Auth, ImportedAuth, ImportedUser, KeyRange, Permission, ROOT, Role, User};
 use quorate_proto::authpb::{self, permission::Type};
 use quorate_types::Bytes;
 use std::io::{Seek, Write};
@@ -30,20 +30,26 @@ pub(crate) fn put<W: Write + Seek>(auth: &Auth, writer: &mut Writer<W>) -> Resul
     Ok(())
 }
 
-fn role_message(name: &str, role: &Role) -> authpb::Role {
-    let permission = |permission: &Permission| {
-        let kind = match permission.access {
+/// A role as etcd stores it, with the permissions that name a keyspace in a list of their own.
+#[must_use]
+pub fn role_message(name: &str, role: &Role) -> authpb::Role {
+    let mut message = authpb::Role { name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
+    for Permission { keyspace, access, range } in role.permissions.iter().cloned() {
+        let kind = match access {
             Access::Read => Type::Read,
             Access::Write => Type::Write,
-            Access::ReadWrite => Type::Readwrite,
+            Access::ReadWrite | Access::Owner => Type::Readwrite,
         };
-        let KeyRange { key, end } = permission.range.clone();
-        authpb::Permission { perm_type: kind.into(), key, range_end: end }
-    };
-    authpb::Role {
-        name: Bytes::copy_from_slice(name.as_bytes()),
-        key_permission: role.permissions.iter().map(permission).collect(),
+        let perm = authpb::Permission { perm_type: kind.into(), key: range.key, range_end: range.end };
+        if keyspace.is_empty() {
+            message.key_permission.push(perm);
+        } else {
+            let owner = access == Access::Owner;
+            let perm = (!owner).then_some(perm);
+            message.keyspace_permission.push(authpb::KeyspacePermission { keyspace, perm, owner });
+        }
     }
+    message
 }
 
 fn user_message(name: &str, user: &User) -> authpb::User {
@@ -51,6 +57,7 @@ fn user_message(name: &str, user: &User) -> authpb::User {
         name: Bytes::copy_from_slice(name.as_bytes()),
         password: user.password_hash.clone().unwrap_or_default(),
         roles: user.roles.iter().cloned().collect(),
+        homes: user.homes.iter().cloned().collect(),
         options: Some(authpb::UserAddOptions { no_password: user.password_hash.is_none() }),
     }
 }
@@ -72,14 +79,20 @@ impl Backup {
             let role = authpb::Role::decode(value).map_err(|_| self.foreign("a role"))?;
             let name = self.name(&key)?;
             // The root role allows everything, whatever permissions it contains.
-            let permissions = role.key_permission.into_iter().filter(|_| name != ROOT).filter_map(permission);
-            let permissions = permissions.collect();
+            let named = role.keyspace_permission.into_iter().filter_map(keyspace_permission);
+            let permissions = role.key_permission.into_iter().filter_map(permission).chain(named);
+            let permissions = permissions.filter(|_| name != ROOT).collect();
             auth.roles.push((name, permissions));
         }
         for (key, value) in self.values(layout::AUTH_USERS)? {
             let user = authpb::User::decode(value).map_err(|_| self.foreign("a user"))?;
             let no_password = user.options.is_some_and(|options| options.no_password);
-            auth.users.push((self.name(&key)?, (!no_password).then_some(user.password), user.roles));
+            auth.users.push(ImportedUser {
+                name: self.name(&key)?,
+                password_hash: (!no_password).then_some(user.password),
+                roles: user.roles.into_iter().collect(),
+                homes: user.homes.into_iter().collect(),
+            });
         }
         Ok(auth)
     }
@@ -99,11 +112,28 @@ impl Backup {
     }
 }
 
-fn permission(given: authpb::Permission) -> Option<Permission> {
+/// The permission in a message; `None` if it is incomplete, or has an unknown type.
+#[must_use]
+pub fn keyspace_permission(given: authpb::KeyspacePermission) -> Option<Permission> {
+    let authpb::KeyspacePermission { keyspace, perm, owner } = given;
+    match (keyspace.is_empty(), owner) {
+        (true, _) => None,
+        (false, true) => Some(Permission { keyspace, access: Access::Owner, range: KeyRange::all() }),
+        (false, false) => Some(Permission { keyspace, ..permission(perm?)? }),
+    }
+}
+
+/// The permission in etcd's message; `None` if it has an unknown type.
+#[must_use]
+pub fn permission(given: authpb::Permission) -> Option<Permission> {
     let access = match Type::try_from(given.perm_type).ok()? {
         Type::Read => Access::Read,
         Type::Write => Access::Write,
         Type::Readwrite => Access::ReadWrite,
     };
-    Some(Permission { access, range: KeyRange { key: given.key, end: given.range_end } })
+    Some(Permission {
+        keyspace: String::new(),
+        access,
+        range: KeyRange { key: given.key, end: given.range_end },
+    })
 }

@@ -23,6 +23,7 @@ mod restore;
 mod sort;
 mod status;
 
+pub use auth::{keyspace_permission, permission, role_message};
 pub use backup::{Backup, BackupError, Origin};
 pub use export::{ExportError, Exported, export};
 pub use file::SUM_LEN_BYTES;

@@ -332,7 +332,7 @@ fn users_and_roles_come_back_without_what_tokens_are_signed_with() {
     let name = |name: &str| name.to_owned();
     let permit = |access, range| AuthCommand::RoleGrantPermission {
         role: name("r"),
-        permission: Permission { access, range },
+        permission: Permission { keyspace: String::new(), access, range },
     };
     let grant = |user: &str, role: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
     for change in [

@@ -116,6 +116,12 @@ impl Handle {
         hosted.map(|hosted| Keyspace::new(&self.inner, hosted)).collect::<Vec<_>>().into_iter()
     }
 
+    /// One of [`Handle::hosted_keyspaces`].
+    #[must_use]
+    pub fn hosted_keyspace(&self, id: GroupId) -> Option<Keyspace> {
+        Some(Keyspace::new(&self.inner, self.inner.registry.load().keyspaces.get(&id)?))
+    }
+
     /// All keyspaces that have shards on this node, by id. Reserved and dropped ones refuse requests.
     pub fn hosted_keyspaces(&self) -> impl Iterator<Item = Keyspace> + use<> {
         let registry = self.inner.registry.load();

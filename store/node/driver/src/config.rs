@@ -65,6 +65,10 @@ pub struct NodeConfig {
     pub open_files_max: Option<usize>,
     /// Records traces of requests; `None` records nothing.
     pub tracer: Option<Tracer>,
+    /// The directory of the audit log. `None`: `audit` in the data directory.
+    pub audit_dir: Option<PathBuf>,
+    /// The size of the audit log for each kind of event. `None`: 32 MiB. With 0, nothing is recorded.
+    pub audit_len_bytes: Option<u64>,
 }
 
 /// How a node gets past log entries at which it dies; see `docs/operating/crash-loops.md`.

@@ -1,5 +1,6 @@
 //! A running node, for front ends and embedding programs. It works from any thread.
 
+use crate::audit::{AUDIT_LEN_BYTES, AuditLog};
 use crate::clock::Clock;
 use crate::config::{NodeConfig, Timing};
 use crate::early_messages::EarlyMessages;
@@ -48,6 +49,7 @@ pub(crate) struct HandleInner {
     /// Locked while this node proposes a change of the catalog.
     pub changing: tokio::sync::Mutex<()>,
     pub early_messages: EarlyMessages,
+    pub audit: AuditLog,
     /// New shards, until their executors take them.
     pub opening: Mutex<BTreeMap<GroupId, Arc<ShardHandle>>>,
 }
@@ -63,7 +65,13 @@ impl HandleInner {
         shared: Arc<NodeShared>,
     ) -> HandleInner {
         let (registry, generation, generations, in_force, changing, early_messages) = Default::default();
+        let audit_dir = config.audit_dir.clone().or_else(|| Some(config.data_dir.as_ref()?.join("audit")));
         HandleInner {
+            audit: AuditLog::new(
+                config.name.clone(),
+                audit_dir,
+                config.audit_len_bytes.unwrap_or(AUDIT_LEN_BYTES),
+            ),
             config,
             cluster,
             me,
@@ -97,6 +105,12 @@ pub struct LogCounters {
 }
 
 impl Handle {
+    /// The audit log, which front ends write.
+    #[must_use]
+    pub fn audit(&self) -> &AuditLog {
+        &self.inner.audit
+    }
+
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.inner.cluster

@@ -11,6 +11,7 @@ use crate::handle::{Handle, HandleInner};
 use crate::inbox::{Done, Event, Inbox, ShardChange};
 use crate::membership::MembersChanged;
 use crate::pool::Pool;
+use crate::pubsub::KeyspacePubSub;
 use crate::registry::{Hosted, Registry};
 use crate::runner::Runner;
 use crate::shard_handle::ShardHandle;
@@ -149,6 +150,13 @@ impl Host {
         }
     }
 
+    fn pubsub(&self, setup: &Setup) -> Arc<KeyspacePubSub> {
+        Arc::new(KeyspacePubSub {
+            keyspace: setup.declaration.load().id,
+            node: self.node.shared.pubsub.clone(),
+        })
+    }
+
     /// Connects the state machine of a Raft group with the node.
     fn with_machine(&self, setup: &Setup, opened: OpenedGroup) -> (Shard, ShardHandle) {
         let OpenedGroup { group, mut machine, .. } = opened;
@@ -161,7 +169,7 @@ impl Host {
                 machine.set_first_request(shared.waiters.first());
             }
             Machine::Redis(machine) => {
-                machine.set_up(shared.pubsub.clone(), config.memory_meter.clone());
+                machine.set_up(self.pubsub(setup), config.memory_meter.clone());
                 let (jobs, steps_max) =
                     (running.jobs.clone(), config.script_instructions_max.unwrap_or(STEPS_MAX));
                 let supervisor = BusyLeader::new(id, jobs, inbox.clone(), *clock, shared.clone(), steps_max);
@@ -193,7 +201,7 @@ impl Host {
         setup: &Setup,
         OpenedReplica { mut replica, .. }: OpenedReplica,
     ) -> (Shard, ShardHandle) {
-        replica.set_up(self.node.shared.pubsub.clone(), self.node.config.memory_meter.clone());
+        replica.set_up(self.pubsub(setup), self.node.config.memory_meter.clone());
         let group = Arc::new(GroupShared::of_replica(&replica, setup.declaration.clone()));
         let apply = ApplySender::new(SharedMachine::new(group.id, self.pool.clone()), None);
         apply.close();
@@ -216,6 +224,7 @@ fn declare(hosted: &Hosted, keyspace: Keyspace, done: &Done) {
     }
     hosted.set_read_only(keyspace.read_only || keyspace.name != hosted.name);
     hosted.shards[0].group.declaration.store(keyspace);
+    hosted.shards[0].group.activity.usage.on_declared();
 }
 
 /// Replaces the keyspaces that begin to serve or have another name. Returns those that must be retired.

@@ -71,6 +71,11 @@ impl Keyspace {
         self.hosted.is_retired()
     }
 
+    /// Returns when it [is retired](Keyspace::is_retired).
+    pub async fn retired(&self) {
+        let _ = self.node.generations.subscribe().wait_for(|_| self.is_retired()).await;
+    }
+
     /// The maximum size of the data, in a keyspace with etcd keys.
     #[must_use]
     pub fn quota(&self) -> Quota {
@@ -225,6 +230,7 @@ impl Keyspace {
             Command::Put(_)
                 | Command::Delete(_)
                 | Command::Txn(_)
+                | Command::Copy(_)
                 | Command::LeaseGrant { .. }
                 | Command::LeaseRevoke { .. }
         );

@@ -2,6 +2,7 @@
 
 use crate::peer_clock::PeerClock;
 use crate::publish_order::PublishOrder;
+use crate::usage::Usage;
 use crate::wait_times::{Cause, Pressure};
 use quorate_node::RefusalCause;
 use quorate_types::{Histogram, Lock, NodeId};
@@ -33,12 +34,13 @@ pub struct Meters {
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
 }
 
-/// The requests to a shard. Refusals and keys are those of the whole keyspace, if this is its first shard.
+/// The requests to a shard. Refusals, keys and usage are those of the whole keyspace, if this is its first shard.
 #[derive(Default)]
 pub(crate) struct Activity {
     pub requests: AtomicU64,
     pub refusals: [AtomicU64; RefusalCause::ALL.len()],
     pub keys: Mutex<Vec<(u32, String)>>,
+    pub usage: Usage,
 }
 
 /// A request that took long.

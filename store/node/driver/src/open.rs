@@ -110,6 +110,7 @@ fn raft_config(config: &NodeConfig, me: NodeId) -> Config {
     let timing = config.timing;
     Config {
         heartbeat_interval: timing.heartbeat,
+        aligns_heartbeats: true,
         election_timeout_min: timing.election_min,
         election_timeout_max: timing.election_max,
         lease_reads: timing.lease_read_drift_ppm,

@@ -11,7 +11,7 @@ use quorate_redis_data::pubsub::{
     Broker, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber,
     SubscriberInterest, Topic, TrackedKeys,
 };
-use quorate_types::{Lock, NodeId, Time};
+use quorate_types::{GroupId, Lock, NodeId, Time};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -283,24 +283,35 @@ impl fmt::Debug for PubSub {
     }
 }
 
-impl SubscriberInterest for PubSub {
+/// Publish/subscribe for the data of one keyspace.
+#[derive(Debug)]
+pub(crate) struct KeyspacePubSub {
+    pub keyspace: GroupId,
+    pub node: Arc<PubSub>,
+}
+
+impl SubscriberInterest for KeyspacePubSub {
+    fn keyspace(&self) -> GroupId {
+        self.keyspace
+    }
+
     fn count(&self, message: &Message) -> usize {
-        self.broker(|broker| broker.count(message))
+        self.node.broker(|broker| broker.count(message))
     }
 
     fn notifications(&self) -> Notifications {
-        Notifications::from_bits(self.notifications.load(Ordering::Relaxed))
+        Notifications::from_bits(self.node.notifications.load(Ordering::Relaxed))
     }
 
     fn script_monitors(&self) -> Option<&ScriptMonitors> {
-        Some(&self.script_monitors)
+        Some(&self.node.script_monitors)
     }
 
     fn tracked_keys(&self) -> Option<&Arc<TrackedKeys>> {
-        Some(&self.tracked_keys)
+        Some(&self.node.tracked_keys)
     }
 
     fn send_changes(&self, messages: Vec<(NodeId, FeedMessage)>) {
-        self.send(messages.into_iter().map(|(to, message)| (to, PeerMessage::Feed(message))));
+        self.node.send(messages.into_iter().map(|(to, message)| (to, PeerMessage::Feed(message))));
     }
 }

@@ -11,9 +11,6 @@
 use quorate_types::{GroupId, NodeId, bug};
 use std::collections::BTreeMap;
 
-/// The number of group ids that belong to each keyspace.
-pub(crate) const GROUPS_PER_KEYSPACE: u32 = 256;
-
 /// The keyspaces as of some log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Catalog {
@@ -72,7 +69,7 @@ impl Catalog {
     /// The id of the keyspace that follows the one with the id `last`.
     #[must_use]
     pub fn id_after(last: GroupId) -> GroupId {
-        GroupId((last.0 / GROUPS_PER_KEYSPACE + 1).saturating_mul(GROUPS_PER_KEYSPACE))
+        GroupId((last.0 / GroupId::PER_KEYSPACE + 1).saturating_mul(GroupId::PER_KEYSPACE))
     }
 
     /// Whether `group` was a shard of a keyspace whose data is to be deleted.

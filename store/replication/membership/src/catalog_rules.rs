@@ -1,6 +1,6 @@
 //! Applies changes of the [catalog](crate::Catalog) to the list.
 
-use crate::catalog::{Catalog, CatalogChange, CatalogEntry, GROUPS_PER_KEYSPACE, KeyspaceState};
+use crate::catalog::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
 use crate::command::MemberRefusal;
 use crate::list::{InitialVoters, Members};
 use quorate_types::{GroupId, NodeId, bug};
@@ -32,11 +32,11 @@ impl Catalog {
 impl CatalogChange {
     pub(crate) fn validate(&self) -> Result<(), MemberRefusal> {
         let is_valid = |(id, entry): (&GroupId, &CatalogEntry)| {
-            let room = GROUPS_PER_KEYSPACE - id.0 % GROUPS_PER_KEYSPACE;
+            let room = GroupId::PER_KEYSPACE - id.0 % GroupId::PER_KEYSPACE;
             (1..=room).contains(&entry.shards.into())
                 && entry.declaration.len() <= DECLARATION_LEN_MAX_BYTES
                 && entry.replication_factor != Some(0)
-                && id.0 < u32::MAX - GROUPS_PER_KEYSPACE
+                && id.0 < u32::MAX - GroupId::PER_KEYSPACE
         };
         if self.keyspaces.iter().all(is_valid) { Ok(()) } else { Err(MemberRefusal::TooLarge) }
     }
@@ -63,7 +63,7 @@ impl Members {
     pub(crate) fn start_keyspaces(&mut self, ids: impl Iterator<Item = GroupId>, first_candidate: NodeId) {
         let voters = self.configuration(GroupId(0)).unwrap_or_default().voters().to_vec();
         // The default keyspace, which has the first ids, starts with the members themselves.
-        for id in ids.filter(|id| id.0 >= GROUPS_PER_KEYSPACE) {
+        for id in ids.filter(|id| id.0 >= GroupId::PER_KEYSPACE) {
             let entry = &self.catalog.keyspaces[&id];
             let (groups, factor): (Vec<GroupId>, _) = (entry.groups(id).collect(), entry.replication_factor);
             if entry.state == KeyspaceState::Purged {

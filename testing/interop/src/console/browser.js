@@ -319,6 +319,9 @@ async function showsOnePrefix(data) {
   await data.openKey("redis", "app/", "app/a");
   match(await data.save("2"), /is saved/);
   await data.search("redis", "a");
+  // `SCAN` leaves out the other keys that begin with "a". A range of etcd keys is refused as a whole.
+  deepEqual(await data.found(), ["app/a"]);
+  await data.search("default", "a");
   deepEqual(await data.found(), []);
   match(await data.text("#message"), /no permission .* You may read keys that begin with app\//);
 }

@@ -5,7 +5,7 @@
 //! Before them, the clients of Redis Cluster in `cluster.py` and `cluster.js` use a cluster that redirects them.
 //! `docs/using/redis.md` lists the results.
 
-mod jobs;
+pub mod jobs;
 
 use crate::libraries::Libraries;
 use crate::redis_cluster::{Kind, RedisCluster, TARGET_USAGE, Target};

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, Request, header};
-use quorate_api::{KeyspaceInfo, KeyspaceList};
+use quorate_api::{CopyRequest, CopyResponse, KeyspaceInfo, KeyspaceList};
 use quorate_client::User;
 use quorate_command::args::duration;
 use quorate_command::connection::{ConnectionArgs, url};
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RESPONSE_LEN_MAX_BYTES: usize = 16 << 20;
 
 /// A client for all endpoints. It sends the password each time, because a token could expire during a long wait.
-pub(super) struct Api {
+pub(crate) struct Api {
     client: HttpClient,
     endpoints: Vec<String>,
     /// The endpoint that has responded last.
@@ -35,13 +35,18 @@ pub(super) struct Api {
 
 impl Api {
     pub(super) fn new(connection: &ConnectionArgs) -> Result<Api, Failure> {
+        Api::at(connection, connection.endpoints())
+    }
+
+    /// A client for other endpoints.
+    pub(crate) fn at(connection: &ConnectionArgs, endpoints: Vec<String>) -> Result<Api, Failure> {
         let tls = connection.tls.options();
         let basic =
             |User { name, password }| format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
         Ok(Api {
             has_tls: tls.is_some(),
             client: HttpClient::new(tls.unwrap_or_default(), CONNECT_TIMEOUT),
-            endpoints: connection.endpoints(),
+            endpoints,
             first: Cell::new(0),
             login: connection.user()?.map(basic),
             timeout: connection.timeout,
@@ -50,14 +55,18 @@ impl Api {
 
     /// The newest catalog.
     pub(super) async fn list(&self) -> Result<KeyspaceList, Failure> {
-        self.send("?fresh", None).await
+        self.get("/v1/keyspaces?fresh").await
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        self.send(path, None).await
     }
 
     /// Like [`Api::list`], but without a majority, the catalog of one node.
     pub(super) async fn list_of_any(&self) -> Result<KeyspaceList, Failure> {
         match self.list().await {
             Err(Failure::Unreachable(_)) => {
-                let list = self.send("", None).await?;
+                let list = self.get("/v1/keyspaces").await?;
                 eprintln!("warning: no majority responds; this is from one node, and may be out of date");
                 Ok(list)
             }
@@ -67,7 +76,17 @@ impl Api {
 
     /// Sends a change to a path below `/v1/keyspaces`.
     pub(super) async fn post(&self, path: &str, body: &Value) -> Result<KeyspaceInfo, Failure> {
-        self.send(path, Some(body)).await
+        self.send(&format!("/v1/keyspaces{path}"), Some(body)).await
+    }
+
+    /// One step of a copy into the keyspace `to`.
+    pub(super) async fn copy(
+        &self,
+        to: &KeyspaceInfo,
+        request: &CopyRequest,
+    ) -> Result<CopyResponse, Failure> {
+        self.send(&format!("/v1/keyspaces/{}/copy?id={}", to.name, to.id), Some(&serde_json::json!(request)))
+            .await
     }
 
     /// Changes some settings, unless the name belongs to another keyspace by now.
@@ -78,11 +97,11 @@ impl Api {
     /// Tries one node after another, until one responds or may have made the change.
     async fn send<T: DeserializeOwned>(&self, path: &str, body: Option<&Value>) -> Result<T, Failure> {
         let (method, limit) = body.map_or((Method::GET, READ_TIMEOUT), |_| (Method::POST, CHANGE_TIMEOUT));
-        let (path, limit) = (format!("/v1/keyspaces{path}"), self.timeout.unwrap_or(limit));
+        let limit = self.timeout.unwrap_or(limit);
         let mut last = String::new();
         for at in (self.first.get()..self.endpoints.len()).chain(0..self.first.get()) {
             let endpoint = &self.endpoints[at];
-            let mut request = Request::builder().method(&method).uri(url(endpoint, &path, self.has_tls));
+            let mut request = Request::builder().method(&method).uri(url(endpoint, path, self.has_tls));
             if let Some(login) = &self.login {
                 request = request.header(header::AUTHORIZATION, login);
             }
@@ -129,7 +148,7 @@ fn error_in(response: &quorate_http::Response) -> String {
     json["error"].as_str().map_or_else(text, str::to_owned)
 }
 
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Clone, Debug)]
 pub(super) struct Wait {
     /// Stop waiting for members after this time, with exit code 4. The change stays [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration)]

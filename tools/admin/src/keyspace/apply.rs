@@ -5,7 +5,7 @@ use super::{confirm, line};
 use quorate_api::{KeyspaceInfo, KeyspaceList};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
-use quorate_node::declaration::{Data, DeclarationError, Declarations, Difference, Keyspace, Strength};
+use quorate_node::declaration::{DeclarationError, Declarations, Difference, Keyspace, Strength};
 use quorate_serve::node::NodeFiles;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -110,8 +110,7 @@ impl<'a> Plan<'a> {
             all.push(now);
         }
         for new in file.iter().filter(|declared| list.keyspaces.iter().all(|was| was.name != declared.name)) {
-            let other_databases = new.other_databases || new.data == Data::Redis && new.select.is_none();
-            plan.create.push(Keyspace { other_databases, ..new.clone() });
+            plan.create.push(new.clone());
         }
         // Otherwise, the others would have to take their numbers from it.
         plan.create.sort_by_key(|keyspace| keyspace.other_databases);

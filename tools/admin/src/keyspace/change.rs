@@ -6,7 +6,7 @@ use super::{confirm, line, name, refused, report};
 use quorate_api::KeyspacePhase;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
-use quorate_node::declaration::{ChangeRefusal, DEFAULT_KEYSPACE, Durability, Level};
+use quorate_node::declaration::{Audit, ChangeRefusal, DEFAULT_KEYSPACE, Durability, Level};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -20,9 +20,12 @@ struct Settings {
     /// Kind of data: etcd keys, which is the default, or Redis data
     #[arg(long, value_parser = ["keys", "redis"])]
     data: Option<String>,
-    /// Database number for Redis clients. Without it, Redis data gets all numbers that no other keyspace has
+    /// Database number for Redis clients. Without one, they reach the keyspace by its name or as their home
     #[arg(long, value_name = "N")]
     select: Option<u16>,
+    /// Give the keyspace all database numbers that no other keyspace has
+    #[arg(long)]
+    other_databases: bool,
     /// Where an acknowledged write is stored; the default is disk
     #[arg(long, value_parser = Durability::ALL.map(Durability::name))]
     durability: Option<String>,
@@ -47,9 +50,18 @@ struct Settings {
     /// Which keys are evicted at --maxmemory, such as allkeys-lru
     #[arg(long, value_name = "POLICY")]
     eviction: Option<String>,
-    /// Size of etcd keys and values at which writes are refused, such as 500mb
+    /// Size of the data at which writes are refused, such as 500mb
     #[arg(long, value_name = "SIZE")]
     quota_bytes: Option<String>,
+    /// Requests per second that each node accepts
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    quota_requests_per_s: Option<u32>,
+    /// Client connections that each node accepts
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    quota_connections: Option<u32>,
+    /// Also record all deletes, or all writes, in the audit log
+    #[arg(long, value_parser = Audit::ALL.map(Audit::name))]
+    audit: Option<String>,
     /// Preferred region of the leader
     #[arg(long, value_name = "REGION")]
     leader_region: Option<String>,
@@ -81,6 +93,9 @@ pub(crate) struct Create {
     name: String,
     #[command(flatten)]
     settings: Settings,
+    /// Create it although homes or permissions still name it, such as those of a dropped keyspace
+    #[arg(long)]
+    keep_rights: bool,
 }
 
 impl Create {
@@ -88,7 +103,8 @@ impl Create {
         let existed = api.list().await?.keyspaces.iter().any(|one| one.name == self.name);
         let mut declaration = self.settings.given();
         declaration.insert("name".to_owned(), json!(self.name));
-        let created = api.post("", &declaration.into()).await?;
+        let created =
+            api.post(if self.keep_rights { "?keep_rights" } else { "" }, &declaration.into()).await?;
         let start = if existed { "already exists:" } else { "created" };
         report(&format!("{start} keyspace {}", created.declaration.line()), &created, json)
     }
@@ -102,7 +118,7 @@ impl Create {
 
 For a stronger guarantee, the command waits until all members have confirmed it, and names the missing ones. Once it has succeeded, no node serves the weaker guarantee. You can interrupt and repeat it.
 
-These changes need a new keyspace: another number of shards, adding or removing --replicas, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). --data and --select cannot change.")]
+These changes need a new keyspace: another number of shards, adding or removing --replicas, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). `quorate keyspace copy` moves the data. --data and --select cannot change.")]
 pub(crate) struct Alter {
     /// Name of the keyspace
     #[arg(value_parser = name)]

@@ -3,10 +3,12 @@
 mod api;
 mod apply;
 mod change;
+mod copy;
 mod list;
+mod pair;
 mod swap;
 
-use api::Api;
+pub(crate) use api::Api;
 use clap::Subcommand;
 use quorate_api::KeyspaceInfo;
 use quorate_command::connection::{ConnectionArgs, block_on};
@@ -23,6 +25,7 @@ use serde_json::{Value, json};
   quorate keyspace list
   quorate keyspace alter catalog --level linearizable
   quorate keyspace apply keyspaces.toml
+  quorate keyspace copy carts carts-new --swap
   quorate keyspace drop carts
 
 No node needs a restart. A change needs a majority of the members, and the role root if access control is enabled. A stronger guarantee and a swap need all members.")]
@@ -45,6 +48,7 @@ enum Command {
     Drop(change::Drop),
     Undrop(change::Undrop),
     Apply(apply::Args),
+    Copy(copy::Args),
     Swap(swap::Args),
 }
 
@@ -61,6 +65,7 @@ impl Args {
                 Command::Drop(args) => args.run(&api, json).await,
                 Command::Undrop(args) => args.run(&api, json).await,
                 Command::Apply(args) => args.run(&api, json).await,
+                Command::Copy(args) => args.run(&api, &self.connection, json).await,
                 Command::Swap(args) => args.run(&api, &self.connection, json).await,
             }
         })

@@ -4,20 +4,26 @@
 //! keyspace read-only, and without an id, the command refuses such a keyspace.
 
 use super::api::{Api, Wait};
-use super::{name, refused, report};
+use super::pair::{PAUSE, Pair, repeated};
+use super::{line, name, refused, report};
 use crate::survey::Survey;
-use quorate_api::KeyspaceInfo;
+use quorate_api::{CopyMode, CopyResponse, KeyspaceInfo};
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
-use quorate_node::declaration::{ChangeRefusal, DEFAULT_KEYSPACE};
-use serde_json::json;
+use quorate_command::output::counted;
+use quorate_node::declaration::{ChangeRefusal, DEFAULT_KEYSPACE, Keyspace, Strength};
+use serde_json::{Value, json};
+use std::time::Instant;
 
-/// Exchange the names of two keyspaces with etcd keys
+/// A swap gives up after this many comparisons with differences.
+const ATTEMPTS: usize = 3;
+
+/// Replace a keyspace by its copy: exchange their names and database numbers
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
   quorate keyspace swap orders orders-new
 
-The command makes NAME read-only, exchanges the two, and makes NAME writable again. It waits for all members after each of the first two steps. Afterwards, the clients of NAME use the data and the level that OTHER had. OTHER has the old data, and stays read-only. No data is copied.
+The command makes both keyspaces read-only on all members, and checks that they have the same data. Then it exchanges them, and makes NAME writable again. Afterwards, the clients of NAME use the data and the settings that OTHER had, but NAME keeps the quotas and the audit setting that OTHER lacks. OTHER has the old data, and stays read-only.
 
 If the command is interrupted, NAME can stay read-only, with the old or the new data. Repeat the command with the --id that it has printed: it continues, and never swaps back.")]
 pub(crate) struct Args {
@@ -30,47 +36,97 @@ pub(crate) struct Args {
     /// Id of the keyspace that has NAME afterwards. It is required if OTHER is read-only, as it is after a swap
     #[arg(long)]
     id: Option<u32>,
+    /// Swap without comparing the data
+    #[arg(long)]
+    different_data: bool,
+    /// Copy what differs to OTHER while NAME is read-only, as `copy --swap` does
+    #[arg(long = "copy", conflicts_with = "different_data")]
+    copies: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
+/// Checks that the two can be swapped.
+pub(super) fn check(Pair { from, to, .. }: &Pair<'_>) -> Result<(), Failure> {
+    let (name, other) = (from.name.clone(), to.name.clone());
+    if name == DEFAULT_KEYSPACE || other == DEFAULT_KEYSPACE {
+        Err(refused(ChangeRefusal::Default))
+    } else if from.data != to.data || name == other {
+        Err(refused(ChangeRefusal::Unlike { name, other }))
+    } else if to.declaration.has_numbers() {
+        Err(refused(ChangeRefusal::Numbered { other }))
+    } else {
+        Ok(())
+    }
+}
+
 impl Args {
+    pub(super) fn after_copy(name: &str, other: &str, wait: Wait) -> Args {
+        Args {
+            name: name.to_owned(),
+            other: other.to_owned(),
+            id: None,
+            different_data: false,
+            wait,
+            copies: true,
+        }
+    }
+
     pub(super) async fn run(
         &self,
         api: &Api,
         connection: &ConnectionArgs,
         json: bool,
     ) -> Result<(), Failure> {
-        let (list, Args { name, other, .. }) = (api.list().await?, self);
-        let serving = |name: &String| {
-            let found = list.keyspaces.iter().find(|one| one.name == *name);
-            found.ok_or_else(|| refused(ChangeRefusal::NotFound { name: name.clone() }))
-        };
-        let (first, second) = (serving(name)?, serving(other)?);
-        let id = self.wanted_id(first, second)?;
-        if !first.declaration.read_only && first.id != id {
+        let Args { name, other, .. } = self;
+        let pair = Pair::find(api, &api.list().await?, name, other)?;
+        check(&pair)?;
+        let id = self.wanted_id(&pair.from, &pair.to)?;
+        let is_swapped = pair.from.id == id;
+        if !is_swapped {
             check_all_respond(connection).await?;
         }
-        let again = format!("quorate keyspace swap {name} {other} --id {id}");
+        let again = format!(
+            "quorate keyspace swap {name} {other} --id {id}{}",
+            if self.copies { " --copy" } else { "" }
+        );
         eprintln!("if this is interrupted, {name} can stay read-only; finish with: {again}");
-        let now = self.steps(api, first.clone(), id).await.map_err(|failure| {
+        let unfinished = |failure| {
             Failure::OutcomeUnknown(format!(
                 "{failure}. Keyspace {name} may be read-only; finish with: {again}"
             ))
-        })?;
-        let done = if first.id == id { "were already swapped" } else { "are swapped" };
-        report(&format!("keyspaces {name} and {other} {done}; {other} has the old data"), &now, json)
+        };
+        let (mut named, started) = (pair.from.clone(), Instant::now());
+        if !is_swapped {
+            self.set_read_only(api, &pair.from, true).await.map_err(unfinished)?;
+            if let Err(failure) = self.freeze_equal(&pair).await {
+                for keyspace in [&pair.from, &pair.to] {
+                    self.set_read_only(api, keyspace, keyspace.declaration.read_only)
+                        .await
+                        .map_err(unfinished)?;
+                }
+                return Err(Failure::new(format!("{failure}. The two were not swapped")));
+            }
+            let (path, body) = (format!("/{name}/swap?id={id}"), json!({ "other": other }));
+            named = repeated(async || api.post(&path, &body).await).await.map_err(unfinished)?;
+        }
+        let named = self.wait.for_all(api, named).await.map_err(unfinished)?;
+        let old = if is_swapped { &pair.to.declaration } else { &pair.from.declaration };
+        let now = self.alter(api, &named, &last_step(old, &named.declaration)).await.map_err(unfinished)?;
+        let differences = old.differences(&now.declaration);
+        let of_guarantees =
+            differences.iter().filter(|one| one.strength != Strength::Same && one.setting != "read_only");
+        let changed: String = of_guarantees.map(line).collect();
+        let done = match is_swapped {
+            true => "were already swapped".to_owned(),
+            false => format!("are swapped, after {:.1} s without writes", started.elapsed().as_secs_f64()),
+        };
+        report(&format!("keyspaces {name} and {other} {done}; {other} has the old data{changed}"), &now, json)
     }
 
-    /// Checks that the two can be swapped, and returns the id of the one that has the name afterwards.
+    /// The id of the keyspace that has the name afterwards.
     fn wanted_id(&self, first: &KeyspaceInfo, second: &KeyspaceInfo) -> Result<u32, Failure> {
         let Args { name, other, .. } = self;
-        if name == DEFAULT_KEYSPACE || other == DEFAULT_KEYSPACE {
-            return Err(refused(ChangeRefusal::Default));
-        } else if first.data != second.data || name == other {
-            return Err(refused(ChangeRefusal::Unlike { name: name.clone(), other: other.clone() }));
-        }
-        first.check_swappable().map_err(Failure::new)?;
         match self.id {
             Some(id) if id == first.id || id == second.id => Ok(id),
             Some(id) => {
@@ -85,15 +141,73 @@ impl Args {
         }
     }
 
-    async fn steps(&self, api: &Api, mut named: KeyspaceInfo, id: u32) -> Result<KeyspaceInfo, Failure> {
-        if named.id != id {
-            self.wait.for_all(api, api.alter(&named, &json!({ "read_only": true })).await?).await?;
-            named =
-                api.post(&format!("/{}/swap?id={id}", self.name), &json!({ "other": self.other })).await?;
-        }
-        let named = self.wait.for_all(api, named).await?;
-        api.alter(&named, &json!({ "read_only": false })).await
+    /// Waits for all members if the keyspace becomes read-only.
+    async fn set_read_only(
+        &self,
+        api: &Api,
+        keyspace: &KeyspaceInfo,
+        read_only: bool,
+    ) -> Result<KeyspaceInfo, Failure> {
+        self.alter(api, keyspace, &json!({ "read_only": read_only })).await
     }
+
+    async fn alter(
+        &self,
+        api: &Api,
+        keyspace: &KeyspaceInfo,
+        settings: &Value,
+    ) -> Result<KeyspaceInfo, Failure> {
+        self.wait.for_all(api, repeated(async || api.alter(keyspace, settings).await).await?).await
+    }
+
+    /// Makes the other keyspace read-only, at a moment when it has the data of the first, read-only one.
+    /// The comparison comes last, because a step of a copy can still be in progress before.
+    async fn freeze_equal(&self, pair: &Pair<'_>) -> Result<(), Failure> {
+        let mut found = CopyResponse::default();
+        for _ in 0..ATTEMPTS {
+            self.set_read_only(pair.api, &pair.to, false).await?;
+            let started = Instant::now();
+            if self.copies {
+                pair.pass(CopyMode::Copy).await?;
+            } else if !self.different_data {
+                found = pair.pass(CopyMode::Compare).await?;
+                if found.differences > 0 {
+                    // `copy --follow` may have to finish one pass, and make another one.
+                    tokio::time::sleep(started.elapsed() + 2 * PAUSE).await;
+                    continue;
+                }
+            }
+            pair.pass(CopyMode::Prepare).await?;
+            self.set_read_only(pair.api, &pair.to, true).await?;
+            if !self.different_data {
+                found = pair.pass(CopyMode::Compare).await?;
+            }
+            if found.differences == 0 {
+                return Ok(());
+            }
+        }
+        let Args { name, other, .. } = self;
+        Err(Failure::new(format!(
+            "{other} differs from {name} in {}, such as {:?}: copy the changes with `quorate keyspace copy {name} {other} \
+             --replace --swap`, or use --different-data if that is intended",
+            counted(found.differences as usize, "key", "keys"),
+            found.example.unwrap_or_default()
+        )))
+    }
+}
+
+/// The settings that make the new keyspace writable, without lifting a quota or ending the audit of the old one.
+fn last_step(old: &Keyspace, new: &Keyspace) -> Value {
+    if !new.read_only {
+        return json!({});
+    }
+    json!({
+        "read_only": false,
+        "audit": new.audit.or(old.audit),
+        "quota_bytes": new.quota_bytes.or(old.quota_bytes.filter(|_| new.maxmemory.is_none())),
+        "quota_connections": new.quota_connections.or(old.quota_connections),
+        "quota_requests_per_s": new.quota_requests_per_s.or(old.quota_requests_per_s),
+    })
 }
 
 /// Without one member, the keyspace would stay read-only until it is back.

@@ -1,6 +1,5 @@
 //! `quorate snapshot load`: loads a Redis dump file into a running cluster.
 
-use super::commands::Commands;
 use super::redis_file::{self, KeyCounts, is_taken, unreadable};
 use bytes::Bytes;
 use quorate_command::args::tcp_address;
@@ -9,7 +8,7 @@ use quorate_command::connection::{ConnectionArgs, block_on, login};
 use quorate_command::failure::Failure;
 use quorate_command::output::{progress_line, text};
 use quorate_redis_client::RedisLink;
-use quorate_redis_data::rdb::{Item, Key, Part};
+use quorate_redis_data::rdb::{Commands, Item, Key, Part};
 use quorate_redis_server::VALUE_LEN_MAX_BYTES;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
@@ -36,6 +35,9 @@ pub(crate) struct Args {
     /// Write into databases that already contain keys, and overwrite keys that are also in the file
     #[arg(long)]
     replace: bool,
+    /// The keyspace that gets the keys [default: the home of the user, or those with the database numbers]
+    #[arg(long, value_name = "NAME")]
+    keyspace: Option<String>,
     /// User name, optionally with the password
     #[arg(long, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]", hide_env_values = true)]
     user: Option<String>,
@@ -60,7 +62,7 @@ impl Args {
     ) -> Args {
         let ConnectionArgs { user, password, tls, .. } = connection;
         let (user, password, tls) = (user.clone(), password.clone(), tls.clone());
-        Args { file, to, replace, user, password, tls, postponed_ms }
+        Args { file, to, replace, keyspace: None, user, password, tls, postponed_ms }
     }
 
     /// Returns the databases that have keys.
@@ -111,6 +113,10 @@ impl Args {
         if let Some(user) = &self.user {
             let user = login(user, self.password.as_deref())?;
             loading.link.put(&[b"AUTH", user.name.as_bytes(), user.password.as_bytes()]);
+            loading.exchange().await?;
+        }
+        if let Some(keyspace) = &self.keyspace {
+            loading.link.put(&[b"KEYSPACE", keyspace.as_bytes()]);
             loading.exchange().await?;
         }
         // A node that redirects clients forwards these commands. Another one refuses this, which does not matter.

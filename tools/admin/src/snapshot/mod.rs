@@ -1,6 +1,5 @@
 //! `quorate snapshot`: saves backups of a running cluster, and creates new clusters from backups.
 
-mod commands;
 pub(super) mod load;
 mod redis_file;
 mod restore;

@@ -1,11 +1,10 @@
 //! Redis dump files, which some commands accept besides etcd's format.
 
-use super::commands::Commands;
 use bytes::Bytes;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_node::RestoredRedis;
-use quorate_redis_data::rdb::{Item, Kind, Reader};
+use quorate_redis_data::rdb::{Commands, Item, Kind, Reader};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};

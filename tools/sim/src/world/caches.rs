@@ -205,7 +205,10 @@ impl Caches {
             }
         }
         let may_read = now < Time::from_millis(env.scenario.faulty_ms + READS_AFTER_FAULTS_MS);
-        (out, self.step_clients(now, local, may_read, &mut rng))
+        // The scenario may create the keyspace later.
+        let Some(first) = env.keyspaces.shards(Keyspace::Redis).first() else { return (out, Vec::new()) };
+        let keyspace = first.keyspace();
+        (out, self.step_clients(now, local, may_read, (keyspace, &mut rng)))
     }
 
     /// Compares the cached values with the committed data. Call this after each tick.
@@ -251,7 +254,7 @@ impl Caches {
         now: Time,
         local: Time,
         may_read: bool,
-        rng: &mut Rng,
+        (keyspace, rng): (GroupId, &mut Rng),
     ) -> Vec<(GroupId, RedisRequest)> {
         let (mut reads, tracked) = (Vec::new(), &self.interest.tracked);
         for (id, client) in (0..).zip(&mut self.clients) {
@@ -259,7 +262,7 @@ impl Caches {
             client.take_invalidations();
             if client.phase == Phase::Starting && tracked.is_ready(local) {
                 let mailbox: Weak<Mailbox> = Arc::downgrade(&client.mailbox);
-                tracked.add(id, mailbox, &vec![Bytes::new(); id as usize]);
+                tracked.add(id, mailbox, keyspace, &vec![Bytes::new(); id as usize]);
                 client.phase = Phase::Tracking;
             }
             let lacking: Vec<_> =
@@ -269,7 +272,7 @@ impl Caches {
             }
             let (group, key) = lacking[rng.below(lacking.len() as u64) as usize].clone();
             if id == 0 {
-                tracked.read(id, [&key].into_iter());
+                tracked.read(id, group.keyspace(), [&key].into_iter());
             }
             let sequence = FIRST_READ + rng.below(FIRST_READ);
             let request = RedisRequest {

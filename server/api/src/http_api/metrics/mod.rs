@@ -7,12 +7,16 @@ mod findings;
 mod process;
 mod redis;
 
+use super::extract::{Node, Page, admit};
+use crate::admission;
 use crate::counters::Method;
 use crate::grpc::Code;
 use crate::monitor;
+use crate::options::Port;
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::sagas::Sagas;
 use crate::server::{Served, Server};
+use http::request::Parts;
 use quorate_consensus::raft::Role;
 use quorate_driver::PeerTraffic;
 use quorate_http::{MetricsText, Response};
@@ -24,8 +28,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The names, help texts and types of all metrics, as `/metrics` has them.
 pub const METRICS: &str = include_str!("list.txt");
 
+/// `GET /metrics`. The metrics describe all keyspaces, so tenants must not get them by leaving out their token.
+pub(super) async fn page(Node(server): Node, parts: Parts) -> Result<Page, Page> {
+    let users = server.default_keyspace().keyspace.local_view();
+    if server.options.port != Port::Metrics && users.auth().users().any(|(_, user)| user.is_tenant()) {
+        admit(&admission::observer(&server, &parts.headers, &parts.extensions).await)?;
+    }
+    Ok(Page(metrics(&server).await))
+}
+
 /// All metrics.
-pub(super) async fn metrics(server: &Arc<Server>) -> Response {
+async fn metrics(server: &Arc<Server>) -> Response {
     let collected = monitor::collect(server).await;
     let mut text = MetricsText::default();
     findings::add(&mut text, &collected.health);

@@ -2,7 +2,7 @@
 
 use super::*;
 use quorate_api::RedisStore;
-use quorate_redis_data::pubsub::{Kind, Topic};
+use quorate_redis_data::pubsub::{Kind, Message, Topic};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_redis_server::{Client, CommandFailure, Config, Session, Store};
 use quorate_resp::Reply;
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 const REDIS: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 
 #[tokio::test]
-async fn administration_needs_all_keys_and_watching_needs_read_permission() {
+async fn administration_needs_root_and_watching_needs_read_permission() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
@@ -43,14 +43,19 @@ async fn a_user_lists_and_compares_only_keys_with_a_permitted_prefix() {
         let response = crate::json_api::send(guarded.front.address, line, &header, body).await;
         assert_eq!(response.status, status, "{body}: {}", response.body);
     };
-    for (patterns, status) in
-        [(&["a*", "b?", r"\\a*"][..], 200), (&["*", "", "z*", "[az]*", r"\\z*", r"\\"], 403)]
-    {
-        for pattern in patterns {
-            check(&format!(r#"["KEYS","{pattern}"]"#), status).await;
-        }
+    let root = format!("authorization: {}\r\n", guarded.root);
+    let line = "POST /v1/keyspaces/redis/commands";
+    crate::json_api::send(guarded.front.address, line, &root, r#"["MSET","a1",1,"z1",1]"#).await;
+    for body in [
+        r#"["KEYS","*"]"#,
+        r#"["SCAN",0]"#,
+        r#"[["GET","b"],["KEYS","?1"]]"#,
+        r#"["EVAL","return redis.call('keys','*')",0]"#,
+        r#"{"compare":[],"success":[["SCAN",0]]}"#,
+    ] {
+        let listed = crate::json_api::send(guarded.front.address, line, &header, body).await.body.to_string();
+        assert!(listed.contains("a1") && !listed.contains("z1"), "{body}: {listed}");
     }
-    check(r#"["SCAN",0,"MATCH","a*"]"#, 403).await;
     for (read, written, status) in [("a", "b", 200), ("z", "b", 403), ("a", "z", 403)] {
         let compare = format!(r#"[{{"command":["GET","{read}"],"result":null}}]"#);
         check(&format!(r#"{{"compare":{compare},"success":[["SET","{written}",1]]}}"#), status).await;
@@ -70,9 +75,10 @@ async fn channels_have_the_permissions_of_keys() {
         certificate_name: None,
     });
     session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
+    let keyspace = session.use_channels(0).await.unwrap();
     let check = |kind, names: &[&'static str], expect| {
         for name in names {
-            let topic = Topic { kind, name: (*name).into() };
+            let topic = Topic { keyspace, kind, name: (*name).into() };
             assert_eq!(session.may_subscribe(&topic), expect, "{topic:?}");
         }
     };
@@ -80,7 +86,13 @@ async fn channels_have_the_permissions_of_keys() {
     check(Kind::Channel, &["z", "", "__keyspace@0__:z", "__keyevent@0__:del"], false);
     check(Kind::Pattern, &["a*", "b?c", "__keyspace@0__:a*"], true);
     check(Kind::Pattern, &["*", "z*", "[ab]*", "_*", "__key*", "__keyspace@0__:*"], false);
-    assert!(session.may_publish(&"a".into()) && !session.may_publish(&"z".into()));
+    let message = |channel: &'static str| Message {
+        keyspace,
+        kind: Kind::Channel,
+        channel: channel.into(),
+        payload: "".into(),
+    };
+    assert!(session.may_publish(&message("a")) && !session.may_publish(&message("z")));
     guarded.close().await;
 }
 

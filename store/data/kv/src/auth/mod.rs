@@ -2,4 +2,4 @@
 
 mod model;
 
-pub use model::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, User};
+pub use model::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};

@@ -15,6 +15,9 @@ pub enum Access {
     Read,
     Write,
     ReadWrite,
+    /// Reading and writing, compaction and backups. Only for all keys of a named keyspace, and not for `default`, whose
+    /// backups contain the users.
+    Owner,
 }
 
 impl Access {
@@ -32,14 +35,36 @@ impl Access {
 /// Access to a range of keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Permission {
+    /// The name of its keyspace. Empty: the home keyspaces of each user who has the role.
+    pub keyspace: String,
     pub access: Access,
     pub range: KeyRange,
+}
+
+impl Permission {
+    /// What identifies it in a role.
+    pub(crate) fn id(&self) -> (&str, &KeyRange) {
+        (&self.keyspace, &self.range)
+    }
+}
+
+/// The keyspace that a request uses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Scope<'a> {
+    pub keyspace: &'a str,
+    /// Whether it is the home of all users who have none of their own.
+    pub is_shared: bool,
+}
+
+impl Scope<'static> {
+    /// The keyspace that contains the users.
+    pub const DEFAULT: Self = Scope { keyspace: "default", is_shared: true };
 }
 
 /// A named set of permissions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Role {
-    /// Sorted by range, without duplicate ranges.
+    /// Sorted by keyspace and range, without duplicates.
     pub permissions: Vec<Permission>,
 }
 
@@ -48,10 +73,29 @@ pub struct Role {
 pub struct User {
     /// The hash of the password. `None`: the user logs in only with a client certificate.
     pub password_hash: Option<Bytes>,
-    /// The access revision at which the user was created or got this password. Tokens that were signed for an earlier
-    /// revision are invalid.
+    /// The access revision at which the user was created, or got this password or these homes. Tokens that were signed
+    /// for an earlier revision are invalid.
     pub since: u64,
     pub roles: BTreeSet<String>,
+    /// The names of the keyspaces that the user gets without selecting one. Empty: the shared ones.
+    pub homes: BTreeSet<String>,
+}
+
+impl User {
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        self.roles.contains(ROOT)
+    }
+
+    /// Whether the user sees only its own keyspaces, and not the state of the cluster.
+    #[must_use]
+    pub fn is_tenant(&self) -> bool {
+        !self.homes.is_empty() && !self.is_root()
+    }
+
+    pub(crate) fn has_home(&self, scope: Scope<'_>) -> bool {
+        if self.homes.is_empty() { scope.is_shared } else { self.homes.contains(scope.keyspace) }
+    }
 }
 
 impl fmt::Debug for User {
@@ -170,7 +214,14 @@ pub enum AuthCommand {
     /// Removes the permission for exactly this range from a role.
     RoleRevokePermission {
         role: String,
+        /// As [`Permission::keyspace`].
+        keyspace: String,
         range: KeyRange,
+    },
+    /// Replaces the home keyspaces of a user, who must then log in again.
+    UserSetHomes {
+        name: String,
+        homes: BTreeSet<String>,
     },
 }
 
@@ -185,6 +236,7 @@ impl fmt::Debug for AuthCommand {
             AuthCommand::UserChangePassword { name, .. } => ("UserChangePassword", name.as_str()),
             AuthCommand::UserGrantRole { user, .. } => ("UserGrantRole", user.as_str()),
             AuthCommand::UserRevokeRole { user, .. } => ("UserRevokeRole", user.as_str()),
+            AuthCommand::UserSetHomes { name, .. } => ("UserSetHomes", name.as_str()),
             AuthCommand::RoleAdd { name } => ("RoleAdd", name.as_str()),
             AuthCommand::RoleDelete { name } => ("RoleDelete", name.as_str()),
             AuthCommand::RoleGrantPermission { role, .. } => ("RoleGrantPermission", role.as_str()),

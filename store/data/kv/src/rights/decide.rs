@@ -4,7 +4,7 @@
 //! merged once for a request, and the keys of each lease are checked once.
 
 use super::need::Need;
-use crate::auth::{Auth, By, Permission, ROOT, User};
+use crate::auth::{Access, Auth, By, Permission, Scope, User};
 use crate::request::{KeyRange, Refusal};
 use quorate_types::bug;
 use quorate_types::{Bytes, LeaseId};
@@ -33,7 +33,8 @@ impl Right {
 }
 
 impl Auth {
-    /// Whether `by` has the permissions for all of `needs`. Without a user, only if access control is disabled.
+    /// Whether `by` has the permissions for all of `needs` in a keyspace. Without a user, only if access control is
+    /// disabled.
     ///
     /// # Errors
     /// [`Refusal::UserNameEmpty`] without a user, [`Refusal::AuthRevisionOld`], [`Refusal::PermissionDenied`], or an
@@ -41,6 +42,7 @@ impl Auth {
     pub(crate) fn decide<E: From<Refusal>>(
         &self,
         by: Option<&By>,
+        scope: Scope<'_>,
         needs: &[Need<'_>],
         lease_keys: LeaseKeys<'_, E>,
     ) -> Result<(), E> {
@@ -61,10 +63,10 @@ impl Auth {
             return Err(Refusal::AuthRevisionOld.into());
         }
         let user = self.users.get(name).ok_or(Refusal::PermissionDenied)?;
-        if user.roles.contains(ROOT) {
+        if user.is_root() {
             return Ok(());
         }
-        let [read, write] = [Right::Read, Right::Write].map(|right| Granted::new(self, user, right));
+        let [read, write] = [Right::Read, Right::Write].map(|right| Granted::new(self, user, scope, right));
         let mut leases = BTreeSet::new();
         let mut all_keys = |id, granted: &Granted<'_>| {
             let is_new = leases.insert((id, granted.right == Right::Write));
@@ -81,6 +83,9 @@ impl Auth {
                 Need::WriteLease(id) => all_keys(*id, &write)?,
                 Need::User(other) => name == *other,
                 Need::Role(role) => user.roles.contains(*role),
+                Need::Admitted => user.has_home(scope) || self.permissions(user, scope).next().is_some(),
+                Need::Owner => self.permissions(user, scope).any(|one| one.access == Access::Owner),
+                Need::Cluster => !user.is_tenant(),
                 Need::Root => false,
             };
             if !has {
@@ -89,52 +94,70 @@ impl Auth {
         }
         Ok(())
     }
+
+    /// The keys of a keyspace that `user` may read, and those that it may write. Each list is sorted, and its spans
+    /// neither overlap nor touch.
+    #[must_use]
+    pub fn spans(&self, user: &User, scope: Scope<'_>) -> [Vec<KeySpan>; 2] {
+        [Right::Read, Right::Write].map(|right| match user.is_root() {
+            true => vec![(Bytes::new(), None)],
+            false => Granted::new(self, user, scope, right).merged(),
+        })
+    }
+
+    /// The permissions of `user` that apply to a keyspace.
+    fn permissions<'a>(&'a self, user: &'a User, scope: Scope<'a>) -> impl Iterator<Item = &'a Permission> {
+        let is_home = user.has_home(scope);
+        let all =
+            user.roles.iter().filter_map(|role| self.roles.get(role)).flat_map(|role| &role.permissions);
+        all.filter(move |one| if one.keyspace.is_empty() { is_home } else { one.keyspace == scope.keyspace })
+    }
 }
 
 /// A first key, and the key after the last one if there is an end.
-type Span<'a> = (&'a [u8], Option<Bytes>);
+pub type KeySpan = (Bytes, Option<Bytes>);
 
 /// The keys for which a user has one right.
 struct Granted<'a> {
     auth: &'a Auth,
     user: &'a User,
+    scope: Scope<'a>,
     right: Right,
     checks: Cell<usize>,
     /// Sorted. They neither overlap nor touch.
-    spans: OnceCell<Vec<Span<'a>>>,
+    spans: OnceCell<Vec<KeySpan>>,
 }
 
 impl<'a> Granted<'a> {
-    fn new(auth: &'a Auth, user: &'a User, right: Right) -> Self {
-        Granted { auth, user, right, checks: Cell::new(0), spans: OnceCell::new() }
+    fn new(auth: &'a Auth, user: &'a User, scope: Scope<'a>, right: Right) -> Self {
+        Granted { auth, user, scope, right, checks: Cell::new(0), spans: OnceCell::new() }
     }
 
     fn ranges(&self) -> impl Iterator<Item = &'a KeyRange> {
-        let roles = self.user.roles.iter().filter_map(|role| self.auth.roles.get(role));
-        let permissions = roles.flat_map(|role| &role.permissions);
+        let permissions = self.auth.permissions(self.user, self.scope);
         permissions.filter(|permission| self.right.is_in(permission)).map(|permission| &permission.range)
     }
 
-    fn merged(&self) -> Vec<Span<'a>> {
+    fn merged(&self) -> Vec<KeySpan> {
         let mut ranges: Vec<&KeyRange> = self.ranges().filter(|range| !range.is_empty()).collect();
         ranges.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        let mut spans: Vec<Span<'a>> = Vec::new();
+        let mut spans: Vec<KeySpan> = Vec::new();
         for range in ranges {
             let end = (!range.is_open()).then(|| end_of(range));
             match spans.last_mut() {
                 Some((_, last)) if last.as_ref().is_none_or(|last| range.key <= *last) => {
                     *last = last.take().zip(end).map(|(last, end)| last.max(end));
                 }
-                _ => spans.push((&range.key, end)),
+                _ => spans.push((range.key.clone(), end)),
             }
         }
         spans
     }
 
     /// The last span that starts at or before `key`.
-    fn span_from(&self, key: &[u8]) -> Option<&Span<'a>> {
+    fn span_from(&self, key: &[u8]) -> Option<&KeySpan> {
         let spans = self.spans.get_or_init(|| self.merged());
-        spans[..spans.partition_point(|(first, _)| *first <= key)].last()
+        spans[..spans.partition_point(|(first, _)| **first <= *key)].last()
     }
 
     fn has_key(&self, key: &[u8]) -> bool {

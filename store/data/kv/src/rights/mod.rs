@@ -4,7 +4,8 @@
 //!
 //! **Idea:** users and roles are rows of the same state machine as the keys, and commands in the same log change them.
 //! A write contains its user, and the machine checks the permissions again when it applies the write. Front ends check
-//! reads against the view that they read from.
+//! reads against the view that they read from. Only the default keyspace has users. For other keyspaces,
+//! front ends check reads and writes against their copy of it.
 //!
 //! **Invariants:**
 //! - [`Auth::decide`] is the only place that grants access. It rejects everything that has no rule. While access
@@ -18,4 +19,5 @@
 mod decide;
 mod need;
 
+pub use decide::KeySpan;
 pub use need::{Need, needs, txn_needs};

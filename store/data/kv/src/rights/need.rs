@@ -22,6 +22,12 @@ pub enum Need<'a> {
     User(&'a str),
     /// This role, or the root role.
     Role(&'a str),
+    /// A user who has this keyspace as a home, or any permission in it.
+    Admitted,
+    /// An owner of the keyspace.
+    Owner,
+    /// A user who may see the state of the cluster: no tenant.
+    Cluster,
     Root,
 }
 
@@ -34,6 +40,7 @@ pub fn needs(command: &Command) -> Vec<Need<'_>> {
         Command::Delete(delete) => delete_needs(&delete.range, delete.prev_kv, &mut needs),
         Command::Txn(txn) => add_txn_needs(txn, &mut needs),
         Command::LeaseRevoke { id } => needs.push(Need::WriteLease(*id)),
+        Command::Compact { .. } => needs.push(Need::Owner),
         Command::LeaseGrant { .. }
         | Command::LeaseRenew { .. }
         | Command::SessionOpen

@@ -172,6 +172,7 @@ fn is_for_sessions(command: &Command) -> bool {
         | Command::Alarm(_)
         | Command::Members(_)
         | Command::Auth(_)
+        | Command::Copy(_)
         | Command::SessionOpen
         | Command::SessionClose { .. } => false,
     }

@@ -29,11 +29,14 @@ fn role_add(role: &str) -> AuthCommand {
 }
 
 fn permit(role: &str, access: Access, range: KeyRange) -> AuthCommand {
-    AuthCommand::RoleGrantPermission { role: name(role), permission: Permission { access, range } }
+    AuthCommand::RoleGrantPermission {
+        role: name(role),
+        permission: Permission { keyspace: String::new(), access, range },
+    }
 }
 
 fn forbid(role: &str, range: KeyRange) -> AuthCommand {
-    AuthCommand::RoleRevokePermission { role: name(role), range }
+    AuthCommand::RoleRevokePermission { role: name(role), keyspace: String::new(), range }
 }
 
 fn enable() -> AuthCommand {

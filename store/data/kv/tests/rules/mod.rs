@@ -5,6 +5,7 @@
 mod alarms;
 mod auth;
 mod budget;
+mod copies;
 mod leases;
 mod members;
 mod reads;

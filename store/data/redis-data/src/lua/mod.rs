@@ -52,6 +52,11 @@ pub trait Host: Any + Send {
     /// Whether there is such a command.
     fn knows(&self, arguments: &[Bytes]) -> bool;
 
+    /// Whether the user of the script may run this command.
+    fn permits(&self, _arguments: &[Bytes]) -> bool {
+        true
+    }
+
     /// Whether the script must be stopped after an error, which it might otherwise catch and take for data.
     fn has_given_up(&self) -> bool {
         false

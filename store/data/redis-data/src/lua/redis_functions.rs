@@ -122,10 +122,11 @@ impl Session {
         Ok(Variadic::new())
     }
 
-    /// `redis.acl_check_cmd`: the permissions of a script are checked before it runs.
+    /// `redis.acl_check_cmd`.
     fn may_call(&mut self, _: &Lua, arguments: &Arguments<'_>) -> Results {
-        if self.host.knows(&command(arguments)?) {
-            one(Value::Boolean(true))
+        let command = command(arguments)?;
+        if self.host.knows(&command) {
+            one(Value::Boolean(self.host.permits(&command)))
         } else {
             raise("Invalid command passed to redis.acl_check_cmd()")
         }

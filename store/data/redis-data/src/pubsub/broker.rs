@@ -7,7 +7,7 @@ use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::{Kind, Message, Topic};
 use crate::pubsub::tracked_keys::TrackedKeys;
 use quorate_resp::GlobMatcher;
-use quorate_types::{Bytes, NodeId, Time};
+use quorate_types::{Bytes, GroupId, NodeId, Time};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,10 +57,16 @@ impl TopicSubscribers {
     }
 }
 
+type Topics = BTreeMap<(GroupId, Kind), BTreeMap<Bytes, TopicSubscribers>>;
+
+fn find<'a>(topics: &'a Topics, topic: &Topic) -> Option<&'a TopicSubscribers> {
+    topics.get(&(topic.keyspace, topic.kind))?.get(&topic.name)
+}
+
 /// The publish/subscribe state of one node. The [module](super) describes the protocol.
 pub struct Broker {
-    /// By [`Kind`].
-    topics: [BTreeMap<Bytes, TopicSubscribers>; 3],
+    /// By keyspace and kind, and then by name. None of the inner maps is empty.
+    topics: Topics,
     changes: Changes,
     exchange: Exchange,
     script_monitors: Arc<ScriptMonitors>,
@@ -96,8 +102,8 @@ impl Broker {
 
     /// Adds a subscription. Returns its number for [`Broker::known_until`], or 0 if the client has it already.
     pub fn subscribe(&mut self, client: &Arc<dyn Subscriber>, topic: &Topic) -> u64 {
-        let subscribers = self.topics[topic.kind as usize].entry(topic.name.clone()).or_default();
-        if subscribers.clients.insert(client.id(), client.clone()).is_some() {
+        if self.change(topic, |subscribers| subscribers.clients.insert(client.id(), client.clone()).is_some())
+        {
             return 0;
         }
         self.changes.record(topic, true);
@@ -106,15 +112,24 @@ impl Broker {
 
     /// Removes a subscription, if the client has it.
     pub fn unsubscribe(&mut self, client: u64, topic: &Topic) {
-        let topics = &mut self.topics[topic.kind as usize];
-        let Some(subscribers) = topics.get_mut(&topic.name) else { return };
-        if subscribers.clients.remove(&client).is_none() {
-            return;
-        }
-        self.changes.record(topic, !subscribers.clients.is_empty());
+        let left = self.change(topic, |subscribers| {
+            subscribers.clients.remove(&client).map(|_| subscribers.clients.len())
+        });
+        left.into_iter().for_each(|left| self.changes.record(topic, left > 0));
+    }
+
+    /// Changes the subscribers of a topic, and removes it if none is left.
+    fn change<T>(&mut self, topic: &Topic, change: impl FnOnce(&mut TopicSubscribers) -> T) -> T {
+        let named = self.topics.entry((topic.keyspace, topic.kind)).or_default();
+        let subscribers = named.entry(topic.name.clone()).or_default();
+        let result = change(subscribers);
         if subscribers.clients.is_empty() && subscribers.nodes.is_empty() {
-            topics.remove(&topic.name);
+            named.remove(&topic.name);
         }
+        if named.is_empty() {
+            self.topics.remove(&(topic.keyspace, topic.kind));
+        }
+        result
     }
 
     /// The topics that select a message.
@@ -122,9 +137,9 @@ impl Broker {
         &'a self,
         message: &'a Message,
     ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a TopicSubscribers)> {
-        let same = self.topics[message.kind as usize].get(&message.channel);
-        let patterns = (message.kind == Kind::Channel).then_some(&self.topics[Kind::Pattern as usize]);
-        let patterns = patterns.into_iter().flatten();
+        let named = |kind| self.topics.get(&(message.keyspace, kind));
+        let same = named(message.kind).and_then(|named| named.get(&message.channel));
+        let patterns = named(Kind::Pattern).filter(|_| message.kind == Kind::Channel).into_iter().flatten();
         let mut matcher = GlobMatcher::default();
         let matching = patterns.filter(move |(pattern, _)| matcher.matches(pattern, &message.channel));
         same.into_iter()
@@ -169,30 +184,38 @@ impl Broker {
         subscribers.nodes.iter().map(|(node, clients)| (*node, *clients)).filter(is_connected)
     }
 
-    /// The topics of a kind that have subscribers, with their number.
-    pub fn topics(&self, kind: Kind) -> impl Iterator<Item = (&Bytes, usize)> {
-        let all = self.topics[kind as usize].iter();
+    /// The topics of a kind in a keyspace that have subscribers, with their number.
+    pub fn topics(&self, keyspace: GroupId, kind: Kind) -> impl Iterator<Item = (&Bytes, usize)> {
+        let all = self.topics.get(&(keyspace, kind)).into_iter().flatten();
         let all = all.map(|(name, subscribers)| (name, self.clients(subscribers)));
         all.filter(|(_, count)| *count > 0)
     }
 
-    /// How many different patterns the clients of all nodes have. Each message is compared with all of them.
+    /// How many different patterns the clients of all nodes have in a keyspace. Its messages are compared with them.
     #[must_use]
-    pub fn patterns(&self) -> usize {
-        self.topics[Kind::Pattern as usize].len()
+    pub fn patterns(&self, keyspace: GroupId) -> usize {
+        self.topics.get(&(keyspace, Kind::Pattern)).map_or(0, BTreeMap::len)
+    }
+
+    /// The keyspaces in which this channel has subscribers.
+    pub fn keyspaces_with<'a>(&'a self, channel: &'a Bytes) -> impl Iterator<Item = GroupId> + 'a {
+        let found = self
+            .topics
+            .iter()
+            .filter(|((_, kind), named)| *kind == Kind::Channel && named.contains_key(channel));
+        found.map(|((keyspace, _), _)| *keyspace)
     }
 
     /// The number of subscribers of a topic.
     #[must_use]
     pub fn subscribers(&self, topic: &Topic) -> usize {
-        let subscribers = self.topics[topic.kind as usize].get(&topic.name);
-        subscribers.map_or(0, |subscribers| self.clients(subscribers))
+        find(&self.topics, topic).map_or(0, |subscribers| self.clients(subscribers))
     }
 
     /// The number of subscribers of a topic on this node.
     #[must_use]
     pub fn local_subscribers(&self, topic: &Topic) -> usize {
-        self.topics[topic.kind as usize].get(&topic.name).map_or(0, |subscribers| subscribers.clients.len())
+        find(&self.topics, topic).map_or(0, |subscribers| subscribers.clients.len())
     }
 
     /// Which changes of keys are published.
@@ -287,24 +310,20 @@ impl Broker {
 
     /// Removes the subscribers of a node.
     fn forget(&mut self, node: NodeId) {
-        for topics in &mut self.topics {
-            topics.retain(|_, subscribers| {
+        self.topics.retain(|_, named| {
+            named.retain(|_, subscribers| {
                 subscribers.nodes.remove(&node);
                 !subscribers.clients.is_empty() || !subscribers.nodes.is_empty()
             });
-        }
+            !named.is_empty()
+        });
     }
 
     fn set_count(&mut self, node: NodeId, topic: &Topic, count: u64) {
-        let topics = &mut self.topics[topic.kind as usize];
-        if count > 0 {
-            topics.entry(topic.name.clone()).or_default().nodes.insert(node, count);
-        } else if let Some(subscribers) = topics.get_mut(&topic.name) {
-            subscribers.nodes.remove(&node);
-            if subscribers.clients.is_empty() && subscribers.nodes.is_empty() {
-                topics.remove(&topic.name);
-            }
-        }
+        self.change(topic, |subscribers| match count {
+            0 => subscribers.nodes.remove(&node),
+            _ => subscribers.nodes.insert(node, count),
+        });
     }
 
     /// Sends changes to the other nodes, and resends lost ones. Call it after each change and every 100 ms.
@@ -320,10 +339,8 @@ impl Broker {
 
     fn send_changes(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {
         let topics = &self.topics;
-        let count = |topic: &Topic| {
-            let subscribers = topics[topic.kind as usize].get(&topic.name);
-            subscribers.map_or(0, |subscribers| subscribers.clients.len() as u64)
-        };
+        let count =
+            |topic: &Topic| find(topics, topic).map_or(0, |subscribers| subscribers.clients.len() as u64);
         self.exchange.send(now, &self.changes, count, out);
         self.changes.known_to_all(self.exchange.known_to_all());
     }

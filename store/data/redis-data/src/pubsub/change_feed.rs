@@ -6,7 +6,7 @@
 //! clients cache. A node that is polled keeps a [`Journal`] for each of its replicas, and responds for those that lead.
 //!
 //! **Invariants.**
-//! 1. The node reports the keys of each entry once and in order. If it cannot, it invalidates all keys.
+//! 1. The node reports the keys of each entry once and in order. If it cannot, it invalidates the whole keyspace.
 //! 2. It also does so unless a leader has confirmed within [`SILENCE`] that the node has heard of all its entries.
 //! 3. A read sees at least the entries that the node has [heard](ChangeFeed::heard) of. The caller ensures this.
 //!
@@ -15,7 +15,7 @@
 use crate::pubsub::journal::{Changed, Journal, Position};
 use crate::pubsub::readers::Readers;
 use quorate_types::{GroupId, LogIndex, NodeId, Time, bug, layout};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A node holds a poll for this time if nothing changes.
@@ -113,6 +113,8 @@ impl Replica {
 /// What this node knows about the changes of a shard.
 #[derive(Default)]
 struct Progress {
+    /// The id of its keyspace.
+    keyspace: GroupId,
     /// The keys of all entries up to this one were invalidated.
     heard: Option<Position>,
     /// The newest entry that a leader has reported.
@@ -128,6 +130,10 @@ struct Progress {
 }
 
 impl Progress {
+    fn new(group: GroupId, confirmed_at: Time) -> Progress {
+        Progress { keyspace: group.keyspace(), confirmed_at, ..Progress::default() }
+    }
+
     /// Invalidates the keys of the entries that follow `at`, as far as they are new.
     fn hear<'a>(
         &mut self,
@@ -144,7 +150,7 @@ impl Progress {
                 Some(heard) if at <= heard => {}
                 Some(heard) if at.index.0 - 1 == heard.index.0 => {
                     self.heard = Some(at);
-                    readers.invalidate(entry.keys.as_deref());
+                    readers.invalidate(self.keyspace, entry.keys.as_deref());
                 }
                 _ => self.skip_to(at, readers),
             }
@@ -155,7 +161,7 @@ impl Progress {
     fn skip_to(&mut self, at: Position, readers: &mut Readers) {
         self.heard = Some(at);
         bug!(MissedChangesIgnored, return);
-        readers.invalidate_cached();
+        readers.invalidate_cached(self.keyspace);
     }
 
     /// At `time`, a leader had applied nothing after this entry. That means nothing if it was replaced.
@@ -237,7 +243,7 @@ impl ChangeFeed {
             following.needed_at = now;
             return;
         }
-        let progress = |group: &GroupId| (*group, Progress { confirmed_at: now, ..Progress::default() });
+        let progress = |group: &GroupId| (*group, Progress::new(*group, now));
         let (shards, polled) = (self.replicas.keys().map(progress).collect(), BTreeMap::new());
         self.following = Some(Following { since: now, needed_at: now, sampled_at: now, shards, polled });
         self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|group| self.hear_own(group));
@@ -250,7 +256,7 @@ impl ChangeFeed {
         if let Some(following) = &mut self.following {
             // Its keyspace can be newer than the first client.
             let confirmed_at = self.now.max(following.needed_at);
-            following.shards.entry(group).or_insert(Progress { confirmed_at, ..Progress::default() });
+            following.shards.entry(group).or_insert(Progress::new(group, confirmed_at));
         }
         self.hear_own(group);
     }
@@ -260,7 +266,7 @@ impl ChangeFeed {
         self.journals_len_bytes -=
             self.replicas.remove(&group).map_or(0, |replica| replica.journal.len_bytes());
         if self.following.as_mut().and_then(|following| following.shards.remove(&group)).is_some() {
-            self.readers.invalidate_cached();
+            self.readers.invalidate_cached(group.keyspace());
         }
     }
 
@@ -384,12 +390,13 @@ impl ChangeFeed {
                 shard.is_behind = replica.journal.end() < std::mem::replace(&mut shard.sampled, shard.newest);
             }
         }
-        let mut is_silent = following.shards.values().any(|shard| now.since(shard.confirmed_at) > SILENCE);
-        bug!(SilentShardTrusted, is_silent = false);
-        if is_silent {
-            following.shards.values_mut().for_each(|shard| shard.confirmed_at = now);
-            self.readers.invalidate_cached();
+        let silent = following.shards.values().filter(|shard| now.since(shard.confirmed_at) > SILENCE);
+        let mut silent: BTreeSet<GroupId> = silent.map(|shard| shard.keyspace).collect();
+        bug!(SilentShardTrusted, silent.clear());
+        for shard in following.shards.values_mut().filter(|shard| silent.contains(&shard.keyspace)) {
+            shard.confirmed_at = now;
         }
+        silent.into_iter().for_each(|keyspace| self.readers.invalidate_cached(keyspace));
         following.polled.retain(|to, at| peers.contains(to) && now.since(*at) < REPEAT);
         for to in peers {
             if !following.polled.contains_key(to) {
@@ -462,7 +469,7 @@ mod tests {
             cluster.pass(100);
             assert!(cluster.nodes[0].is_ready(cluster.now));
             let client: Weak<Client> = Arc::downgrade(&cluster.client);
-            cluster.nodes[0].readers.add(1, client, &[Bytes::new()]);
+            cluster.nodes[0].readers.add(1, client, SHARD.keyspace(), &[Bytes::new()]);
             cluster
         }
 
@@ -550,7 +557,10 @@ mod tests {
 
     #[test]
     fn a_shard_is_followed_from_when_it_is_opened_until_it_is_closed() {
-        let (mut cluster, new) = (Cluster::new(), GroupId(256));
+        let (mut cluster, new) = (Cluster::new(), GroupId(2));
+        cluster.nodes[0].on_loaded(GroupId(256), at(1, 1), false);
+        cluster.nodes[0].on_closed(GroupId(256));
+        assert_eq!(cluster.invalidated(), "", "it belongs to another keyspace");
         cluster.nodes[0].on_loaded(new, at(1, 1), false);
         assert_eq!(cluster.invalidated(), "*");
         let changed = Changed::new(Term(1), Some(vec!["a".into()]));

@@ -4,6 +4,7 @@ use crate::pubsub::change_feed::FeedMessage;
 use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::Message;
 use crate::pubsub::tracked_keys::TrackedKeys;
+use quorate_types::GroupId;
 use quorate_types::NodeId;
 use std::fmt;
 use std::sync::Arc;
@@ -64,6 +65,11 @@ impl fmt::Display for Notifications {
 
 /// The information about subscribers that a dataset needs to publish messages itself.
 pub trait SubscriberInterest: fmt::Debug + Send + Sync {
+    /// The id of the keyspace that the data belongs to.
+    fn keyspace(&self) -> GroupId {
+        GroupId::default()
+    }
+
     /// How many clients get this message.
     fn count(&self, message: &Message) -> usize;
 

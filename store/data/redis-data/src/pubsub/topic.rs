@@ -1,6 +1,6 @@
 //! Topics and messages.
 
-use quorate_types::Bytes;
+use quorate_types::{Bytes, GroupId};
 
 /// How a topic selects messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -20,6 +20,8 @@ impl Kind {
 /// What a client subscribes to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Topic {
+    /// The id of its keyspace. Each keyspace has its own channels.
+    pub keyspace: GroupId,
     pub kind: Kind,
     pub name: Bytes,
 }
@@ -27,6 +29,8 @@ pub struct Topic {
 /// A published message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
+    /// As [`Topic::keyspace`].
+    pub keyspace: GroupId,
     /// [`Kind::Channel`] or [`Kind::ShardChannel`].
     pub kind: Kind,
     pub channel: Bytes,

@@ -28,9 +28,9 @@ struct Shared {
 
 impl TrackedKeys {
     /// Adds a client, until it is [removed](TrackedKeys::remove). It is also informed about all keys with these
-    /// prefixes. Call [`Broker::begin_tracking`](super::Broker::begin_tracking) first.
-    pub fn add(&self, id: u64, client: Weak<dyn CachingClient>, prefixes: &[Bytes]) {
-        self.feed(|feed| feed.readers.add(id, client, prefixes));
+    /// prefixes in this keyspace. Call [`Broker::begin_tracking`](super::Broker::begin_tracking) first.
+    pub fn add(&self, id: u64, client: Weak<dyn CachingClient>, keyspace: GroupId, prefixes: &[Bytes]) {
+        self.feed(|feed| feed.readers.add(id, client, keyspace, prefixes));
     }
 
     pub fn remove(&self, id: u64) {
@@ -38,13 +38,18 @@ impl TrackedKeys {
     }
 
     /// The client is about to read these keys.
-    pub fn read<'a>(&self, id: u64, keys: impl Iterator<Item = &'a Bytes>) {
-        self.feed(|feed| feed.readers.read(id, keys));
+    pub fn read<'a>(&self, id: u64, keyspace: GroupId, keys: impl Iterator<Item = &'a Bytes>) {
+        self.feed(|feed| feed.readers.read(id, keyspace, keys));
     }
 
-    /// Informs the clients of this node that these keys have changed. `None` stands for all keys.
-    pub fn changed(&self, keys: Option<&[Bytes]>) {
-        self.feed(|feed| feed.readers.invalidate(keys));
+    /// Informs the clients of this node that these keys of a keyspace have changed. `None` stands for all its keys.
+    pub fn changed(&self, keyspace: GroupId, keys: Option<&[Bytes]>) {
+        self.feed(|feed| feed.readers.invalidate(keyspace, keys));
+    }
+
+    /// Makes all clients of this node empty their caches.
+    pub fn invalidate_all(&self) {
+        self.feed(|feed| feed.readers.invalidate_all());
     }
 
     /// Whether clients should be added now. If one is added earlier, its first values may be invalidated needlessly.
@@ -125,8 +130,11 @@ impl fmt::Debug for TrackedKeys {
 mod tests {
     use super::{CachingClient, TrackedKeys};
     use crate::pubsub::readers::LEN_MAX_BYTES;
-    use quorate_types::Bytes;
+    use quorate_types::{Bytes, GroupId};
     use std::sync::{Arc, Mutex, Weak};
+
+    const OWN: GroupId = GroupId(256);
+    const OTHER: GroupId = GroupId(512);
 
     #[derive(Default)]
     struct Client(Mutex<Vec<String>>);
@@ -144,33 +152,36 @@ mod tests {
         let clients = [Arc::new(Client::default()), Arc::new(Client::default())];
         for (id, client) in (0..).zip(&clients) {
             let client: Weak<Client> = Arc::downgrade(client);
-            tracked.add(id, client, &[]);
+            tracked.add(id, client, OWN, &[]);
         }
         let [a, b] = ["a", "b"].map(|key| Bytes::from_static(key.as_bytes()));
         let check = |expect: [&[&str]; 2]| {
             let informed = clients.each_ref().map(|client| std::mem::take(&mut *client.0.lock().unwrap()));
             assert_eq!(informed, expect.map(|keys| keys.iter().map(ToString::to_string).collect::<Vec<_>>()));
         };
-        tracked.read(0, [&a, &b].into_iter());
-        tracked.read(1, [&a, &a].into_iter());
-        tracked.changed(Some(&[a.clone(), a.clone()]));
+        tracked.read(0, OWN, [&a, &b].into_iter());
+        tracked.read(1, OWN, [&a, &a].into_iter());
+        tracked.changed(OWN, Some(&[a.clone(), a.clone()]));
         check([&["a"], &["a"]]);
-        tracked.changed(Some(&[a.clone(), b.clone()]));
+        tracked.changed(OWN, Some(&[a.clone(), b.clone()]));
         check([&["b"], &[]]);
-        tracked.read(1, [&a].into_iter());
-        tracked.changed(None);
-        tracked.changed(Some(std::slice::from_ref(&a)));
+        tracked.read(1, OWN, [&a].into_iter());
+        tracked.changed(OWN, None);
+        tracked.changed(OWN, Some(std::slice::from_ref(&a)));
         check([&["all"], &["all"]]);
         // The two keys do not fit together.
         let long = Bytes::from(vec![b'c'; LEN_MAX_BYTES - 150]);
-        tracked.read(1, [&a, &long].into_iter());
+        tracked.read(1, OWN, [&a, &long].into_iter());
         check([&[], &["a"]]);
         let client: Weak<Client> = Arc::downgrade(&clients[0]);
-        tracked.add(0, client, &["a".into(), "ab".into()]);
-        tracked.changed(Some(&["abc".into(), b, a.clone(), a.clone()]));
+        tracked.add(0, client, OWN, &["a".into(), "ab".into()]);
+        tracked.changed(OWN, Some(&["abc".into(), b, a.clone(), a.clone()]));
         check([&["abc", "a", "a"], &[]]);
+        tracked.changed(OTHER, Some(&[a.clone(), long]));
+        tracked.changed(OTHER, None);
+        check([&[], &[]]);
         tracked.remove(0);
-        tracked.changed(Some(&[a]));
+        tracked.changed(OWN, Some(&[a]));
         check([&[], &[]]);
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! ┌─────────┬─────────────────────────────────────────────────────────────────────────────────────────────┐
-//! │ 1: kind │ 1 → 1: kind of channel, bytes: channel, bytes: payload                                      │
+//! │ 1: kind │ 1 → 1: kind of channel, varint: keyspace, bytes: channel, bytes: payload                    │
 //! │         │ 2 → varints: incarnation, round, after, until, notifications with their version, version    │
 //! │         │     of the pause, twice its ms plus 1 if only writes wait; count, then for each topic       │
-//! │         │     1: kind, bytes: name, varint: subscribers                                               │
+//! │         │     1: kind, varint: keyspace, bytes: name, varint: subscribers                             │
 //! │         │ 3 → varints: incarnation, round, until                                                      │
 //! │         │ 4 → a `FeedMessage`                                                                         │
 //! └─────────┴─────────────────────────────────────────────────────────────────────────────────────────────┘
@@ -36,9 +36,10 @@ impl PeerMessage {
     /// Appends the message's bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            PeerMessage::Published(Message { kind, channel, payload }) => {
+            PeerMessage::Published(Message { keyspace, kind, channel, payload }) => {
                 out.put_u8(PUBLISHED);
                 out.put_u8(*kind as u8);
+                keyspace.encode(out);
                 out.put_bytes(channel);
                 out.put_bytes(payload);
             }
@@ -53,6 +54,7 @@ impl PeerMessage {
                 numbers.for_each(|number| out.put_varint(number));
                 for (topic, count) in counts {
                     out.put_u8(topic.kind as u8);
+                    topic.keyspace.encode(out);
                     out.put_bytes(&topic.name);
                     out.put_varint(*count);
                 }
@@ -79,7 +81,8 @@ impl PeerMessage {
                 if kind == Kind::Pattern {
                     return Err(DecodeError::Invalid { field: "kind of channel" });
                 }
-                PeerMessage::Published(Message { kind, channel: reader.bytes()?, payload: reader.bytes()? })
+                let (keyspace, channel, payload) = reader.read()?;
+                PeerMessage::Published(Message { keyspace, kind, channel, payload })
             }
             SUBSCRIBERS => {
                 let (incarnation, round) = (reader.varint()?, reader.varint()?);
@@ -93,7 +96,8 @@ impl PeerMessage {
                 let count = reader.varint()?;
                 let mut counts = Vec::new();
                 for _ in 0..count {
-                    let topic = Topic { kind: kind(reader)?, name: reader.bytes()? };
+                    let topic =
+                        Topic { kind: kind(reader)?, keyspace: reader.read()?, name: reader.bytes()? };
                     counts.push((topic, reader.varint()?));
                 }
                 let news = Subscribers { incarnation, round, after, until, notifications, pause, counts };

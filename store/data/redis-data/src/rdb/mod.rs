@@ -8,6 +8,7 @@
 //! [`Reader::next`] has returned the end. `DUMP` and `RESTORE` use the same format for a single value. **Source.** The
 //! files that Redis 7.0 writes and reads; `layout` lists the numbers.
 
+mod commands;
 mod error;
 mod input;
 mod item;
@@ -19,6 +20,7 @@ mod read;
 mod stream;
 mod write;
 
+pub use commands::Commands;
 pub use error::ReadError;
 pub use item::{Item, Key, Kind, Part};
 pub use pack::Pack;

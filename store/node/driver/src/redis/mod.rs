@@ -10,7 +10,7 @@ use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
 use quorate_node::declaration::DEFAULT_WRITE_QUORUM;
 use quorate_node::{Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus};
-use quorate_redis_data::{Command, DatabaseSize, Request, ShardResponse, ShardUsage};
+use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardResponse, ShardUsage};
 use quorate_resp::Reply;
 use quorate_router::{
     self as router, BackupFailure, BackupStep, Effect, ReplyBudget, RoutedResponse, SeenUpdates, Session,
@@ -98,13 +98,18 @@ impl Keyspace {
         let runs_script = request.commands().iter().any(Command::runs_script);
         let demands_quorum = options.quorum != Quorum::default();
         let begun_at = self.node.clock.now();
-        let writes = request.commands().iter().any(|command| !command.spec().only_reads());
+        let writes = request.commands().iter().any(|command| !command.only_reads());
+        let may_wait = request.waiting().is_some();
         if writes {
             self.hosted.check_writable()?;
         }
         let mut response = self.route_request(begun_at, router::Input::Execute(request), options).await;
-        if writes && response.is_ok() && self.hosted.check_writable().is_err() {
-            response = Err(RequestFailure::TimedOut);
+        if let (true, Ok(RoutedResponse { body, .. }), Err(failure)) =
+            (writes, &response, self.hosted.check_writable())
+        {
+            let is_empty =
+                matches!(body, Response::Replies(all) if matches!(all[..], [Reply::Null | Reply::NullArray]));
+            response = Err(if may_wait && is_empty { failure } else { RequestFailure::TimedOut });
         }
         let count_failed = |count, failure| {
             if !(demands_quorum && failure == RequestFailure::TooFewReplicas) {

@@ -23,15 +23,23 @@ impl Subscriber for Client {
 async fn subscribe(node: &Running, topics: &[(Kind, &'static str)]) -> Receiver<Bytes> {
     let (sender, received) = channel();
     let client: Arc<dyn Subscriber> = Arc::new(Client(sender));
-    let topics =
-        topics.iter().map(|(kind, name)| Topic { kind: *kind, name: Bytes::from_static(name.as_bytes()) });
+    let topics = topics.iter().map(|(kind, name)| Topic {
+        keyspace: Default::default(),
+        kind: *kind,
+        name: Bytes::from_static(name.as_bytes()),
+    });
     node.handle().pubsub().subscribe(&client, &topics.collect::<Vec<_>>()).await;
     received
 }
 
 fn publish(node: &Running, channel: &'static str, payload: &str) -> usize {
     let (channel, payload) = (Bytes::from_static(channel.as_bytes()), Bytes::from(payload.to_owned()));
-    node.handle().pubsub().publish(&Message { kind: Kind::Channel, channel, payload })
+    node.handle().pubsub().publish(&Message {
+        keyspace: Default::default(),
+        kind: Kind::Channel,
+        channel,
+        payload,
+    })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,11 +74,12 @@ async fn check_informed(nodes: &[Running]) {
     let mut clients = Vec::new();
     for node in nodes {
         let (client, pubsub) = (Arc::new(Client::default()), node.handle().pubsub());
-        let topic = Topic { kind: Kind::Channel, name: "__keyevent@0__:set".into() };
+        let keyspace = node.handle().selected(0).expect("a keyspace has database 0").id();
+        let topic = Topic { keyspace, kind: Kind::Channel, name: "__keyevent@0__:set".into() };
         pubsub.subscribe(&(client.clone() as Arc<dyn Subscriber>), &[topic]).await;
         pubsub.begin_tracking().await;
         let caching: Weak<Client> = Arc::downgrade(&client);
-        pubsub.broker(|broker| broker.tracked_keys().add(1, caching, &[Bytes::new()]));
+        pubsub.broker(|broker| broker.tracked_keys().add(1, caching, keyspace, &[Bytes::new()]));
         clients.push(client);
     }
     let all: BTreeSet<Bytes> = KEYS.into_iter().map(Bytes::from).collect();

@@ -65,6 +65,7 @@ impl EntrySummary {
             Command::LeaseRevoke { id } => format!("the revocation of lease {:x}", id.0),
             Command::LeaseRenew { .. } => "a renewal of leases".to_owned(),
             Command::LeaseExpire { .. } => "the expiry of leases".to_owned(),
+            Command::Copy(copied) => with_keys("a copy", copied.pairs.iter().map(|pair| &pair.key[..])),
             Command::Tick => "the log time".to_owned(),
             Command::SessionOpen | Command::SessionClose { .. } => "a change of a session".to_owned(),
             Command::Alarm(_) => "a change of an alarm".to_owned(),

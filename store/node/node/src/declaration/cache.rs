@@ -56,7 +56,8 @@ impl Keyspace {
     /// The limit for the size of its data. `None`: only the memory of the node limits it.
     #[must_use]
     pub fn eviction(&self) -> Option<Eviction> {
-        let MemorySize(max_memory_bytes) = self.maxmemory?;
+        let quota = self.quota_bytes.filter(|_| self.data == Data::Redis);
+        let MemorySize(max_memory_bytes) = self.maxmemory.or(quota)?;
         let policy = self.eviction.map_or(EvictionPolicy::NoEviction, |Policy(policy)| policy);
         Some(Eviction { policy, max_memory_bytes })
     }

@@ -6,9 +6,7 @@
 //! **Idea:** a change that clients will rely on is complete only when all members have confirmed it. A name or number
 //! gets another keyspace only after all members have stopped accepting writes for it.
 
-use super::{
-    DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
-};
+use super::{DEFAULT_KEYSPACE, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog};
 use quorate_membership::{CatalogChange, CatalogEntry, KeyspaceState, Members};
 use quorate_types::{GroupId, NodeId, bug};
 
@@ -28,8 +26,8 @@ pub enum Change {
     Undrop { name: String },
     /// Deletes the data of a keyspace that is reserved or dropped.
     Purge { id: GroupId },
-    /// Exchanges the names of two keyspaces with etcd keys. `name` must be read-only on all members. Both are
-    /// read-only afterwards, so no write is lost while the members learn of it.
+    /// Exchanges the names and the database numbers of two keyspaces. `name` must be read-only on all members. Both
+    /// are read-only afterwards, so no write is lost while the members learn of it.
     Swap { name: String, other: String },
 }
 
@@ -79,8 +77,13 @@ pub enum ChangeRefusal {
     },
     #[error("keyspace {name:?} accepts writes: make it read-only before it is swapped")]
     Writable { name: String },
-    #[error("keyspaces {name:?} and {other:?} cannot be swapped: they must be two keyspaces with etcd keys")]
+    #[error("keyspaces {name:?} and {other:?} cannot be swapped: they must have the same kind of data")]
     Unlike { name: String, other: String },
+    #[error(
+        "keyspace {other:?} has database numbers of its own, and its keys are stored under them: swap with a keyspace \
+         that was created without `select`"
+    )]
+    Numbered { other: String },
 }
 
 impl Change {
@@ -189,9 +192,8 @@ impl Planner<'_> {
             return if is_same { Ok(entry) } else { Err(ChangeRefusal::Exists { name }) };
         }
         let holder = self.declared.holder_of_other_databases();
-        let other_databases = keyspace.other_databases || keyspace.may_have_other_databases();
         let mut declared = self.declared.clone();
-        let keyspace = declared.add(Keyspace { other_databases, ..keyspace.clone() })?.clone();
+        let keyspace = declared.add(keyspace.clone())?.clone();
         declared.check_size()?;
         self.check_free(&keyspace)?;
         Ok(match holder.filter(|_| keyspace.select.is_some()) {
@@ -251,17 +253,20 @@ impl Planner<'_> {
 
     fn swap(&self, name: &str, other: &str) -> Result<[Entry; 2], ChangeRefusal> {
         let (old, new) = (self.removable(name)?, self.removable(other)?);
-        if old.data != Data::Keys || new.data != Data::Keys || old.id == new.id {
+        if old.data != new.data || old.id == new.id {
             return Err(ChangeRefusal::Unlike { name: name.to_owned(), other: other.to_owned() });
+        } else if new.has_numbers() {
+            return Err(ChangeRefusal::Numbered { other: other.to_owned() });
         } else if !old.read_only {
             return Err(ChangeRefusal::Writable { name: name.to_owned() });
         }
         self.check_confirmed(old)?;
-        let renamed = |keyspace: &Keyspace, name: &str| {
-            let renamed = Keyspace { name: name.to_owned(), read_only: true, ..keyspace.clone() };
+        let renamed = |keyspace: &Keyspace, like: &Keyspace| {
+            let Keyspace { name, select, other_databases, .. } = like.clone();
+            let renamed = Keyspace { name, select, other_databases, read_only: true, ..keyspace.clone() };
             renamed.entry(KeyspaceState::Serving, self.next_version())
         };
-        Ok([renamed(new, name), renamed(old, other)])
+        Ok([renamed(new, old), renamed(old, new)])
     }
 }
 

@@ -19,7 +19,7 @@ pub enum DeclarationError {
     #[error("keyspace {name:?} is declared twice")]
     DeclaredTwice { name: String },
     #[error(
-        "keyspace {name:?}: this change of `{setting}` needs a new keyspace: docs/operating/keyspaces.md says how to move the data"
+        "keyspace {name:?}: this change of `{setting}` needs a new keyspace: create one, and move the data with `quorate keyspace copy --swap`"
     )]
     NotOnline { name: String, setting: &'static str },
     #[error(
@@ -117,8 +117,8 @@ pub enum DeclarationError {
         "keyspace {name:?}: `other_databases` is only for a keyspace with `data = \"redis\"` and without `select`"
     )]
     OtherDatabases { name: String },
-    #[error("keyspace {name:?}: `quota_bytes` is only for etcd keys: use `maxmemory` for Redis data")]
-    QuotaWithRedis { name: String },
+    #[error("keyspace {name:?}: `quota_bytes` and `maxmemory` both limit the size: remove one of them")]
+    TwoSizeLimits { name: String },
     #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be read-only")]
     DefaultIsWritable,
     #[error(

@@ -57,6 +57,7 @@ use quorate_membership::Catalog;
 use quorate_types::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// The keyspace of requests that name none. It always exists and is linearizable, because etcd clients rely on that.
@@ -99,6 +100,18 @@ pub enum Data {
     Redis,
 }
 
+quorate_types::named! {
+    /// Which requests of clients the audit log records, in addition to flushes and refusals.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Audit (name, named) {
+        /// Those that may remove data.
+        Deletes = "deletes",
+        /// All writes, including deletes.
+        Writes = "writes",
+    }
+}
+
 /// One declared keyspace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -114,7 +127,8 @@ pub struct Keyspace {
     pub durability: Durability,
     #[serde(default)]
     pub data: Data,
-    /// The database number that Redis clients select.
+    /// The database number that Redis clients select. Without it and without `other_databases`, clients reach the
+    /// keyspace by its name or as their home, and it has all numbers for itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<u16>,
     /// Whether it has all database numbers that no other keyspace has. At most one keyspace does.
@@ -153,10 +167,18 @@ pub struct Keyspace {
     /// Whether clients can only read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// The size of the etcd keys and values at which writes that add data are refused. The value can have a unit:
-    /// `"500mb"`. Default: the quota of the node.
+    /// The size of the data at which writes that add data are refused. The value can have a unit: `"500mb"`. Default:
+    /// the quota of the node for etcd keys, and no limit for Redis data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<MemorySize>,
+    /// The number of requests per second that each node accepts. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_requests_per_s: Option<NonZeroU32>,
+    /// The number of client connections that each node accepts. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_connections: Option<NonZeroU32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit: Option<Audit>,
 }
 
 impl Keyspace {
@@ -182,6 +204,9 @@ impl Keyspace {
             leader_region: None,
             read_only: false,
             quota_bytes: None,
+            quota_requests_per_s: None,
+            quota_connections: None,
+            audit: None,
         }
     }
 
@@ -204,6 +229,12 @@ impl Keyspace {
     /// [`DeclarationError::NotADeclaration`].
     pub fn parse_all(text: &str) -> Result<Vec<Keyspace>, DeclarationError> {
         toml::from_str(text).map(|file: File| file.keyspace).map_err(DeclarationError::NotADeclaration)
+    }
+
+    /// Whether clients select it with a database number.
+    #[must_use]
+    pub fn has_numbers(&self) -> bool {
+        self.select.is_some() || self.other_databases
     }
 
     fn may_have_other_databases(&self) -> bool {
@@ -250,15 +281,19 @@ impl Default for Declarations {
 }
 
 impl Declarations {
-    /// Parses the TOML text of a declaration file for a new cluster. A keyspace with Redis data and without `select`
-    /// gets [the other databases](Keyspace::other_databases).
+    /// Parses the TOML text of a declaration file for a new cluster. Unless the file says otherwise, the keyspace
+    /// with Redis data and without `select` gets [the other databases](Keyspace::other_databases). Of several, that is
+    /// [`REDIS_KEYSPACE`].
     ///
     /// # Errors
     /// The first invalid or unsupported declaration.
     pub fn parse(text: &str) -> Result<Declarations, DeclarationError> {
         let mut keyspaces = Keyspace::parse_all(text)?;
-        for keyspace in &mut keyspaces {
-            keyspace.other_databases |= keyspace.may_have_other_databases();
+        let count = keyspaces.iter().filter(|keyspace| keyspace.may_have_other_databases()).count();
+        if !keyspaces.iter().any(|keyspace| keyspace.other_databases) {
+            for keyspace in keyspaces.iter_mut().filter(|keyspace| keyspace.may_have_other_databases()) {
+                keyspace.other_databases = count == 1 || keyspace.name == REDIS_KEYSPACE;
+            }
         }
         Declarations::of(keyspaces)
     }
@@ -311,6 +346,14 @@ impl Declarations {
         let is_reserved = || self.hidden.iter().any(|hidden| hidden.keyspace.select == Some(number));
         let other = || self.holder_of_other_databases().filter(|_| number < DATABASES_MAX && !is_reserved());
         self.iter().find(|keyspace| keyspace.select == Some(number)).or_else(other)
+    }
+
+    /// The databases of a keyspace that serves clients. With Redis data and without numbers, it has all for itself.
+    pub fn databases_of<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = u16> + 'a {
+        (0..DATABASES_MAX).filter(|number| match keyspace.has_numbers() {
+            true => self.selected(*number).is_some_and(|selected| selected.id == keyspace.id),
+            false => keyspace.data == Data::Redis,
+        })
     }
 
     /// The keyspace with [`Keyspace::other_databases`].
@@ -412,8 +455,8 @@ impl Keyspace {
             Err(DeclarationError::SelectTooHigh { name })
         } else if self.other_databases && !self.may_have_other_databases() {
             Err(DeclarationError::OtherDatabases { name })
-        } else if self.data == Data::Redis && self.quota_bytes.is_some() {
-            Err(DeclarationError::QuotaWithRedis { name })
+        } else if self.maxmemory.is_some() && self.quota_bytes.is_some() {
+            Err(DeclarationError::TwoSizeLimits { name })
         } else {
             Ok(())
         }
@@ -554,8 +597,10 @@ mod tests {
         assert_eq!([name(0), name(1), name(2)], [Some("redis"), Some("players"), Some("redis")]);
         let own = Declarations::parse(&redis("mine", "")).unwrap();
         assert_eq!(own.clone().with_redis(), Ok(own), "there is one already");
+        let teams = Declarations::parse(&(redis("a", "") + &redis("b", ""))).unwrap();
+        assert_eq!(teams.selected(0), None, "neither has a number");
         check(
-            &(redis("a", "") + &redis("b", "")),
+            &(redis("a", "select = 1\n") + &redis("b", "select = 1\n")),
             "keyspaces \"b\" and \"a\" have the same `select` number: give each keyspace its own\n",
         );
         check(&redis("a", "select = 16\n"), "keyspace \"a\": `select` must be from 0 to 15\n");

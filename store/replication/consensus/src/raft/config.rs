@@ -1,6 +1,6 @@
 //! Settings of a core.
 
-use quorate_types::NodeId;
+use quorate_types::{NodeId, Time};
 use std::fmt;
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Interval of the heartbeats of a leader. Also the time after which lost messages are noticed and sent again.
     pub heartbeat_interval: Duration,
+    /// Whether heartbeats are due at multiples of their interval. Then all groups of a node send theirs at once, and
+    /// share a wake-up and a packet. No heartbeat is later because of this.
+    pub aligns_heartbeats: bool,
     /// Maximum size of the entries in one `Append`. A larger entry is sent alone.
     pub max_append_bytes: usize,
     /// Maximum number of unacknowledged `Append`s per follower.
@@ -66,6 +69,7 @@ impl Config {
             election_timeout_min: Duration::from_millis(150),
             election_timeout_max: Duration::from_millis(300),
             heartbeat_interval: Duration::from_millis(50),
+            aligns_heartbeats: false,
             max_append_bytes: 1 << 20,
             max_inflight_appends: 64,
             max_inflight_bytes: 16 << 20,
@@ -82,6 +86,12 @@ impl Config {
             lease_reads: None,
             disk_stall_timeout: Duration::from_millis(600),
         }
+    }
+
+    /// The time from a heartbeat at `now` to the next one.
+    pub(super) fn until_next_heartbeat(&self, now: Time) -> Duration {
+        let interval_ns = u64::try_from(self.heartbeat_interval.as_nanos()).unwrap_or(u64::MAX);
+        Duration::from_nanos(interval_ns - if self.aligns_heartbeats { now.0 % interval_ns } else { 0 })
     }
 
     /// The settings of one of several groups that share the memory. A busy one can have more than its share of the
@@ -178,8 +188,15 @@ impl std::error::Error for InvalidConfig {}
 #[cfg(test)]
 mod tests {
     use super::{Config, InvalidConfig, MAX_DRIFT_PPM};
-    use quorate_types::NodeId;
+    use quorate_types::{NodeId, Time};
     use std::time::Duration;
+
+    #[test]
+    fn aligned_heartbeats_are_due_at_the_next_multiple_of_their_interval() {
+        let config = Config { aligns_heartbeats: true, ..Config::new(NodeId(1)) };
+        let wait_ms = |now| config.until_next_heartbeat(Time::from_millis(now)).as_millis();
+        assert_eq!([100, 101, 149].map(wait_ms), [50, 49, 1]);
+    }
 
     #[test]
     fn each_error_is_reported() {

@@ -202,7 +202,7 @@ impl Raft {
         self.check_transfer(out);
         self.check_disk_stall(out);
         let Some(leadership) = &mut self.leadership else { return };
-        if !leadership.take_heartbeat(self.now, self.config.heartbeat_interval) {
+        if !leadership.take_heartbeat(self.now, self.config.until_next_heartbeat(self.now)) {
             return;
         }
         if !self.is_quorum_active() {

@@ -21,13 +21,14 @@ fn auth(granted: &[(Access, &str, &str)]) -> Auth {
     let mut auth = Auth { enabled: true, revision: 9, ..Auth::default() };
     let mut roles = [Role::default(), Role::default()];
     for (at, (access, key, end)) in granted.iter().enumerate() {
-        let permission = Permission { access: *access, range: range(key, end) };
+        let permission = Permission { keyspace: String::new(), access: *access, range: range(key, end) };
         roles[at % 2].permissions.push(permission);
     }
     let [even, odd] = roles;
     auth.roles.insert("even".into(), even);
     auth.roles.insert("odd".into(), odd);
     let user = |roles: &[&str]| User {
+        homes: std::collections::BTreeSet::new(),
         password_hash: None,
         since: 1,
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
@@ -45,7 +46,9 @@ fn by(name: &str, auth_revision: u64) -> By {
 /// Lease 7 has the keys `a` and `b`. Other leases have no keys.
 fn decide(auth: &Auth, by: Option<&By>, needs: &[Need<'_>]) -> Result<(), Refusal> {
     let decide = |needs: &[Need<'_>]| {
-        auth.decide::<Refusal>(by, needs, &|id, check| Ok(id != LeaseId(7) || check(b"a") && check(b"b")))
+        auth.decide::<Refusal>(by, crate::Scope::DEFAULT, needs, &|id, check| {
+            Ok(id != LeaseId(7) || check(b"a") && check(b"b"))
+        })
     };
     // With many needs, the permissions are sorted first.
     let repeated: Vec<Need<'_>> = needs.iter().cycle().take(20 * needs.len()).cloned().collect();

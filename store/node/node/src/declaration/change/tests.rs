@@ -74,7 +74,8 @@ fn a_database_number_is_reserved_before_it_changes_hands() {
     cluster.refuses(&create(redis("other", "causal", "select = 2")), "same `select` number");
     cluster.refuses(&create(redis("other", "causal", "reads = 2")), "only for eventual");
     cluster.refuses(&Change::Purge { id }, "someone else");
-    cluster.refuses(&create(redis("team", "linearizable", "")), "same `select` number");
+    cluster.change(&create(redis("team", "linearizable", ""))).unwrap();
+    assert_eq!(cluster.selected(3).unwrap().0, "redis", "a keyspace without a number takes none");
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn a_swap_accepts_no_write_until_all_members_know_it() {
     let alter =
         |read_only| Change::Alter { keyspace: Keyspace { read_only, ..Keyspace::plain("old", Data::Keys) } };
     let swap = |name: &str| Change::Swap { name: name.to_owned(), other: "new".to_owned() };
-    cluster.refuses(&swap("redis"), "with etcd keys");
+    cluster.refuses(&swap("redis"), "the same kind of data");
     cluster.refuses(&swap("old"), "accepts writes");
     cluster.change(&alter(true)).unwrap();
     cluster.refuses(&swap("old"), "n2 may still");

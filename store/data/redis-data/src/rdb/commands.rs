@@ -1,7 +1,7 @@
 //! Turns the content of a Redis dump file into commands that write the same data.
 
+use super::{Key, Kind, Part};
 use bytes::Bytes;
-use quorate_redis_data::rdb::{Key, Kind, Part};
 
 /// Maximum number of arguments in a command.
 const ARGS_MAX: usize = 1024;
@@ -12,7 +12,7 @@ const CHUNK_LEN_MAX_BYTES: usize = 16 << 20;
 
 /// The elements of a key that are not in a command yet.
 #[derive(Default)]
-pub(super) struct Commands {
+pub struct Commands {
     key: Option<Key>,
     args: Vec<Bytes>,
     args_len_bytes: usize,
@@ -20,12 +20,15 @@ pub(super) struct Commands {
 
 impl Commands {
     /// Begins the next key, after [`Commands::end_key`].
-    pub(super) fn begin(&mut self, key: Key) {
+    pub fn begin(&mut self, key: Key) {
         self.key = Some(key);
     }
 
     /// Adds a part of the key. `put` gets each complete command.
-    pub(super) fn add(&mut self, part: Part, mut put: impl FnMut(&[&[u8]])) {
+    ///
+    /// # Panics
+    /// If no key has begun.
+    pub fn add(&mut self, part: Part, mut put: impl FnMut(&[&[u8]])) {
         let args = match part {
             Part::String(text) if text.len() > CHUNK_LEN_MAX_BYTES => {
                 let name = &self.key.as_ref().expect("a part follows its key").name;
@@ -49,7 +52,7 @@ impl Commands {
     }
 
     /// Ends the key. It expires `postponed_ms` later than the file says.
-    pub(super) fn end_key(&mut self, postponed_ms: i64, mut put: impl FnMut(&[&[u8]])) {
+    pub fn end_key(&mut self, postponed_ms: i64, mut put: impl FnMut(&[&[u8]])) {
         self.put_args(&mut put);
         if let Some(Key { name, expires_at_ms: Some(at_ms), .. }) = self.key.take() {
             let at_ms = at_ms.saturating_add(postponed_ms);

@@ -1,0 +1,331 @@
+//! Teams with keyspaces of their own on a cluster of three: homes, scripts, quotas, copies and the audit log.
+
+use crate::cluster::{Cluster, FREE_ADDRESS};
+use crate::process::{quorate, run};
+use quorate_client::{Client, Config, User, pb};
+use quorate_redis_oracle::Connection;
+use quorate_resp::{Protocol, Reply};
+use serde_json::Value;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn arguments(cluster: &Cluster, user: &str, line: &str) -> Vec<String> {
+    let line = format!("{line} --user {user}:pw --timeout 30s --endpoints {}", cluster.endpoints());
+    line.split(' ').map(str::to_owned).collect()
+}
+
+/// Runs the program as `user`, and checks whether it succeeds and what it prints. Returns its standard output.
+fn check(cluster: &Cluster, user: &str, line: &str, succeeds: bool, expect: &str) -> String {
+    let output = run(&arguments(cluster, user, line));
+    let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    assert!(
+        output.status.success() == succeeds && (out.contains(expect) || err.contains(expect)),
+        "{line}:\n{out}{err}"
+    );
+    out
+}
+
+fn root(cluster: &Cluster, line: &str) -> String {
+    check(cluster, "root", line, true, "")
+}
+
+/// A Redis client.
+struct Redis(Connection);
+
+impl Redis {
+    fn connect(cluster: &Cluster, at: usize) -> Redis {
+        Redis(Connection::open(cluster.option(at, "--listen-redis").parse().unwrap(), Protocol::Resp2))
+    }
+
+    /// The node may need a moment to learn of the user.
+    fn log_in(cluster: &Cluster, at: usize, user: &str) -> Redis {
+        let mut redis = Redis::connect(cluster, at);
+        redis.until(&format!("AUTH {user} pw"), "OK");
+        redis
+    }
+
+    fn reply(&mut self, line: &str) -> Reply {
+        self.0.send_request(&line.split(' ').map(|word| word.replace('~', " ").into()).collect::<Vec<_>>())
+    }
+
+    fn check(&mut self, line: &str, expect: &str) {
+        let reply = format!("{:?}", self.reply(line));
+        assert!(reply.contains(expect), "{line}: {reply}");
+    }
+
+    fn until(&mut self, line: &str, expect: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !format!("{:?}", self.reply(line)).contains(expect) {
+            assert!(Instant::now() < deadline, "{line} never gives {expect}: {:?}", self.reply(line));
+        }
+    }
+}
+
+fn client(cluster: &Cluster, user: &str) -> Client {
+    let mut config = Config::new(cluster.endpoints().split(',').map(str::to_owned));
+    (config.user, config.timeout) = (Some(User { name: user.into(), password: "pw".into() }), TIMEOUT);
+    Client::connect(config).unwrap()
+}
+
+#[tokio::test]
+async fn teams_share_a_cluster() {
+    let cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS, "--bcrypt-cost", "4"]).await;
+    root(&cluster, "user add root:pw --role root");
+    root(&cluster, "user enable");
+    root(&cluster, "keyspace create shop --level linearizable --audit deletes");
+    root(&cluster, "keyspace create carts --level causal --data redis --select 2");
+    root(&cluster, "keyspace create jobs --level linearizable --data redis --shards 4");
+    root(&cluster, "user add shop:pw --home shop --home carts --owner");
+    check(&cluster, "root", "user add typo:pw --home shoop", false, "user typo was not added");
+    owners_and_readers(&cluster);
+    scripts(&cluster);
+    quotas(&cluster);
+    copy_redis_data(&cluster);
+    copy_etcd_keys(&cluster).await;
+    audit(&cluster);
+}
+
+fn owners_and_readers(cluster: &Cluster) {
+    check(cluster, "shop", "kv put public/a secret-value", true, "");
+    check(cluster, "shop", "kv put private 1", true, "");
+    check(cluster, "shop", "kv del private", true, "");
+    check(cluster, "shop", "kv put a 1 --keyspace default", false, "permission denied");
+    assert_eq!(check(cluster, "shop", "keyspace list", true, "carts").lines().count(), 3);
+    let dir = tempfile::tempdir().unwrap();
+    let save =
+        |keyspace: &str| format!("snapshot save {}/{keyspace} --keyspace {keyspace}", dir.path().display());
+    ["shop", "carts"]
+        .into_iter()
+        .for_each(|keyspace| drop(check(cluster, "shop", &save(keyspace), true, "")));
+    root(cluster, "role add readers");
+    check(
+        cluster,
+        "root",
+        "role grant readers read --keyspace shop --prefix public/",
+        true,
+        "prefix public/",
+    );
+    root(cluster, "user add ann:pw --role readers");
+    check(cluster, "ann", "kv get public/a --keyspace shop", true, "secret-value");
+    for line in [
+        "kv get private --keyspace shop",
+        "kv put public/a 2 --keyspace shop",
+        "kv get public/a",
+        &save("jobs"),
+    ] {
+        check(cluster, "ann", line, false, "permission denied");
+    }
+}
+
+/// The keys are in several shards, and some leaders are on other nodes.
+fn scripts(cluster: &Cluster) {
+    root(cluster, "role add app");
+    root(cluster, "role grant app readwrite --prefix app/");
+    root(cluster, "user add app:pw --home jobs --role app");
+    let (mut app, mut admin) = (Redis::log_in(cluster, 0, "app"), Redis::log_in(cluster, 1, "root"));
+    admin.check("KEYSPACE jobs", "OK");
+    admin.until("SET other secret-value", "OK");
+    app.until("SCRIPT LOAD return~1", "Bulk");
+    for number in 0..8 {
+        app.check(&format!("EVAL return~redis.call('set',KEYS[1],1) 1 app/{number}"), "OK");
+        app.check(&format!("EVAL return~redis.call('get','other') 1 app/{number}"), "NOPERM");
+        app.check(
+            &format!("EVAL return~redis.call('mget',KEYS[1],KEYS[2],'other') 2 app/0 app/{number}"),
+            "NOPERM",
+        );
+        app.check(&format!("EVAL return~redis.call('publish','other',1) 1 app/{number}"), "NOPERM");
+    }
+    admin.check("FUNCTION LOAD #!lua~name=l\nredis.register_function('f',function()~return~redis.call('get','other')~end)", "Bulk");
+    app.check("FCALL f 0", "NOPERM");
+    app.check("FLUSHALL", "NOPERM");
+    app.check("EVAL return~redis.acl_check_cmd('get','other') 0", "Null");
+    app.check("EVAL return~redis.acl_check_cmd('get','app/0') 0", "Integer(1)");
+    admin.check("EVAL return~redis.call('flushall') 0", "cannot flush");
+    check(cluster, "root", "audit --kind refusal", true, "FCALL");
+    assert!(matches!(app.reply("KEYS *"), Reply::Array(keys) if keys.len() == 8));
+}
+
+fn quotas(cluster: &Cluster) {
+    root(
+        cluster,
+        "keyspace create small --level causal --data redis --quota-connections 1 --quota-bytes 64kb",
+    );
+    root(cluster, "user add small:pw --home small --owner");
+    let mut first = Redis::log_in(cluster, 0, "small");
+    Redis::connect(cluster, 0).check("AUTH small pw", "quota of 1 connections");
+    first.check(&format!("SET large {}", "x".repeat(100_000)), "quota of 65536 bytes");
+    let [one, two, append] =
+        ["SET one", "SET two", "APPEND one"].map(|start| format!("{start} {}", "x".repeat(40_000)));
+    for line in ["MULTI", &one, &two] {
+        assert!(!first.reply(line).is_error());
+    }
+    first.check("EXEC", "quota of 65536 bytes");
+    first.check(&one, "OK");
+    first.until(&two, "quota of 65536 bytes");
+    first.check("FLUSHALL", "OK");
+    first.until("SET small 1", "OK");
+    root(cluster, "keyspace alter small --quota-requests-per-s 1");
+    first.until("GET small", "quota of 1 requests per second");
+    Redis::log_in(cluster, 0, "app").check("GET app/0", "Bulk");
+    drop(first);
+    Redis::log_in(cluster, 0, "small").until("GET small", "Bulk");
+    root(cluster, "keyspace create larger --level linearizable --data redis --quota-connections 5");
+    check(cluster, "root", "keyspace copy small larger --swap", true, "causal -> linearizable");
+    root(cluster, "keyspace alter small --unset quota-requests-per-s");
+    Redis::log_in(cluster, 0, "small").until(&append, "The keyspace has a quota of 65536 bytes");
+    root(cluster, "keyspace drop small --yes --keep 0s");
+    let again = "keyspace create small --level linearizable";
+    check(cluster, "root", again, false, "user small, role small");
+    root(cluster, &format!("{again} --keep-rights"));
+}
+
+/// From causal to linearizable with shards, and back, while clients of two nodes count.
+fn copy_redis_data(cluster: &Cluster) {
+    let mut shop = Redis::log_in(cluster, 0, "shop");
+    for line in [
+        "HSET h a 1 b 2",
+        "SADD s x y",
+        "ZADD z 1.5 m",
+        "SET t 1 EX 1000",
+        "LB.CREATE b",
+        "LB.CREATE {b}",
+        "LB.ADD {b} 5 ann",
+    ] {
+        assert!(!shop.reply(line).is_error(), "{line}");
+    }
+    root(cluster, "keyspace create sharded --level linearizable --data redis --shards 4");
+    root(cluster, "keyspace create eventual --level eventual --data redis");
+    check(cluster, "root", "keyspace copy carts sharded --swap", false, "leaderboard b would not work");
+    shop.check("LB.DROP b", "");
+    let is_done = AtomicBool::new(false);
+    let count = |mut redis: Redis| {
+        let (mut done, mut unknown, deadline) = (0, 0, Instant::now() + 5 * TIMEOUT);
+        while !is_done.load(Ordering::Relaxed) && Instant::now() < deadline {
+            match redis.reply("INCR n") {
+                Reply::Error(text) => unknown += i64::from(text.starts_with(b"UNKNOWN")),
+                _ => done += 1,
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        (done, unknown)
+    };
+    let [(one, unknown_one), (two, unknown_two)] = std::thread::scope(|scope| {
+        let clients = [1, 2].map(|at| Redis::log_in(cluster, at, "shop"));
+        let counting = clients.map(|redis| scope.spawn(|| count(redis)));
+        check(cluster, "root", "keyspace copy carts sharded --swap --replace", true, "are swapped");
+        shop.check("LB.TOP {b} 1", "ann");
+        check(cluster, "root", "keyspace copy carts eventual", false, "leaderboard {b} would not work");
+        shop.check("LB.DROP {b}", "");
+        let line = arguments(cluster, "root", "keyspace copy carts eventual --follow --replace");
+        let mut follower = quorate().args(line).stdout(Stdio::piped()).spawn().unwrap();
+        std::io::Read::read_exact(follower.stdout.as_mut().unwrap(), &mut [0; 6]).unwrap();
+        check(cluster, "root", "keyspace swap carts eventual", true, "are swapped");
+        assert!(follower.wait().unwrap().success());
+        is_done.store(true, Ordering::Relaxed);
+        counting.map(|thread| thread.join().unwrap())
+    });
+    check(cluster, "root", "keyspace show carts", true, "eventual");
+    shop.check("QUORUM READS 3", "OK");
+    let Reply::Bulk(total) = shop.reply("GET n") else { panic!("there is no counter") };
+    let total: i64 = str::from_utf8(&total).unwrap().parse().unwrap();
+    assert!((one + two..=one + two + unknown_one + unknown_two).contains(&total), "{total} of {one} + {two}");
+    for (line, expect) in [("HGET h b", "2"), ("SCARD s", "2"), ("ZSCORE z m", "1.5"), ("TTL t", "Integer(9")]
+    {
+        shop.check(line, expect);
+    }
+    lists_and_streams(cluster);
+}
+
+/// A keyspace without a leader has neither.
+fn lists_and_streams(cluster: &Cluster) {
+    let mut app = Redis::log_in(cluster, 0, "app");
+    for line in [
+        "RPUSH app/l a b",
+        "XADD app/x 1-1 f v",
+        "XGROUP CREATE app/x g 0",
+        "XREADGROUP GROUP g c STREAMS app/x >",
+    ] {
+        assert!(!app.reply(line).is_error(), "{line}");
+    }
+    root(cluster, "keyspace create weak --level causal --data redis");
+    check(cluster, "root", "keyspace copy jobs weak --swap", false, "for key app/");
+    root(cluster, "keyspace create jobs-new --level sequential --data redis");
+    app.check("WATCH app/l", "OK");
+    let mut blocked = Redis::log_in(cluster, 1, "app");
+    let blocked = std::thread::spawn(move || blocked.reply("BLPOP app/empty 0"));
+    check(cluster, "root", "keyspace copy jobs jobs-new --swap", true, "are swapped");
+    assert!(blocked.join().unwrap().is_error());
+    app.until("SET app/0 2", "OK");
+    for (line, expect) in [
+        ("MULTI", "OK"),
+        ("DEL app/l", "QUEUED"),
+        ("EXEC", "Null"),
+        ("LINDEX app/l 1", "b"),
+        ("XPENDING app/x g", "1-1"),
+        ("FCALL f 0", "NOPERM"),
+    ] {
+        app.check(line, expect);
+    }
+}
+
+async fn copy_etcd_keys(cluster: &Cluster) {
+    let shop = client(cluster, "shop");
+    let lease = shop.lease_grant(300, 0).await.unwrap().id;
+    shop.txn(
+        quorate_client::Txn::new()
+            .then(pb::PutRequest { key: "leased".into(), lease, ..Default::default() }.into()),
+    )
+    .await
+    .unwrap();
+    let all = || {
+        shop.range(pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() })
+    };
+    let before = all().await.unwrap();
+    root(cluster, "keyspace create shop-new --level linearizable");
+    root(cluster, "kv put stray 1 --keyspace shop-new");
+    check(cluster, "root", "keyspace copy shop shop-new", false, "has 1 keys, so nothing was copied");
+    check(cluster, "root", "keyspace copy shop shop-new --replace --swap", true, "are swapped");
+    let after = all().await.unwrap();
+    assert_eq!(after.kvs, before.kvs);
+    assert!(after.header.unwrap().revision > before.header.unwrap().revision);
+    assert!(shop.lease_ttl(lease, false).await.unwrap().ttl > 0);
+    let dir = tempfile::tempdir().unwrap();
+    check(cluster, "shop", &format!("snapshot save {}/copied", dir.path().display()), true, "");
+}
+
+fn audit(cluster: &Cluster) {
+    Redis::connect(cluster, 0).check("AUTH secret-value secret-value", "WRONGPASS");
+    check(cluster, "shop", "audit", false, "permission denied");
+    let log = root(cluster, "audit --json --last 10000");
+    let events: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    for (user, action, keyspace, outcome) in [
+        ("root", "UserAdd", None, "ok"),
+        ("root", "RoleGrantKeyspace", None, "ok"),
+        ("root", "create keyspace", Some("shop"), "ok"),
+        ("root", "swap keyspace", Some("carts"), "ok"),
+        ("shop", "DeleteRange", Some("shop"), "ok"),
+        ("shop", "Snapshot", Some("carts"), "started"),
+        ("shop", "Put", Some("default"), "etcdserver: permission denied"),
+        ("small", "FLUSHALL", Some("small"), "ok"),
+        ("app", "FLUSHALL", Some("jobs"), "NOPERM"),
+    ] {
+        let is_it = |event: &Value| {
+            (&event["user"], &event["action"], &event["outcome"])
+                == (&user.into(), &action.into(), &outcome.into())
+                && event["keyspace"].as_str() == keyspace
+                && event["from"] == "127.0.0.1"
+        };
+        assert!(events.iter().any(is_it), "{user} {action}:\n{log}");
+    }
+    assert!(
+        log.contains("WRONGPASS")
+            && !log.contains("secret-value")
+            && !log.contains("pw")
+            && !log.contains("$2"),
+        "{log}"
+    );
+    assert!(!events.iter().any(|event| event["action"] == "Put" && event["outcome"] == "ok"), "only deletes");
+}

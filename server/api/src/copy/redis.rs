@@ -1,0 +1,329 @@
+//! Copies Redis data with the commands that clients have, so it works with every level and any number of shards.
+//!
+//! A pass has two parts for each database: one scans the source, and one the destination, for keys that the source
+//! lacks. The last part has the functions. A key that differs is written as a whole.
+
+use super::{CopyError, CopyMode, CopyPosition, Step, bad_position};
+use quorate_driver::{Keyspace, RedisOptions, audit_name};
+use quorate_node::Quorum;
+use quorate_node::declaration::DATABASES_MAX;
+use quorate_redis_data::rdb::{Commands, Item, Key, Kind, Part, Reader};
+use quorate_redis_data::{Command, Request, Response};
+use quorate_resp::Reply;
+use quorate_types::Bytes;
+use std::time::Duration;
+
+const PAGE_KEYS: &[u8] = b"256";
+/// The commands for the destination are sent when they have this size.
+const TOGETHER_LEN_BYTES: usize = 256 << 10;
+/// Expiries that are closer count as equal, because each keyspace has its own clock.
+const EXPIRY_TOLERANCE_MS: i64 = 1000;
+/// The hash that declares a leaderboard is shorter.
+const RULES_LEN_MAX_BYTES: usize = 1024;
+
+/// The value of a key as `DUMP` returns it, and its expiry in Unix milliseconds.
+type Dumped = Option<(Bytes, Option<i64>)>;
+
+/// One database of a keyspace.
+struct Database<'a> {
+    keyspace: &'a Keyspace,
+    number: u16,
+    /// Without a leader, only all replicas together know every write.
+    quorum: Quorum,
+}
+
+pub(super) async fn page(
+    step: &mut Step<'_>,
+    mode: CopyMode,
+    at: &CopyPosition,
+) -> Result<Option<CopyPosition>, CopyError> {
+    let (number, members) =
+        (at.part / 2 % DATABASES_MAX, u8::try_from(step.handle.members().len()).unwrap_or(u8::MAX));
+    let [from, to] = [step.from, step.to].map(|keyspace| {
+        let all = keyspace.declaration().replicas.unwrap_or(members).min(members);
+        let all = Some(all).filter(|_| !keyspace.has_leader());
+        Database { keyspace, number, quorum: Quorum { reads: all, writes: all } }
+    });
+    let part = |part: u16| Some(CopyPosition { part, cursor: String::new() });
+    if at.part >= 2 * DATABASES_MAX {
+        if matches!(mode, CopyMode::Copy | CopyMode::Compare) {
+            functions(step, &from, &to).await?;
+        }
+        return Ok(None);
+    } else if matches!(mode, CopyMode::Count | CopyMode::Prepare) {
+        let Reply::Integer(keys) = to.run(&[b"DBSIZE"]).await? else { return Err(bad_position()) };
+        step.result.keys += keys.unsigned_abs();
+        if mode == CopyMode::Prepare && keys > 0 {
+            check_database(step, step.from, step.to, number)?;
+        }
+        return Ok(part(at.part + 2));
+    }
+    let is_forward = at.part.is_multiple_of(2);
+    let (cursor, keys) = if is_forward { &from } else { &to }.scan(&at.cursor).await?;
+    if is_forward && !keys.is_empty() {
+        check_database(step, step.to, step.from, number)?;
+        copy(step, &from, &to, &keys).await?;
+    } else if !keys.is_empty() {
+        delete_others(step, &from, &to, &keys).await?;
+    }
+    Ok(if cursor == "0" { part(at.part + 1) } else { Some(CopyPosition { part: at.part, cursor }) })
+}
+
+/// Checks that the clients of `keyspace` can select a database in which `other` has keys.
+fn check_database(
+    step: &Step<'_>,
+    keyspace: &Keyspace,
+    other: &Keyspace,
+    number: u16,
+) -> Result<(), CopyError> {
+    if step.handle.declarations().databases_of(&keyspace.declaration()).any(|own| own == number) {
+        return Ok(());
+    }
+    Err(CopyError::Refused(format!(
+        "keyspace {:?} has keys in database {number}, which the clients of {:?} cannot select. Keys keep their database \
+         numbers: copy into a keyspace without `select`",
+        other.name(),
+        keyspace.name()
+    )))
+}
+
+async fn copy(
+    step: &mut Step<'_>,
+    from: &Database<'_>,
+    to: &Database<'_>,
+    mut keys: &[Bytes],
+) -> Result<(), CopyError> {
+    let (mut commands, mut len_bytes, mut leaderboards) = (Vec::new(), 0, Vec::new());
+    while !keys.is_empty() {
+        let wanted = from.dump(keys).await?;
+        let found = to.dump(&keys[..wanted.len()]).await?;
+        for (key, (wanted, found)) in keys.iter().zip(wanted.iter().zip(&found)) {
+            step.result.keys += 1;
+            let is_same = is_same(key, wanted, found, step.handle.unix_s() as i64 * 1000)?;
+            if (is_same || step.writes) && from.has_leaderboard(key, wanted).await? {
+                leaderboards.push(key);
+                if !to.keyspace.has_leader() {
+                    return Err(unusable_leaderboard(key, to));
+                }
+            }
+            if is_same {
+                continue;
+            }
+            step.note_difference(key);
+            if step.writes {
+                len_bytes += wanted.as_ref().map_or(0, |(value, _)| value.len());
+                restore(key, wanted, |arguments| commands.push(to.command(arguments)))?;
+            }
+            if len_bytes >= TOGETHER_LEN_BYTES {
+                to.write(&mut commands, &mut len_bytes).await?;
+            }
+        }
+        keys = &keys[found.len()..];
+    }
+    to.write(&mut commands, &mut len_bytes).await?;
+    for key in leaderboards {
+        if !to.serves_leaderboard(key).await? {
+            return Err(unusable_leaderboard(key, to));
+        }
+    }
+    Ok(())
+}
+
+fn unusable_leaderboard(key: &[u8], to: &Database<'_>) -> CopyError {
+    CopyError::Refused(format!(
+        "leaderboard {} would not work in keyspace {:?}: a copy of it needs a linearizable or sequential keyspace, and \
+         can get shards only if its name has a {{tag}}. Save its scores, remove it with LB.DROP, and create it again \
+         after the swap",
+        audit_name(key),
+        to.keyspace.name()
+    ))
+}
+
+async fn delete_others(
+    step: &mut Step<'_>,
+    from: &Database<'_>,
+    to: &Database<'_>,
+    keys: &[Bytes],
+) -> Result<(), CopyError> {
+    let exists = from.run_all(keys.iter().map(|key| from.command(&[b"EXISTS", key])).collect()).await?;
+    let others = keys.iter().zip(exists).filter(|(_, exists)| *exists == Reply::Integer(0));
+    let others: Vec<&Bytes> = others.map(|(key, _)| key).collect();
+    let left = to.run_all(others.iter().map(|key| to.command(&[b"PTTL", key])).collect()).await?;
+    let mut deletes = Vec::new();
+    for (key, left_ms) in others.into_iter().zip(left) {
+        if matches!(left_ms, Reply::Integer(-2 | 0..=EXPIRY_TOLERANCE_MS)) {
+            // It is gone, or about to expire.
+            continue;
+        }
+        step.note_difference(key);
+        deletes.extend(step.writes.then(|| to.command(&[b"DEL", key])));
+    }
+    to.run_all(deletes).await.map(drop)
+}
+
+/// A keyspace without a leader has no functions.
+async fn functions(step: &mut Step<'_>, from: &Database<'_>, to: &Database<'_>) -> Result<(), CopyError> {
+    if !from.keyspace.has_leader() || !to.keyspace.has_leader() {
+        return Ok(());
+    }
+    let wanted = from.run(&[b"FUNCTION", b"DUMP"]).await?;
+    if let Reply::Bulk(libraries) = &wanted
+        && wanted != to.run(&[b"FUNCTION", b"DUMP"]).await?
+    {
+        step.note_difference(b"the functions");
+        if step.writes {
+            to.run(&[b"FUNCTION", b"RESTORE", libraries, b"FLUSH"]).await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<bool, CopyError> {
+    let (Some((one, expiry)), Some((other, other_expiry))) = (one, other) else {
+        // The key may have expired between the two reads.
+        let is_due = |at_ms: i64| at_ms <= now_ms + 2 * EXPIRY_TOLERANCE_MS;
+        return Ok(one.iter().chain(other).all(|(_, expiry)| expiry.is_some_and(is_due)));
+    };
+    let is_close =
+        expiry.zip(*other_expiry).is_some_and(|(one, other)| (one - other).abs() <= EXPIRY_TOLERANCE_MS);
+    Ok((is_close || expiry == other_expiry) && (one == other || sorted(key, one)? == sorted(key, other)?))
+}
+
+fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
+    let unreadable = |error| CopyError::Refused(format!("key {}: {error}", audit_name(key)));
+    let mut reader = Reader::of_value(value, key, usize::MAX).map_err(unreadable)?;
+    std::iter::from_fn(|| reader.next().transpose()).collect::<Result<_, _>>().map_err(unreadable)
+}
+
+/// The content of a value, in an order that does not depend on how it was built.
+fn sorted(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
+    let mut items = items(key, value)?;
+    if let [Item::Key(Key { kind: Kind::Set | Kind::Hash | Kind::SortedSet, .. }), parts @ ..] =
+        &mut items[..]
+    {
+        parts.sort_by_cached_key(|item| match item {
+            Item::Part(Part::Element(name) | Part::Field(name, _) | Part::Scored(name, _)) => {
+                Some(name.clone())
+            }
+            _ => None,
+        });
+    }
+    Ok(items)
+}
+
+/// Passes the commands that give a key this value to `put`.
+fn restore(key: &Bytes, dumped: &Dumped, mut put: impl FnMut(&[&[u8]])) -> Result<(), CopyError> {
+    put(&[b"DEL", key]);
+    let Some((value, expires_at_ms)) = dumped else { return Ok(()) };
+    let mut commands = Commands::default();
+    for item in items(key, value)? {
+        match item {
+            Item::Key(head) => commands.begin(Key { expires_at_ms: *expires_at_ms, ..head }),
+            Item::Part(part) => commands.add(part, &mut put),
+            Item::Command(arguments) => {
+                put(&arguments.iter().map(|argument| &argument[..]).collect::<Vec<_>>());
+            }
+        }
+    }
+    commands.end_key(0, put);
+    Ok(())
+}
+
+impl Database<'_> {
+    fn command(&self, arguments: &[&[u8]]) -> Command {
+        let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
+        Command::parse(arguments, self.number).expect("the commands here exist and are whole")
+    }
+
+    /// Executes some of the commands: fewer than all after a long reply, but at least one.
+    async fn run_some(&self, commands: &[Command]) -> Result<Vec<Reply>, CopyError> {
+        let max_staleness = self.keyspace.has_leader().then_some(Duration::ZERO);
+        let options = RedisOptions { max_staleness, quorum: self.quorum, ..RedisOptions::default() };
+        let response = self.keyspace.execute_redis(Request::Commands(commands.to_vec()), options).await?;
+        if let Some((_, failure)) = response.failures.first() {
+            return Err((*failure).into());
+        }
+        let Response::Replies(replies) = response.body else { unreachable!("commands have replies") };
+        for (command, reply) in commands.iter().zip(&replies) {
+            let Reply::Error(text) = reply else { continue };
+            let key =
+                command.keys().next().map(|key| format!(" for key {}", audit_name(key))).unwrap_or_default();
+            let (name, text) = (self.keyspace.name(), String::from_utf8_lossy(text));
+            return Err(CopyError::Refused(format!("keyspace {name:?} has refused a command{key}: {text}")));
+        }
+        Ok(replies)
+    }
+
+    async fn run_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, CopyError> {
+        let mut replies = Vec::with_capacity(commands.len());
+        while replies.len() < commands.len() {
+            // A large value has many commands, and a request has a limited size.
+            let (rest, mut len_bytes) = (&commands[replies.len()..], 0);
+            let count = rest.iter().take_while(|command| {
+                let has_room = len_bytes < TOGETHER_LEN_BYTES;
+                len_bytes += command.len_bytes();
+                has_room
+            });
+            let count = count.count();
+            replies.extend(self.run_some(&rest[..count]).await?);
+        }
+        Ok(replies)
+    }
+
+    async fn run(&self, arguments: &[&[u8]]) -> Result<Reply, CopyError> {
+        Ok(self.run_all(vec![self.command(arguments)]).await?.pop().unwrap_or(Reply::Null))
+    }
+
+    async fn write(&self, commands: &mut Vec<Command>, len_bytes: &mut usize) -> Result<(), CopyError> {
+        *len_bytes = 0;
+        if !commands.is_empty() {
+            self.keyspace.admit_growth(0).map_err(|quota| CopyError::Refused(quota.to_string()))?;
+        }
+        self.run_all(std::mem::take(commands)).await.map(drop)
+    }
+
+    /// Whether a key with this value declares a leaderboard.
+    async fn has_leaderboard(&self, key: &Bytes, dumped: &Dumped) -> Result<bool, CopyError> {
+        let Some((value, _)) = dumped.as_ref().filter(|(value, _)| value.len() <= RULES_LEN_MAX_BYTES) else {
+            return Ok(false);
+        };
+        let is_rules =
+            |item: &Item| matches!(item, Item::Part(Part::Field(name, _)) if name == "leaderboard");
+        Ok(items(key, value)?.iter().any(is_rules) && self.serves_leaderboard(key).await?)
+    }
+
+    async fn serves_leaderboard(&self, key: &[u8]) -> Result<bool, CopyError> {
+        match self.run(&[b"LB.INFO", key]).await {
+            Err(CopyError::Refused(_)) => Ok(false),
+            other => other.map(|_| true),
+        }
+    }
+
+    /// The next cursor, and some keys.
+    async fn scan(&self, cursor: &str) -> Result<(String, Vec<Bytes>), CopyError> {
+        let cursor = if cursor.is_empty() { "0" } else { cursor };
+        let Reply::Array(page) = self.run(&[b"SCAN", cursor.as_bytes(), b"COUNT", PAGE_KEYS]).await? else {
+            return Err(bad_position());
+        };
+        let [Reply::Bulk(next), Reply::Array(keys)] = &page[..] else { return Err(bad_position()) };
+        let keys =
+            keys.iter().filter_map(|key| if let Reply::Bulk(key) = key { Some(key.clone()) } else { None });
+        Ok((String::from_utf8_lossy(next).into_owned(), keys.collect()))
+    }
+
+    /// The first keys, as many as fit into one response.
+    async fn dump(&self, keys: &[Bytes]) -> Result<Vec<Dumped>, CopyError> {
+        let all = |name: &[u8], keys: &[Bytes]| {
+            keys.iter().map(|key| self.command(&[name, key])).collect::<Vec<_>>()
+        };
+        let values = self.run_some(&all(b"DUMP", keys)).await?;
+        let expiries = self.run_all(all(b"PEXPIRETIME", &keys[..values.len()])).await?;
+        let dumped = |pair| match pair {
+            (Reply::Bulk(value), Reply::Integer(at_ms @ -1..)) => {
+                Some((value, Some(at_ms).filter(|at_ms| *at_ms >= 0)))
+            }
+            _ => None,
+        };
+        Ok(values.into_iter().zip(expiries).map(dumped).collect())
+    }
+}

@@ -1,0 +1,95 @@
+//! The quotas of a keyspace for requests and connections. Each node counts its own clients, on all ports together.
+//!
+//! **Problem:** a refusal costs a node almost as much as a small request. A client that repeats refused requests at
+//! once would still slow down the others.
+//!
+//! **Idea:** refusals are paced, too. The client waits for its refusal, so it sends less.
+//!
+//! **Source:** the generic cell rate algorithm (ITU-T I.371). A batch is admitted as a whole and paid afterwards, so a
+//! pipeline can be longer than the quota.
+
+use crate::keyspace::Keyspace;
+use crate::usage::Usage;
+use quorate_node::RefusalCause;
+use quorate_types::{GroupId, OverQuota};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+const NS_PER_S: u64 = 1_000_000_000;
+/// Clients may use the requests of this time at once.
+const BURST_NS: u64 = NS_PER_S;
+/// The time between two refused requests of a keyspace.
+const REFUSAL_INTERVAL_NS: u64 = 2_000_000;
+/// No refusal waits longer, so that clients get it before their own timeouts.
+const REFUSAL_WAIT_MAX_NS: u64 = NS_PER_S;
+/// A write up to this size may exceed the quota, as it may exceed `maxmemory` in Redis.
+const SMALL_LEN_BYTES: usize = 64 << 10;
+
+/// A connection counts for a keyspace until this is dropped.
+#[derive(Debug)]
+struct Permit {
+    keyspace: GroupId,
+    connections: Arc<AtomicU32>,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The keyspaces that one connection has used.
+#[derive(Debug, Default)]
+pub struct ConnectionPermits(Vec<Permit>);
+
+impl Keyspace {
+    fn usage(&self) -> &Usage {
+        &self.hosted.shards[0].group.activity.usage
+    }
+
+    /// Counts requests of a client, and its connection if that is new to this keyspace.
+    ///
+    /// # Errors
+    /// [`OverQuota`]. Await [`Keyspace::pace_refusal`] before the client gets it.
+    pub fn admit(&self, connection: &mut ConnectionPermits, requests: usize) -> Result<(), OverQuota> {
+        let (keyspace, usage, declared) = (self.id(), self.usage(), self.shard().group.declaration.load());
+        if connection.0.iter().all(|permit| permit.keyspace != keyspace) {
+            let max = declared.quota_connections.map_or(u32::MAX, u32::from);
+            let more = |open| (open < max).then_some(open + 1);
+            let entered = usage.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+            entered.map_err(|_| OverQuota::Connections(max))?;
+            connection.0.push(Permit { keyspace, connections: usage.connections.clone() });
+        }
+        let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from) else {
+            return Ok(());
+        };
+        let cost_ns = (requests as u64).saturating_mul(NS_PER_S) / u64::from(rate);
+        let added = usage.requests.add(self.node.clock.now().0, cost_ns, BURST_NS);
+        added.map(drop).ok_or(OverQuota::Requests(rate))
+    }
+
+    /// Checks that a keyspace with Redis data may grow by a request of this size, judging by the shards of this node.
+    /// A large request must fit. A small one is refused once a shard has used its part; if there is a leader,
+    /// that decides.
+    ///
+    /// # Errors
+    /// [`OverQuota::Bytes`].
+    pub fn admit_growth(&self, len_bytes: usize) -> Result<(), OverQuota> {
+        let Some(quota) = self.shard().group.declaration.load().quota_bytes else { return Ok(()) };
+        let (used, share) =
+            (|| self.redis_usage().map(|shard| shard.len_bytes), quota.0 / self.hosted.shards.len() as u64);
+        let is_too_large = len_bytes > SMALL_LEN_BYTES && used().sum::<u64>() + len_bytes as u64 > quota.0;
+        let is_full = !self.has_leader() && used().any(|used| used > share);
+        if is_too_large || is_full { Err(OverQuota::Bytes(quota.0)) } else { Ok(()) }
+    }
+
+    /// Counts requests that were over a quota, and waits until their client should learn it.
+    pub async fn pace_refusal(&self, requests: usize) {
+        self.count_refusals(RefusalCause::Quota, requests.max(1));
+        // The commands of a pipeline are much cheaper to refuse than single ones.
+        let cost_ns = REFUSAL_INTERVAL_NS * (1 + requests as u64 / 16);
+        let wait_ns = self.usage().refusals.add(self.node.clock.now().0, cost_ns, REFUSAL_WAIT_MAX_NS);
+        tokio::time::sleep(Duration::from_nanos(wait_ns.unwrap_or(REFUSAL_WAIT_MAX_NS))).await;
+    }
+}

@@ -1,0 +1,205 @@
+"""Several teams on one cluster. Arguments: the trial, the program, and the directory of Kubernetes' programs."""
+import atexit, json, os, socket, ssl, statistics, subprocess, sys, time, urllib.request
+from pathlib import Path
+
+TRIAL, QUORATE = sys.argv[1:3]
+IDLE_KEYSPACES = 500
+
+
+def free_ports(count):
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    ports = [one.getsockname()[1] for one in sockets]
+    for one in sockets:
+        one.close()
+    return ports
+
+
+def start(name, *line):
+    process = subprocess.Popen([*map(str, line)], stdout=open(f"{name}.log", "w"), stderr=subprocess.STDOUT)
+    atexit.register(process.kill)
+    return process
+
+
+def run(*line):
+    done = subprocess.run([*map(str, line)], capture_output=True, text=True, timeout=300)
+    if done.returncode:
+        raise RuntimeError(f"{line}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def retry(attempt):
+    deadline = time.monotonic() + 180
+    while True:
+        try:
+            return attempt()
+        except (RuntimeError, OSError, AssertionError):
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.2)
+
+
+def certificate(name):
+    """Signed by `ca`, unless it is that one."""
+    signed = [] if name == "ca" else "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE".split()
+    run(*f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN={name}".split(),
+        *f"-addext subjectAltName=IP:127.0.0.1 -keyout {name}.key -out {name}.pem".split(), *signed)
+
+
+class Cluster:
+    """Three nodes with access control."""
+
+    def __init__(self, has_tls=False):
+        ports = free_ports(9)
+        self.clients, self.redis, peers = ports[:3], ports[3:6], ports[6:]
+        flags, self.tls = [], []
+        if has_tls:
+            for name in ["ca", "node", "root"]:
+                certificate(name)
+            flags = "--cert-file node.pem --key-file node.key --trusted-ca-file ca.pem --client-cert-auth".split()
+            self.tls = "--cacert ca.pem --cert root.pem --key root.key".split()
+        members = ",".join(f"n{at}=127.0.0.1:{port}" for at, port in enumerate(peers))
+        self.nodes = [
+            start(f"n{at}", QUORATE, "serve", "--name", f"n{at}", "--cluster", members, "--bcrypt-cost", 4, *flags,
+                  "--listen-client", f"127.0.0.1:{self.clients[at]}", "--listen-redis", f"127.0.0.1:{self.redis[at]}")
+            for at in range(3)
+        ]
+        self.urls = [f"http{'s' * has_tls}://127.0.0.1:{port}" for port in self.clients]
+        retry(lambda: self.root("keyspace show redis"))
+        self.root("user add root:pw --role root")
+        self.root("user enable")
+
+    def root(self, line):
+        return run(QUORATE, *line.split(), "--user", "root:pw", "--endpoints", ",".join(self.urls), *self.tls)
+
+    def add_team(self, name, settings=""):
+        self.root(f"keyspace create {name} --level linearizable {settings}")
+        self.root(f"keyspace create {name}-jobs --level linearizable --data redis {settings}")
+        self.root(f"user add {name}:pw --home {name} --home {name}-jobs --owner")
+
+
+def api_server(cluster, team, compaction):
+    """Starts an API server, and returns a function that sends it a request."""
+    [port] = free_ports(1)
+    start(f"api-{team}", Path(sys.argv[3]) / "kube-apiserver", *f"""
+        --etcd-servers={','.join(cluster.urls)} --etcd-cafile=ca.pem --etcd-certfile={team}.pem --etcd-keyfile={team}.key
+        --etcd-compaction-interval={compaction} --secure-port={port} --bind-address=127.0.0.1 --cert-dir=api-{team}
+        --advertise-address=192.0.2.1 --service-cluster-ip-range=10.0.0.0/24 --token-auth-file=tokens
+        --authorization-mode=RBAC --service-account-issuer=https://example.com
+        --service-account-signing-key-file={team}.key --service-account-key-file={team}.pem""".split())
+
+    def send(path, body=None):
+        headers = {"Authorization": "Bearer token", "Content-Type": "application/json"}
+        request = urllib.request.Request(f"https://127.0.0.1:{port}{path}", body and json.dumps(body).encode(), headers)
+        return urllib.request.urlopen(request, timeout=30, context=ssl._create_unverified_context()).read()
+    return send
+
+
+def programs():
+    cluster, teams, maps = Cluster(has_tls=True), ["red", "blue"], "/api/v1/namespaces/default/configmaps"
+    Path("tokens").write_text("token,admin,admin,system:masters\n")
+    for team in teams:
+        certificate(team)
+        cluster.add_team(team)
+    servers = [api_server(cluster, team, interval) for team, interval in zip(teams, ["5s", "1h"])]
+    for team, send in zip(teams, servers):
+        retry(lambda: send("/readyz"))
+        retry(lambda: send(maps, {"metadata": {"name": team}}))
+    for team, send in zip(teams, servers):
+        names = [item["metadata"]["name"] for item in json.loads(send(maps))["items"]]
+        assert names == [team], names
+        print(f"{team}: the API server is ready, and has only its own objects")
+
+    def is_compacted(team):
+        try:
+            cluster.root(f"kv get /registry/ --prefix --rev 2 --keyspace {team}")
+            return False
+        except RuntimeError as error:
+            return "compacted" in str(error)
+
+    def check_compacted():
+        assert is_compacted("red")
+    retry(check_compacted)
+    assert not is_compacted("blue") and "/registry" not in cluster.root("kv get / --prefix")
+    print("red has compacted its history, blue has kept its own, and the default keyspace has nothing of either")
+    jobs = Path(__file__).with_name("jobs.js")
+    workers = [subprocess.Popen(["node", jobs, str(port), team]) for team, port in zip(teams, cluster.redis)]
+    assert [worker.wait(timeout=300) for worker in workers] == [0, 0]
+    assert not cluster.root("audit --kind refusal --json"), "a program was refused"
+
+
+def flood():
+    cluster = Cluster()
+    for team in ["calm", "loud"]:
+        cluster.add_team(team)
+
+    def benchmark(team, line):
+        return ["redis-benchmark", "-p", cluster.redis[0], "--user", team, "-a", "pw", "-r", 10000, *line.split()]
+
+    def p99_ms():
+        return float(run(*benchmark("calm", "-c 2 -n 1000 --csv set __rand_int__ x")).splitlines()[-1].split(",")[6].strip('"'))
+
+    # redis-benchmark stops at the first error, and this must continue.
+    pipelines = """if True:
+        import selectors, socket, sys
+        port, depth = map(int, sys.argv[1:])
+        selector, batch = selectors.DefaultSelector(), b"SET key value\\r\\n" * depth
+        for _ in range(50):
+            connection = socket.create_connection(("127.0.0.1", port))
+            connection.sendall(b"AUTH loud pw\\r\\n")
+            selector.register(connection, selectors.EVENT_READ, [1])
+        while True:
+            for key, _ in selector.select():
+                key.data[0] -= key.fileobj.recv(1 << 20).count(b"\\n")
+                if key.data[0] == 0:
+                    key.fileobj.sendall(batch)
+                    key.data[0] = depth
+    """
+
+    def under(name, *line):
+        ratios = []
+        for _ in range(3):
+            alone, flooder = p99_ms(), start("flood", *line)
+            time.sleep(2)
+            ratios.append((p99_ms() / alone, alone))
+            assert flooder.poll() is None, Path("flood.log").read_text()
+            flooder.kill()
+            time.sleep(1)
+        ratio, alone = statistics.median_low(ratios)
+        print(f"| {name} | {alone:.1f} ms | {ratio * alone:.1f} ms | {ratio:.1f} |", flush=True)
+
+    print("| flood | p99 of SET alone | in the flood | ratio |\n|---|---:|---:|---:|")
+    for quota in ["no quota", "1,000 requests per second"]:
+        for depth in [1, 100]:
+            under(f"50 Redis clients, pipelines of {depth}, {quota}", sys.executable, "-c", pipelines, cluster.redis[0], depth)
+        under(f"50 etcd clients, {quota}", QUORATE, *"bench put --connections 50 --in-flight 1 --duration 10m --user loud:pw --endpoints".split(), cluster.urls[0])
+        for keyspace in ["loud", "loud-jobs"]:
+            cluster.root(f"keyspace alter {keyspace} --quota-requests-per-s 1000")
+
+
+def idle():
+    cluster = Cluster()
+
+    def measure():
+        """The largest share of a core, memory in MiB and number of threads among the nodes."""
+        def read(node):
+            fields = Path(f"/proc/{node.pid}/stat").read_text().rsplit(")", 1)[1].split()
+            seconds = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+            return seconds, int(fields[21]) * os.sysconf("SC_PAGESIZE") / 2**20, int(fields[17])
+        time.sleep(15)
+        before = [read(node) for node in cluster.nodes]
+        time.sleep(15)
+        after = [read(node) for node in cluster.nodes]
+        return [max(column) for column in zip(*[((b[0] - a[0]) / 15, b[1], b[2]) for a, b in zip(before, after)])]
+
+    empty, times = measure(), []
+    for number in range(IDLE_KEYSPACES):
+        started = time.monotonic()
+        cluster.root(f"keyspace create k{number} --level linearizable --data {['keys', 'redis'][number % 2]}")
+        times.append(time.monotonic() - started)
+    print(f"creating takes {statistics.median(times):.2f} s in the median, and at most {max(times):.2f} s", flush=True)
+    core, mib, threads = (full - few for full, few in zip(measure(), empty))
+    print(f"{IDLE_KEYSPACES} idle keyspaces cost a node {core:.1%} of a core, {mib:.0f} MiB and {threads} threads")
+    assert threads < IDLE_KEYSPACES / 10, "idle keyspaces have threads of their own"
+
+
+{"programs": programs, "flood": flood, "idle": idle}[TRIAL]()
