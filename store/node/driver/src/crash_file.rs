@@ -80,7 +80,8 @@ impl CrashFile {
         let path = dir.join(NAME);
         let content = std::fs::read(&path).ok();
         let text = String::from_utf8_lossy(content.as_deref().unwrap_or_default());
-        let mut lines = text.lines();
+        // The line of a shard that has applied nothing is a hole in the file, without a line break.
+        let mut lines = text.lines().map(|line| line.trim_start_matches('\0'));
         let started_s = lines.next().and_then(|line| line.trim().parse::<u64>().ok());
         let suspects = lines.filter_map(Suspect::parse).filter(|suspect| !avoided.contains(&suspect.id));
         let suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
@@ -254,6 +255,15 @@ mod tests {
         assert_eq!(last.reports(), [""; 0]);
         last.end();
         assert!(!run(dir.path(), 2030, &[], None).has_crashed());
+    }
+
+    #[test]
+    fn a_line_after_one_that_was_never_written_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        run(dir.path(), 0, &[], None);
+        let suspect = Suspect { crashes: 1, id: entry(7), description: "sent".to_owned() };
+        run(dir.path(), 0, &[], None).write(3, &suspect.line());
+        assert_eq!(run(dir.path(), 0, &[], None).reports().len(), 1);
     }
 
     #[test]
