@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: runs named, timed steps.
 
 use crate::background::Background;
-use crate::{binary, interop, packages, sim, steps, tidy};
+use crate::{binary, conda, interop, packages, sim, steps, tidy};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -123,6 +123,10 @@ fn install_programs() {
     packages::offer(&["etcd-client", "redis-server", "postgresql", "curl", "iproute2", "nftables"]);
     for package in ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium", "tcl"] {
         packages::offer(&[package]);
+    }
+    for package in [conda::REDIS, conda::VALKEY] {
+        // If this fails, the tests that need it try again and report the error.
+        let _ = conda::install(&crate::repository(), package);
     }
 }
 

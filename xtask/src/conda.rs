@@ -5,12 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The servers that tests and benchmarks compare with.
+pub const REDIS: &str = "redis-server=8.8.0";
+pub const VALKEY: &str = "valkey-server=9.1.0";
+
 const MICROMAMBA: &str = "micromamba";
 const HOW_TO_GET_IT: &str =
     "https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html";
 
 /// Installs a package such as `coredns=1.8.4` below `target/conda`, unless it is there. Returns the directory of its
-/// programs. Different packages can be installed at the same time.
+/// programs. Several threads and processes can call this at the same time.
 ///
 /// # Errors
 /// If `micromamba` is missing or fails.
@@ -22,6 +26,12 @@ pub fn install(root: &Path, package: &str) -> Result<PathBuf, String> {
             return Err(format!("`{MICROMAMBA}` is missing; see {HOW_TO_GET_IT}"));
         }
         let failed = |source| format!("cannot install {package} in {}: {source}", dir.display());
+        fs::create_dir_all(&all).map_err(failed)?;
+        let lock = fs::File::create(all.join(format!("{package}.lock"))).map_err(failed)?;
+        lock.lock().map_err(failed)?;
+        if dir.exists() {
+            return Ok(dir.join("bin"));
+        }
         let work = all.join(format!("unfinished-{}", package.replace('=', "-")));
         if work.exists() {
             fs::remove_dir_all(&work).map_err(failed)?;

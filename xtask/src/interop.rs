@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 23] = [
+pub const INTEROP_TESTS: [Trial; 24] = [
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -57,6 +57,10 @@ pub const INTEROP_TESTS: [Trial; 23] = [
     Trial {
         name: "redis-diff",
         about: "send the same commands to Redis and to a cluster, and compare the responses; `--shards` uses a keyspace with shards",
+    },
+    Trial {
+        name: "redis-memory",
+        about: "measure the memory of each Redis type beside Valkey, and what is left after deleting",
     },
     Trial {
         name: "redis-packages",

@@ -44,6 +44,9 @@ pub(crate) struct Counts {
     pub(crate) open: usize,
     /// Connections with a blocked command.
     pub(crate) waiting: usize,
+    pub(crate) caching: usize,
+    pub(crate) subscribed: usize,
+    pub(crate) watching: usize,
     pub(crate) accepted: u64,
     pub(crate) refused: u64,
     pub(crate) commands_per_second: u64,
@@ -74,7 +77,10 @@ impl Counts {
         for connected in open {
             let seen = connected.seen();
             counts.open += 1;
-            counts.waiting += usize::from(seen.is_waiting);
+            counts.waiting += usize::from(seen.is_waiting || seen.is_paused);
+            counts.caching += usize::from(seen.is_caching);
+            counts.subscribed += usize::from(seen.subscribed != [0; 3]);
+            counts.watching += usize::from(seen.watched > 0);
             counts.traffic += seen.traffic;
         }
         counts
@@ -164,7 +170,7 @@ impl Clients {
         for connected in self.all() {
             let is_silent = {
                 let seen = connected.seen();
-                let waits = seen.is_waiting || seen.subscribed != [0; 3];
+                let waits = seen.is_waiting || seen.is_paused || seen.subscribed != [0; 3];
                 !waits && now.saturating_duration_since(seen.active_at) > timeout
             };
             if is_silent {

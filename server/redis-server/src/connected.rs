@@ -53,6 +53,8 @@ pub(crate) trait RedirectTarget: Send + Sync {
 pub(crate) struct ClientInfo {
     /// Set by the client; otherwise empty.
     pub(crate) name: Bytes,
+    /// The name and the version of its library (`CLIENT SETINFO`).
+    pub(crate) library: [Bytes; 2],
     pub(crate) user: String,
     pub(crate) login: Option<Login>,
     pub(crate) homes: Homes,
@@ -71,6 +73,10 @@ pub(crate) struct ClientInfo {
     pub(crate) accepts_stale_reads: bool,
     /// Whether the client relies on messages about changed keys (`CLIENT TRACKING`).
     pub(crate) is_caching: bool,
+    /// The number of keys that it watches.
+    pub(crate) watched: usize,
+    /// Whether its command waits for the end of `CLIENT PAUSE`.
+    pub(crate) is_paused: bool,
     /// Whether its command is blocked.
     pub(crate) is_waiting: bool,
     /// Whether the blocked command gets an error when it is unblocked.
@@ -106,6 +112,7 @@ impl Connected {
         let now = Instant::now();
         let seen = ClientInfo {
             name: Bytes::new(),
+            library: Default::default(),
             user: String::new(),
             login: None,
             homes: Homes::default(),
@@ -119,6 +126,8 @@ impl Connected {
             subscribed: [0; 3],
             accepts_stale_reads: false,
             is_caching: false,
+            watched: 0,
+            is_paused: false,
             is_waiting: false,
             fails_on_unblock: false,
             mailbox: None,

@@ -23,9 +23,11 @@ pub(crate) mod flag {
     pub(crate) const PUBSUB: u16 = 1 << 8;
     pub(crate) const NO_ASYNC_LOADING: u16 = 1 << 9;
     pub(crate) const NO_MULTI: u16 = 1 << 10;
+    pub(crate) const BLOCKING: u16 = 1 << 11;
+    pub(crate) const DENYOOM: u16 = 1 << 12;
 }
 
-const FLAG_NAMES: [&str; 11] = [
+const FLAG_NAMES: [&str; 13] = [
     "admin",
     "noscript",
     "loading",
@@ -37,6 +39,8 @@ const FLAG_NAMES: [&str; 11] = [
     "pubsub",
     "no_async_loading",
     "no_multi",
+    "blocking",
+    "denyoom",
 ];
 
 /// Commands that the connection executes, because they need the store or change its user.
@@ -54,6 +58,7 @@ pub(crate) enum Step {
     Pause,
     Reply,
     Wait,
+    WaitForDisks,
     Quorum,
     Staleness,
     Session,

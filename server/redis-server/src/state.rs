@@ -57,6 +57,8 @@ pub(crate) struct ConnectionState {
     /// [`Session::is_tenant`](crate::Session::is_tenant), set at the same time.
     pub(crate) is_tenant: bool,
     pub(crate) wanted: ReplyMode,
+    /// Whether its reads count for eviction (`CLIENT NO-TOUCH`).
+    pub(crate) touches: bool,
     /// Whether the client reads from this node instead of the leader (`READONLY`).
     pub(crate) reads_here: bool,
     /// Whether this node forwards the client's commands instead of redirecting it (`ASKING`).
@@ -85,6 +87,7 @@ impl ConnectionState {
             is_administrator: false,
             is_tenant: false,
             wanted: ReplyMode::All,
+            touches: true,
             reads_here: false,
             is_forwarded: false,
             subscribed: [0; 3],
@@ -138,6 +141,7 @@ impl ConnectionState {
         self.select(0);
         self.speak(Protocol::default());
         self.wanted = ReplyMode::All;
+        self.touches = true;
         self.reads_here = false;
         self.is_forwarded = false;
         self.subscribed = [0; 3];

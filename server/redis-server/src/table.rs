@@ -1,11 +1,11 @@
 //! The table of all connection and server commands.
 //!
-//! Arity and flags are the same as in `COMMAND INFO` of Redis 7.0; a test compares them.
+//! Arity and flags are the same as in `COMMAND INFO` of Redis 8.8; a test compares them.
 
 use crate::commands::{client, cluster, command, config, connection, info, pubsub, sentinel, server};
 use crate::server_command::flag::{
-    ADMIN, ALLOW_BUSY, FAST, LOADING, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, PUBSUB, SKIP_SLOWLOG,
-    STALE,
+    ADMIN, ALLOW_BUSY, BLOCKING, DENYOOM, FAST, LOADING, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT,
+    PUBSUB, SKIP_SLOWLOG, STALE,
 };
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::statistics::Statistics;
@@ -26,7 +26,7 @@ const fn row(name: &'static str, arity: i8, flags: u16, run: Run) -> ServerComma
 const USUAL: u16 = NOSCRIPT | LOADING | STALE;
 
 #[rustfmt::skip]
-static COMMANDS: [ServerCommand; 109] = [
+static COMMANDS: [ServerCommand; 113] = [
     row("acl", -2, 0, Run::Container),
     row("acl|help", 2, LOADING | STALE, Run::Listed(command::help)),
     row("acl|whoami", 2, USUAL, Run::Here(server::whoami)),
@@ -42,8 +42,10 @@ static COMMANDS: [ServerCommand; 109] = [
     row("client|kill", -3, ADMIN | USUAL, Run::Here(client::kill)),
     row("client|list", -2, ADMIN | USUAL, Run::Here(client::list)),
     row("client|no-evict", 3, ADMIN | USUAL, Run::Here(client::no_evict)),
+    row("client|no-touch", 3, USUAL, Run::Here(client::no_touch)),
     row("client|pause", -3, ADMIN | USUAL, Run::Step(Step::Pause)),
     row("client|reply", 3, USUAL, Run::Step(Step::Reply)),
+    row("client|setinfo", 4, USUAL, Run::Here(client::setinfo)),
     row("client|setname", 3, USUAL, Run::Here(client::setname)),
     row("client|tracking", -3, USUAL, Run::Step(Step::Track)),
     row("client|trackinginfo", 2, USUAL, Run::Here(client::trackinginfo)),
@@ -51,18 +53,19 @@ static COMMANDS: [ServerCommand; 109] = [
     row("client|unpause", 2, ADMIN | USUAL, Run::Step(Step::Pause)),
     row("cluster", -2, 0, Run::Container),
     row("cluster|help", 2, LOADING | STALE, Run::Listed(command::help)),
-    row("cluster|info", 2, STALE, Run::Informed(cluster::info)),
-    row("cluster|keyslot", 3, STALE, Run::Here(cluster::keyslot)),
-    row("cluster|myid", 2, STALE, Run::Informed(cluster::myid)),
-    row("cluster|nodes", 2, STALE, Run::Informed(cluster::nodes)),
-    row("cluster|replicas", 3, ADMIN | STALE, Run::Informed(cluster::replicas)),
-    row("cluster|shards", 2, STALE, Run::Informed(cluster::shards)),
-    row("cluster|slaves", 3, ADMIN | STALE, Run::Informed(cluster::replicas)),
-    row("cluster|slots", 2, STALE, Run::Informed(cluster::slots)),
+    row("cluster|info", 2, LOADING | STALE, Run::Informed(cluster::info)),
+    row("cluster|keyslot", 3, LOADING | STALE, Run::Here(cluster::keyslot)),
+    row("cluster|myid", 2, LOADING | STALE, Run::Informed(cluster::myid)),
+    row("cluster|myshardid", 2, LOADING | STALE, Run::Informed(cluster::myshardid)),
+    row("cluster|nodes", 2, LOADING | STALE, Run::Informed(cluster::nodes)),
+    row("cluster|replicas", 3, ADMIN | LOADING | STALE, Run::Informed(cluster::replicas)),
+    row("cluster|shards", 2, LOADING | STALE, Run::Informed(cluster::shards)),
+    row("cluster|slaves", 3, ADMIN | LOADING | STALE, Run::Informed(cluster::replicas)),
+    row("cluster|slots", 2, LOADING | STALE, Run::Informed(cluster::slots)),
     row("command", -1, LOADING | STALE, Run::Listed(command::respond)),
     row("command|count", 2, LOADING | STALE, Run::Listed(command::respond)),
     row("command|docs", -2, LOADING | STALE, Run::Listed(command::respond)),
-    row("command|getkeys", -4, LOADING | STALE, Run::Listed(command::respond)),
+    row("command|getkeys", -3, LOADING | STALE, Run::Listed(command::respond)),
     row("command|help", 2, LOADING | STALE, Run::Listed(command::help)),
     row("command|info", -2, LOADING | STALE, Run::Listed(command::respond)),
     row("command|list", -2, LOADING | STALE, Run::Listed(command::respond)),
@@ -91,7 +94,7 @@ static COMMANDS: [ServerCommand; 109] = [
     row("monitor", 1, ADMIN | USUAL, Run::Step(Step::Monitor)),
     row("multi", 1, USUAL | FAST | ALLOW_BUSY, Run::Step(Step::Multi)),
     row("ping", -1, FAST, Run::Here(connection::ping)),
-    row("psubscribe", -2, PUBSUB | USUAL, Run::Subscribe(Kind::Pattern)),
+    row("psubscribe", -2, DENYOOM | PUBSUB | USUAL, Run::Subscribe(Kind::Pattern)),
     row("publish", 3, PUBSUB | LOADING | STALE | FAST, Run::Publish(Kind::Channel)),
     row("pubsub", -2, 0, Run::Container),
     row("pubsub|channels", -2, PUBSUB | LOADING | STALE, Run::Subscribed(pubsub::channels)),
@@ -126,15 +129,16 @@ static COMMANDS: [ServerCommand; 109] = [
     row("slowlog|len", 2, ADMIN | LOADING | STALE, Run::Here(server::none)),
     row("slowlog|reset", 2, ADMIN | LOADING | STALE, Run::Here(server::accepted)),
     row("spublish", 3, PUBSUB | LOADING | STALE | FAST, Run::Publish(Kind::ShardChannel)),
-    row("ssubscribe", -2, PUBSUB | USUAL, Run::Subscribe(Kind::ShardChannel)),
+    row("ssubscribe", -2, DENYOOM | PUBSUB | USUAL, Run::Subscribe(Kind::ShardChannel)),
     row("staleness", -1, USUAL | FAST, Run::Step(Step::Staleness)),
-    row("subscribe", -2, PUBSUB | USUAL, Run::Subscribe(Kind::Channel)),
+    row("subscribe", -2, DENYOOM | PUBSUB | USUAL, Run::Subscribe(Kind::Channel)),
     row("sunsubscribe", -1, PUBSUB | USUAL, Run::Unsubscribe(Kind::ShardChannel)),
     row("sync", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, Run::Step(Step::Sync)),
     row("time", 1, LOADING | STALE | FAST, Run::Here(server::time)),
     row("unsubscribe", -1, PUBSUB | USUAL, Run::Unsubscribe(Kind::Channel)),
     row("unwatch", 1, USUAL | FAST | ALLOW_BUSY, Run::Step(Step::Unwatch)),
-    row("wait", 3, NOSCRIPT, Run::Step(Step::Wait)),
+    row("wait", 3, BLOCKING, Run::Step(Step::Wait)),
+    row("waitaof", 4, BLOCKING, Run::Step(Step::WaitForDisks)),
     row("watch", -2, USUAL | FAST | ALLOW_BUSY, Run::Step(Step::Watch)),
 ];
 

@@ -40,7 +40,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 23] = [
+const COMMANDS: [(&str, Run); 24] = [
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
     ("console", console::run),
@@ -52,6 +52,7 @@ const COMMANDS: [(&str, Run); 23] = [
     ("kafka", kafka::run),
     ("performance", performance::run),
     ("redis-diff", redis_diff::run),
+    ("redis-memory", performance::redis_memory::run),
     ("redis-packages", redis_packages::run),
     ("redis-smoke", redis_smoke::run),
     ("redis-suite", redis_suite::run),

@@ -1,4 +1,4 @@
-//! `cargo xtask redis-diff`: sends the same commands to Redis 7.0 and to a cluster.
+//! `cargo xtask redis-diff`: sends the same commands to Redis 8.8 and to a cluster.
 //!
 //! Random sequences come from seeds (`quorate-redis-oracle`) and are sent with both versions of the protocol. Responses
 //! must have the same bytes. Where Redis leaves the response open, any allowed one is accepted, and counted with the
@@ -11,7 +11,6 @@ use quorate_resp::Protocol;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use xtask::packages;
 
 const USAGE: &str = "options:
   --endpoint HOST:PORT   compare this server instead of a new cluster; it loses all its data
@@ -77,10 +76,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 /// Starts the Redis to compare with.
 ///
 /// # Errors
-/// If there is none of version 7.0.
+/// If it cannot be installed.
 pub fn start_redis() -> Result<Server, String> {
-    packages::need(&["redis-server"])?;
-    Server::start().ok_or_else(|| "the installed redis-server is not of version 7.0".to_owned())
+    Server::reference(&[]).ok_or_else(|| "Redis cannot be installed".to_owned())
 }
 
 /// Compares the responses, and prints the allowed differences.

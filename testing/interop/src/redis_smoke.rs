@@ -24,13 +24,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let libraries =
         libraries.map_err(|error| skip(format!("the libraries cannot be installed: {error}"))).ok();
     let source =
-        own_tests::fetch(root).map_err(|error| skip(format!("Redis' tests are missing: {error}"))).ok();
+        own_tests::fetch(root).map_err(|error| skip(format!("Valkey's tests are missing: {error}"))).ok();
     for kind in [Kind::OneShard, Kind::Sharded] {
         let begun = Instant::now();
         let cluster = RedisCluster::start(&binary, &root.join("target/redis-smoke"), kind, &[])?;
         libraries.iter().try_for_each(|libraries| redis_packages::smoke(root, libraries, &cluster))?;
         let endpoint = Endpoint::Started(cluster);
-        source.iter().try_for_each(|source| own_tests::run(source, &SMOKE_UNITS, &[], &redis, &endpoint))?;
+        source.iter().try_for_each(|source| own_tests::run(source, &SMOKE_UNITS, &[], &endpoint))?;
         redis_diff::check(&redis, &endpoint, &Options::SMOKE)?;
         println!("{kind:?}: passed in {:.0?}", begun.elapsed());
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
-use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser};
+use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser, double_text, parse_double};
 
 /// The maximum difference between two clocks that are read one after the other.
 const CLOCK_SLACK_MS: i64 = 10_000;
@@ -46,11 +46,7 @@ const FREE: [(&str, Freedom, &str); 25] = [
     ("zrandmember", Freedom::Choice, "drawn by chance"),
     ("zscan", Freedom::OrderIfLarge, "as `HGETALL`"),
     ("randomkey", Freedom::AnyKey, "drawn by chance"),
-    (
-        "object refcount",
-        Freedom::Number,
-        "a queued command counts as a holder of its value, a copied integer is no shared one",
-    ),
+    ("object refcount", Freedom::Number, "a queued command counts as a holder of its value"),
     ("dbsize", Freedom::More, "Redis counts keys whose time has come until it removes them"),
     ("ttl", Freedom::Near(CLOCK_SLACK_MS / 1000), "clocks are read one after the other"),
     ("pttl", Freedom::Near(CLOCK_SLACK_MS), "as `TTL`"),
@@ -81,9 +77,28 @@ fn parsed(bytes: &[u8]) -> Reply {
     parser.next_reply().unwrap().unwrap()
 }
 
+/// The reply, with long numbers in their shortest form. The algorithm of Redis, Grisu2, sometimes needs more digits for
+/// the same double, or ends with another one.
+fn shortest(bytes: &[u8]) -> Reply {
+    fn shorten(reply: Reply) -> Reply {
+        match reply {
+            Reply::Bulk(text) => {
+                let digits =
+                    text.iter().take_while(|byte| **byte != b'e').filter(|byte| byte.is_ascii_digit());
+                let is_long = (16..=17).contains(&digits.skip_while(|digit| **digit == b'0').count());
+                let number = parse_double(&text).filter(|_| is_long && text.contains(&b'.'));
+                Reply::Bulk(number.map_or(text, |number| double_text(number).into()))
+            }
+            Reply::Array(items) => Reply::Array(items.into_iter().map(shorten).collect()),
+            other => other,
+        }
+    }
+    shorten(parsed(bytes))
+}
+
 pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
     // The reader of `theirs` keeps the value of a double, not its digits.
-    if responses.theirs == responses.ours || parsed(responses.theirs) == parsed(responses.ours) {
+    if responses.theirs == responses.ours || shortest(responses.theirs) == shortest(responses.ours) {
         return Ok(());
     }
     let mut name = String::from_utf8_lossy(&responses.args[0]).to_lowercase();
@@ -93,7 +108,7 @@ pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
     let Some((_, freedom, why)) = FREE.iter().find(|(free, ..)| *free == name) else {
         return Err("the bytes differ".to_owned());
     };
-    let (theirs, ours) = (parsed(responses.theirs), parsed(responses.ours));
+    let (theirs, ours) = (shortest(responses.theirs), shortest(responses.ours));
     let is_same = match freedom {
         Freedom::Order => sorted(&theirs) == sorted(&ours),
         Freedom::OrderIfLarge => is_large(responses) && sorted(&theirs) == sorted(&ours),
@@ -160,9 +175,21 @@ fn bulks(reply: &Reply) -> Vec<Bytes> {
     }
 }
 
-/// The reply without times. A pending entry has its id, perhaps its consumer, a time, and how often it was delivered.
+/// The reply without times, and without the fields that came after Redis 7.4. A pending entry has its id, perhaps its consumer, a time, and how often it was delivered.
 fn timeless(reply: &Reply) -> Reply {
-    const TIMES: [&str; 3] = ["idle", "seen-time", "radix-tree-nodes"];
+    const TIMES: [&str; 5] = ["idle", "inactive", "seen-time", "active-time", "radix-tree-nodes"];
+    const NEWER: [&str; 7] = [
+        "idmp-duration",
+        "idmp-maxsize",
+        "pids-tracked",
+        "iids-tracked",
+        "iids-added",
+        "iids-duplicates",
+        "nacked-count",
+    ];
+    let is_newer = |name: &Reply| NEWER.iter().any(|newer| *name == Reply::text(newer));
+    // -1 stands for never.
+    let any_time = |time: &Reply| if *time == Reply::Integer(-1) { time.clone() } else { Reply::Null };
     let is_time = |name: &Reply| TIMES.iter().any(|time| *name == Reply::text(time));
     match reply {
         Reply::Array(items) => {
@@ -171,15 +198,16 @@ fn timeless(reply: &Reply) -> Reply {
             let item = |(at, item): (usize, &Reply)| {
                 let is_time =
                     if is_pending { at == items.len() - 2 } else { at > 0 && is_time(&items[at - 1]) };
-                if is_time { Reply::Null } else { timeless(item) }
+                if is_time { any_time(item) } else { timeless(item) }
             };
-            Reply::Array(items.iter().enumerate().map(item).collect())
+            let is_compared = |(at, _): &(usize, &Reply)| !is_newer(&items[at - at % 2]);
+            Reply::Array(items.iter().enumerate().filter(is_compared).map(item).collect())
         }
         Reply::Map(pairs) => {
             let pair = |(name, value): &(Reply, Reply)| {
-                (name.clone(), if is_time(name) { Reply::Null } else { timeless(value) })
+                (name.clone(), if is_time(name) { any_time(value) } else { timeless(value) })
             };
-            Reply::Map(pairs.iter().map(pair).collect())
+            Reply::Map(pairs.iter().filter(|(name, _)| !is_newer(name)).map(pair).collect())
         }
         other => other.clone(),
     }

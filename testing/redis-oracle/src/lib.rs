@@ -1,4 +1,4 @@
-//! Differential testing: sends the same commands to Redis 7.0, to a dataset and to any Redis endpoint. The replies must
+//! Differential testing: sends the same commands to Redis 8.8, to a dataset and to any Redis endpoint. The replies must
 //! be equal, byte for byte.
 //!
 //! **Problem.** Clients rely on what Redis does, not on what its documentation says. **Idea.** Command sequences are

@@ -4,8 +4,10 @@ use bytes::Bytes;
 use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser, put_request};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use xtask::conda;
 
 /// How long a connection that should end may stay open.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +29,26 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Starts a server, or [skips](quorate_processes::skip) the test if there is no `redis-server` of version 7.0.
+    /// Starts the Redis whose replies are the reference, or [skips](quorate_processes::skip) the test if it cannot be
+    /// installed.
+    #[must_use]
+    pub fn reference(settings: &[&str]) -> Option<Server> {
+        Server::install(conda::REDIS, "redis-server", settings)
+    }
+
+    /// The same with Valkey, for what only it has.
+    #[must_use]
+    pub fn valkey() -> Option<Server> {
+        Server::install(conda::VALKEY, "valkey-server", &[])
+    }
+
+    fn install(package: &str, program: &str, settings: &[&str]) -> Option<Server> {
+        let programs = conda::install(&xtask::repository(), package).map_err(quorate_processes::skip).ok()?;
+        Some(Server::spawn(&programs.join(program), settings))
+    }
+
+    /// Starts the system's server, or [skips](quorate_processes::skip) the test if there is no `redis-server` of version
+    /// 7.0.
     #[must_use]
     pub fn start() -> Option<Server> {
         Server::start_with(&[])
@@ -41,9 +62,13 @@ impl Server {
             quorate_processes::skip("no `redis-server` of version 7.0 is installed");
             return None;
         }
+        Some(Server::spawn(Path::new("redis-server"), settings))
+    }
+
+    fn spawn(program: &Path, settings: &[&str]) -> Server {
         let port = quorate_processes::free_port().unwrap();
         let directory = std::env::temp_dir();
-        let mut process = Command::new("redis-server")
+        let mut process = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--appendonly", "no", "--save", ""])
             // As in Quorate. Otherwise, the replies of `SLOWLOG` would depend on how busy the machine is.
             .args(["--slowlog-log-slower-than", "-1"])
@@ -55,7 +80,7 @@ impl Server {
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let is_ready = lines.any(|line| line.unwrap().contains("Ready to accept connections"));
         assert!(is_ready, "redis-server ended before it was ready");
-        Some(Server { process, port })
+        Server { process, port }
     }
 
     /// Where it listens.

@@ -429,8 +429,8 @@ impl Store for RedisStore {
         let databases = (0..DATABASES_MAX).filter_map(size).collect();
         let statuses: Vec<RedisStatus> = all.keyspaces.iter().map(Keyspace::redis_status).collect();
         let total = |count: fn(&RedisStatus) -> u64| statuses.iter().map(count).sum();
-        let hits = total(|status| status.lookups.hits);
-        let lookups = Lookups { hits, misses: total(|status| status.lookups.misses) };
+        let (hits, expired) = (total(|status| status.lookups.hits), total(|status| status.lookups.expired));
+        let lookups = Lookups { hits, expired, misses: total(|status| status.lookups.misses) };
         let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
         let topics = |kind| self.broker(|broker| broker.topics(keyspace.id(), kind).count());
         Info {

@@ -10,6 +10,9 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Instant;
 
+/// The maximum length of the name and of the version of a library.
+const LIBRARY_LEN_MAX_BYTES: usize = 1024;
+
 pub(crate) fn id(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::Integer(i64::try_from(state.connected().id).unwrap_or(i64::MAX))
 }
@@ -30,6 +33,22 @@ pub(crate) fn name(state: &ConnectionState, name: &Bytes) -> Result<(), Reply> {
     }
     state.connected().seen().name = Bytes::copy_from_slice(name);
     Ok(())
+}
+
+pub(crate) fn setinfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
+    let (option, value) = (&arguments[2], &arguments[3]);
+    let Some(at) = ["lib-name", "lib-ver"].iter().position(|name| is(option, name)) else {
+        return Reply::error([&b"ERR Unrecognized option '"[..], option, b"'"].concat());
+    };
+    let option = String::from_utf8_lossy(option);
+    if !value.iter().all(u8::is_ascii_graphic) {
+        return Reply::error(format!("ERR {option} cannot contain spaces, newlines or special characters."));
+    }
+    if value.len() > LIBRARY_LEN_MAX_BYTES {
+        return Reply::error(format!("ERR {option} can have up to {LIBRARY_LEN_MAX_BYTES} bytes"));
+    }
+    state.connected().seen().library[at] = Bytes::copy_from_slice(value);
+    Reply::OK
 }
 
 pub(crate) fn info(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
@@ -90,7 +109,7 @@ fn line(connected: &Arc<Connected>) -> String {
     let seen = connected.seen().clone();
     let now = Instant::now();
     let seconds = |since: Instant| now.saturating_duration_since(since).as_secs();
-    let flags = match (seen.is_waiting, seen.queued) {
+    let flags = match (seen.is_waiting || seen.is_paused, seen.queued) {
         (true, _) => "b",
         (false, Some(_)) => "x",
         (false, None) if seen.subscribed != [0; 3] => "P",
@@ -99,12 +118,13 @@ fn line(connected: &Arc<Connected>) -> String {
     let queued = seen.queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
     let protocol = if seen.protocol == Protocol::Resp3 { 3 } else { 2 };
     let [channels, patterns, shard_channels] = seen.subscribed;
+    let [library, version] = seen.library.each_ref().map(|text| String::from_utf8_lossy(text));
     let mut line = String::new();
     let _ = writeln!(
         line,
         "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} \
-         ssub={shard_channels} multi={queued} \
-         cmd={} user={} redir=-1 resp={protocol}",
+         ssub={shard_channels} multi={queued} watch={} \
+         cmd={} user={} redir=-1 resp={protocol} lib-name={library} lib-ver={version}",
         connected.id,
         connected.address,
         connected.local_address,
@@ -112,6 +132,7 @@ fn line(connected: &Arc<Connected>) -> String {
         seconds(connected.since),
         seconds(seen.active_at),
         seen.database,
+        seen.watched,
         seen.command,
         seen.user,
     );
@@ -125,6 +146,8 @@ struct KillFilter {
     local_address: Option<Bytes>,
     user: Option<Bytes>,
     kind: Option<Type>,
+    /// Only connections that are at least so many seconds old.
+    age_s: u64,
     spares_itself: bool,
 }
 
@@ -136,6 +159,7 @@ impl KillFilter {
             local_address: None,
             user: None,
             kind: None,
+            age_s: 0,
             spares_itself: true,
         };
         for pair in options.chunks(2) {
@@ -145,6 +169,13 @@ impl KillFilter {
                     let id = parse_integer(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
                     wanted.id =
                         Some(id.ok_or_else(|| Reply::error("ERR client-id should be greater than 0"))?);
+                }
+                b"maxage" => {
+                    wanted.age_s = match parse_integer(value) {
+                        None => return Err(Reply::error("ERR maxage is not an integer or out of range")),
+                        Some(..=0) => return Err(Reply::error("ERR maxage should be greater than 0")),
+                        Some(age_s) => age_s.unsigned_abs(),
+                    };
                 }
                 b"addr" => wanted.address = Some(value.clone()),
                 b"laddr" => wanted.local_address = Some(value.clone()),
@@ -161,6 +192,7 @@ impl KillFilter {
     fn is_met_by(&self, connected: &Connected) -> bool {
         let is = |wanted: &Option<Bytes>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
         self.kind.is_none_or(|kind| kind.includes(connected))
+            && connected.since.elapsed().as_secs() >= self.age_s
             && self.id.is_none_or(|id| id == connected.id)
             && is(&self.address, &connected.address.to_string())
             && is(&self.local_address, &connected.local_address.to_string())
@@ -204,6 +236,14 @@ pub(crate) fn kill(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
 /// `CLIENT NO-EVICT`: clients are never closed to save memory.
 pub(crate) fn no_evict(_: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
     if is(&arguments[2], "on") || is(&arguments[2], "off") { Reply::OK } else { syntax_error() }
+}
+
+pub(crate) fn no_touch(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
+    if !is(&arguments[2], "on") && !is(&arguments[2], "off") {
+        return syntax_error();
+    }
+    state.touches = is(&arguments[2], "off");
+    Reply::OK
 }
 
 pub(crate) fn trackinginfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
@@ -251,7 +291,8 @@ pub(crate) fn pause(arguments: &[Bytes]) -> Result<Pause, Reply> {
     let left_ms = match parse_integer(time) {
         None => return Err(Reply::error("ERR timeout is not an integer or out of range")),
         Some(..0) => return Err(Reply::error("ERR timeout is negative")),
-        Some(ms) => ms.unsigned_abs(),
+        // Only `CLIENT UNPAUSE` ends a pause.
+        Some(ms) => ms.unsigned_abs().max(1),
     };
     let only_writes = match mode {
         [] => false,

@@ -49,6 +49,13 @@ pub(crate) fn myid(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     info.nodes.iter().find(|node| node.is_me).map_or(Reply::Null, |node| Reply::Bulk(name(node).into()))
 }
 
+/// The number of the first shard that clients see on this node.
+pub(crate) fn myshardid(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
+    let me = info.nodes.iter().find(|node| node.is_me);
+    let shard = me.and_then(|me| info.shards.iter().position(|shard| shard.is_on(me)));
+    Reply::Bulk(format!("{:040x}", shard.unwrap_or(0)).into())
+}
+
 /// The nodes that serve a shard, its leader first. If that is unknown, this node is first, because it can report the
 /// next leader.
 fn serving<'a>(info: &'a Info, shard: &ShardInfo) -> Vec<&'a Node> {

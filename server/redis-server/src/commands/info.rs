@@ -111,17 +111,25 @@ fn clients(state: &ConnectionState, _: &Info, lines: &mut Lines) {
     lines.put("connected_clients", counts.open);
     lines.put("maxclients", state.port.changeable.clients_max.load(Ordering::Relaxed));
     lines.put("blocked_clients", counts.waiting);
-    lines.put("tracking_clients", 0);
+    lines.put("tracking_clients", counts.caching);
+    lines.put("pubsub_clients", counts.subscribed);
+    lines.put("watching_clients", counts.watching);
 }
 
-/// The memory of the process, and of the data alone. The limit of the process is Redis' `maxmemory`.
+/// The memory of the data, as `MEMORY USAGE` and eviction count it, and that of the process. The limit of the process is
+/// Redis' `maxmemory`.
 fn memory(state: &ConnectionState, info: &Info, lines: &mut Lines) {
-    if state.is_tenant {
-        lines.put_size("used_memory", info.data_memory_bytes);
-    } else if let Ok(memory) = Process::current().memory() {
-        lines.put_size("used_memory", memory.resident_bytes);
+    lines.put_size("used_memory", info.data_memory_bytes);
+    if !state.is_tenant
+        && let Ok(memory) = Process::current().memory()
+    {
         lines.put_size("used_memory_rss", memory.resident_bytes);
         lines.put_size("used_memory_peak", memory.resident_peak_bytes.unwrap_or(memory.resident_bytes));
+        let overhead_bytes = memory.resident_bytes.saturating_sub(info.data_memory_bytes);
+        lines.put("used_memory_overhead", overhead_bytes);
+        lines.put("mem_fragmentation_bytes", overhead_bytes);
+        let ratio = memory.resident_bytes as f64 / info.data_memory_bytes.max(1 << 20) as f64;
+        lines.put("mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     }
     lines.put("used_memory_dataset", info.data_memory_bytes);
     if let Some(size) = machine_memory_bytes() {
@@ -138,7 +146,8 @@ fn persistence(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("loading", 0);
     lines.put("rdb_bgsave_in_progress", 0);
     lines.put("rdb_last_save_time", last_save(state, info));
-    lines.put("aof_enabled", u8::from(info.synced != Synced::Never));
+    // Clients use `WAITAOF` instead of `WAIT` if this is set.
+    lines.put("aof_enabled", u8::from(info.synced == Synced::First));
     lines.put("aof_rewrite_in_progress", 0);
 }
 
@@ -153,6 +162,7 @@ fn stats(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     if !state.is_tenant {
         lines.put("total_error_replies", state.port.statistics.error_count());
     }
+    lines.put("expired_keys", info.lookups.expired);
     lines.put("evicted_keys", info.evicted);
     lines.put("keyspace_hits", info.lookups.hits);
     lines.put("keyspace_misses", info.lookups.misses);

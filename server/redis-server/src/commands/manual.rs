@@ -107,7 +107,7 @@ fn keyword_specification(flags: &'static str, place: &'static str) -> Reply {
     ])
 }
 
-/// `FLAG … at 1 to -1 step 1`; `at 2 counted`, where that argument is the number of keys that follow; `at STORE from 6`
+/// `FLAG … at 1 to -1 step 1`; `at 2 counted`, where that argument is the number of keys (or `pairs`) that follow; `at STORE from 6`
 /// for the key behind a word; or `at unknown`.
 fn key_specification(text: &'static str) -> Reply {
     if let Some((flags, place)) = text.split_once(" behind ") {
@@ -121,8 +121,12 @@ fn key_specification(text: &'static str) -> Reply {
     let index = |at| ("index", map([("index", number(at))]));
     let ((begin, begins), (kind, found)) = match tokens[..] {
         [first, "to", last, "step", step] => (index(first), range(number(last), number(step))),
-        [count, "counted"] => {
-            let places = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
+        [count, "counted"] | [count, "counted", "pairs"] => {
+            let places = [
+                ("keynumidx", 0),
+                ("firstkey", 1),
+                ("keystep", if place.ends_with("pairs") { 2 } else { 1 }),
+            ];
             let places = places.map(|(name, value)| (name, Reply::Integer(value)));
             (index(count), ("keynum", map(places)))
         }

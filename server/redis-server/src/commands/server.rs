@@ -7,7 +7,7 @@ use quorate_resp::Reply;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The Redis release whose behavior the front end provides. Clients enable features depending on it.
-pub(crate) const COMPATIBILITY_VERSION: &str = "7.0.15";
+pub(crate) const COMPATIBILITY_VERSION: &str = "7.4.0";
 
 /// Seconds since 1970, and the microseconds.
 pub(crate) fn time(_: &mut ConnectionState, _: &[Bytes]) -> Reply {

@@ -67,6 +67,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Ends all watches, and returns them.
     pub(super) fn take_watched(&mut self) -> Vec<Watched> {
         self.wire.watched_len_bytes = 0;
+        self.state.connected().seen().watched = 0;
         std::mem::take(&mut self.watched).into_values().collect()
     }
 
@@ -187,6 +188,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                     self.wire.watched_len_bytes += 2 * size_of::<Watched>() + one.key.len();
                     self.watched.insert((one.database, one.key.clone()), one);
                 }
+                self.state.connected().seen().watched = self.watched.len();
                 Reply::OK
             }
             // This keyspace does not support WATCH.

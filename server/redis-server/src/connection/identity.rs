@@ -142,7 +142,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         if self.session.user().is_none() {
             return Reply::error(
-                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
+                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
                  option can be used to authenticate the client and select the RESP protocol version at the same time",
             );
         }

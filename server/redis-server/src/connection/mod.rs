@@ -16,7 +16,7 @@ use crate::client_memory::MemoryGuard;
 use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
 use crate::outages;
-use crate::server_command::{Run, ServerCommand, Step};
+use crate::server_command::{Run, ServerCommand, Step, flag};
 use crate::state::{ConnectionState, ReplyMode};
 use crate::store::{Client, Session, Store};
 use crate::table::{self, Found};
@@ -181,6 +181,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             command.note_resource_limit(ResourceLimit::Memory);
         }
+        if !self.state.touches {
+            command.leave_untouched();
+        }
         if self.transaction.is_some() {
             self.queue(Queued::Data(command));
             return Ok(());
@@ -228,6 +231,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         if let Some(refusal) = self.only_for_others(command.name) {
             return self.refuse(&refusal).await;
+        }
+        if command.flags & flag::DENYOOM != 0 && self.is_full(self.state.database) {
+            self.store.on_out_of_memory(self.state.database);
+            return self.refuse(&ResourceLimit::Memory.refusal()).await;
         }
         if self.transaction.is_some() && !command.is_never_queued() {
             self.queue(Queued::ServerCommand(command, request));
@@ -348,7 +355,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Err(refusal) => refusal,
             },
             Step::Reply => return self.reply(arguments),
-            Step::Wait => return self.wait_for_replicas(arguments).await,
+            Step::Wait => return self.wait_for_replicas(&arguments[1..]).await,
+            Step::WaitForDisks => return self.wait_for_disks(arguments).await,
             Step::Quorum => self.quorum(arguments),
             Step::Staleness => self.staleness(arguments),
             Step::Session => self.session(arguments).await,

@@ -2,6 +2,7 @@
 
 use super::{Connection, subscriptions};
 use crate::commands::{is, syntax_error};
+use crate::info::Synced;
 use crate::store::{Session, Store};
 use bytes::Bytes;
 use quorate_redis_data::{Command, Request, Response};
@@ -17,6 +18,15 @@ const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 /// Whether a blocking command found nothing.
 fn is_empty(response: &Response) -> bool {
     matches!(response, Response::Replies(replies) if matches!(replies[..], [Reply::Null | Reply::NullArray]))
+}
+
+/// The timeout of `WAIT`; `None` means forever.
+fn wait_timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
+    match parse_integer(text) {
+        None => Err(Reply::error("ERR timeout is not an integer or out of range")),
+        Some(..0) => Err(Reply::error("ERR timeout is negative")),
+        Some(ms) => Ok((ms > 0).then(|| Duration::from_millis(ms.unsigned_abs()))),
+    }
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
@@ -76,16 +86,40 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.write_replies(response, 1).await.map(drop)
     }
 
-    /// `WAIT`. In a transaction it does not wait. Returns `None` if the client has disconnected.
+    /// `WAITAOF`. Copies count only if writes are on the disks before they are acknowledged.
+    pub(super) async fn wait_for_disks(&mut self, arguments: &[Bytes]) -> Option<Reply> {
+        let needs_local = match [1, 2].map(|at| parse_integer(&arguments[at])) {
+            [None, _] => return Some(Reply::error("ERR value is not an integer or out of range")),
+            [Some(..0 | 2..), _] => {
+                return Some(Reply::error("ERR value is out of range, value must between 0 and 1"));
+            }
+            [_, None | Some(..0)] => {
+                return Some(Reply::error("ERR value is out of range, must be positive"));
+            }
+            [Some(local), _] => local == 1,
+        };
+        if let Err(refusal) = wait_timeout(&arguments[3]) {
+            return Some(refusal);
+        }
+        let is_on_disk = self.store.info(self.state.database).await.synced == Synced::First;
+        if needs_local && !is_on_disk {
+            return Some(Reply::error(
+                "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+            ));
+        }
+        let copies =
+            if is_on_disk { self.wait_for_replicas(&arguments[2..]).await? } else { Reply::Integer(0) };
+        Some(Reply::Array(vec![Reply::flag(is_on_disk), copies]))
+    }
+
+    /// `WAIT`, with a number of copies and a timeout. In a transaction it does not wait. Returns `None` if the client has disconnected.
     pub(super) async fn wait_for_replicas(&mut self, arguments: &[Bytes]) -> Option<Reply> {
-        let Some(copies) = parse_integer(&arguments[1]) else {
+        let Some(copies) = parse_integer(&arguments[0]) else {
             return Some(Reply::error("ERR value is not an integer or out of range"));
         };
-        let timeout = match parse_integer(&arguments[2]) {
-            None => return Some(Reply::error("ERR timeout is not an integer or out of range")),
-            Some(..0) => return Some(Reply::error("ERR timeout is negative")),
-            Some(0) => None,
-            Some(ms) => Some(Duration::from_millis(ms.unsigned_abs())),
+        let timeout = match wait_timeout(&arguments[1]) {
+            Ok(timeout) => timeout,
+            Err(refusal) => return Some(refusal),
         };
         let timeout = if self.is_in_exec { Some(Duration::ZERO) } else { timeout };
         let copies = usize::try_from(copies).unwrap_or(0);
@@ -111,13 +145,17 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) async fn until_resumed(&mut self, is_read: bool) -> bool {
         let connected = self.state.connected().clone();
         while let Some(left) = self.store.pause_left(is_read) {
-            tokio::select! {
-                () = tokio::time::sleep(left.min(RESUME_INTERVAL)) => continue,
-                () = self.wire.ended() => {}
-                () = connected.ending() => {}
+            connected.seen().is_paused = true;
+            let has_ended = tokio::select! {
+                () = tokio::time::sleep(left.min(RESUME_INTERVAL)) => false,
+                () = self.wire.ended() => true,
+                () = connected.ending() => true,
+            };
+            connected.seen().is_paused = false;
+            if has_ended {
+                self.state.is_closing = true;
+                return false;
             }
-            self.state.is_closing = true;
-            return false;
         }
         true
     }

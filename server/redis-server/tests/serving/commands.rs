@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 
 /// Left out: descriptions, which are our own; complexity, which depends on the implementation; and subcommands, of
 /// which Redis has more. Our subcommands are compared separately.
-const LEFT_OUT: [&str; 6] = ["summary", "complexity", "history", "replaced_by", "notes", "subcommands"];
+const LEFT_OUT: [&str; 7] =
+    ["summary", "display_text", "complexity", "history", "replaced_by", "notes", "subcommands"];
 
 /// The number of items in `COMMAND INFO` before the subcommands.
 const INFO_ITEMS: usize = 9;
@@ -18,13 +19,17 @@ const INFO_ITEMS: usize = 9;
 const DIFFERS: [&[u8]; 5] = [b"memory", b"object", b"xgroup", b"xinfo", b"replconf"];
 
 /// The prefixes of commands that Redis does not have.
-const OWN: [&[u8]; 8] =
-    [b"cache.", b"cl.", b"keyspace", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
+const OWN: [&[u8]; 9] =
+    [b"cache.", b"cl.", b"delifeq", b"keyspace", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
 
-/// The reply without descriptions, and with unordered elements sorted.
+/// The reply without descriptions and the options of Redis 8.8, and with unordered elements sorted.
 fn plain(reply: Reply) -> Reply {
     match reply {
-        Reply::Array(items) => Reply::Array(items.into_iter().map(plain).collect()),
+        Reply::Array(items) => {
+            let since = (Reply::text("since"), Reply::text("8.8.0"));
+            let is_new_option = |item: &Reply| matches!(item, Reply::Map(pairs) if pairs.contains(&since));
+            Reply::Array(items.into_iter().filter(|item| !is_new_option(item)).map(plain).collect())
+        }
         Reply::Set(items) => {
             let mut items: Vec<_> = items.into_iter().map(plain).collect();
             items.sort_by_key(|item| format!("{item:?}"));
@@ -81,17 +86,27 @@ pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
     assert!(compared > 100, "only {compared} commands were compared");
 }
 
-/// The page about compatibility lists every command of Redis that does not exist here.
+/// Whether a command came with Redis 8.
+fn is_newer(redis: &mut Connection, name: &[u8]) -> bool {
+    let Reply::Map(all) = send_request(redis, &[b"COMMAND", b"DOCS", name]) else { panic!("no map") };
+    let [(_, Reply::Map(docs))] = &all[..] else { panic!("{all:?} is no description") };
+    docs.iter().any(|pair| matches!(pair, (name, Reply::Bulk(since)) if *name == Reply::text("since") && since.starts_with(b"8.")))
+}
+
+/// The page about compatibility lists every command of Redis 7.4 that does not exist here.
 pub fn check_missing(redis: SocketAddr, endpoint: SocketAddr) {
     let page = include_str!("../../../../docs/using/redis.md");
     let table = page.split("| missing commands | reason |").nth(1).unwrap().split("\n\n").next().unwrap();
     let listed = table.lines().filter_map(|line| line.split(" | ").next()?.strip_prefix("| "));
     let listed: BTreeSet<&str> = listed.flat_map(|names| names.split(", ")).collect();
     let mut missing = BTreeSet::new();
-    let mut theirs = Connection::open(redis, Protocol::Resp2);
+    let mut theirs = Connection::open(redis, Protocol::Resp3);
     let Reply::Array(names) = send_request(&mut theirs, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
     for name in names {
         let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
+        if is_newer(&mut theirs, &name) {
+            continue;
+        }
         let args: Vec<&[u8]> = name.split(|byte| *byte == b'|').collect();
         let mut ours = Connection::open(endpoint, Protocol::Resp2);
         let is_missing = match &args[..] {

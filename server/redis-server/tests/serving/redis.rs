@@ -1,4 +1,4 @@
-//! Comparisons with Redis 7.0, and tests with its tools. Each runs where Redis is installed, and says so otherwise.
+//! Comparisons with Redis 8.8, and tests with its tools. Each runs where Redis is installed, and says so otherwise.
 
 use crate::commands;
 use crate::server::Server;
@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 fn redis(settings: &[&str]) -> Option<Redis> {
-    Redis::start_with(settings)
+    Redis::reference(settings)
 }
 
 fn check(redis: &Redis, server: &Server, script: Script, protocol: Protocol) {

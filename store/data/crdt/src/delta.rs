@@ -55,7 +55,7 @@ impl Kind {
     pub const ALL: [Kind; 4] = [Kind::String, Kind::Hash, Kind::Set, Kind::SortedSet];
 
     /// `None` for lists and streams, which cannot be merged.
-    pub fn of(value: &value::Value) -> Option<Kind> {
+    pub fn of(value: value::Value<'_>) -> Option<Kind> {
         match value {
             value::Value::String(_) => Some(Kind::String),
             value::Value::Hash(_) => Some(Kind::Hash),

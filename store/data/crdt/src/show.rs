@@ -45,7 +45,7 @@ pub fn registers(database: u16, held: Held<'_>) -> Vec<(RegisterId, Value)> {
         value::Value::String(text) => vec![element(Kind::String, b"", Value::Bytes(text.bytes()[..].into()))],
         value::Value::Hash(hash) => {
             let fields = hash.iter();
-            fields.map(|(name, value)| element(Kind::Hash, name, Value::Bytes(value[..].into()))).collect()
+            fields.map(|(name, value)| element(Kind::Hash, &name, Value::Bytes(value[..].into()))).collect()
         }
         value::Value::Set(set) => set.iter().map(|name| element(Kind::Set, &name, Value::Member)).collect(),
         value::Value::SortedSet(set) => {

@@ -186,7 +186,7 @@ impl Writer<'_> {
         let dataset = self.dataset;
         if let Some(value::Value::Hash(hash)) = dataset.get(name.database, &name.name).map(|held| held.value)
         {
-            let fields = hash.iter().map(|(field, value)| (&field[..], bytes(value)));
+            let fields = hash.iter().map(|(field, value)| (field.as_slice(), bytes(&value)));
             self.put(name, Kind::Hash, fields);
         }
     }

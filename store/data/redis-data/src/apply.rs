@@ -3,33 +3,28 @@
 //! Applying cannot fail, because everything that an effect needs existed when it was created, and the log keeps the
 //! order. If an effect finds a value of another type, the states differ. This is a bug and stops the node.
 
-use crate::change::{add_members, change_value, fresh};
+use crate::change::{change_value, fresh};
 use crate::database::Database;
 use crate::effect::{Applied, Change, Effect, Expiry};
+use crate::entry::Position;
 use crate::undo_log::UndoLog;
-use crate::value::{Set, SortedSet, StringValue, Value};
-use bytes::Bytes;
+use crate::value::{Body, Editor, Form, set, sorted_set, string};
 
 /// Applies an effect to the databases that it concerns.
 pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut UndoLog) -> Applied {
     let from = usize::from(effect.database);
     match &effect.change {
         Change::Copy { key, to_database, to } => {
-            let copied = databases[from].get(key).cloned();
-            let database = &mut databases[usize::from(*to_database)];
-            copied.map_or(Applied::NOTHING, |mut entry| {
-                if let Some(parts) = entry.value.parts_mut() {
-                    parts.renew(undo_log.incarnations.begin());
-                }
-                put_whole(database, to, entry.value, entry.expires_at_ms, undo_log)
-            })
+            let Some(entry) = databases[from].get(key) else { return Applied::NOTHING };
+            let mut body = entry.record.body.clone().renamed(to);
+            if let Some(parts) = body.parts_mut() {
+                parts.renew(undo_log.incarnations.begin());
+            }
+            databases[usize::from(*to_database)].put(body, undo_log)
         }
         Change::Move { key, to_database } => {
             let moved = databases[from].lift(key, undo_log);
-            let database = &mut databases[usize::from(*to_database)];
-            moved.map_or(Applied::NOTHING, |entry| {
-                put_whole(database, key, entry.value, entry.expires_at_ms, undo_log)
-            })
+            moved.map_or(Applied::NOTHING, |body| databases[usize::from(*to_database)].put(body, undo_log))
         }
         change => apply_within(&mut databases[from], change, undo_log),
     }
@@ -52,65 +47,37 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
             Applied::flag(position.map(set).is_some())
         }
         Change::Persist { key } => {
-            let expires = |position: &usize| database.expiry_ms(*position).is_some();
+            let expires = |position: &Position| database.expiry_ms(*position).is_some();
             let position = database.find(key).filter(expires);
             Applied::flag(position.map(|position| database.set_expiry(position, None, undo_log)).is_some())
         }
-        Change::Rename { key, to } => database.lift(key, undo_log).map_or(Applied::NOTHING, |entry| {
-            put_whole(database, to, entry.value, entry.expires_at_ms, undo_log)
-        }),
+        Change::Rename { key, to } => database
+            .lift(key, undo_log)
+            .map_or(Applied::NOTHING, |body| database.put(body.renamed(to), undo_log)),
         Change::Flush => Applied::count(database.flush(undo_log)),
         Change::PutString { key, value, encoding, expiry } => {
-            let position = database.put(key, Value::String(StringValue::new(value, *encoding)), undo_log);
-            let at_ms = match expiry {
-                Expiry::Kept => return Applied::CHANGED,
-                Expiry::Never => None,
-                Expiry::At(at_ms) => Some(*at_ms),
+            let kept_ms = if *expiry == Expiry::Kept {
+                database.get(key).and_then(|old| old.expires_at_ms)
+            } else {
+                None
             };
-            set_expiry(database, position, at_ms, undo_log)
+            database.put(string::body(key, expiry.after(kept_ms), value, *encoding), undo_log)
         }
         Change::PutSet { key, members } => {
-            let mut set = Set::new();
-            undo_log.silently(|undo_log| add_members(&mut set, members, undo_log));
-            put_whole(database, key, Value::Set(set), None, undo_log);
-            Applied { changed: true, count: members.len() }
+            let mut body = Body::packed(key, None, Form::Integers, &[]);
+            undo_log.silently(|recorder| {
+                let mut editor = Editor::new(&mut body, recorder);
+                members.iter().for_each(|member| _ = set::add(&mut editor, member));
+            });
+            Applied { count: members.len(), ..database.put(body, undo_log) }
         }
         Change::PutSortedSet { key, scores } => {
-            let set =
-                undo_log.silently(|undo_log| SortedSet::from_sorted(scores, || undo_log.new_incarnation()));
-            put_whole(database, key, Value::SortedSet(set), None, undo_log);
-            Applied { changed: true, count: scores.len() }
+            let body = undo_log.silently(|recorder| sorted_set::body(key, scores, recorder));
+            Applied { count: scores.len(), ..database.put(body, undo_log) }
         }
-        change => database.change(
-            change.key().expect("only a flush has no key"),
-            || fresh(change),
-            undo_log,
-            |value, undo_log| change_value(value, change, undo_log),
-        ),
+        change => {
+            let key = change.key().expect("only a flush has no key");
+            database.change(key, || fresh(key, change), undo_log, |editor| change_value(editor, change))
+        }
     }
-}
-
-/// Replaces a key's value and expiry.
-fn put_whole(
-    database: &mut Database,
-    key: &Bytes,
-    value: Value,
-    expires_at_ms: Option<i64>,
-    undo_log: &mut UndoLog,
-) -> Applied {
-    let position = database.put(key, value, undo_log);
-    set_expiry(database, position, expires_at_ms, undo_log)
-}
-
-/// Sets the expiry of a key that was just written.
-fn set_expiry(
-    database: &mut Database,
-    position: usize,
-    at_ms: Option<i64>,
-    undo_log: &mut UndoLog,
-) -> Applied {
-    if database.expiry_ms(position) != at_ms {
-        database.set_expiry(position, at_ms, undo_log);
-    }
-    Applied::CHANGED
 }

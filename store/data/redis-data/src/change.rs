@@ -1,127 +1,128 @@
-//! How an effect changes a value, step by step.
-//!
-//! Each step is recorded in the undo log, which keeps the old data as long as the change may have to be undone.
+//! How an effect changes a part of a value.
 
-mod sorted_set;
-
-use crate::effect::{Applied, Change};
-use crate::undo_log::ValueUndoLog;
-use crate::value::{Before, End, Hash, List, Set, SortedSet, Stream, StringEncoding, StringValue, Value};
+use crate::effect::{Applied, Change, Expiry};
+use crate::value::{
+    Before, Body, Editor, End, Form, Large, Stream, Value, hash, list, set, sorted_set, string,
+};
 use bytes::Bytes;
 
 /// The initial value if the key does not exist.
-pub(crate) fn fresh(change: &Change) -> Option<Value> {
-    match change {
-        Change::Overwrite { .. } => Some(Value::String(StringValue::new(&Bytes::new(), StringEncoding::Raw))),
-        Change::PutFields { .. } => Some(Value::Hash(Hash::new(true))),
-        Change::AddMembers { .. } => Some(Value::Set(Set::new())),
-        Change::Push { .. } => Some(Value::List(List::default())),
-        Change::PutScore { .. } | Change::PutScores { .. } => Some(Value::SortedSet(SortedSet::new())),
-        Change::Stream { change, .. } if change.creates() => Some(Value::Stream(Box::new(Stream::new()))),
-        _ => None,
-    }
+pub(crate) fn fresh(key: &[u8], change: &Change) -> Option<Body> {
+    let form = match change {
+        Change::Overwrite { .. } => Form::RawString,
+        Change::PutFields { .. } | Change::WriteFields { .. } => Form::Hash,
+        Change::AddMembers { .. } => Form::Integers,
+        Change::Push { .. } => Form::List,
+        Change::PutScore { .. } | Change::PutScores { .. } => Form::SortedSet,
+        Change::Stream { change, .. } if change.creates() => {
+            return Some(Body::large(key, None, Large::Stream(Box::new(Stream::new()))));
+        }
+        _ => return None,
+    };
+    Some(Body::packed(key, None, form, &[]))
 }
 
 /// Changes a part of a value.
-pub(crate) fn change_value(value: &mut Value, change: &Change, undo_log: &mut ValueUndoLog<'_>) -> Applied {
-    match (value, change) {
-        (Value::String(text), Change::Overwrite { offset, bytes, .. }) => {
-            undo_log.step(|| Before::String(text.before(*offset, bytes.len())));
-            text.overwrite(*offset, bytes);
+pub(crate) fn change_value(editor: &mut Editor<'_>, change: &Change) -> Applied {
+    match (editor.value(), change) {
+        (Value::String(_), Change::Overwrite { offset, bytes, .. }) => {
+            string::overwrite(editor, *offset, bytes);
             Applied::CHANGED
         }
-        (Value::Hash(hash), Change::PutFields { pairs, .. }) => put_fields(hash, pairs, undo_log),
-        (Value::Hash(hash), Change::RemoveFields { fields, .. }) => {
-            let gone = fields.iter().filter_map(|field| hash.remove(field));
-            Applied::count(gone.map(|before| undo_log.step(|| Before::Hash(before))).count())
+        (Value::Hash(_), change) => change_hash(editor, change),
+        (Value::Set(_), Change::AddMembers { members, .. }) => {
+            count(members, |member| set::add(editor, member))
         }
-        (Value::Set(set), Change::AddMembers { members, .. }) => {
-            Applied::count(add_members(set, members, undo_log))
+        (Value::Set(_), Change::RemoveMembers { members, .. }) => {
+            count(members, |member| set::remove(editor, member))
         }
-        (Value::Set(set), Change::RemoveMembers { members, .. }) => {
-            let gone = members.iter().filter_map(|member| set.remove(member));
-            Applied::count(gone.map(|before| undo_log.step(|| Before::Set(before))).count())
-        }
-        (Value::List(list), change) => change_list(list, change, undo_log),
-        (Value::SortedSet(set), change) => sorted_set::change(set, change, undo_log),
-        (Value::Stream(stream), Change::Stream { change, .. }) => {
-            let changed = stream.change(change, || undo_log.new_incarnation());
-            changed.map_or(Applied::NOTHING, |(count, before)| {
-                undo_log.step(|| Before::Stream(Box::new(before)));
-                Applied { changed: true, count }
-            })
+        (Value::List(list), change) => change_list(list.len(), editor, change),
+        (Value::SortedSet(_), change) => change_sorted_set(editor, change),
+        (Value::Stream(_), Change::Stream { change, .. }) => {
+            let (Large::Stream(stream), recorder) = editor.large() else { unreachable!("it is a stream") };
+            stream.change(change, || recorder.new_incarnation()).map_or(
+                Applied::NOTHING,
+                |(count, before)| {
+                    if recorder.is_recorded() {
+                        recorder.record(Before::Stream(Box::new(before)));
+                    }
+                    Applied { changed: true, count }
+                },
+            )
         }
         (value, change) => unreachable!("{change:?} was made for another kind than {}", value.kind()),
     }
 }
 
-fn put_fields(hash: &mut Hash, pairs: &[(Bytes, Bytes)], undo_log: &mut ValueUndoLog<'_>) -> Applied {
-    let len = hash.len();
-    let longest = pairs.iter().map(|(field, value)| field.len().max(value.len())).max().unwrap_or(0);
-    if let Some(before) = hash.unpack_for(longest) {
-        undo_log.step(|| Before::Hash(before));
-    }
-    for (field, value) in pairs {
-        let before = hash.put(field, Bytes::copy_from_slice(value));
-        undo_log.step(|| Before::Hash(before));
-    }
-    if let Some(before) = hash.unpack_for(0) {
-        undo_log.step(|| Before::Hash(before));
-    }
-    if hash.overflows(longest) {
-        let before = hash.spread(undo_log.new_incarnation());
-        undo_log.step(|| Before::Hash(before));
-    }
-    Applied { changed: !pairs.is_empty(), count: hash.len() - len }
+/// Counts the names for which `change` changes something.
+fn count(names: &[Bytes], mut change: impl FnMut(&Bytes) -> bool) -> Applied {
+    Applied::count(names.iter().filter(|name| change(name)).count())
 }
 
-/// Adds members. Returns how many are new.
-pub(crate) fn add_members(set: &mut Set, members: &[Bytes], undo_log: &mut ValueUndoLog<'_>) -> usize {
-    let len = set.len();
-    for member in members {
-        if let Some(before) = set.mix_for(Some(member)) {
-            undo_log.step(|| Before::Set(before));
+fn change_hash(editor: &mut Editor<'_>, change: &Change) -> Applied {
+    let mut put = |pairs: &[(Bytes, Bytes)], expiry| {
+        let count = pairs.iter().filter(|(name, value)| hash::put(editor, name, value, expiry)).count();
+        Applied { changed: !pairs.is_empty(), count }
+    };
+    match change {
+        Change::PutFields { pairs, .. } => put(pairs, Expiry::Never),
+        Change::WriteFields { pairs, expiry, .. } => put(pairs, *expiry),
+        Change::RemoveFields { fields, .. } => count(fields, |name| hash::remove(editor, name)),
+        Change::SetFieldExpiry { fields, at_ms, .. } => {
+            count(fields, |name| hash::set_expiry(editor, name, *at_ms))
         }
-        if let Some(before) = set.add(member) {
-            undo_log.step(|| Before::Set(before));
+        Change::ExpireFields { now_ms, count_max, .. } => {
+            Applied::count(hash::remove_expired(editor, *now_ms, *count_max))
         }
+        other => unreachable!("{other:?} was made for another kind than hash"),
     }
-    if let Some(before) = set.mix_for(None) {
-        undo_log.step(|| Before::Set(before));
-    }
-    if set.overflows(members.iter().map(Bytes::len).max().unwrap_or(0)) {
-        let before = set.spread(undo_log.new_incarnation());
-        undo_log.step(|| Before::Set(before));
-    }
-    set.len() - len
 }
 
-fn change_list(list: &mut List, change: &Change, undo_log: &mut ValueUndoLog<'_>) -> Applied {
-    let len = list.len();
-    let before = match change {
-        Change::Push { end, values, .. } => list.push(*end, values),
-        Change::Pop { end, count, .. } => list.pop(*end, *count),
-        Change::SetAt { index, value, .. } => match list.set(*index, value) {
-            Some(before) => before,
-            None => return Applied::NOTHING,
-        },
-        Change::Insert { index, value, .. } => list.insert(*index, value),
-        Change::RemoveAt { indices, .. } => list.remove(indices),
-        Change::Keep { start, len, .. } => {
-            let before = list.pop(End::Right, list.len().saturating_sub(start.saturating_add(*len)));
-            undo_log.step(|| Before::List(before));
-            list.pop(End::Left, *start)
+fn change_list(len: usize, editor: &mut Editor<'_>, change: &Change) -> Applied {
+    match change {
+        Change::Push { end, values, .. } => list::push(editor, *end, values),
+        Change::Pop { end, count, .. } => list::pop(editor, *end, *count),
+        Change::SetAt { index, .. } if *index >= len => {}
+        Change::SetAt { index, value, .. } => {
+            list::set(editor, *index, value);
+            return Applied::CHANGED;
+        }
+        Change::Insert { index, value, .. } => list::insert(editor, *index, value),
+        Change::RemoveAt { indices, .. } => list::remove(editor, indices),
+        Change::Keep { start, len: kept, .. } => {
+            list::pop(editor, End::Right, len.saturating_sub(start.saturating_add(*kept)));
+            list::pop(editor, End::Left, *start);
         }
         other => unreachable!("{other:?} was made for another kind than list"),
-    };
-    undo_log.step(|| Before::List(before));
-    if list.overflows() {
-        let before = list.spread(undo_log.new_incarnation());
-        undo_log.step(|| Before::List(before));
     }
-    if matches!(change, Change::SetAt { .. }) {
-        Applied::CHANGED
-    } else {
-        Applied::count(len.abs_diff(list.len()))
+    let Value::List(list) = editor.value() else { unreachable!("it is a list") };
+    Applied::count(len.abs_diff(list.len()))
+}
+
+/// `count` is the number of members that were added or removed. A changed score also counts as a change.
+fn change_sorted_set(editor: &mut Editor<'_>, change: &Change) -> Applied {
+    match (editor.value(), change) {
+        (_, Change::PutScore { member, score, .. }) => {
+            let old = sorted_set::put(editor, member, *score);
+            Applied { changed: old != Some(*score), count: usize::from(old.is_none()) }
+        }
+        (_, Change::PutScores { scores, .. }) => {
+            let old = sorted_set::put_all(editor, scores);
+            let changed = scores.iter().zip(&old).any(|((_, score), old)| *old != Some(*score));
+            Applied { changed, count: old.iter().filter(|old| old.is_none()).count() }
+        }
+        (_, Change::RemoveScores { members, .. }) => {
+            count(members, |member| sorted_set::remove(editor, member))
+        }
+        (Value::SortedSet(set), Change::RemoveBetween { ends, .. }) => {
+            let [(first, first_score), (last, last_score)] = &**ends;
+            let start = set.count_before(*first_score, first, false);
+            let ranks = start..set.count_before(*last_score, last, true).max(start);
+            if !ranks.is_empty() {
+                sorted_set::remove_ranks(editor, ranks.clone());
+            }
+            Applied::count(ranks.len())
+        }
+        (_, other) => unreachable!("{other:?} was made for another kind than sorted set"),
     }
 }

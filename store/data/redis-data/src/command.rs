@@ -26,6 +26,8 @@ pub struct Command {
     /// Why its script may not add data, if so.
     pub(crate) resource_limit: Option<ResourceLimit>,
     pub(crate) mode: Mode,
+    /// Whether its reads count as uses of their keys.
+    pub(crate) touches: bool,
     /// What its script may access. `None`: everything.
     pub(crate) rights: Option<Arc<Rights>>,
 }
@@ -96,13 +98,32 @@ impl Command {
         if !spec.takes(arguments.len()) {
             return Err(Failure::wrong_count(spec.name).into());
         }
-        Ok(Command { spec, arguments, database, resource_limit: None, mode: Mode::Plain, rights: None })
+        Ok(Command {
+            spec,
+            arguments,
+            database,
+            resource_limit: None,
+            mode: Mode::Plain,
+            touches: true,
+            rights: None,
+        })
     }
 
     /// If it runs a script, the commands in it that may add data are refused. Unlike other commands, a script must run
     /// nevertheless: it may delete data or release a lock.
     pub fn note_resource_limit(&mut self, resource_limit: ResourceLimit) {
         self.resource_limit = (self.spec.group == Group::Script).then_some(resource_limit);
+    }
+
+    /// Its reads do not count for eviction (`CLIENT NO-TOUCH`), except those of `TOUCH`.
+    pub fn leave_untouched(&mut self) {
+        self.touches = self.spec.name == "touch";
+    }
+
+    /// Whether its reads count for eviction.
+    #[must_use]
+    pub fn touches(&self) -> bool {
+        self.touches
     }
 
     /// The command's entry in the table.
@@ -227,7 +248,10 @@ fn unknown(arguments: &[Bytes]) -> Reply {
     let name = arguments.first().map_or(&b""[..], |name| name);
     let mut text = b"ERR unknown command '".to_vec();
     text.extend(printed(name, REPEATED_LEN_MAX_BYTES));
-    text.extend(b"', with args beginning with: ");
+    text.push(b'\'');
+    if arguments.len() > 1 {
+        text.extend(b", with args beginning with: ");
+    }
     let start = text.len();
     for argument in arguments.iter().skip(1) {
         let repeated = text.len() - start;

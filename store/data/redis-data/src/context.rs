@@ -8,8 +8,8 @@ use crate::dataset::Dataset;
 use crate::effect::{Applied, Change, Effect};
 use crate::entry::{Entry, UnixMs};
 use crate::failure::Failure;
-use crate::request_budget::RequestBudget;
-use crate::value::{Hash, List, Set, SortedSet, Stream, StringValue, Value};
+use crate::request_budget::{RequestBudget, STEP_LEN_BYTES};
+use crate::value::{Content, Hash, List, Set, SortedSet, Stream, StringValue, Value};
 use bytes::Bytes;
 use quorate_types::Rng;
 
@@ -52,19 +52,23 @@ impl<'a> View<'a> {
         self.dataset.database(self.database)
     }
 
-    pub(crate) fn entry(&self, key: &[u8]) -> Option<&'a Entry> {
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<Entry<'a>> {
         let entry = self.peek(key);
         if self.counts
             && let Some(entry) = entry
         {
-            self.dataset.state().uses().note(&entry.usage);
+            self.dataset.state().uses().note_read(&entry.record.usage);
         }
         entry
     }
 
     /// The entry of a key. This does not count as a use of the key.
-    pub(crate) fn peek(&self, key: &[u8]) -> Option<&'a Entry> {
+    pub(crate) fn peek(&self, key: &[u8]) -> Option<Entry<'a>> {
         let entry = self.dataset.live(self.database, key, self.now);
+        if let Some(Content::Packed(_, content)) = entry.map(|entry| entry.record.body.open().content) {
+            // Searching a packed value, or changing it, reads all of it.
+            self.budget().note_steps((content.len() / STEP_LEN_BYTES) as u64);
+        }
         if self.counts {
             self.dataset.state().uses().count_lookup(entry.is_some());
         }
@@ -76,38 +80,38 @@ impl<'a> View<'a> {
     }
 
     /// The string under `key`.
-    pub(crate) fn text(&self, key: &[u8]) -> Result<Option<&'a StringValue>, Failure> {
+    pub(crate) fn text(&self, key: &[u8]) -> Result<Option<StringValue<'a>>, Failure> {
         self.of_kind(key, |value| if let Value::String(text) = value { Some(text) } else { None })
     }
 
     /// The hash under `key`.
-    pub(crate) fn hash(&self, key: &[u8]) -> Result<Option<&'a Hash>, Failure> {
+    pub(crate) fn hash(&self, key: &[u8]) -> Result<Option<Hash<'a>>, Failure> {
         self.of_kind(key, |value| if let Value::Hash(hash) = value { Some(hash) } else { None })
     }
 
     /// The set under `key`.
-    pub(crate) fn set(&self, key: &[u8]) -> Result<Option<&'a Set>, Failure> {
+    pub(crate) fn set(&self, key: &[u8]) -> Result<Option<Set<'a>>, Failure> {
         self.of_kind(key, |value| if let Value::Set(set) = value { Some(set) } else { None })
     }
 
     /// The list under `key`.
-    pub(crate) fn list(&self, key: &[u8]) -> Result<Option<&'a List>, Failure> {
+    pub(crate) fn list(&self, key: &[u8]) -> Result<Option<List<'a>>, Failure> {
         self.of_kind(key, |value| if let Value::List(list) = value { Some(list) } else { None })
     }
 
     /// The sorted set under `key`.
-    pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<Option<&'a SortedSet>, Failure> {
+    pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<Option<SortedSet<'a>>, Failure> {
         self.of_kind(key, |value| if let Value::SortedSet(set) = value { Some(set) } else { None })
     }
 
     /// The stream under `key`.
     pub(crate) fn stream(&self, key: &[u8]) -> Result<Option<&'a Stream>, Failure> {
-        self.of_kind(key, |value| if let Value::Stream(stream) = value { Some(&**stream) } else { None })
+        self.of_kind(key, |value| if let Value::Stream(stream) = value { Some(stream) } else { None })
     }
 
     /// The value of `key`, which must have the type that `of` accepts.
-    fn of_kind<T>(&self, key: &[u8], of: fn(&'a Value) -> Option<&'a T>) -> Result<Option<&'a T>, Failure> {
-        let value = self.entry(key).map(|entry| &entry.value);
+    fn of_kind<T>(&self, key: &[u8], of: fn(Value<'a>) -> Option<T>) -> Result<Option<T>, Failure> {
+        let value = self.entry(key).map(|entry| entry.value);
         value.map(|value| of(value).ok_or(Failure::WRONG_TYPE)).transpose()
     }
 }
@@ -177,10 +181,10 @@ impl<'a> Edit<'a> {
         applied
     }
 
-    /// Removes `key` if it has expired, so that a change does not use its old value.
+    /// Removes `key` or its fields if they have expired, so that a change does not use its old value.
     pub(crate) fn expire(&mut self, database: u16, key: &Bytes) {
-        if self.dataset.database(database).is_overdue(key, self.now) {
-            self.make_in(database, Change::Expire { key: key.clone() });
+        if let Some(change) = self.dataset.database(database).overdue(key, self.now) {
+            self.make_in(database, change);
         }
     }
 }

@@ -6,13 +6,12 @@
 //!
 //! **Invariant:** every change is recorded in the undo log.
 
-use crate::effect::Applied;
-use crate::entry::{Entry, UnixMs, Version};
-use crate::keys::Keys;
-use crate::name_table::Absent;
+use crate::effect::{Applied, Change};
+use crate::entry::{Entry, Position, Record, UnixMs, Version};
+use crate::keys::{Absent, Keys};
 use crate::undo_log::{Before, Step, UndoLog, ValueUndoLog};
 use crate::usage::Usage;
-use crate::value::Value;
+use crate::value::{Body, Editor, Value};
 use bytes::Bytes;
 use std::mem::replace;
 use xxhash_rust::xxh3::xxh3_64;
@@ -35,54 +34,62 @@ impl Database {
 
     /// The number of keys, including expired ones.
     pub(crate) fn len(&self) -> usize {
-        self.keys.all().len()
+        self.keys.len()
     }
 
     /// The position of `key`.
-    pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
-        self.keys.all().find(key).ok()
+    pub(crate) fn find(&self, key: &[u8]) -> Option<Position> {
+        self.keys.find(key).ok()
     }
 
     /// Whether the key exists, and its row must be written.
     pub(crate) fn is_unwritten(&self, key: &[u8]) -> bool {
-        self.find(key).is_some_and(|position| self.keys.all().is_changed(position))
+        self.find(key).is_some_and(|position| self.keys.is_changed(position))
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        self.keys.all().get(key)
+    #[inline]
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
+        self.find(key).map(|position| self.keys.at(position).entry())
     }
 
     /// The key at `index`, in arbitrary order.
-    pub(crate) fn at(&self, index: usize) -> Option<(&Bytes, &Entry)> {
-        self.keys.all().at(index)
+    pub(crate) fn at(&self, index: usize) -> Option<Entry<'_>> {
+        self.keys.nth(index).map(Record::entry)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Entry)> {
-        self.keys.all().iter()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
+        self.keys.iter().map(|(_, record)| record.entry())
     }
 
-    /// As [`crate::name_table::NameTable::walk`].
-    pub(crate) fn walk<'a>(
-        &'a self,
-        cursor: u64,
-        count: usize,
-        each: impl FnMut(&'a Bytes, &'a Entry),
-    ) -> u64 {
-        self.keys.all().walk(cursor, count, each)
+    /// As [`Keys::walk`].
+    pub(crate) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(Entry<'a>)) -> u64 {
+        self.keys.walk(cursor, count, |record| each(record.entry()))
     }
 
-    /// Expired keys, the oldest first.
-    pub(crate) fn due(&self, now: UnixMs) -> impl Iterator<Item = &Bytes> {
-        self.keys.due(now)
+    /// The keys with an expiry, the earliest first.
+    pub(crate) fn by_expiry(&self) -> impl Iterator<Item = (i64, Entry<'_>)> {
+        self.keys.deadlines().iter().map(|(at_ms, position)| (at_ms, self.keys.at(position).entry()))
     }
 
-    /// Whether the key exists but has expired. This is cheap if no key has an expiry.
-    pub(crate) fn is_overdue(&self, key: &[u8], now: UnixMs) -> bool {
-        self.next_deadline_ms().is_some_and(|at_ms| now.0 > at_ms)
-            && self.get(key).is_some_and(|entry| entry.is_expired(now))
+    /// The hashes that have a field with an expiry, the earliest first.
+    pub(crate) fn by_field_expiry(&self) -> impl Iterator<Item = (i64, Entry<'_>)> {
+        self.keys.field_deadlines().iter().map(|(at_ms, position)| (at_ms, self.keys.at(position).entry()))
     }
 
-    /// When the next key expires.
+    /// The change that removes the key if it has expired, or else its expired fields. This is cheap if nothing in the
+    /// database is due.
+    pub(crate) fn overdue(&self, key: &Bytes, now: UnixMs) -> Option<Change> {
+        self.next_deadline_ms().filter(|at_ms| now.0 > *at_ms)?;
+        match self.get(key)? {
+            entry if entry.is_due(now) => Some(Change::Expire { key: key.clone() }),
+            Entry { value: Value::Hash(hash), .. } if now.0 > hash.first_expiry_ms()? => {
+                Some(Change::ExpireFields { key: key.clone(), now_ms: now.0, count_max: u32::MAX as usize })
+            }
+            _ => None,
+        }
+    }
+
+    /// When the next key or field expires.
     pub(crate) fn next_deadline_ms(&self) -> Option<i64> {
         self.keys.next_deadline_ms()
     }
@@ -90,12 +97,15 @@ impl Database {
     /// The version of `key` for a watcher.
     pub(crate) fn version(&self, key: &[u8], now: UnixMs) -> Version {
         let absent = self.absent.get(counter(key)).copied().unwrap_or(0);
-        match self.get(key) {
-            Some(entry) if entry.is_expired(now) => {
-                Version { number: absent.max(entry.version), is_there: false }
+        let Some(entry) = self.get(key) else { return Version { number: absent, is_there: false } };
+        let number = entry.record.version;
+        match entry.at_time(now).map(|entry| entry.value) {
+            None => Version { number: absent.max(number), is_there: false },
+            // A field that expires is a change, even before it is removed. No version reaches the highest bits.
+            Some(Value::Hash(hash)) => {
+                Version { number: number ^ (hash.expired() as u64).reverse_bits(), is_there: true }
             }
-            Some(entry) => Version { number: entry.version, is_there: true },
-            None => Version { number: absent, is_there: false },
+            Some(_) => Version { number, is_there: true },
         }
     }
 
@@ -103,32 +113,32 @@ impl Database {
     /// without one, nothing happens. An empty collection is deleted.
     pub(crate) fn change(
         &mut self,
-        key: &Bytes,
-        fresh: impl FnOnce() -> Option<Value>,
+        key: &[u8],
+        fresh: impl FnOnce() -> Option<Body>,
         undo_log: &mut UndoLog,
-        work: impl FnOnce(&mut Value, &mut ValueUndoLog<'_>) -> Applied,
+        work: impl FnOnce(&mut Editor<'_>) -> Applied,
     ) -> Applied {
         let version = undo_log.version();
-        let position = match self.keys.all().find(key) {
+        let position = match self.keys.find(key) {
             Ok(position) => position,
             Err(absent) => {
-                let Some(mut value) = fresh() else { return Applied::NOTHING };
-                let applied = undo_log.silently(|undo_log| work(&mut value, undo_log));
-                if !value.is_empty() {
-                    self.add(absent, key, value, undo_log);
+                let Some(mut body) = fresh() else { return Applied::NOTHING };
+                let applied = undo_log.silently(|recorder| work(&mut Editor::new(&mut body, recorder)));
+                if !body.value().is_empty() {
+                    self.add(absent, body, undo_log);
                 }
                 return applied;
             }
         };
-        let (applied, is_empty) = self.keys.change(position, |entry| {
-            let mut parts =
-                ValueUndoLog { undo_log, database: self.number, position, version: entry.version };
-            let applied = work(&mut entry.value, &mut parts);
+        let (applied, is_empty) = self.keys.change(position, |record| {
+            let mut recorder =
+                ValueUndoLog { undo_log, database: self.number, position, version: record.version };
+            let applied = work(&mut Editor::new(&mut record.body, &mut recorder));
             if applied.changed {
-                entry.version = version;
-                parts.undo_log.uses.note(&entry.usage);
+                record.version = version;
+                recorder.undo_log.uses.note(&record.usage);
             }
-            (applied, entry.value.is_empty())
+            (applied, record.body.value().is_empty())
         });
         if is_empty {
             self.delete(position, undo_log);
@@ -136,64 +146,62 @@ impl Database {
         applied
     }
 
-    fn add(&mut self, absent: Absent, key: &Bytes, value: Value, undo_log: &mut UndoLog) -> usize {
+    fn add(&mut self, absent: Absent, body: Body, undo_log: &mut UndoLog) {
         let usage = Usage::default();
         undo_log.uses.note(&usage);
-        let entry = Entry { value, expires_at_ms: None, version: undo_log.version(), usage };
-        let position = self.keys.push(absent, key, entry);
+        let position = self.keys.push(absent, body, undo_log.version(), usage);
         undo_log.step(self.number, position, 0, || Before::Absent);
-        position
     }
 
-    /// Sets the value of `key` and keeps its expiry. Returns its position.
-    pub(crate) fn put(&mut self, key: &Bytes, value: Value, undo_log: &mut UndoLog) -> usize {
-        let position = match self.keys.all().find(key) {
-            Ok(position) => position,
-            Err(absent) => return self.add(absent, key, value, undo_log),
-        };
-        let (version, old) = self.keys.change(position, |entry| {
-            undo_log.uses.note(&entry.usage);
-            (replace(&mut entry.version, undo_log.version()), replace(&mut entry.value, value))
-        });
-        undo_log.step(self.number, position, version, || Before::Value(old));
-        position
+    /// Sets the value and the expiry of a key.
+    pub(crate) fn put(&mut self, body: Body, undo_log: &mut UndoLog) -> Applied {
+        match self.keys.find(body.name()) {
+            Err(absent) => self.add(absent, body, undo_log),
+            Ok(position) => {
+                let (version, old) = self.keys.change(position, |record| {
+                    undo_log.uses.note(&record.usage);
+                    (replace(&mut record.version, undo_log.version()), replace(&mut record.body, body))
+                });
+                undo_log.step(self.number, position, version, || Before::Value(old));
+            }
+        }
+        Applied::CHANGED
     }
 
     /// The expiry of the key at `position`.
-    pub(crate) fn expiry_ms(&self, position: usize) -> Option<i64> {
-        self.at(position).and_then(|(_, entry)| entry.expires_at_ms)
+    pub(crate) fn expiry_ms(&self, position: Position) -> Option<i64> {
+        self.keys.at(position).body.open().expires_at_ms
     }
 
     /// Sets or removes the expiry of the key at `position`.
-    pub(crate) fn set_expiry(&mut self, position: usize, at_ms: Option<i64>, undo_log: &mut UndoLog) {
-        let old_ms = self.keys.set_expiry(position, at_ms);
-        let version = self.keys.set_version(position, undo_log.version());
+    pub(crate) fn set_expiry(&mut self, position: Position, at_ms: Option<i64>, undo_log: &mut UndoLog) {
+        let (version, old_ms) = self.keys.change(position, |record| {
+            (replace(&mut record.version, undo_log.version()), record.body.set_expiry(at_ms))
+        });
         undo_log.step(self.number, position, version, || Before::Expiry(old_ms));
     }
 
     /// Deletes the key at `position`.
-    pub(crate) fn delete(&mut self, position: usize, undo_log: &mut UndoLog) {
-        let (name, entry) = self.keys.take(position);
-        let version = self.count_absent(&name, undo_log.version());
-        undo_log.step(self.number, position, version, || Before::Present(Box::new((name, entry))));
+    pub(crate) fn delete(&mut self, position: Position, undo_log: &mut UndoLog) {
+        let record = self.keys.take(position);
+        let version = self.count_absent(record.body.name(), undo_log.version());
+        undo_log.step(self.number, position, version, || Before::Present(record));
     }
 
     /// Deletes the expired key at `position`. Watchers that saw it as expired see no change.
-    pub(crate) fn expire(&mut self, position: usize, undo_log: &mut UndoLog) {
-        let (name, entry) = self.keys.take(position);
-        let version = self.count_absent(&name, entry.version);
-        undo_log.step(self.number, position, version, || Before::Present(Box::new((name, entry))));
+    pub(crate) fn expire(&mut self, position: Position, undo_log: &mut UndoLog) {
+        let record = self.keys.take(position);
+        let version = self.count_absent(record.body.name(), record.version);
+        undo_log.step(self.number, position, version, || Before::Present(record));
     }
 
-    /// Removes a key, to use its value elsewhere.
-    pub(crate) fn lift(&mut self, key: &[u8], undo_log: &mut UndoLog) -> Option<Entry> {
+    /// Removes a key, to use its value and expiry elsewhere.
+    pub(crate) fn lift(&mut self, key: &[u8], undo_log: &mut UndoLog) -> Option<Body> {
         let position = self.find(key)?;
-        let (name, entry) = self.keys.take(position);
-        let version = self.count_absent(&name, undo_log.version());
-        undo_log.step(self.number, position, version, || {
-            Before::Lifted(name, entry.expires_at_ms, entry.version)
-        });
-        Some(entry)
+        let record = self.keys.take(position);
+        let version = self.count_absent(key, undo_log.version());
+        undo_log.step(self.number, position, version, || Before::Lifted(key.into(), record.version));
+        Some(record.body)
     }
 
     /// Watchers of missing keys see this version or a newer one. Returns the one that they saw before.
@@ -211,42 +219,40 @@ impl Database {
         if count > 0 {
             let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin()));
             let absent = replace(&mut self.absent, vec![undo_log.version(); ABSENT_COUNTERS]);
-            undo_log.step(self.number, 0, 0, || Before::Keys(Box::new((gone, absent))));
+            undo_log.step(self.number, Position::default(), 0, || Before::Keys(Box::new((gone, absent))));
         }
         count
     }
 
     /// Undoes the last step. Returns the value that this step had added. If it came from another key, the next call
     /// restores it there.
-    pub(crate) fn restore(&mut self, step: Step, lifted: Option<Value>) -> Option<Value> {
+    pub(crate) fn restore(&mut self, step: Step, lifted: Option<Body>) -> Option<Body> {
         let Step { position, version, before, .. } = step;
-        match &before {
-            Before::Value(_) | Before::Part(_) | Before::Expiry(_) => {
-                self.keys.set_version(position, version);
-            }
-            Before::Present(removed) => self.absent[counter(&removed.0)] = version,
-            Before::Lifted(name, ..) => self.absent[counter(name)] = version,
-            Before::Absent | Before::Keys(_) => {}
-        }
         match before {
-            Before::Absent => return Some(self.keys.take(position).1.value),
-            Before::Value(value) => {
-                return Some(self.keys.change(position, |entry| replace(&mut entry.value, value)));
+            Before::Absent => return Some(self.keys.take(position).body),
+            Before::Value(old) => return Some(self.revert(position, version, |body| replace(body, old))),
+            Before::Part(before) => self.revert(position, version, |body| body.restore(before)),
+            Before::Expiry(at_ms) => drop(self.revert(position, version, |body| body.set_expiry(at_ms))),
+            Before::Present(record) => {
+                self.absent[counter(record.body.name())] = version;
+                self.keys.put_back(position, record.body, record.version, record.usage);
             }
-            Before::Part(before) => self.keys.change(position, |entry| entry.value.restore(before)),
-            Before::Expiry(at_ms) => drop(self.keys.set_expiry(position, at_ms)),
-            Before::Present(present) => self.keys.put_back(position, present.0, present.1),
-            Before::Lifted(name, expires_at_ms, version) => {
-                let value = lifted.expect("a value that was lifted was put somewhere at once");
-                self.keys.put_back(
-                    position,
-                    name,
-                    Entry { value, expires_at_ms, version, usage: Usage::default() },
-                );
+            Before::Lifted(name, own_version) => {
+                let body = lifted.expect("a value that was lifted was put somewhere at once");
+                self.absent[counter(&name)] = version;
+                self.keys.put_back(position, body.renamed(&name), own_version, Usage::default());
             }
             Before::Keys(all) => (self.keys, self.absent) = *all,
         }
         None
+    }
+
+    /// Gives the key at `position` an earlier version, and changes it with `work`.
+    fn revert<T>(&mut self, position: Position, version: u64, work: impl FnOnce(&mut Body) -> T) -> T {
+        self.keys.change(position, |record| {
+            record.version = version;
+            work(&mut record.body)
+        })
     }
 
     pub(crate) fn keys(&self) -> &Keys {

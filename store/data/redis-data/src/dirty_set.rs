@@ -8,8 +8,6 @@
 //! **Invariant:** an item without a row or with an outdated one is marked as changed. A row without an item is in
 //! `gone`. `left` items have their row in the generation before the newest, and are at `next` or after it.
 
-use bytes::Bytes;
-
 /// Items in each 64-bit word.
 const PLACES: usize = 32;
 /// The lower bit of every item: its row must be written.
@@ -27,7 +25,7 @@ fn kept(generation: u64) -> u64 {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct DirtySet {
     words: Vec<u64>,
-    gone: Vec<Bytes>,
+    gone: Vec<Box<[u8]>>,
     /// The newest generation with a row.
     generation: u64,
     left: usize,
@@ -81,11 +79,11 @@ impl DirtySet {
     }
 
     /// The item at `position` is removed, and the last one takes its position.
-    pub(crate) fn take(&mut self, position: usize, last: usize, name: &Bytes) {
+    pub(crate) fn take(&mut self, position: usize, last: usize, name: &[u8]) {
         let bits = self.get(position);
         self.left -= usize::from(self.is_left(bits));
         if bits != NEW {
-            self.gone.push(name.clone());
+            self.gone.push(name.into());
         }
         if position != last {
             if self.is_left(self.get(last)) {
@@ -95,6 +93,10 @@ impl DirtySet {
             self.set(position, self.get(last));
         }
         self.set(last, 0);
+        self.words.truncate(last.div_ceil(PLACES));
+        if self.words.len() < self.words.capacity() / 4 {
+            self.words.shrink_to(2 * self.words.len());
+        }
     }
 
     /// The item that was removed from `position` is restored, and the item there returns to `last`.
@@ -124,7 +126,7 @@ impl DirtySet {
     }
 
     /// Returns the names of rows to delete, and clears them.
-    pub(crate) fn take_gone(&mut self) -> Vec<Bytes> {
+    pub(crate) fn take_gone(&mut self) -> Vec<Box<[u8]>> {
         std::mem::take(&mut self.gone)
     }
 

@@ -13,6 +13,7 @@ use crate::entry::UnixMs;
 use crate::evaluate::{Evaluated, Transaction};
 use crate::refusal::Refusal;
 use crate::shard_request::DryRun;
+use crate::value::Value;
 use bytes::Bytes;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
@@ -56,6 +57,17 @@ impl Dataset {
         let values = keys.iter().filter_map(|(database, key)| self.get(*database, key));
         if values.map(|held| held.value.memory_bytes()).sum::<usize>() > len_max_bytes {
             return Err(too_large());
+        }
+        let has_receipts = |(database, key): &(u16, Bytes)| {
+            let value = self.get(*database, key).map(|held| held.value);
+            matches!(value, Some(Value::Stream(stream)) if stream.has_receipts(now.0))
+        };
+        // `DUMP` does not carry them, so repeated messages would be added again.
+        if keys.iter().any(has_receipts) {
+            return Err(Refusal::Error(Reply::error(
+                "CROSSSLOT a stream with messages of XADD IDMP cannot be used with keys of other shards: put the same \
+                 {tag} into the names of all keys",
+            )));
         }
         let value = |(database, key): &(u16, Bytes)| {
             let read =

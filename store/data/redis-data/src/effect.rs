@@ -16,7 +16,7 @@ pub struct Effect {
     pub change: Change,
 }
 
-/// The expiry of a key whose value is replaced.
+/// The expiry of a key or field whose value is replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
     /// Keep the expiry.
@@ -25,6 +25,22 @@ pub enum Expiry {
     Never,
     /// Milliseconds since 1970.
     At(i64),
+}
+
+impl Expiry {
+    /// This time, or no expiry.
+    pub(crate) fn of(at_ms: Option<i64>) -> Expiry {
+        at_ms.map_or(Expiry::Never, Expiry::At)
+    }
+
+    /// The new expiry of something that had `old_ms`.
+    pub(crate) fn after(self, old_ms: Option<i64>) -> Option<i64> {
+        match self {
+            Expiry::Kept => old_ms,
+            Expiry::Never => None,
+            Expiry::At(at_ms) => Some(at_ms),
+        }
+    }
 }
 
 /// What changes.
@@ -65,8 +81,24 @@ pub enum Change {
     },
     /// Writes these bytes at `offset`. Zeros fill a gap.
     Overwrite { key: Bytes, offset: usize, bytes: Bytes },
-    /// Sets these fields of a hash.
+    /// Sets these fields of a hash, and removes their expiries.
     PutFields { key: Bytes, pairs: Vec<(Bytes, Bytes)> },
+    /// Sets these fields of a hash, and sets or keeps their expiries.
+    WriteFields { key: Bytes, pairs: Vec<(Bytes, Bytes)>, expiry: Expiry },
+    /// Sets or removes the expiry of these fields, as far as they exist.
+    SetFieldExpiry {
+        key: Bytes,
+        fields: Vec<Bytes>,
+        /// Milliseconds since 1970.
+        at_ms: Option<i64>,
+    },
+    /// Removes up to `count_max` fields that have expired.
+    ExpireFields {
+        key: Bytes,
+        /// The time of the leader, in milliseconds since 1970.
+        now_ms: i64,
+        count_max: usize,
+    },
     /// Removes these fields from a hash.
     RemoveFields { key: Bytes, fields: Vec<Bytes> },
     /// Adds these members to a set.
@@ -133,6 +165,9 @@ impl Change {
             | Change::PutString { key, .. }
             | Change::Overwrite { key, .. }
             | Change::PutFields { key, .. }
+            | Change::WriteFields { key, .. }
+            | Change::SetFieldExpiry { key, .. }
+            | Change::ExpireFields { key, .. }
             | Change::RemoveFields { key, .. }
             | Change::AddMembers { key, .. }
             | Change::RemoveMembers { key, .. }
@@ -175,10 +210,11 @@ impl Change {
             | Change::PutScore { member: value, .. }
             | Change::Rename { to: value, .. }
             | Change::Copy { to: value, .. } => (value.len(), 0),
-            Change::PutFields { pairs, .. } => {
+            Change::PutFields { pairs, .. } | Change::WriteFields { pairs, .. } => {
                 (pairs.iter().map(|(field, value)| field.len() + value.len()).sum(), pairs.len())
             }
             Change::Push { values: all, .. }
+            | Change::SetFieldExpiry { fields: all, .. }
             | Change::RemoveFields { fields: all, .. }
             | Change::AddMembers { members: all, .. }
             | Change::RemoveMembers { members: all, .. }
@@ -189,6 +225,9 @@ impl Change {
                 (scores.iter().map(|(member, _)| member.len()).sum(), scores.len())
             }
             Change::RemoveBetween { ends, .. } => (ends[0].0.len() + ends[1].0.len(), 0),
+            Change::Stream { change: StreamChange::Remember { producer, receipt }, .. } => {
+                (producer.len() + receipt.message.len(), 1)
+            }
             Change::Stream { change: StreamChange::Group { group, change }, .. } => match change {
                 GroupChange::Deliver { consumer, entries, .. } => {
                     (group.len() + consumer.len(), entries.len())

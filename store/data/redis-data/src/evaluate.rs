@@ -26,7 +26,7 @@ use quorate_types::Rng;
 pub enum Outcome {
     /// The reply for the client.
     Reply(Reply),
-    /// Nothing was changed. The client blocks until one of its keys has elements (see [`crate::Waiting`]).
+    /// Nothing was taken. The client blocks until one of its keys has elements (see [`crate::Waiting`]).
     WouldBlock {
         /// The timeout; `None` means forever.
         timeout_ms: Option<u64>,
@@ -82,7 +82,9 @@ impl Dataset {
         let (database, arguments) = (command.database, &command.arguments[..]);
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
         self.budget().begin();
+        self.state().uses().ignore_reads(!command.touches);
         let response = self.charge_arguments(command).and_then(|()| respond(&view, command.spec, read));
+        self.state().uses().ignore_reads(false);
         self.end_request();
         response.unwrap_or_else(Reply::from)
     }
@@ -213,14 +215,13 @@ impl Dataset {
         notify(self, command, effects);
     }
 
-    /// Removes a key if it has expired and is not locked. Returns the effect, which was applied.
+    /// Removes a key or its fields if they have expired, unless it is locked. Returns the effect, which was applied.
     ///
     /// # Panics
     /// If the database does not exist.
     pub fn expire(&mut self, now: UnixMs, database: u16, key: &Bytes) -> Option<Effect> {
-        let is_due = self.database(database).is_overdue(key, now)
-            && self.state().prepared_transactions().lock(key).is_none();
-        let effect = is_due.then(|| Effect { database, change: Change::Expire { key: key.clone() } })?;
+        let change = self.database(database).overdue(key, now).filter(|_| self.state().is_free(key))?;
+        let effect = Effect { database, change };
         self.apply(&effect);
         self.notify(None, std::slice::from_ref(&effect));
         Some(effect)
@@ -282,6 +283,9 @@ impl Dataset {
         let (database, arguments) = (command.database, &command.arguments[..]);
         let first = effects.len();
         self.state().uses().begin(now.0, seed);
+        // The commands of a script inherit this.
+        let ignored_reads = self.state().uses().ignore_reads(false);
+        self.state().uses().ignore_reads(ignored_reads || !command.touches);
         let is_due = self.database(database).next_deadline_ms().is_some_and(|at_ms| now.0 > at_ms);
         let mut edit = Edit { dataset: self, database, now, seed, arguments, effects };
         if is_due && !command.spec.is_read() {
@@ -321,6 +325,7 @@ impl Dataset {
                 attempt(&mut edit)
             }
         });
+        self.state().uses().ignore_reads(ignored_reads);
         // The commands of a script have done this themselves.
         if !matches!(command.spec.run, Run::Script(_))
             && effects.len() > first

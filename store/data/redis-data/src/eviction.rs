@@ -31,7 +31,7 @@ impl Eviction {
         state.selectable().iter().any(|database| match self.policy {
             NoEviction => false,
             policy if policy.takes_any() => database.len() > 0,
-            _ => database.keys().expiring() > 0,
+            _ => database.keys().deadlines().len() > 0,
         })
     }
 
@@ -44,32 +44,33 @@ impl Eviction {
     /// The best of a few keys.
     pub(crate) fn choose(self, state: &ReplicatedState, rng: &mut Rng) -> Option<(u16, Bytes)> {
         let policy = self.policy;
-        let candidates: Vec<(u16, &Bytes, &Entry)> = if policy == VolatileTtl {
+        let candidates: Vec<(u16, Entry<'_>)> = if policy == VolatileTtl {
             Vec::new()
         } else {
             let tries = if policy.takes_any() { SAMPLES } else { TRIES };
-            let counts = |entry: &Entry| policy.takes_any() || entry.expires_at_ms.is_some();
+            let counts = |entry: &Entry<'_>| policy.takes_any() || entry.expires_at_ms.is_some();
             let all = (0..tries).filter_map(|_| random_key(state, rng));
-            let all = all.filter(|(_, key, _)| state.prepared_transactions().lock(key).is_none());
+            let all = all.filter(|(_, entry)| state.is_free(entry.name));
             all.filter(|(.., entry)| counts(entry)).take(SAMPLES).collect()
         };
-        let worth = |(.., entry): &(u16, &Bytes, &Entry)| match policy {
-            AllkeysLfu | VolatileLfu => u64::from(state.uses().frequency(&entry.usage)),
-            AllkeysLru | VolatileLru => u64::MAX - state.uses().idle_ms(&entry.usage),
+        let worth = |(.., entry): &(u16, Entry<'_>)| match policy {
+            AllkeysLfu | VolatileLfu => u64::from(state.uses().frequency(&entry.record.usage)),
+            AllkeysLru | VolatileLru => u64::MAX - state.uses().idle_ms(&entry.record.usage),
             _ => 0,
         };
-        let best = candidates.into_iter().min_by_key(worth).map(|(number, key, _)| (number, key.clone()));
+        let best = candidates.into_iter().min_by_key(worth).map(|(number, entry)| (number, entry.name));
         // There may be few keys with an expiry among many others. Then the one that expires next is evicted.
-        best.or_else(|| state.next_to_expire().map(|(_, number, key)| (number, key.clone())))
+        let best = best.or_else(|| state.next_to_expire().map(|(_, number, key)| (number, key)));
+        best.map(|(number, key)| (number, Bytes::copy_from_slice(key)))
     }
 }
 
-fn random_key<'a>(state: &'a ReplicatedState, rng: &mut Rng) -> Option<(u16, &'a Bytes, &'a Entry)> {
+fn random_key<'a>(state: &'a ReplicatedState, rng: &mut Rng) -> Option<(u16, Entry<'a>)> {
     let all = state.selectable().iter().map(|database| database.len()).sum::<usize>();
     let mut at = rng.below(all.max(1) as u64) as usize;
     for (number, database) in (0..).zip(state.selectable()) {
         if at < database.len() {
-            return database.at(at).map(|(key, entry)| (number, key, entry));
+            return database.at(at).map(|entry| (number, entry));
         }
         at -= database.len();
     }

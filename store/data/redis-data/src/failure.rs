@@ -1,4 +1,4 @@
-//! Error replies with Redis 7.0's texts, because clients compare them.
+//! Error replies with Redis' texts, because clients compare them.
 
 use quorate_resp::Reply;
 use std::borrow::Cow;

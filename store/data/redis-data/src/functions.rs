@@ -157,7 +157,7 @@ fn flush(edit: &mut Edit<'_>) {
 
 fn dump(dataset: &Dataset) -> CommandResult {
     let mut writer = crate::rdb::Writer::of_value(Vec::new());
-    let written = dataset.library_codes().into_iter().try_for_each(|code| writer.function(code));
+    let written = dataset.library_codes().into_iter().try_for_each(|code| writer.function(&code));
     let dumped = written.and_then(|()| writer.finish());
     let (dumped, _) = dumped.map_err(|error| Failure::made(format!("ERR {error}")))?;
     Ok(Reply::Bulk(dumped.into()))
@@ -183,7 +183,7 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
     // All of them are loaded elsewhere first, so that nothing changes if one is refused.
     let mut libraries = edit.dataset.libraries().clone();
     if !flushes {
-        let before: Vec<Bytes> = edit.dataset.library_codes().into_iter().cloned().collect();
+        let before: Vec<Bytes> = edit.dataset.library_codes();
         libraries.keep(before.iter());
     }
     let mut names = Vec::with_capacity(codes.len());

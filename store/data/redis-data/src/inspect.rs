@@ -23,11 +23,20 @@ pub struct DatabaseSize {
 /// The value of a key, to write it elsewhere.
 #[derive(Clone, Copy, Debug)]
 pub struct Held<'a> {
-    pub key: &'a Bytes,
-    pub value: &'a Value,
+    pub key: &'a [u8],
+    pub value: Value<'a>,
     /// Its expiry, in milliseconds since 1970.
     pub expires_at_ms: Option<i64>,
 }
+
+impl<'a> Held<'a> {
+    pub(crate) fn of(entry: Entry<'a>) -> Held<'a> {
+        Held { key: entry.name, value: entry.value, expires_at_ms: entry.expires_at_ms }
+    }
+}
+
+/// One effect removes this many expired fields for each key that it may stand for.
+const FIELDS_PER_KEY: usize = 16;
 
 impl Dataset {
     /// How many databases clients can select.
@@ -45,14 +54,16 @@ impl Dataset {
 
     /// The texts of the libraries, ordered by name.
     #[must_use]
-    pub fn library_codes(&self) -> Vec<&Bytes> {
+    pub fn library_codes(&self) -> Vec<Bytes> {
         interpreter::codes(self.state().library())
     }
 
     /// The size of each database, in order. This is cheap.
     pub fn sizes(&self) -> impl Iterator<Item = DatabaseSize> {
-        let size =
-            |database: &Database| DatabaseSize { keys: database.len(), expiring: database.keys().expiring() };
+        let size = |database: &Database| DatabaseSize {
+            keys: database.len(),
+            expiring: database.keys().deadlines().len(),
+        };
         self.state().selectable().iter().map(size)
     }
 
@@ -81,8 +92,8 @@ impl Dataset {
     }
 
     /// The key's value and expiry, unless it has expired.
-    pub(crate) fn live(&self, database: u16, key: &[u8], now: UnixMs) -> Option<&Entry> {
-        self.database(database).get(key).filter(|entry| !entry.is_expired(now))
+    pub(crate) fn live(&self, database: u16, key: &[u8], now: UnixMs) -> Option<Entry<'_>> {
+        self.database(database).get(key)?.at_time(now)
     }
 
     /// The version for `WATCH`. It is only valid on this replica.
@@ -91,19 +102,30 @@ impl Dataset {
         self.database(database).version(key, now)
     }
 
-    /// Effects that remove up to `limit` expired keys, starting with the oldest in each database. Locked keys stay.
+    /// Up to `limit` effects that remove expired keys and fields, the oldest of each database first. Locked keys stay.
     /// Only the leader may propose them, after applying them like all its effects.
     #[must_use]
     pub fn due(&self, now: UnixMs, limit: usize) -> Vec<Effect> {
         if self.state().prepared_transactions().lock_all() {
             return Vec::new();
         }
-        let in_one = |(number, database): (u16, _)| {
-            let keys = Database::due(database, now)
-                .filter(|key| self.state().prepared_transactions().lock(key).is_none());
-            keys.map(move |key| Effect { database: number, change: Change::Expire { key: key.clone() } })
+        let is_due = |(at_ms, _): &(i64, Entry<'_>)| now.0 > *at_ms;
+        let free = |(_, entry): (i64, Entry<'_>)| {
+            self.state().is_free(entry.name).then(|| Bytes::copy_from_slice(entry.name))
         };
-        self.state().with_expiries().flat_map(in_one).take(limit).collect()
+        let mut effects = Vec::new();
+        for (number, database) in self.state().with_expiries() {
+            let keys = database.by_expiry().take_while(is_due).filter_map(free).take(limit - effects.len());
+            effects.extend(keys.map(|key| Effect { database: number, change: Change::Expire { key } }));
+            let hashes =
+                database.by_field_expiry().take_while(is_due).filter(|(_, entry)| !entry.is_due(now));
+            let hashes: Vec<_> = hashes.filter_map(free).take(limit - effects.len()).collect();
+            let count_max = FIELDS_PER_KEY.saturating_mul(limit / hashes.len().max(1));
+            let changes =
+                hashes.into_iter().map(|key| Change::ExpireFields { key, now_ms: now.0, count_max });
+            effects.extend(changes.map(|change| Effect { database: number, change }));
+        }
+        effects
     }
 
     /// The keys of clients that these effects change.
@@ -119,16 +141,17 @@ impl Dataset {
         Some(keys)
     }
 
-    /// When the next key expires.
+    /// When the next key or field expires.
     #[must_use]
     pub fn next_expiry(&self) -> Option<UnixMs> {
         self.state().all().iter().filter_map(Database::next_deadline_ms).min().map(UnixMs)
     }
 
-    /// When the next key expires that is not locked, so that [`Dataset::due`] removes it.
+    /// When the next key or field expires that is not locked, so that [`Dataset::due`] removes it.
     #[must_use]
     pub fn next_removal(&self) -> Option<UnixMs> {
-        self.state().next_to_expire().map(|(at_ms, ..)| UnixMs(at_ms))
+        let of_keys = self.state().next_to_expire().map(|(at_ms, ..)| at_ms);
+        of_keys.into_iter().chain(self.state().next_field_expiry_ms()).min().map(UnixMs)
     }
 
     /// A hash of everything that replicas must agree on. It is updated with each change, so reading it is cheap.
@@ -145,19 +168,16 @@ impl Dataset {
     /// The value of a key, even if it has expired.
     #[must_use]
     pub fn get(&self, database: u16, key: &[u8]) -> Option<Held<'_>> {
-        let database = self.database(database);
-        let (key, entry) = database.at(database.find(key)?)?;
-        Some(Held { key, value: &entry.value, expires_at_ms: entry.expires_at_ms })
+        self.database(database).get(key).map(Held::of)
     }
 
     /// The entries of a database at `now`, in arbitrary order.
     pub fn entries(&self, database: u16, now: UnixMs) -> impl Iterator<Item = Held<'_>> {
-        let there = self.database(database).iter().filter(move |(_, entry)| !entry.is_expired(now));
-        there.map(|(key, entry)| Held { key, value: &entry.value, expires_at_ms: entry.expires_at_ms })
+        self.database(database).iter().filter_map(move |entry| entry.at_time(now)).map(Held::of)
     }
 
     /// The keys of a database at `now`.
-    pub fn keys(&self, database: u16, now: UnixMs) -> impl Iterator<Item = &Bytes> {
-        self.database(database).iter().filter(move |(_, entry)| !entry.is_expired(now)).map(|(key, _)| key)
+    pub fn keys(&self, database: u16, now: UnixMs) -> impl Iterator<Item = &[u8]> {
+        self.entries(database, now).map(|held| held.key)
     }
 }

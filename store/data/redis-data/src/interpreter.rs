@@ -33,7 +33,7 @@ impl Interpreter {
         // Stopping a function unloads all libraries.
         if self.loaded_from != hash || self.libraries.all().len() != database.len() {
             // The codes are slices, so this copies none of them.
-            let codes: Vec<Bytes> = codes(database).into_iter().cloned().collect();
+            let codes: Vec<Bytes> = codes(database);
             self.libraries.keep(codes.iter());
             self.loaded_from = hash;
         }
@@ -58,11 +58,11 @@ impl Interpreter {
 }
 
 /// The texts of the libraries in a database, ordered by name.
-pub(crate) fn codes(database: &Database) -> Vec<&Bytes> {
-    let mut codes: Vec<(&Bytes, &Bytes)> = Vec::with_capacity(database.len());
-    for (name, entry) in database.iter() {
-        if let Value::String(text) = &entry.value {
-            codes.push((name, text.bytes()));
+pub(crate) fn codes(database: &Database) -> Vec<Bytes> {
+    let mut codes = Vec::with_capacity(database.len());
+    for entry in database.iter() {
+        if let Value::String(text) = entry.value {
+            codes.push((entry.name, text.to_bytes()));
         }
     }
     codes.sort_by_key(|(name, _)| *name);

@@ -1,66 +1,107 @@
 //! Keys with their values, their order of expiry, and a hash over everything.
 //!
-//! Every change of a key goes through this type, even when it is undone. So the hash is updated at the cost of two
-//! rows.
+//! The keys are in 256 *buckets* of 64 slots, each with its own table. So no table is large, and a range of slots can
+//! be separated without reading its keys. Every change of a key goes through this type, even when it is undone.
 //!
-//! **Invariant:** `deadlines` contains exactly the keys with an expiry. `hash` is equal to the hash of all rows, and
-//! `memory_bytes` to the sum over all keys.
+//! **Invariant:** `deadlines` and `field_deadlines` contain exactly the keys with an expiry, and with a field that has
+//! one. `hash` is equal to the hash of all rows, and `memory_bytes` to the sum over all keys.
 
-use crate::entry::{Entry, UnixMs};
+use crate::deadlines::{DEADLINE_BYTES, Deadlines};
+use crate::entry::{Entry, Position, Record, UnixMs};
 use crate::incarnation::Incarnation;
-use crate::name_table::{Absent, NameTable};
-use crate::value::Value;
-use bytes::Bytes;
+use crate::name_table::{self, NameTable, Named};
+use crate::slot::{SLOTS, slot};
+use crate::usage::Usage;
+use crate::value::{Body, Opened, Value, digest};
 use quorate_types::StateHash;
-use std::collections::BTreeSet;
+
+const BUCKETS: usize = 256;
 
 /// The keys of a database.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     incarnation: Incarnation,
-    all: NameTable<Entry>,
-    deadlines: BTreeSet<(i64, Bytes)>,
+    /// Empty until the first key is added. A bucket is allocated with its first key.
+    buckets: Vec<Option<Box<NameTable<Record>>>>,
+    /// The number of keys in each bucket, together so that a random key is found quickly.
+    lens: Vec<u32>,
+    len: usize,
+    deadlines: Deadlines,
+    field_deadlines: Deadlines,
     hash: StateHash,
-    /// About how much memory all keys need.
     memory_bytes: usize,
     /// The size of the strings whose rows must be written. Replaced ones may count, too.
     unwritten_len_bytes: usize,
 }
 
-/// About how much memory a key needs besides its name and value: its slot in the table, and its share of the index.
-const KEY_LEN_BYTES: usize = size_of::<(u64, Bytes, Entry)>() + 8;
+/// Where a missing key belongs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Absent(u8, name_table::Absent);
 
-/// About how much memory a key needs.
-pub(crate) fn memory_bytes(name: &[u8], entry: &Entry) -> usize {
-    KEY_LEN_BYTES + name.len() + entry.value.memory_bytes()
+/// What a key adds to the sums and indexes. The default is that of no key.
+#[derive(Clone, Copy, Default)]
+struct Share {
+    /// What replicas compare: the digest of the name, the digest and form of the value, and the expiry.
+    row: Option<[u8; 32]>,
+    memory_bytes: usize,
+    /// The size of a string, which is one row. A change of a large collection only writes the changed elements.
+    text_len_bytes: usize,
+    expiries_ms: [Option<i64>; 2],
 }
 
-/// The size of a string, which is one row. A change of a large collection only writes the changed elements.
-fn text_len_bytes(entry: &Entry) -> usize {
-    if let Value::String(text) = &entry.value { text.bytes().len() } else { 0 }
+/// The expiry of a key, and the earliest of its fields.
+#[inline]
+fn expiries_ms(Opened { expires_at_ms, content, .. }: Opened<'_>) -> [Option<i64>; 2] {
+    [expires_at_ms, if let Value::Hash(hash) = content.value() { hash.first_expiry_ms() } else { None }]
 }
 
-/// The data of a key that replicas compare: the hash of its name, its value's form and digest, and its expiry.
-fn row((name, entry): (u64, &Entry)) -> [u8; 32] {
-    let expires = u64::from(entry.expires_at_ms.is_some());
-    let at_ms = entry.expires_at_ms.unwrap_or(0) as u64;
-    let args = [name, entry.value.digest(), u64::from(entry.value.shape()) << 1 | expires, at_ms];
-    let mut row = [0; 32];
-    row.chunks_exact_mut(8)
-        .zip(args)
-        .for_each(|(position, arg)| position.copy_from_slice(&arg.to_le_bytes()));
-    row
+/// How much memory a key needs: its allocations, its place in the table, and its deadlines.
+pub(crate) fn memory_bytes(body: &Body) -> usize {
+    Share::memory_bytes(body, expiries_ms(body.open()))
+}
+
+impl Share {
+    fn of(body: &Body) -> Share {
+        let opened @ Opened { name, expires_at_ms, content } = body.open();
+        let kind = u64::from(content.row_kind()) << 1 | u64::from(expires_at_ms.is_some());
+        let words = [digest::of(name), content.digest(), kind, expires_at_ms.unwrap_or(0) as u64];
+        let mut row = [0; 32];
+        row.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
+        let text_len_bytes = if let Value::String(text) = content.value() { text.bytes().len() } else { 0 };
+        let expiries_ms = expiries_ms(opened);
+        Share {
+            row: Some(row),
+            memory_bytes: Share::memory_bytes(body, expiries_ms),
+            text_len_bytes,
+            expiries_ms,
+        }
+    }
+
+    fn memory_bytes(body: &Body, expiries_ms: [Option<i64>; 2]) -> usize {
+        NameTable::<Record>::PLACE_BYTES
+            + body.memory_bytes()
+            + DEADLINE_BYTES * expiries_ms.iter().flatten().count()
+    }
+}
+
+fn bucket_of(name: &[u8]) -> u8 {
+    (usize::from(slot(name)) / (usize::from(SLOTS) / BUCKETS)) as u8
 }
 
 impl Keys {
     pub(crate) fn new(incarnation: Incarnation) -> Keys {
+        let (buckets, lens, len, deadlines, field_deadlines, hash, memory_bytes, unwritten_len_bytes) =
+            Default::default();
         Keys {
             incarnation,
-            all: NameTable::default(),
-            deadlines: BTreeSet::new(),
-            hash: StateHash::default(),
-            memory_bytes: 0,
-            unwritten_len_bytes: 0,
+            buckets,
+            lens,
+            len,
+            deadlines,
+            field_deadlines,
+            hash,
+            memory_bytes,
+            unwritten_len_bytes,
         }
     }
 
@@ -69,8 +110,8 @@ impl Keys {
         self.incarnation
     }
 
-    pub(crate) fn all(&self) -> &NameTable<Entry> {
-        &self.all
+    pub(crate) fn len(&self) -> usize {
+        self.len
     }
 
     /// The hash of all keys.
@@ -78,7 +119,7 @@ impl Keys {
         self.hash
     }
 
-    /// About how much memory all keys need.
+    /// How much memory all keys need.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
@@ -87,145 +128,263 @@ impl Keys {
         self.unwritten_len_bytes
     }
 
-    /// Changes the entry at `position` with `work`, which must not change its expiry.
-    pub(crate) fn change<T>(&mut self, position: usize, work: impl FnOnce(&mut Entry) -> T) -> T {
-        self.hash.remove_item(&row(self.all.hashed(position)));
-        let was_changed = self.all.is_changed(position);
-        let entry = self.all.at_mut(position);
-        let before_bytes = entry.value.memory_bytes();
-        let counted_len_bytes = if was_changed { text_len_bytes(entry) } else { 0 };
-        let done = work(entry);
-        self.unwritten_len_bytes += text_len_bytes(entry).saturating_sub(counted_len_bytes);
-        self.memory_bytes = self.memory_bytes + entry.value.memory_bytes() - before_bytes;
-        self.hash.add_item(&row(self.all.hashed(position)));
+    fn table(&self, bucket: u8) -> Option<&NameTable<Record>> {
+        self.buckets.get(usize::from(bucket))?.as_deref()
+    }
+
+    fn table_mut(&mut self, bucket: u8) -> &mut NameTable<Record> {
+        if self.buckets.is_empty() {
+            (self.buckets, self.lens) = (vec![None; BUCKETS], vec![0; BUCKETS]);
+        }
+        self.buckets[usize::from(bucket)].get_or_insert_default()
+    }
+
+    /// The buckets that are allocated, with their numbers.
+    fn tables(&self) -> impl Iterator<Item = (u8, &NameTable<Record>)> {
+        (0..=u8::MAX).zip(&self.buckets).filter_map(|(number, table)| Some((number, table.as_deref()?)))
+    }
+
+    fn tables_mut(&mut self) -> impl Iterator<Item = &mut NameTable<Record>> {
+        self.buckets.iter_mut().flatten().map(|table| &mut **table)
+    }
+
+    #[inline]
+    pub(crate) fn find(&self, name: &[u8]) -> Result<Position, Absent> {
+        let bucket = bucket_of(name);
+        let found =
+            self.table(bucket).map_or_else(|| Err(name_table::Absent::of(name)), |table| table.find(name));
+        found.map(|index| Position { bucket, index: index as u32 }).map_err(|absent| Absent(bucket, absent))
+    }
+
+    /// The key at `position`, which must exist.
+    #[inline]
+    pub(crate) fn at(&self, position: Position) -> &Record {
+        self.table(position.bucket).expect("there is a key at this place").at(position.index as usize)
+    }
+
+    /// The key with this number, in arbitrary order.
+    pub(crate) fn nth(&self, mut number: usize) -> Option<&Record> {
+        const GROUP: usize = 16;
+        let mut passes = |len: usize| number.checked_sub(len).map(|rest| number = rest).is_some();
+        let sum = |lens: &[u32]| lens.iter().map(|len| *len as usize).sum();
+        let first = GROUP * self.lens.chunks(GROUP).position(|lens| !passes(sum(lens)))?;
+        let bucket = first + self.lens[first..].iter().position(|len| !passes(*len as usize))?;
+        Some(self.at(Position { bucket: bucket as u8, index: number as u32 }))
+    }
+
+    /// All keys, in arbitrary order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Position, &Record)> {
+        self.tables().flat_map(|(bucket, table)| {
+            (0..).zip(table.iter()).map(move |(index, record)| (Position { bucket, index }, record))
+        })
+    }
+
+    /// As [`NameTable::walk`]. A cursor is a bucket, and a cursor in it.
+    pub(crate) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(&'a Record)) -> u64 {
+        let (first, mut seen) = ((cursor >> 32) as u8, 0);
+        for (bucket, table) in self.tables().filter(|(bucket, table)| *bucket >= first && table.len() > 0) {
+            let (start, from) = (u64::from(bucket) << 32, if bucket == first { cursor as u32 } else { 0 });
+            if seen >= count.max(1) {
+                return start;
+            }
+            let next = table.walk(from, count.saturating_sub(seen), |record| {
+                seen += 1;
+                each(record);
+            });
+            if next > 0 {
+                return start | u64::from(next);
+            }
+        }
+        0
+    }
+
+    /// Whether the key at `position` differs from its row, or may differ.
+    pub(crate) fn is_changed(&self, position: Position) -> bool {
+        self.table(position.bucket).is_some_and(|table| table.is_changed(position.index as usize))
+    }
+
+    /// The key at `position` has another share.
+    fn count(&mut self, position: Position, old: &Share, new: &Share) {
+        old.row.iter().for_each(|row| self.hash.remove_item(row));
+        new.row.iter().for_each(|row| self.hash.add_item(row));
+        self.memory_bytes = self.memory_bytes + new.memory_bytes - old.memory_bytes;
+        self.reindex(position, old.expiries_ms, new.expiries_ms);
+    }
+
+    fn reindex(&mut self, position: Position, old_ms: [Option<i64>; 2], new_ms: [Option<i64>; 2]) {
+        self.deadlines.replace(position, old_ms[0], new_ms[0]);
+        self.field_deadlines.replace(position, old_ms[1], new_ms[1]);
+    }
+
+    /// Changes the key at `position` with `work`, which must keep its name.
+    pub(crate) fn change<T>(&mut self, position: Position, work: impl FnOnce(&mut Record) -> T) -> T {
+        let was_changed = self.is_changed(position);
+        let record = self.table_mut(position.bucket).at_mut(position.index as usize);
+        let old = Share::of(&record.body);
+        let done = work(record);
+        let new = Share::of(&record.body);
+        self.count(position, &old, &new);
+        self.unwritten_len_bytes +=
+            new.text_len_bytes.saturating_sub(usize::from(was_changed) * old.text_len_bytes);
         done
     }
 
-    /// Sets the number of the last change of the key at `position`.
-    pub(crate) fn set_version(&mut self, position: usize, version: u64) -> u64 {
-        std::mem::replace(&mut self.all.at_mut(position).version, version)
-    }
-
-    /// Adds a key at the end. Returns its position.
-    pub(crate) fn push(&mut self, absent: Absent, key: &Bytes, entry: Entry) -> usize {
-        let position = self.all.push(absent, Bytes::copy_from_slice(key), entry);
+    /// Adds a key at the end of its bucket. Returns its position.
+    pub(crate) fn push(
+        &mut self,
+        Absent(bucket, absent): Absent,
+        body: Body,
+        version: u64,
+        usage: Usage,
+    ) -> Position {
+        let record = Record { body, version, usage, hash: absent.hash() };
+        let position = Position { bucket, index: self.table_mut(bucket).push(absent, record) as u32 };
         self.begin(position);
         position
     }
 
     /// As [`NameTable::put_back`].
-    pub(crate) fn put_back(&mut self, position: usize, name: Bytes, entry: Entry) {
-        self.all.put_back(position, name, entry);
+    pub(crate) fn put_back(&mut self, position: Position, body: Body, version: u64, usage: Usage) {
+        let record = Record { hash: name_table::Absent::of(body.name()).hash(), body, version, usage };
+        let table = self.table_mut(position.bucket);
+        let last = Position { index: table.len() as u32, ..position };
+        table.put_back(position.index as usize, record);
+        self.moved(position, last);
         self.begin(position);
     }
 
     /// A key was added at `position`.
-    fn begin(&mut self, position: usize) {
-        self.hash.add_item(&row(self.all.hashed(position)));
-        let (name, entry) = self.all.at(position).expect("there is a key at this place");
-        self.memory_bytes += memory_bytes(name, entry);
-        self.unwritten_len_bytes += text_len_bytes(entry);
-        entry.expires_at_ms.map(|at_ms| self.deadlines.insert((at_ms, name.clone())));
+    fn begin(&mut self, position: Position) {
+        let share = Share::of(&self.at(position).body);
+        self.count(position, &Share::default(), &share);
+        self.unwritten_len_bytes += share.text_len_bytes;
+        self.lens[usize::from(position.bucket)] += 1;
+        self.len += 1;
+    }
+
+    /// The key that was at `from` is now at `to`.
+    fn moved(&mut self, from: Position, to: Position) {
+        if from != to && self.deadlines.len() + self.field_deadlines.len() > 0 {
+            let expiries_ms = expiries_ms(self.at(to).body.open());
+            self.reindex(from, expiries_ms, [None; 2]);
+            self.reindex(to, [None; 2], expiries_ms);
+        }
     }
 
     /// As [`NameTable::take`].
-    pub(crate) fn take(&mut self, position: usize) -> (Bytes, Entry) {
-        self.hash.remove_item(&row(self.all.hashed(position)));
-        let (name, entry) = self.all.take(position);
-        self.memory_bytes -= memory_bytes(&name, &entry);
-        entry.expires_at_ms.map(|at_ms| self.deadlines.remove(&(at_ms, name.clone())));
-        (name, entry)
-    }
-
-    /// Sets or removes the expiry of the key at `position`. Returns the old one.
-    pub(crate) fn set_expiry(&mut self, position: usize, at_ms: Option<i64>) -> Option<i64> {
-        let old_ms = self.change(position, |entry| std::mem::replace(&mut entry.expires_at_ms, at_ms));
-        if old_ms != at_ms {
-            let name = self.all.at(position).expect("there is a key at this place").0;
-            old_ms.map(|at_ms| self.deadlines.remove(&(at_ms, name.clone())));
-            at_ms.map(|at_ms| self.deadlines.insert((at_ms, name.clone())));
-        }
-        old_ms
+    pub(crate) fn take(&mut self, position: Position) -> Record {
+        let table = self.table_mut(position.bucket);
+        let record = table.take(position.index as usize);
+        let last = Position { index: table.len() as u32, ..position };
+        self.count(position, &Share::of(&record.body), &Share::default());
+        self.moved(last, position);
+        self.lens[usize::from(position.bucket)] -= 1;
+        self.len -= 1;
+        record
     }
 
     /// The same as [`NameTable::carry`], including the parts of values.
     pub(crate) fn carry(&mut self, generation: u64, capacity: &mut usize) {
-        self.all.carry(generation, capacity, |entry, capacity| {
-            *capacity = capacity.saturating_sub(entry.value.weight());
-            entry.value.parts_mut().into_iter().for_each(|parts| parts.carry(generation, capacity));
-        });
+        for table in self.tables_mut() {
+            table.carry(generation, capacity, |record, capacity| {
+                *capacity = capacity.saturating_sub(record.body.open().content.weight());
+                record.body.parts_mut().into_iter().for_each(|parts| parts.carry(generation, capacity));
+            });
+        }
+    }
+
+    /// How many keys [`Keys::carry`] still has to include.
+    pub(crate) fn left(&self) -> usize {
+        self.tables().map(|(_, table)| table.left()).sum()
     }
 
     /// Includes the key at `position` in the next [`Keys::save`], if its row is in the previous generation.
-    pub(crate) fn carry_key(&mut self, position: usize) {
-        if self.all.is_left(position) {
-            self.all.at_mut(position);
+    pub(crate) fn carry_key(&mut self, position: Position) {
+        let (table, index) = (self.table_mut(position.bucket), position.index as usize);
+        if table.is_left(index) {
+            table.at_mut(index);
         }
     }
 
     /// Includes parts of the value at `position` in the next [`Keys::save`], as long as `capacity` lasts. Returns how
     /// many are left in the previous generation.
-    pub(crate) fn carry_parts(&mut self, position: usize, generation: u64, capacity: &mut usize) -> usize {
-        if !self.all.is_left(position) && !self.all.is_changed(position) {
+    pub(crate) fn carry_parts(&mut self, position: Position, generation: u64, capacity: &mut usize) -> usize {
+        let (table, index) = (self.table_mut(position.bucket), position.index as usize);
+        if !table.is_left(index) && !table.is_changed(index) {
             return 0;
         }
-        self.all.at_mut(position).value.parts_mut().map_or(0, |parts| {
+        table.at_mut(index).body.parts_mut().map_or(0, |parts| {
             parts.carry(generation, capacity);
             parts.left()
         })
     }
 
-    /// As [`NameTable::save`].
-    pub(crate) fn save(&mut self, generation: u64, each: impl FnMut(&Bytes, Option<&mut Entry>) -> bool) {
+    /// As [`NameTable::take_gone`].
+    pub(crate) fn take_gone(&mut self) -> impl Iterator<Item = Box<[u8]>> {
+        self.tables_mut().flat_map(NameTable::take_gone)
+    }
+
+    /// As [`NameTable::save`], after [`Keys::take_gone`]. Frees the buckets that are empty.
+    pub(crate) fn save(&mut self, generation: u64, mut each: impl FnMut(&mut Body) -> bool) {
         self.unwritten_len_bytes = 0;
-        self.all.save(generation, each);
+        self.tables_mut().for_each(|table| table.save(generation, |record| each(&mut record.body)));
+        self.buckets.iter_mut().for_each(|bucket| drop(bucket.take_if(|table| table.len() == 0)));
     }
 
     /// As [`NameTable::settle`].
     pub(crate) fn settle(&mut self, generation: u64, are_old: bool) {
-        self.all.settle(generation, are_old);
+        self.tables_mut().for_each(|table| table.settle(generation, are_old));
         self.unwritten_len_bytes = 0;
     }
 
-    /// Expired keys, the oldest first.
-    pub(crate) fn due(&self, now: UnixMs) -> impl Iterator<Item = &Bytes> {
-        self.deadlines.iter().take_while(move |(at_ms, _)| now.0 > *at_ms).map(|(_, key)| key)
+    /// The keys with an expiry.
+    pub(crate) fn deadlines(&self) -> &Deadlines {
+        &self.deadlines
     }
 
-    /// When the next key expires.
+    /// The hashes that have a field with an expiry, each with the earliest one.
+    pub(crate) fn field_deadlines(&self) -> &Deadlines {
+        &self.field_deadlines
+    }
+
+    /// When the next key or field expires.
     pub(crate) fn next_deadline_ms(&self) -> Option<i64> {
-        self.deadlines.first().map(|(at_ms, _)| *at_ms)
+        self.deadlines.first_ms().into_iter().chain(self.field_deadlines.first_ms()).min()
     }
 
-    /// The key that expires next and when, except those that are kept.
-    pub(crate) fn next_to_expire(&self, is_kept: impl Fn(&Bytes) -> bool) -> Option<(i64, &Bytes)> {
-        self.deadlines.iter().find(|(_, key)| !is_kept(key)).map(|(at_ms, key)| (*at_ms, key))
-    }
-
-    /// The number of keys with an expiry.
-    pub(crate) fn expiring(&self) -> usize {
-        self.deadlines.len()
+    /// For each key with an expiry or a field that is due, whether the key is gone at `now`.
+    pub(crate) fn are_gone(&self, now: UnixMs) -> impl Iterator<Item = bool> {
+        let hashes = self.field_deadlines.before(now.0).map(|position| self.at(position).entry());
+        let is_emptied = move |entry: Entry<'_>| !entry.is_due(now) && entry.is_expired(now);
+        self.deadlines.before(now.0).map(|_| true).chain(hashes.map(is_emptied))
     }
 
     /// The incarnations of the database and of the values in it.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
-        let parts = self.all.iter().filter_map(|(_, entry)| entry.value.parts());
+        let parts = self.iter().filter_map(|(_, record)| record.body.open().content.parts());
         std::iter::once(self.incarnation).chain(parts.map(|parts| parts.incarnation()))
     }
 
     /// Panics if an invariant is violated.
     pub(crate) fn check_invariants(&self) {
-        self.all.check_invariants();
-        let expiring = self.all.iter().filter_map(|(key, entry)| Some((entry.expires_at_ms?, key.clone())));
-        assert_eq!(expiring.collect::<BTreeSet<_>>(), self.deadlines, "deadlines are those of the keys");
-        let mut hash = StateHash::default();
-        (0..self.all.len()).for_each(|position| hash.add_item(&row(self.all.hashed(position))));
-        assert_eq!(hash, self.hash, "the hash is that of the keys");
-        let memory: usize = self.all.iter().map(|(name, entry)| memory_bytes(name, entry)).sum();
-        assert_eq!(memory, self.memory_bytes, "the size is that of the keys");
-        for (name, entry) in self.all.iter() {
-            assert!(!entry.value.is_empty(), "an empty collection goes with its key");
-            assert_eq!(entry.value.count_digest(), entry.value.digest(), "the digest is that of {name:?}");
+        for (bucket, table) in self.tables() {
+            table.check_invariants();
+            assert_eq!(self.lens[usize::from(bucket)] as usize, table.len());
+        }
+        let (mut hash, mut memory_bytes, mut len) = (StateHash::default(), 0, 0);
+        for (position, record) in self.iter() {
+            let (share, Opened { name, content, .. }) = (Share::of(&record.body), record.body.open());
+            share.row.iter().for_each(|row| hash.add_item(row));
+            (memory_bytes, len) = (memory_bytes + share.memory_bytes, len + 1);
+            assert_eq!(bucket_of(record.name()), position.bucket, "a key is in the bucket of its slot");
+            assert!(!content.value().is_empty(), "an empty collection goes with its key");
+            assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");
+        }
+        assert_eq!((hash, memory_bytes, len), (self.hash, self.memory_bytes, self.len), "sums over the keys");
+        for (kind, deadlines) in [&self.deadlines, &self.field_deadlines].into_iter().enumerate() {
+            deadlines.check(
+                self.iter().filter_map(|(at, record)| Some((expiries_ms(record.body.open())[kind]?, at))),
+            );
         }
     }
 }

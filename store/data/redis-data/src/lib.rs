@@ -2,7 +2,7 @@
 //!
 //! A [`Dataset`] contains numbered databases with strings, hashes, sets, lists and sorted sets. The leader of a
 //! replicated keyspace [evaluates](Dataset::evaluate) each [`Command`]. The result is a list of [`Effect`]s, which the
-//! log contains and every replica [applies](Dataset::apply). Replies are the same as in Redis 7.0, byte for byte where
+//! log contains and every replica [applies](Dataset::apply). Replies are the same as in Redis 8.8, byte for byte where
 //! Redis is deterministic. `docs/using/redis.md` lists the commands and deviations. ADR 0012 describes who can
 //! see data before it is committed.
 //!
@@ -30,6 +30,7 @@ mod commands;
 mod context;
 mod database;
 mod dataset;
+mod deadlines;
 mod dirty_set;
 mod dry_run;
 mod dump;

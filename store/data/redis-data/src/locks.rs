@@ -91,9 +91,9 @@ impl PreparedTransactions {
     pub(crate) fn of(database: &Database) -> PreparedTransactions {
         let mut prepared_transactions = PreparedTransactions::default();
         bug!(LocksNotLoaded, return prepared_transactions);
-        for (key, entry) in database.iter() {
-            if let Value::String(text) = &entry.value {
-                prepared_transactions.add(key, text.bytes());
+        for entry in database.iter() {
+            if let Value::String(text) = entry.value {
+                prepared_transactions.add(&Bytes::copy_from_slice(entry.name), &text.to_bytes());
             }
         }
         bug!(DecisionsNotLoaded, prepared_transactions.decisions.clear());
@@ -168,7 +168,7 @@ impl PreparedTransactions {
     }
 
     /// How prepared transactions use this key.
-    pub(crate) fn lock(&self, key: &Bytes) -> Option<Lock> {
+    pub(crate) fn lock(&self, key: &[u8]) -> Option<Lock> {
         let of_all = self.lock_all().then_some(Lock { prepared_transactions: 1, is_written: true });
         of_all.or_else(|| self.locks.get(key).copied())
     }

@@ -9,66 +9,80 @@
 
 use crate::dirty_set::DirtySet;
 use crate::read_counter::note_read;
-use bytes::Bytes;
 use quorate_ranking::{Index, Slot};
 use xxhash_rust::xxh3::xxh3_64;
 
-#[derive(Clone, Debug)]
-struct Item<V> {
-    /// The hash of the name.
-    hash: u64,
-    name: Bytes,
-    value: V,
+/// The cursors of an [`Index`] have this many more bits than the hash of a name.
+const CURSOR_SHIFT: u32 = 13;
+
+/// An item that contains its name.
+pub(crate) trait Named {
+    fn name(&self) -> &[u8];
+
+    /// The same as [`Absent::hash`] for its name.
+    #[inline]
+    fn hash(&self) -> u32 {
+        Absent::of(self.name()).0
+    }
 }
 
 /// The table.
 #[derive(Clone, Debug)]
-pub(crate) struct NameTable<V> {
-    items: Vec<Item<V>>,
+pub(crate) struct NameTable<T> {
+    items: Vec<T>,
     index: Index,
     dirty_set: DirtySet,
 }
 
 /// The hash of a missing name, which [`NameTable::push`] needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Absent(u64);
+pub(crate) struct Absent(u32);
 
-impl<V> Default for NameTable<V> {
-    fn default() -> NameTable<V> {
+impl Absent {
+    #[inline]
+    pub(crate) fn of(name: &[u8]) -> Absent {
+        Absent((xxh3_64(name) >> 32) as u32)
+    }
+
+    pub(crate) fn hash(self) -> u32 {
+        self.0
+    }
+}
+
+/// The hash for the index, which uses its first and its last bits.
+fn wide(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash as u8)
+}
+
+impl<T> Default for NameTable<T> {
+    fn default() -> NameTable<T> {
         NameTable { items: Vec::new(), index: Index::default(), dirty_set: DirtySet::default() }
     }
 }
 
-impl<V> NameTable<V> {
+impl<T: Named> NameTable<T> {
+    /// The memory of a place: the item, spare capacity, and its share of the index.
+    pub(crate) const PLACE_BYTES: usize = size_of::<T>() * 9 / 8 + 8;
+    /// The memory that a table allocates with its first item.
+    pub(crate) const BASE_BYTES: usize = 256;
+
     pub(crate) fn len(&self) -> usize {
         self.items.len()
     }
 
     /// The place of `name`.
+    #[inline]
     pub(crate) fn find(&self, name: &[u8]) -> Result<usize, Absent> {
-        let hash = xxh3_64(name);
-        let is_it = |slot: Slot| {
-            let item = &self.items[position_of(slot)];
-            item.hash == hash && item.name == name
-        };
-        self.index.find(hash, is_it).map(position_of).ok_or(Absent(hash))
+        let absent = Absent::of(name);
+        let is_it = |slot: Slot| self.items[position_of(slot)].name() == name;
+        self.index.find(wide(absent.0), is_it).map(position_of).ok_or(absent)
     }
 
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
+    /// The item at `position`, which must exist.
+    #[inline]
+    pub(crate) fn at(&self, position: usize) -> &T {
         note_read();
-        self.find(name).ok().map(|position| &self.items[position].value)
-    }
-
-    /// The item at `position`.
-    pub(crate) fn at(&self, position: usize) -> Option<(&Bytes, &V)> {
-        note_read();
-        self.items.get(position).map(|item| (&item.name, &item.value))
-    }
-
-    /// The hash of the name and the value at `position`, which must exist.
-    pub(crate) fn hashed(&self, position: usize) -> (u64, &V) {
-        let item = &self.items[position];
-        (item.hash, &item.value)
+        &self.items[position]
     }
 
     /// As [`DirtySet::is_changed`].
@@ -81,67 +95,74 @@ impl<V> NameTable<V> {
         self.dirty_set.has_left(position)
     }
 
-    /// The value at `position`, which must exist.
-    pub(crate) fn at_mut(&mut self, position: usize) -> &mut V {
+    /// The item at `position`, which must exist, and must keep its name.
+    pub(crate) fn at_mut(&mut self, position: usize) -> &mut T {
         self.dirty_set.touch(position);
-        &mut self.items[position].value
+        &mut self.items[position]
     }
 
     /// All items, in the order of their places.
-    pub(crate) fn into_iter(self) -> impl Iterator<Item = (Bytes, V)> {
-        self.items.into_iter().map(|item| (item.name, item.value))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.items.iter().inspect(|_| note_read())
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
-        self.items.iter().inspect(|_| note_read()).map(|item| (&item.name, &item.value))
+    /// Appends an item to the vector, which grows by a quarter. Doubling would leave up to half of it unused.
+    fn append(&mut self, item: T) -> usize {
+        let last = self.items.len();
+        if last == self.items.capacity() {
+            self.items.reserve_exact(last / 4 + 1);
+        }
+        self.items.push(item);
+        last
     }
 
-    /// Adds a name that [`NameTable::find`] did not find. Returns its place, which is the last one.
+    /// Adds an item whose name [`NameTable::find`] did not find. Returns its place, which is the last one.
     ///
     /// # Panics
     /// If there are 2^32 names already.
-    pub(crate) fn push(&mut self, Absent(hash): Absent, name: Bytes, value: V) -> usize {
-        let last = self.items.len();
-        self.items.push(Item { hash, name, value });
+    pub(crate) fn push(&mut self, Absent(hash): Absent, item: T) -> usize {
+        let last = self.append(item);
         self.dirty_set.push(last);
-        self.index.insert(hash, slot(last), |slot| self.items[position_of(slot)].hash);
+        self.index.insert(wide(hash), slot(last), hashes(&self.items));
         last
     }
 
     /// Removes the item at a place. The last item moves there.
-    pub(crate) fn take(&mut self, at: usize) -> (Bytes, V) {
+    pub(crate) fn take(&mut self, at: usize) -> T {
         let last = self.items.len() - 1;
-        self.index.remove(self.items[at].hash, slot(at), |slot| self.items[position_of(slot)].hash);
+        self.index.remove(wide(self.items[at].hash()), slot(at), hashes(&self.items));
         if at != last {
-            self.index.replace(self.items[last].hash, slot(last), slot(at));
+            self.index.replace(wide(self.items[last].hash()), slot(last), slot(at));
         }
         let item = self.items.swap_remove(at);
-        self.dirty_set.take(at, last, &item.name);
-        (item.name, item.value)
+        if last < self.items.capacity() / 2 {
+            // A new allocation, because the allocator does not shrink one by less than half.
+            let mut items = Vec::with_capacity(last + last / 4);
+            items.append(&mut self.items);
+            self.items = items;
+        }
+        self.dirty_set.take(at, last, item.name());
+        item
     }
 
     /// Undoes a [`NameTable::take`] from that place.
-    pub(crate) fn put_back(&mut self, at: usize, name: Bytes, value: V) {
-        let (hash, last) = (xxh3_64(&name), self.items.len());
-        self.items.push(Item { hash, name, value });
+    pub(crate) fn put_back(&mut self, at: usize, item: T) {
+        let hash = item.hash();
+        let last = self.append(item);
         self.dirty_set.put_back(at, last);
         if at != last {
             self.items.swap(at, last);
-            self.index.replace(self.items[last].hash, slot(at), slot(last));
+            self.index.replace(wide(self.items[last].hash()), slot(at), slot(last));
         }
-        self.index.insert(hash, slot(at), |slot| self.items[position_of(slot)].hash);
+        self.index.insert(wide(hash), slot(at), hashes(&self.items));
     }
 
-    /// The same as [`Index::scan`], for names with their values.
-    pub(crate) fn walk<'a>(
-        &'a self,
-        cursor: u64,
-        count: usize,
-        mut each: impl FnMut(&'a Bytes, &'a V),
-    ) -> u64 {
+    /// The same as [`Index::scan`], for items. A cursor is the hash of a name.
+    pub(crate) fn walk<'a>(&'a self, cursor: u32, count: usize, mut each: impl FnMut(&'a T)) -> u32 {
         let item = |slot| &self.items[position_of(slot)];
-        let name_of = |slot| (item(slot).hash, &item(slot).name[..]);
-        self.index.scan(cursor, count, name_of, |slot| each(&item(slot).name, &item(slot).value))
+        let name_of = |slot| (wide(item(slot).hash()), item(slot).name());
+        let cursor = u64::from(cursor) << CURSOR_SHIFT;
+        (self.index.scan(cursor, count, name_of, |slot| each(item(slot))) >> CURSOR_SHIFT) as u32
     }
 
     /// This is a copy without rows.
@@ -165,42 +186,43 @@ impl<V> NameTable<V> {
         &mut self,
         generation: u64,
         capacity: &mut usize,
-        mut each: impl FnMut(&mut V, &mut usize),
+        mut each: impl FnMut(&mut T, &mut usize),
     ) {
         self.dirty_set.turn(self.items.len(), generation);
         while *capacity > 0
             && let Some(position) = self.dirty_set.first_left()
         {
             *capacity -= 1;
-            each(&mut self.items[position].value, capacity);
+            each(&mut self.items[position], capacity);
             self.dirty_set.touch(position);
         }
     }
 
-    /// Calls `each` for everything that differs from its row: first the names whose rows must be deleted, then the
-    /// items to write. They count as written in this generation, which is the last or the next one, unless `each`
-    /// returns that parts are left.
-    pub(crate) fn save(&mut self, generation: u64, mut each: impl FnMut(&Bytes, Option<&mut V>) -> bool) {
-        let NameTable { items, dirty_set, .. } = self;
-        dirty_set.turn(items.len(), generation);
-        for name in dirty_set.take_gone() {
-            let _ = each(&name, None);
-        }
-        dirty_set.save(|position| {
-            let item = &mut items[position];
-            each(&item.name, Some(&mut item.value))
-        });
+    /// Takes the names whose rows must be deleted, before [`NameTable::save`] writes the others.
+    pub(crate) fn take_gone(&mut self) -> Vec<Box<[u8]>> {
+        self.dirty_set.take_gone()
+    }
+
+    /// Calls `each` for the items that differ from their rows. They count as written in this generation, which is the
+    /// last or the next one, unless `each` returns that parts are left.
+    pub(crate) fn save(&mut self, generation: u64, mut each: impl FnMut(&mut T) -> bool) {
+        self.dirty_set.turn(self.items.len(), generation);
+        self.dirty_set.save(|position| each(&mut self.items[position]));
     }
 
     /// Panics if an invariant is violated.
     pub(crate) fn check_invariants(&self) {
         assert_eq!(self.index.len(), self.len(), "every item is indexed");
         self.dirty_set.check_invariants(self.len());
-        self.index.check_invariants(|slot| self.items[position_of(slot)].hash);
+        self.index.check_invariants(hashes(&self.items));
         for (at, item) in self.items.iter().enumerate() {
-            assert_eq!(self.find(&item.name).ok(), Some(at), "an item is found where it stands");
+            assert_eq!(self.find(item.name()).ok(), Some(at), "an item is found where it stands");
         }
     }
+}
+
+fn hashes<T: Named>(items: &[T]) -> impl Fn(Slot) -> u64 {
+    |slot| wide(items[position_of(slot)].hash())
 }
 
 fn position_of(slot: Slot) -> usize {
@@ -213,12 +235,17 @@ fn slot(position: usize) -> Slot {
 
 #[cfg(test)]
 mod tests {
-    use super::NameTable;
-    use bytes::Bytes;
+    use super::{NameTable, Named};
     use proptest::prelude::*;
 
-    fn name(number: u16) -> Bytes {
-        Bytes::from(number.to_string())
+    impl Named for [u8; 2] {
+        fn name(&self) -> &[u8] {
+            self
+        }
+    }
+
+    fn name(number: u16) -> [u8; 2] {
+        number.to_le_bytes()
     }
 
     proptest! {
@@ -233,26 +260,26 @@ mod tests {
                 prop_assert_eq!(found.ok(), position);
                 match (found, adds) {
                     (Err(absent), true) => {
-                        prop_assert_eq!(named.push(absent, name(number), number), model.len());
+                        prop_assert_eq!(named.push(absent, name(number)), model.len());
                         model.push(number);
                         taken.push(None);
                     }
                     (Ok(position), false) => {
-                        prop_assert_eq!(named.take(position), (name(number), number));
+                        prop_assert_eq!(named.take(position), name(number));
                         model.swap_remove(position);
                         taken.push(Some((position, number)));
                     }
                     _ => {}
                 }
-                prop_assert!(named.iter().map(|(_, number)| number).eq(&model));
+                prop_assert!(named.iter().copied().eq(model.iter().copied().map(name)));
             }
             named.check_invariants();
             for step in taken.into_iter().rev() {
                 match step {
-                    None => drop(named.take(named.len() - 1)),
+                    None => _ = named.take(named.len() - 1),
                     Some((position, number)) => {
-                        named.put_back(position, name(number), number);
-                        prop_assert_eq!(named.at(position), Some((&name(number), &number)));
+                        named.put_back(position, name(number));
+                        prop_assert_eq!(named.at(position), &name(number));
                     }
                 }
             }

@@ -26,11 +26,13 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
         Change::ExpireAt { .. } => (b'g', "expire"),
         Change::Persist { .. } => (b'g', "persist"),
         Change::PutString { .. } | Change::Overwrite { .. } => (b'$', text_event(name)),
-        Change::PutFields { .. } => match name {
+        Change::PutFields { .. } | Change::WriteFields { .. } => match name {
             "hincrby" | "hincrbyfloat" => (b'h', name),
             _ => (b'h', "hset"),
         },
         Change::RemoveFields { .. } => (b'h', "hdel"),
+        Change::SetFieldExpiry { at_ms, .. } => (b'h', if at_ms.is_some() { "hexpire" } else { "hpersist" }),
+        Change::ExpireFields { .. } => (b'h', "hexpired"),
         Change::AddMembers { .. } => (b's', "sadd"),
         Change::RemoveMembers { .. } => (b's', if name == "spop" { name } else { "srem" }),
         Change::Push { .. } if name == "sort" => (b'l', "sortstore"),
@@ -75,7 +77,7 @@ fn stream_event(command: Option<&Command>, change: &StreamChange) -> Option<&'st
     let command = command?;
     Some(match (command.spec.name, change) {
         (_, StreamChange::Add { .. }) => "xadd",
-        ("xdel", StreamChange::Delete { .. }) => "xdel",
+        ("xdel" | "xdelex" | "xackdel", StreamChange::Delete { .. }) => "xdel",
         (_, StreamChange::Trim { .. } | StreamChange::Delete { .. }) => "xtrim",
         ("xsetid", StreamChange::SetCounters(_)) => "xsetid",
         ("xgroup", StreamChange::Group { .. }) => {
@@ -109,6 +111,7 @@ fn may_empty(change: &Change) -> bool {
     matches!(
         change,
         Change::RemoveFields { .. }
+            | Change::ExpireFields { .. }
             | Change::RemoveMembers { .. }
             | Change::Pop { .. }
             | Change::RemoveAt { .. }
@@ -154,6 +157,9 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
                 add(event, *database, key);
                 if let Change::PutString { expiry: Expiry::At(_), .. } = change {
                     add((b'g', "expire"), *database, key);
+                }
+                if let Change::WriteFields { expiry: Expiry::At(_), .. } = change {
+                    add((b'h', "hexpire"), *database, key);
                 }
                 if may_empty(change) && dataset.database(*database).get(key).is_none() {
                     add(DELETED, *database, key);

@@ -313,7 +313,13 @@ impl<'a> Writer<'a> {
     }
 
     fn end_page(&mut self) {
-        let page = Bytes::from(std::mem::take(&mut self.page));
+        // The tables keep the page in memory for a while, so it must have no spare capacity.
+        let page = if self.page.len() > 4 * PAGE_LEN_BYTES {
+            Bytes::from(std::mem::take(&mut self.page))
+        } else {
+            Bytes::copy_from_slice(&self.page)
+        };
+        self.page.clear();
         self.pages.len_bytes += page.len() as u64;
         self.batch.put(table(self.pages.generation), key(self.pages.next), page);
         self.pages.next += 1;

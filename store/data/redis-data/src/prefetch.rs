@@ -89,7 +89,7 @@ fn touch<'a>(databases: &[Database], needed: impl Iterator<Item = PrefetchedMemb
     };
     for alike in needed.chunk_by(is_alike).filter(|alike| alike.len() > 1) {
         let entry = databases[usize::from(alike[0].database)].get(alike[0].key);
-        let Some(Value::SortedSet(set)) = entry.map(|entry| &entry.value) else { continue };
+        let Some(Value::SortedSet(set)) = entry.map(|entry| entry.value) else { continue };
         if set.len() >= LEN_MIN {
             let members: Vec<_> = alike.iter().map(|needed| needed.member).collect();
             set.read_ahead(&members, |at, old| alike[at].next.of(old));

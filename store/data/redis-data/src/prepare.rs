@@ -83,7 +83,9 @@ impl Dataset {
     pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
         let lock = self.state().prepared_transactions().lock(key);
         bug!(LockedKeyExpires, return lock.is_some_and(|lock| lock.is_written || writes));
-        lock.is_some_and(|lock| lock.is_written || writes || self.database(database).is_overdue(key, now))
+        lock.is_some_and(|lock| {
+            lock.is_written || writes || self.database(database).overdue(key, now).is_some()
+        })
     }
 
     /// Evaluates the commands of a transaction that another shard decides. The only effect stores the prepared
@@ -121,9 +123,9 @@ impl Dataset {
     /// Commits or aborts a prepared transaction. Returns all effects, which were applied; none if there is no such
     /// transaction.
     pub fn finish(&mut self, id: TransactionId, commits: bool) -> Vec<Effect> {
-        let prepare = self.state().transactions().get(&Record::Prepared(id).key()).map(|entry| &entry.value);
+        let prepare = self.state().transactions().get(&Record::Prepared(id).key()).map(|entry| entry.value);
         let Some(Value::String(text)) = prepare else { return Vec::new() };
-        let mut prepare = Reader::new(text.bytes().clone());
+        let mut prepare = Reader::new(text.to_bytes());
         let mut effects = vec![self.remove_record(Record::Prepared(id))];
         if commits {
             let _: Locks = prepare.read().expect(VALID);

@@ -10,8 +10,10 @@
 
 use crate::cache_budget::ProcessMemory;
 use crate::failure::Failure;
+use crate::value::{Element, PACKED_LEN_MAX_BYTES, Set};
 use crate::write_limits::MemoryMeter;
 use bytes::Bytes;
+use quorate_resp::Reply;
 use std::cell::Cell;
 use std::sync::Arc;
 
@@ -157,6 +159,11 @@ impl RequestBudget {
         self.spend(LOOKUP_STEPS + name.len() / STEP_LEN_BYTES).is_ok()
     }
 
+    /// As [`RequestBudget::may_look_up`], for a set that may be packed, and then is read from its start.
+    pub(crate) fn may_search(&self, set: Set<'_>, member: &[u8]) -> bool {
+        self.read(set.searched_bytes()).is_ok() && self.may_look_up(member)
+    }
+
     /// Charges the work to sort `count` elements that have `len_bytes` together.
     pub(crate) fn sort(&self, count: usize, len_bytes: usize) -> Result<(), Failure> {
         self.spend((2 * count + len_bytes / STEP_LEN_BYTES).saturating_mul(count.max(1).ilog2() as usize))
@@ -183,6 +190,41 @@ impl RequestBudget {
     /// Copies `bytes` for an element of a reply.
     pub(crate) fn copy(&self, bytes: &[u8]) -> Result<Bytes, Failure> {
         self.allocate(ELEMENT_LEN_BYTES + bytes.len()).map(|()| Bytes::copy_from_slice(bytes))
+    }
+
+    /// The content of `element` for a reply. Charges it if it must be copied.
+    pub(crate) fn share(&self, element: Element<'_>) -> Result<Bytes, Failure> {
+        if let Element::Packed(bytes) = element {
+            self.allocate(bytes.len())?;
+        }
+        Ok(element.to_bytes())
+    }
+
+    /// An array of these elements, or nulls.
+    pub(crate) fn share_all<'a>(
+        &self,
+        elements: impl Iterator<Item = Option<Element<'a>>>,
+    ) -> Result<Reply, Failure> {
+        let mut replies = Vec::with_capacity(elements.size_hint().0);
+        for element in elements {
+            replies.push(element.map(|element| self.share(element)).transpose()?.into());
+        }
+        Ok(Reply::Array(replies))
+    }
+
+    /// Collects members of sets whose number is not known before.
+    pub(crate) fn collect_members(
+        &self,
+        members: impl Iterator<Item = Bytes>,
+    ) -> Result<Vec<Bytes>, Failure> {
+        self.collect(self.charged(members))
+    }
+
+    /// Passes on the members of a set while the request has the memory for those that were copied. Call
+    /// [`RequestBudget::check`] afterwards.
+    pub(crate) fn charged(&self, members: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Bytes> {
+        members
+            .take_while(|member| member.len() > PACKED_LEN_MAX_BYTES || self.allocate(member.len()).is_ok())
     }
 
     /// As [`RequestBudget::allocate`], for memory that stays in use after the command.

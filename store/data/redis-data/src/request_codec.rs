@@ -112,6 +112,8 @@ pub(crate) mod messages {
 
 /// The bit that says that the rights of a script follow its arguments.
 const HAS_RIGHTS: u64 = 1 << (u16::BITS + 4);
+/// Set if the reads of a command do not count for eviction.
+const NO_TOUCH: u64 = HAS_RIGHTS << 1;
 
 /// One number, then the arguments. The number has 16 bits for the database, 2 for the resource limit, 2 for the mode,
 /// and `HAS_RIGHTS`.
@@ -119,6 +121,7 @@ impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) {
         let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
         let number = ((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database);
+        let number = if self.touches { number } else { number | NO_TOUCH };
         out.put_varint(if self.rights.is_some() { number | HAS_RIGHTS } else { number });
         encode_list(&self.arguments, out);
         self.rights.iter().for_each(|rights| Rights::encode(rights, out));
@@ -131,7 +134,8 @@ impl Codec for Command {
         if number & HAS_RIGHTS != 0 {
             command.rights = Some(input.read::<Rights>()?.into());
         }
-        command.mode = match (number & !HAS_RIGHTS) >> (u16::BITS + 2) {
+        command.touches = number & NO_TOUCH == 0;
+        command.mode = match (number & !(HAS_RIGHTS | NO_TOUCH)) >> (u16::BITS + 2) {
             0 => Mode::Plain,
             1 => Mode::Searched,
             2 => Mode::Silent,

@@ -12,7 +12,7 @@ use crate::dataset::Dataset;
 use crate::failure::Failure;
 use crate::request_budget::{EDIT_STEPS, ELEMENT_LEN_BYTES};
 use crate::spec::Spec;
-use crate::value::Value;
+use crate::value::{Element, Value};
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 
@@ -79,8 +79,8 @@ impl Edit<'_> {
         };
         // If a reply still refers to the string, the change copies it.
         if len >= COPIED_MIN_BYTES
-            && let Some(Value::String(text)) = self.view().peek(key).map(|entry| &entry.value)
-            && !text.bytes().is_unique()
+            && let Some(Value::String(text)) = self.view().peek(key).map(|entry| entry.value)
+            && matches!(text.element(), Element::Shared(bytes) if !bytes.is_unique())
         {
             self.budget().allocate_lasting(len)?;
         }

@@ -39,7 +39,7 @@ const START_STEPS: usize = 200;
 pub(crate) const INTERPRETER_STEPS: usize = 100_000;
 const NO_SCRIPT: Failure = Failure::fixed(refusal::NO_SCRIPT);
 /// Commands of connections and servers that exist, but not for scripts.
-const NOT_FOR_SCRIPTS: [&str; 35] = [
+const NOT_FOR_SCRIPTS: [&str; 34] = [
     "acl",
     "auth",
     "bgrewriteaof",
@@ -73,12 +73,11 @@ const NOT_FOR_SCRIPTS: [&str; 35] = [
     "sync",
     "unsubscribe",
     "unwatch",
-    "wait",
     "watch",
 ];
 
 /// Commands that Redis has for scripts, too. They describe a node or a connection, but a script has neither.
-const ONLY_FOR_CLIENTS: [&str; 13] = [
+const ONLY_FOR_CLIENTS: [&str; 15] = [
     "asking",
     "command",
     "info",
@@ -92,6 +91,8 @@ const ONLY_FOR_CLIENTS: [&str; 13] = [
     "session",
     "slowlog",
     "staleness",
+    "wait",
+    "waitaof",
 ];
 
 /// Executes a command for scripts.
@@ -295,10 +296,6 @@ impl Commands {
         }
         if let Some(denial) = self.denial(&command) {
             return Reply::error(denial);
-        }
-        if spec.group == Group::Stream && command.may_wait() {
-            let name = String::from_utf8_lossy(&command.arguments[0]);
-            return Reply::error(format!("ERR {name} command is not allowed with BLOCK option from scripts"));
         }
         if self.rules.only_reads && !spec.only_reads() {
             return only_reads();

@@ -1,6 +1,7 @@
 //! The slot of a key in Redis Cluster, and names for several slots.
 
 use bytes::Bytes;
+use crc::{CRC_16_XMODEM, Crc, Table};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -57,9 +58,8 @@ fn tag(key: &[u8]) -> Option<&[u8]> {
 
 /// CRC-16/XMODEM: polynomial 0x1021, starting with 0.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |sum, byte| {
-        (0..8).fold(sum ^ u16::from(*byte) << 8, |sum, _| sum << 1 ^ if sum >> 15 == 1 { 0x1021 } else { 0 })
-    })
+    static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
+    CRC.checksum(bytes)
 }
 
 #[cfg(test)]

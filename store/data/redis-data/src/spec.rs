@@ -126,6 +126,8 @@ pub(crate) enum Keys {
     Every { first: i8, last: i8, step: i8 },
     /// After their number, which is at this position.
     Counted(u8),
+    /// Each with a value, after their number, which is the first argument.
+    CountedPairs,
     /// The first half of what follows the word `STREAMS`.
     Streams,
     /// The first argument, and others after their number, which is the second.
@@ -160,7 +162,7 @@ impl Spec {
         match self.keys {
             Keys::Every { first, last, step } => (first, last, step),
             Keys::FirstAndCounted | Keys::FirstAndStored => (1, 1, 1),
-            Keys::None | Keys::Counted(_) | Keys::Streams => (0, 0, 0),
+            Keys::None | Keys::Counted(_) | Keys::CountedPairs | Keys::Streams => (0, 0, 0),
         }
     }
 
@@ -206,10 +208,10 @@ impl Spec {
     pub fn keys<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
         let count = arguments.len();
         // The argument at `at` contains the number of keys that follow it.
-        let counted = |at: usize| {
+        let counted = |at: usize, step: usize| {
             let number = arguments.get(at).and_then(|text| quorate_resp::parse_integer(text));
             let number = number.and_then(|number| usize::try_from(number).ok()).unwrap_or(0);
-            (at + 1, (at + 1).saturating_add(number).min(count), 1)
+            (at + 1, (at + 1).saturating_add(number.saturating_mul(step)).min(count), step)
         };
         let (first, end, step) = match self.keys {
             Keys::None => (0, 0, 1),
@@ -217,8 +219,9 @@ impl Spec {
                 let end = if last < 0 { count as i64 + i64::from(last) } else { i64::from(last) } + 1;
                 (first as usize, (end.max(0) as usize).min(count), step as usize)
             }
-            Keys::Counted(at) => counted(usize::from(at)),
-            Keys::FirstAndCounted => counted(2),
+            Keys::Counted(at) => counted(usize::from(at), 1),
+            Keys::CountedPairs => counted(1, 2),
+            Keys::FirstAndCounted => counted(2, 1),
             Keys::Streams => {
                 let keys = stream_keys(arguments);
                 (keys.start, keys.end, 1)

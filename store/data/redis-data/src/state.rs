@@ -6,7 +6,7 @@
 
 use crate::apply::apply;
 use crate::database::Database;
-use crate::effect::{Applied, Effect};
+use crate::effect::{Applied, Change, Effect};
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::locks::PreparedTransactions;
@@ -14,7 +14,6 @@ use crate::pages::{Pages, Sizes};
 use crate::rows::{self, Stored};
 use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
-use bytes::Bytes;
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
 
@@ -111,24 +110,37 @@ impl ReplicatedState {
         self.databases.iter().map(|database| database.keys().unwritten_len_bytes()).sum()
     }
 
-    /// The databases that have a key with an expiry, and their numbers.
+    /// The databases in which something has an expiry, and their numbers.
     pub(crate) fn with_expiries(&self) -> impl Iterator<Item = (u16, &Database)> {
-        let all = self.databases.iter().enumerate();
-        all.filter(|(_, database)| database.keys().expiring() > 0)
-            .map(|(number, database)| (number as u16, database))
+        (0..).zip(&self.databases).filter(|(_, database)| database.next_deadline_ms().is_some())
+    }
+
+    /// Whether no prepared transaction has locked the key.
+    pub(crate) fn is_free(&self, key: &[u8]) -> bool {
+        self.prepared_transactions.lock(key).is_none()
     }
 
     /// The expiry, the database and the name of the next key that expires and is not locked.
-    pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &Bytes)> {
+    pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &[u8])> {
         if self.prepared_transactions.lock_all() {
             return None;
         }
         let next = self.with_expiries().filter_map(|(number, database)| {
-            let (at_ms, key) =
-                database.keys().next_to_expire(|key| self.prepared_transactions.lock(key).is_some())?;
-            Some((at_ms, number, key))
+            let (at_ms, entry) = database.by_expiry().find(|(_, entry)| self.is_free(entry.name))?;
+            Some((at_ms, number, entry.name))
         });
         next.min()
+    }
+
+    /// When the next field expires whose key is not locked.
+    pub(crate) fn next_field_expiry_ms(&self) -> Option<i64> {
+        if self.prepared_transactions.lock_all() {
+            return None;
+        }
+        let first = |(_, database): (u16, &Database)| {
+            database.by_field_expiry().find(|(_, entry)| self.is_free(entry.name)).map(|(at_ms, _)| at_ms)
+        };
+        self.with_expiries().filter_map(first).min()
     }
 
     pub(crate) fn hash(&self) -> StateHash {
@@ -144,6 +156,9 @@ impl ReplicatedState {
         let applied = apply(&mut self.databases, effect, &mut self.undo_log);
         if applied.changed {
             self.undo_log.end_change();
+            if matches!(effect.change, Change::Expire { .. }) {
+                self.uses().count_expired();
+            }
             if usize::from(effect.database) + 1 == self.databases.len() {
                 self.prepared_transactions.follow(&effect.change);
             }
@@ -225,7 +240,7 @@ mod tests {
         let value = Bytes::from_static(&[0, 1, 1, b'a', 1]);
         let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
         state.apply(&Effect { database: 3, change });
-        assert!(state.prepared_transactions().lock(&"a".into()).is_some());
+        assert!(state.prepared_transactions().lock(b"a").is_some());
         state.retract(before);
         assert!(state.prepared_transactions().lock_nothing());
         assert_eq!(state.hash(), hash);

@@ -21,7 +21,7 @@ use crate::entry::{Entry, UnixMs};
 use crate::lua::{Digest, Script as Compiled, digest_of, parse_digest};
 use crate::request_budget::LOOKUP_STEPS;
 use crate::spec::{Run, Script};
-use crate::value::{StringEncoding, Value};
+use crate::value::{Element, StringEncoding, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -52,8 +52,8 @@ impl Source {
 }
 
 /// The value of a stored script.
-fn value(entry: &Entry) -> Option<&Bytes> {
-    if let Value::String(text) = &entry.value { Some(text.bytes()) } else { None }
+fn value(entry: Entry<'_>) -> Option<Element<'_>> {
+    if let Value::String(text) = entry.value { Some(text.element()) } else { None }
 }
 
 impl Dataset {
@@ -96,10 +96,10 @@ impl Dataset {
     }
 
     pub(crate) fn script_text(&self, digest: &Digest) -> Option<Bytes> {
-        self.stored_script(digest).map(|value| value.slice(1..))
+        self.stored_script(digest).map(|value| value.to_bytes().slice(1..))
     }
 
-    fn stored_script(&self, digest: &Digest) -> Option<&Bytes> {
+    fn stored_script(&self, digest: &Digest) -> Option<Element<'_>> {
         self.state().scripts().get(digest).and_then(value)
     }
 }
@@ -137,9 +137,9 @@ pub(crate) fn store(
     }
     let scripts = edit.dataset.state().scripts();
     edit.budget().note_steps((LOOKUP_STEPS * scripts.len()) as u64);
-    let of_source = scripts.iter().filter_map(|(key, entry)| {
+    let of_source = scripts.iter().filter_map(|entry| {
         let value = value(entry).filter(|value| value[0] == source as u8)?;
-        Some((key.clone(), entry.version, value.len() - 1))
+        Some((Bytes::copy_from_slice(entry.name), entry.record.version, value.len() - 1))
     });
     let mut others: Vec<(Bytes, u64, usize)> = of_source.collect();
     let mut len_bytes: usize = others.iter().map(|(.., len_bytes)| len_bytes).sum();

@@ -1,14 +1,15 @@
 //! The table of all commands.
 //!
-//! Arity, flags and positions of keys are the same as in `COMMAND INFO` of Redis 7.0; a test compares them. `OBJECT`
+//! Arity, flags and positions of keys are the same as in `COMMAND INFO` of Redis 8.8; a test compares them. `OBJECT`
 //! and `MEMORY` are exceptions: in Redis, each of their subcommands has an entry.
 
+use crate::commands::hash_expiry::{self, Time};
 use crate::commands::sorted_set::algebra::Operation::{Diff, Inter, Union};
 use crate::commands::sorted_set::range::RangeKind;
 use crate::commands::sorted_set::{algebra as zalgebra, pop as zpop, range as zrange};
 use crate::commands::{
-    algebra, bits, draw, dump, expiry, geo, hash, hyper_log_log, key, lcs, leaderboard, list, object, pop,
-    scan, set, sort, sorted_set, stream, string, string_edit, throttle,
+    algebra, bits, compare, draw, dump, expiry, geo, hash, hyper_log_log, key, lcs, leaderboard, list,
+    object, pop, scan, set, sort, sorted_set, stream, string, string_edit, throttle,
 };
 use crate::spec::flag::{
     BLOCKING, CHEAP, COSTLY, DENYOOM, FAST, MOVABLEKEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, SKIP_MONITOR,
@@ -54,21 +55,21 @@ static BY_NAME: LazyLock<IndexMap<&[u8], &Spec, FxBuildHasher>> =
     LazyLock::new(|| COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
 
 #[rustfmt::skip]
-static COMMANDS: [Spec; 198] = [
+static COMMANDS: [Spec; 216] = [
     row("append", 3, Group::String, COSTLY | DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(string_edit::append)),
     row("bitcount", -2, Group::Bitmap, READONLY, keys(1, 1, 1), Run::Read(bits::bitcount)),
     row("bitfield", -2, Group::Bitmap, DENYOOM | WRITE, keys(1, 1, 1), Run::Write(bits::bitfield)),
     row("bitfield_ro", -2, Group::Bitmap, FAST | READONLY, keys(1, 1, 1), Run::Read(bits::bitfield_ro)),
     row("bitop", -4, Group::Bitmap, DENYOOM | WRITE, keys(2, -1, 1), Run::Write(bits::bitop)),
     row("bitpos", -3, Group::Bitmap, READONLY, keys(1, 1, 1), Run::Read(bits::bitpos)),
-    row("blmove", 6, Group::List, BLOCKING | DENYOOM | NOSCRIPT | WRITE, keys(1, 2, 1), Run::Wait(pop::blmove)),
+    row("blmove", 6, Group::List, BLOCKING | DENYOOM | WRITE, keys(1, 2, 1), Run::Wait(pop::blmove)),
     row("blmpop", -5, Group::List, BLOCKING | MOVABLEKEYS | WRITE, Keys::Counted(2), Run::Wait(pop::blmpop)),
-    row("blpop", -3, Group::List, BLOCKING | NOSCRIPT | WRITE, keys(1, -2, 1), Run::Wait(|edit| pop::blocking_pop(edit, Left))),
-    row("brpop", -3, Group::List, BLOCKING | NOSCRIPT | WRITE, keys(1, -2, 1), Run::Wait(|edit| pop::blocking_pop(edit, Right))),
-    row("brpoplpush", 4, Group::List, BLOCKING | DENYOOM | NOSCRIPT | WRITE, keys(1, 2, 1), Run::Wait(pop::brpoplpush)),
+    row("blpop", -3, Group::List, BLOCKING | WRITE, keys(1, -2, 1), Run::Wait(|edit| pop::blocking_pop(edit, Left))),
+    row("brpop", -3, Group::List, BLOCKING | WRITE, keys(1, -2, 1), Run::Wait(|edit| pop::blocking_pop(edit, Right))),
+    row("brpoplpush", 4, Group::List, BLOCKING | DENYOOM | WRITE, keys(1, 2, 1), Run::Wait(pop::brpoplpush)),
     row("bzmpop", -5, Group::SortedSet, BLOCKING | MOVABLEKEYS | WRITE, Keys::Counted(2), Run::Wait(sorted_set::bzmpop)),
-    row("bzpopmax", -3, Group::SortedSet, BLOCKING | FAST | NOSCRIPT | WRITE, keys(1, -2, 1), Run::Wait(|edit| zpop::blocking_pop(edit, Right))),
-    row("bzpopmin", -3, Group::SortedSet, BLOCKING | FAST | NOSCRIPT | WRITE, keys(1, -2, 1), Run::Wait(|edit| zpop::blocking_pop(edit, Left))),
+    row("bzpopmax", -3, Group::SortedSet, BLOCKING | FAST | WRITE, keys(1, -2, 1), Run::Wait(|edit| zpop::blocking_pop(edit, Right))),
+    row("bzpopmin", -3, Group::SortedSet, BLOCKING | FAST | WRITE, keys(1, -2, 1), Run::Wait(|edit| zpop::blocking_pop(edit, Left))),
     row("cache.get", 3, Group::Cache, FAST | READONLY, keys(1, 1, 1), Run::Read(expiry::cache_get)),
     row("cl.throttle", -5, Group::Limiter, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(throttle::throttle)),
     row("copy", -3, Group::Generic, DENYOOM | WRITE, keys(1, 2, 1), Run::Write(key::copy)),
@@ -76,6 +77,9 @@ static COMMANDS: [Spec; 198] = [
     row("decr", 2, Group::String, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| string_edit::increment(edit, -1))),
     row("decrby", 3, Group::String, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(string_edit::decrby)),
     row("del", -2, Group::Generic, CHEAP | WRITE, keys(1, -1, 1), Run::Write(key::del)),
+    row("delex", -2, Group::String, COSTLY | FAST | WRITE, keys(1, 1, 1), Run::Write(compare::delex)),
+    row("delifeq", 3, Group::String, FAST | WRITE, keys(1, 1, 1), Run::Write(compare::delifeq)),
+    row("digest", 2, Group::String, COSTLY | FAST | READONLY, keys(1, 1, 1), Run::Read(compare::digest)),
     row("dump", 2, Group::Generic, READONLY, keys(1, 1, 1), Run::Read(dump::dump)),
     row("eval", -3, Group::Script, SCRIPT, Keys::Counted(2), Run::Script(Script::Text { only_reads: false })),
     row("eval_ro", -3, Group::Script, READONLY | SCRIPT, Keys::Counted(2), Run::Script(Script::Text { only_reads: true })),
@@ -108,19 +112,31 @@ static COMMANDS: [Spec; 198] = [
     row("getset", 3, Group::String, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(string::getset)),
     row("hdel", -3, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(hash::hdel)),
     row("hexists", 3, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(hash::hexists)),
+    row("hexpire", -6, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| hash_expiry::hexpire(edit, Time::In(1000)))),
+    row("hexpireat", -6, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| hash_expiry::hexpire(edit, Time::At(1000)))),
+    row("hexpiretime", -5, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(|view| hash_expiry::httl(view, Time::At(1000)))),
     row("hget", 3, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(hash::hget)),
     row("hgetall", 2, Group::Hash, READONLY, keys(1, 1, 1), Run::Read(hash::hgetall)),
+    row("hgetdel", -5, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(hash_expiry::hgetdel)),
+    row("hgetex", -5, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(hash_expiry::hgetex)),
     row("hincrby", 4, Group::Hash, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(hash::hincrby)),
     row("hincrbyfloat", 4, Group::Hash, COSTLY | DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(hash::hincrbyfloat)),
     row("hkeys", 2, Group::Hash, READONLY, keys(1, 1, 1), Run::Read(hash::hkeys)),
     row("hlen", 2, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(hash::hlen)),
     row("hmget", -3, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(hash::hmget)),
     row("hmset", -4, Group::Hash, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| hash::put_all(edit, "hmset").map(|_| Reply::OK))),
+    row("hpersist", -5, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(hash_expiry::hpersist)),
+    row("hpexpire", -6, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| hash_expiry::hexpire(edit, Time::In(1)))),
+    row("hpexpireat", -6, Group::Hash, FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| hash_expiry::hexpire(edit, Time::At(1)))),
+    row("hpexpiretime", -5, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(|view| hash_expiry::httl(view, Time::At(1)))),
+    row("hpttl", -5, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(|view| hash_expiry::httl(view, Time::In(1)))),
     row("hrandfield", -2, Group::Hash, READONLY, keys(1, 1, 1), Run::Read(draw::hrandfield)),
     row("hscan", -3, Group::Hash, READONLY, keys(1, 1, 1), Run::Read(scan::hscan)),
     row("hset", -4, Group::Hash, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| hash::put_all(edit, "hset").map(Reply::count))),
+    row("hsetex", -6, Group::Hash, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(hash_expiry::hsetex)),
     row("hsetnx", 4, Group::Hash, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(hash::hsetnx)),
     row("hstrlen", 3, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(hash::hstrlen)),
+    row("httl", -5, Group::Hash, FAST | READONLY, keys(1, 1, 1), Run::Read(|view| hash_expiry::httl(view, Time::In(1000)))),
     row("hvals", 2, Group::Hash, READONLY, keys(1, 1, 1), Run::Read(hash::hvals)),
     row("incr", 2, Group::String, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(|edit| string_edit::increment(edit, 1))),
     row("incrby", 3, Group::String, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(string_edit::incrby)),
@@ -155,6 +171,7 @@ static COMMANDS: [Spec; 198] = [
     row("mget", -2, Group::String, FAST | READONLY, keys(1, -1, 1), Run::Read(string::mget)),
     row("move", 3, Group::Generic, FAST | WRITE, keys(1, 1, 1), Run::Write(key::shift)),
     row("mset", -3, Group::String, CHEAP | DENYOOM | WRITE, keys(1, -1, 2), Run::Write(string::mset)),
+    row("msetex", -4, Group::String, CHEAP | DENYOOM | MOVABLEKEYS | WRITE, Keys::CountedPairs, Run::Write(string::msetex)),
     row("msetnx", -3, Group::String, DENYOOM | WRITE, keys(1, -1, 2), Run::Write(string::msetnx)),
     row("object", -2, Group::Generic, 0, keys(2, 2, 1), Run::Read(object::object)),
     row("persist", 2, Group::Generic, FAST | WRITE, keys(1, 1, 1), Run::Write(expiry::persist)),
@@ -207,10 +224,12 @@ static COMMANDS: [Spec; 198] = [
     row("type", 2, Group::Generic, FAST | READONLY, keys(1, 1, 1), Run::Read(key::kind)),
     row("unlink", -2, Group::Generic, FAST | WRITE, keys(1, -1, 1), Run::Write(key::del)),
     row("xack", -4, Group::Stream, FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xack)),
+    row("xackdel", -6, Group::Stream, COSTLY | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xackdel)),
     row("xadd", -5, Group::Stream, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xadd)),
     row("xautoclaim", -6, Group::Stream, COSTLY | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xautoclaim)),
     row("xclaim", -6, Group::Stream, COSTLY | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xclaim)),
     row("xdel", -3, Group::Stream, FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xdel)),
+    row("xdelex", -5, Group::Stream, COSTLY | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xdelex)),
     row("xgroup", -2, Group::Stream, 0, keys(2, 2, 1), Run::Write(stream::xgroup)),
     row("xinfo", -2, Group::Stream, 0, keys(2, 2, 1), Run::Read(stream::xinfo)),
     row("xlen", 2, Group::Stream, FAST | READONLY, keys(1, 1, 1), Run::Read(stream::xlen)),
@@ -240,7 +259,7 @@ static COMMANDS: [Spec; 198] = [
     row("zrangebylex", -4, Group::SortedSet, READONLY, keys(1, 1, 1), Run::Read(|view| zrange::read(view, Some(RangeKind::Lex), Some(false)))),
     row("zrangebyscore", -4, Group::SortedSet, READONLY, keys(1, 1, 1), Run::Read(|view| zrange::read(view, Some(RangeKind::Score), Some(false)))),
     row("zrangestore", -5, Group::SortedSet, DENYOOM | WRITE, keys(1, 2, 1), Run::Write(sorted_set::zrangestore)),
-    row("zrank", 3, Group::SortedSet, FAST | READONLY, keys(1, 1, 1), Run::Read(sorted_set::zrank)),
+    row("zrank", -3, Group::SortedSet, FAST | READONLY, keys(1, 1, 1), Run::Read(|view| sorted_set::rank(view, false))),
     row("zrem", -3, Group::SortedSet, FAST | WRITE, keys(1, 1, 1), Run::Write(sorted_set::zrem)),
     row("zremrangebylex", 4, Group::SortedSet, WRITE, keys(1, 1, 1), Run::Write(|edit| zrange::remove(edit, RangeKind::Lex))),
     row("zremrangebyrank", 4, Group::SortedSet, WRITE, keys(1, 1, 1), Run::Write(|edit| zrange::remove(edit, RangeKind::Rank))),
@@ -248,7 +267,7 @@ static COMMANDS: [Spec; 198] = [
     row("zrevrange", -4, Group::SortedSet, READONLY, keys(1, 1, 1), Run::Read(|view| zrange::read(view, Some(RangeKind::Rank), Some(true)))),
     row("zrevrangebylex", -4, Group::SortedSet, READONLY, keys(1, 1, 1), Run::Read(|view| zrange::read(view, Some(RangeKind::Lex), Some(true)))),
     row("zrevrangebyscore", -4, Group::SortedSet, READONLY, keys(1, 1, 1), Run::Read(|view| zrange::read(view, Some(RangeKind::Score), Some(true)))),
-    row("zrevrank", 3, Group::SortedSet, FAST | READONLY, keys(1, 1, 1), Run::Read(sorted_set::zrevrank)),
+    row("zrevrank", -3, Group::SortedSet, FAST | READONLY, keys(1, 1, 1), Run::Read(|view| sorted_set::rank(view, true))),
     row("zscan", -3, Group::SortedSet, READONLY, keys(1, 1, 1), Run::Read(scan::zscan)),
     row("zscore", 3, Group::SortedSet, FAST | READONLY, keys(1, 1, 1), Run::Read(sorted_set::zscore)),
     row("zunion", -3, Group::SortedSet, MOVABLEKEYS | READONLY, Keys::Counted(1), Run::Read(|view| zalgebra::read(view, Union))),

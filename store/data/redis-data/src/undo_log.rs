@@ -6,19 +6,18 @@
 //! **Invariant:** undoing all steps since a point restores the state at that point, with orders, encodings and
 //! versions.
 
-use crate::entry::Entry;
+use crate::entry::{Position, Record};
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::usage::Uses;
-use crate::value::{self, Value};
-use bytes::Bytes;
+use crate::value::{self, Body, Recorder};
 use std::collections::VecDeque;
 
 /// A change to a key or a whole database.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) database: u16,
-    pub(crate) position: usize,
+    pub(crate) position: Position,
     /// The version that watchers saw before: that of the key, or that of missing keys if it was deleted.
     pub(crate) version: u64,
     pub(crate) before: Before,
@@ -27,14 +26,14 @@ pub(crate) struct Step {
 /// The data before a step.
 #[derive(Clone, Debug)]
 pub(crate) enum Before {
-    /// The key did not exist. It is the last one now.
+    /// The key did not exist. It is the last one of its bucket now.
     Absent,
     /// The key, which was deleted.
-    Present(Box<(Bytes, Entry)>),
-    /// The key with its expiry and version. The next step has moved its value elsewhere.
-    Lifted(Bytes, Option<i64>, u64),
-    /// Another value.
-    Value(Value),
+    Present(Record),
+    /// The name and version of the key. The next step has moved its value elsewhere.
+    Lifted(Box<[u8]>, u64),
+    /// Another value and expiry.
+    Value(Body),
     /// The old data of a value that was partly changed.
     Part(value::Before),
     /// Another expiry.
@@ -45,12 +44,14 @@ pub(crate) enum Before {
 
 /// Freeing a larger value can take longer than a heartbeat may wait.
 const LARGE_BYTES: usize = 256 << 10;
+/// The log keeps memory for this many steps after a burst of changes.
+const STEPS_KEPT: usize = 16 << 10;
 
 impl Before {
     fn is_large(&self) -> bool {
         match self {
             Before::Keys(_) => true,
-            Before::Present(removed) => removed.1.value.memory_bytes() > LARGE_BYTES,
+            Before::Present(removed) => removed.body.memory_bytes() > LARGE_BYTES,
             Before::Value(value) => value.memory_bytes() > LARGE_BYTES,
             _ => false,
         }
@@ -112,7 +113,7 @@ impl UndoLog {
     pub(crate) fn step(
         &mut self,
         database: u16,
-        position: usize,
+        position: Position,
         version: u64,
         before: impl FnOnce() -> Before,
     ) {
@@ -128,7 +129,12 @@ impl UndoLog {
     /// Runs `work` on a new value without recording, because the value is recorded as a whole when it is added.
     pub(crate) fn silently<T>(&mut self, work: impl FnOnce(&mut ValueUndoLog<'_>) -> T) -> T {
         let steps = self.steps.take();
-        let done = work(&mut ValueUndoLog { undo_log: self, database: 0, position: 0, version: 0 });
+        let done = work(&mut ValueUndoLog {
+            undo_log: self,
+            database: 0,
+            position: Position::default(),
+            version: 0,
+        });
         self.steps = steps;
         done
     }
@@ -143,6 +149,9 @@ impl UndoLog {
         let Some(steps) = &mut self.steps else { return };
         let count = upto.saturating_sub(self.forgotten).min(steps.len() as u64);
         steps.drain(..count as usize);
+        if steps.capacity() > STEPS_KEPT && steps.len() < steps.capacity() / 4 {
+            steps.shrink_to(STEPS_KEPT);
+        }
         self.forgotten += count;
     }
 
@@ -156,22 +165,21 @@ impl UndoLog {
 pub(crate) struct ValueUndoLog<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     pub(crate) database: u16,
-    pub(crate) position: usize,
+    pub(crate) position: Position,
     /// The version of the key before this change.
     pub(crate) version: u64,
 }
 
-impl ValueUndoLog<'_> {
-    pub(crate) fn new_incarnation(&mut self) -> Incarnation {
-        self.undo_log.incarnations.begin()
-    }
-
-    /// Whether recording is on.
-    pub(crate) fn is_recorded(&self) -> bool {
+impl Recorder for ValueUndoLog<'_> {
+    fn is_recorded(&self) -> bool {
         self.undo_log.is_recorded()
     }
 
-    pub(crate) fn step(&mut self, before: impl FnOnce() -> value::Before) {
-        self.undo_log.step(self.database, self.position, self.version, || Before::Part(before()));
+    fn record(&mut self, before: value::Before) {
+        self.undo_log.step(self.database, self.position, self.version, || Before::Part(before));
+    }
+
+    fn new_incarnation(&mut self) -> Incarnation {
+        self.undo_log.incarnations.begin()
     }
 }

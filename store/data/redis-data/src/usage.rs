@@ -27,11 +27,12 @@ pub(crate) enum Measure {
     Frequency,
 }
 
-/// How many keys commands that only read have found, and how many were missing.
+/// How many keys commands that only read have found, how many were missing, and how many have expired.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Lookups {
     pub hits: u64,
     pub misses: u64,
+    pub expired: u64,
 }
 
 /// Records uses at the current time.
@@ -43,6 +44,8 @@ pub(crate) struct Uses {
     now_ms: Cell<i64>,
     seed: Cell<u64>,
     lookups: Cell<Lookups>,
+    /// Set while a command runs whose reads are no uses.
+    ignores_reads: Cell<bool>,
 }
 
 fn ticks(at_ms: i64) -> u32 {
@@ -62,8 +65,28 @@ impl Uses {
     }
 
     pub(crate) fn count_lookup(&self, is_hit: bool) {
-        let Lookups { hits, misses } = self.lookups.get();
-        self.lookups.set(Lookups { hits: hits + u64::from(is_hit), misses: misses + u64::from(!is_hit) });
+        let Lookups { hits, misses, expired } = self.lookups.get();
+        self.lookups.set(Lookups {
+            hits: hits + u64::from(is_hit),
+            misses: misses + u64::from(!is_hit),
+            expired,
+        });
+    }
+
+    pub(crate) fn count_expired(&self) {
+        self.lookups.update(|lookups| Lookups { expired: lookups.expired + 1, ..lookups });
+    }
+
+    /// Sets whether reads are no uses. Returns the old setting.
+    pub(crate) fn ignore_reads(&self, ignores: bool) -> bool {
+        self.ignores_reads.replace(ignores)
+    }
+
+    /// The key is read now.
+    pub(crate) fn note_read(&self, usage: &Usage) {
+        if !self.ignores_reads.get() {
+            self.note(usage);
+        }
     }
 
     pub(crate) fn lookups(&self) -> Lookups {

@@ -107,7 +107,7 @@ impl Command {
     fn since_now(mut self, dataset: &Dataset) -> Command {
         for (key, id) in self.read_from_end() {
             let entry = dataset.database(self.database).get(&self.arguments[key]);
-            let last = match entry.map(|entry| &entry.value) {
+            let last = match entry.map(|entry| entry.value) {
                 Some(Value::Stream(stream)) => stream.counters().last,
                 _ => StreamId::MIN,
             };
@@ -221,6 +221,8 @@ impl Waiting {
                         || dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full();
                     let evaluated = if is_full {
                         Evaluated::without_effects(NODE_FULL.clone().into())
+                    } else if queue_key.3.is_some() {
+                        read_as_consumer(dataset, now, seeds.next_u64(), &only_for(command, &key))
                     } else {
                         dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key))
                     };
@@ -233,7 +235,6 @@ impl Waiting {
                         (_, (.., Group::Stream, None)) => continue,
                         _ => unreachable!("the key has elements"),
                     }
-                    let evaluated = without_group(evaluated);
                     self.leave(client);
                     ready.extend(grown(&evaluated.effects));
                     served.push(Served { client, evaluated });
@@ -253,23 +254,25 @@ impl Waiting {
     }
 
     /// Ends the waiting of clients that read as part of a group, if its stream is gone.
-    fn end_groups(&mut self, dataset: &Dataset, now: UnixMs, effects: &[Effect]) -> Vec<Served> {
+    fn end_groups(&mut self, dataset: &mut Dataset, now: UnixMs, effects: &[Effect]) -> Vec<Served> {
         let ended = effects.iter().filter_map(Effect::ended);
         let queues = ended.flat_map(|(database, key)| self.queues_at(database, key));
         let is_ended = |(database, key, _, readers): &QueueKey| {
-            let value = dataset.live(*database, key, now).map(|entry| &entry.value);
+            let value = dataset.live(*database, key, now).map(|entry| entry.value);
             readers.is_some() && !matches!(value, Some(Value::Stream(_)))
         };
-        let arrivals =
-            queues.filter(is_ended).flat_map(|queue_key| self.by_queue[&queue_key].iter().copied());
-        let arrivals: BTreeSet<u64> = arrivals.collect();
-        let clients: Vec<u64> = arrivals.iter().map(|arrival| self.waiters[arrival].client).collect();
-        let end = |client| {
-            self.leave(client);
-            let outcome = Outcome::Reply(Reply::error("UNBLOCKED the stream key no longer exists"));
-            Served { client, evaluated: Evaluated { outcome, effects: Vec::new() } }
+        let waiting =
+            |queue_key: QueueKey| self.by_queue[&queue_key].iter().map(move |at| (*at, queue_key.1.clone()));
+        let arrivals: BTreeMap<u64, Bytes> = queues.filter(is_ended).flat_map(waiting).collect();
+        let end = |(arrival, key)| {
+            let Waiter { client, command } = &self.waiters[&arrival];
+            // The command finds the reason itself.
+            let served =
+                Served { client: *client, evaluated: dataset.evaluate(now, 0, &only_for(command, &key)) };
+            self.leave(served.client);
+            served
         };
-        clients.into_iter().map(end).collect()
+        arrivals.into_iter().map(end).collect()
     }
 
     /// The client that has waited longest in this queue, among those that came after `arrival`. None if the key has
@@ -286,15 +289,13 @@ impl Waiting {
     }
 }
 
-/// The result for a client that waited. If its group is gone, the error says that it was there.
-fn without_group(evaluated: Evaluated) -> Evaluated {
-    match &evaluated.outcome {
-        Outcome::Reply(Reply::Error(text)) if text.starts_with(b"NOGROUP") => {
-            let text = "NOGROUP the consumer group this client was blocked on no longer exists";
-            Evaluated { outcome: Outcome::Reply(Reply::error(text)), ..evaluated }
-        }
-        _ => evaluated,
-    }
+/// Evaluates `XREADGROUP` again. If it keeps waiting, nothing is logged, so its attempt must leave no trace.
+fn read_as_consumer(dataset: &mut Dataset, now: UnixMs, seed: u64, command: &Command) -> Evaluated {
+    let served = dataset.atomically(|dataset| match dataset.evaluate(now, seed, command) {
+        Evaluated { outcome: outcome @ Outcome::WouldBlock { .. }, .. } => Err(outcome),
+        served => Ok(served),
+    });
+    served.unwrap_or_else(|outcome| Evaluated { outcome, effects: Vec::new() })
 }
 
 /// The keys whose elements the command takes. For a move, this is only the first one.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_ranking::Score;
 use quorate_redis_data::value::{
-    End, GroupChange, GroupPosition, StreamChange, StreamCounters, StreamId, StringEncoding,
+    End, GroupChange, GroupPosition, Receipt, StreamChange, StreamCounters, StreamId, StringEncoding,
 };
 use quorate_redis_data::{Change, Effect, Expiry, decode_effects, encode_effects};
 use quorate_types::codec::{DecodeError, Reader};
@@ -92,11 +92,19 @@ fn every_kind() -> Vec<Change> {
         group(GroupChange::Deliver {
             consumer: b("c"),
             now_ms: 1_700_000_000_000,
+            is_active: true,
             position: GroupPosition { last: id(7), read: None },
             entries: vec![(id(7), -5, 300)],
         }),
         group(GroupChange::Acknowledge { ids: vec![id(300)] }),
         group(GroupChange::RemoveConsumer { consumer: b("c") }),
+        stream(StreamChange::Remember {
+            producer: b("p"),
+            receipt: Receipt { message: b("m"), id: id(7), at_ms: 1_700_000_000_000 },
+        }),
+        Change::WriteFields { key: key(), pairs: vec![(b("f"), b("v"))], expiry: Expiry::At(300) },
+        Change::SetFieldExpiry { key: key(), fields: all(), at_ms: Some(300) },
+        Change::ExpireFields { key: key(), now_ms: 1_700_000_000_000, count_max: 300 },
     ]
 }
 
@@ -111,11 +119,13 @@ fn version_1_is_what_it_was() {
     let numbered = (0u16..).zip(every_kind());
     let effects: Vec<_> = numbered.map(|(number, change)| Effect { database: number * 50, change }).collect();
     let (first, others) = effects.split_at(24);
-    let (sorted_sets, streams) = others.split_at(5);
+    let (sorted_sets, others) = others.split_at(5);
+    let (streams, fields) = others.split_at(10);
     for (name, effects) in [
         ("effects-1.bin", first),
         ("effects-1-sorted-sets.bin", sorted_sets),
         ("effects-1-streams.bin", streams),
+        ("effects-1-fields.bin", fields),
     ] {
         let path = fixture(name);
         if !path.exists() && std::env::var_os("UPDATE").is_some() {
@@ -183,6 +193,11 @@ fn change() -> impl Strategy<Value = Change> {
             Change::PutFields { key, pairs: all.into_iter().map(|field| (field, other.clone())).collect() }
         }
         Change::RemoveFields { .. } => Change::RemoveFields { key, fields: all },
+        Change::WriteFields { pairs, .. } => Change::WriteFields { key, pairs, expiry: Expiry::At(number) },
+        Change::SetFieldExpiry { .. } => {
+            Change::SetFieldExpiry { key, fields: all, at_ms: (size % 2 == 0).then_some(number) }
+        }
+        Change::ExpireFields { .. } => Change::ExpireFields { key, now_ms: number, count_max: size },
         Change::AddMembers { .. } => Change::AddMembers { key, members: all },
         Change::RemoveMembers { .. } => Change::RemoveMembers { key, members: all },
         Change::PutSet { .. } => Change::PutSet { key, members: all },

@@ -124,12 +124,27 @@ fn object_and_memory_show_what_policies_compare() {
     assert_eq!(cache.run("OBJECT IDLETIME 900"), Reply::Integer(0));
     assert!(matches!(cache.run("OBJECT FREQ 7"), Reply::Error(_)));
     let Reply::Integer(bytes) = cache.run("MEMORY USAGE 7 SAMPLES 0") else { panic!("there is a key") };
-    assert!((100..250).contains(&bytes), "{bytes}");
+    assert!((60..100).contains(&bytes), "{bytes}");
     assert_eq!(cache.run("MEMORY USAGE missing"), Reply::Null);
     let mut cache = used(EvictionPolicy::VolatileLfu);
     let Reply::Integer(often) = cache.run("OBJECT FREQ 7") else { panic!("there is a key") };
     assert!(often > 5, "{often}");
     assert!(matches!(cache.run("OBJECT IDLETIME 7"), Reply::Error(_)));
+}
+
+#[test]
+fn untouching_reads_are_no_uses() {
+    let mut cache = used(EvictionPolicy::AllkeysLru);
+    let script = ["EVAL", "return redis.call('GET', '900')", "0"];
+    for (args, idle_s) in [(&["GET", "900"][..], 60), (&script, 60), (&["TOUCH", "900"], 0)] {
+        let mut command =
+            Command::parse(args.iter().copied().map(Bytes::from).collect(), 0).expect("a command");
+        command.leave_untouched();
+        cache.leader.evaluate(cache.now, 0, &command);
+        assert_eq!(cache.run("OBJECT IDLETIME 900"), Reply::Integer(idle_s), "{args:?}");
+    }
+    cache.run("GET 901");
+    assert_eq!(cache.run("OBJECT IDLETIME 901"), Reply::Integer(0));
 }
 
 #[test]
@@ -140,4 +155,8 @@ fn reads_are_counted() {
     }
     let lookups = cache.leader.lookups();
     assert_eq!((lookups.hits, lookups.misses), (3, 2));
+    cache.run("SET a 1 PX 1");
+    cache.now.0 += 2;
+    cache.run("DEL a");
+    assert_eq!([&cache.leader, &cache.replica].map(|dataset| dataset.lookups().expired), [1, 1]);
 }

@@ -3,6 +3,7 @@
 mod codec;
 mod document;
 mod eviction;
+mod field_expiry;
 mod large;
 mod leaderboard;
 mod model;

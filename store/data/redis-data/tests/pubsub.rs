@@ -241,6 +241,19 @@ fn clients_are_paused_on_all_nodes_for_the_same_time() {
     assert!(cluster.nodes.values().all(|broker| broker.pause().0 <= cluster.now));
 }
 
+#[test]
+fn a_short_pause_does_not_end_a_long_one() {
+    let mut cluster = Cluster::new();
+    let start = cluster.now;
+    for (node, left_ms, only_writes) in [(1, 60_000, false), (2, 100, true)] {
+        cluster.nodes.get_mut(&NodeId(node)).unwrap().set_pause(cluster.now, Pause { left_ms, only_writes });
+        cluster.heal();
+    }
+    for (until, only_writes) in cluster.nodes.values().map(Broker::pause) {
+        assert!(!only_writes && until.since(start).as_secs() >= 60, "{until:?}");
+    }
+}
+
 /// Both orders of the nodes are tested: without an order of the changes, each node would keep its own one.
 #[test]
 fn nodes_agree_on_one_of_two_changes_at_the_same_time() {

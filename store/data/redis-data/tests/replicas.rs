@@ -48,7 +48,8 @@ impl Group {
             }
         };
         let has_done = !matches!(outcome, Outcome::Reply(Reply::Error(_)) | Outcome::WouldBlock { .. });
-        let is_expiry = |effect: &Effect| matches!(effect.change, Change::Expire { .. });
+        let is_expiry =
+            |effect: &Effect| matches!(effect.change, Change::Expire { .. } | Change::ExpireFields { .. });
         // As in Redis, a script is stored even if it fails.
         let is_allowed =
             |effect: &Effect| is_expiry(effect) || effect.database == self.leader.script_database();

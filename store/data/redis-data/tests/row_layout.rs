@@ -26,9 +26,12 @@ fn every_kind() -> Dataset {
         format!("HSET large{}", numbers("f", 136)),
         format!("HSET large long {}", "v".repeat(65)),
         "HDEL large f4".to_owned(),
+        "HPEXPIREAT large 4000000000000 FIELDS 1 f2".to_owned(),
+        "HSETEX expiring PXAT 4000000000000 FIELDS 1 a 1".to_owned(),
+        format!("SADD loose {}", "m".repeat(65)),
         "SADD integers -7 300 5".to_owned(),
         "SADD members x 1".to_owned(),
-        format!("SADD many{}", numbers("m", 65)),
+        format!("SADD many{}", numbers("m", 129)),
         "RPUSH short a b a".to_owned(),
         format!("RPUSH long{}", numbers("e", 130)),
         "LPUSH long first".to_owned(),
@@ -103,7 +106,7 @@ fn load(rows: &[Row]) -> Result<Dataset, TableError> {
 
 /// A change of these files needs a new format. `UPDATE=1` creates a missing file, and changes none.
 #[test]
-fn format_2_is_what_it_was() {
+fn format_3_is_what_it_was() {
     // Replicas of different builds compare the hashes.
     let check = |name: &str, make: fn() -> Dataset, hash| {
         let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name);
@@ -123,9 +126,9 @@ fn format_2_is_what_it_was() {
         assert_eq!(dataset.databases(), 3, "a dataset keeps the databases that it has");
         dataset.check_invariants();
     };
-    check("rows-2.txt", every_kind, 0x07ac_5fe5_1be8_3465_f15f_1e0d_beac_21a5);
-    check("rows-2-sorted-sets.txt", sorted_sets, 0xdca4_f113_b414_386d_9410_99c4_a3b0_1ab1);
-    check("rows-2-streams.txt", streams, 0x703c_4357_b6e8_a906_b231_8443_2bea_0588);
+    check("rows-3.txt", every_kind, 0x07ac_5fe5_1be8_3465_f15f_1e0d_beac_21a5);
+    check("rows-3-sorted-sets.txt", sorted_sets, 0xdca4_f113_b414_386d_9410_99c4_a3b0_1ab1);
+    check("rows-3-streams.txt", streams, 0x703c_4357_b6e8_a906_b231_8443_2bea_0588);
 }
 
 /// Each page is truncated, changed in one bit, or removed. The result is an error, or a dataset that works.
@@ -181,7 +184,7 @@ fn damage(rows: &[Row]) -> usize {
 fn invalid_data_is_refused() {
     let check = |key: &[u8], value: &[u8]| {
         // Format, next incarnation, a database, and one page.
-        let head = (20, b"board".to_vec(), vec![2, 9, 1, 0, 0, 0, 0, 1, 9, 0, 0]);
+        let head = (20, b"board".to_vec(), vec![3, 9, 1, 0, 0, 0, 0, 1, 9, 0, 0]);
         let page = [&[1, 0, key.len() as u8], key, &[value.len() as u8], value].concat();
         let loaded = load(&[head, (24, vec![0; 8], page)]);
         assert!(matches!(loaded, Err(TableError::Corrupt { .. })), "{value:?}");
@@ -190,11 +193,12 @@ fn invalid_data_is_refused() {
     check(b"expiry", &[2, 1, 0]);
     check(b"no kind", &[0]);
     check(b"unknown kind", &[0, 9, 0]);
-    check(b"form", &[0, 1, 3]);
+    check(b"an expiring field in a plain hash", &[0, 10, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     check(b"empty hash", &[0, 10]);
-    check(b"field twice", &[0, 10, 1, b'a', 0, 1, b'a', 0]);
-    check(b"half a field", &[0, 11, 1, b'a']);
-    check(b"integers that descend", &[0, 20, 4, 2]);
+    check(b"field twice", &[0, 10, 2, b'a', 0, 2, b'a', 0]);
+    check(b"half a field", &[0, 11, 2, b'a']);
+    check(b"integers that descend", &[0, 20, 1, 4, 2]);
+    check(b"integers without a width", &[0, 20, 0, 4]);
     check(b"empty set", &[0, 21]);
     check(b"member twice", &[0, 21, 0, 0]);
     check(b"empty list", &[0, 30]);
@@ -202,8 +206,8 @@ fn invalid_data_is_refused() {
     check(b"an incarnation that has not begun", &[0, 22, 9]);
     check(b"more than an incarnation", &[0, 22, 5, 5]);
     check(b"empty sorted set", &[0, 40]);
-    check(b"scored twice", &[0, 40, 1, b'a', 0, 1, b'a', 0]);
-    check(b"no number", &[0, 40, 1, b'a', 0xff, 0xff, 3]);
+    check(b"scored twice", &[0, 40, 1, b'a', 0, 4, 1, b'a', 4, 4]);
+    check(b"no number", &[0, 40, 0, 1, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 11]);
     check(b"large sorted set without members", &[0, 41, 5]);
     check(b"a value of the database's incarnation", &[0, 41, 0]);
 }

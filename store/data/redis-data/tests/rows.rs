@@ -246,9 +246,10 @@ fn a_dataset_can_be_loaded_in_chunks() {
     tables.commit(stage(&mut dataset)).unwrap();
     assert_eq!(Dataset::chunks(&tables).unwrap(), 1);
     let sizes = |dataset: &Dataset| -> BTreeMap<Bytes, Reply> {
-        let size = |key: &Bytes| {
+        let size = |key: &[u8]| {
+            let key = Bytes::copy_from_slice(key);
             let args = vec![Bytes::from("MEMORY"), Bytes::from("USAGE"), key.clone()];
-            (key.clone(), dataset.read(UnixMs(0), 0, &Command::parse(args, 0).unwrap()))
+            (key, dataset.read(UnixMs(0), 0, &Command::parse(args, 0).unwrap()))
         };
         dataset.keys(0, UnixMs(0)).map(size).collect()
     };

@@ -112,7 +112,7 @@ impl ShardsExport {
 }
 
 fn write_functions(writer: &mut Writer<BufWriter<File>>, dataset: &Dataset) -> io::Result<()> {
-    dataset.library_codes().into_iter().try_for_each(|code| writer.function(code))
+    dataset.library_codes().into_iter().try_for_each(|code| writer.function(&code))
 }
 
 /// Writes the data of a causal or eventual keyspace to a dump file, one shard after the other. Only one shard is in

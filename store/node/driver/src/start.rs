@@ -65,6 +65,18 @@ pub fn start(config: &NodeConfig) -> Result<Running, StartError> {
     start_on(config, &(Arc::new(RealDisk) as Arc<dyn Disk>))
 }
 
+/// Runs `load` on a thread that ends. The allocator returns freed memory to the system only through the thread that
+/// has allocated it, as long as that one exists, and the caller's thread may never allocate again.
+fn on_own_thread<T: Send>(load: impl FnOnce() -> T + Send) -> std::io::Result<T> {
+    let span = tracing::Span::current();
+    std::thread::scope(|scope| {
+        let builder =
+            std::thread::Builder::new().name("load".to_owned()).stack_size(crate::threads::STACK_LEN_BYTES);
+        let loaded = builder.spawn_scoped(scope, || span.in_scope(load))?.join();
+        Ok(loaded.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
 /// Like [`start`], but with the log and the identity of the node on `disk`.
 ///
 /// # Errors
@@ -85,7 +97,8 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     let mut seeds = Rng::new(random()?);
     let now_s = u64::try_from(clock.unix().0 / 1000).unwrap_or_default();
     let (crash_recovery, crash_file) = crash_loop::prepare(&config, disk.as_ref(), now_s)?;
-    let mut opened = open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64())?;
+    let load = || open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64());
+    let mut opened = on_own_thread(load).map_err(StartError::System)??;
     crash_loop::record_skipped(&config, opened.catalog.declarations(), disk.as_ref(), &crash_recovery)?;
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
     let notifications = NotificationsFile::open(disk.clone(), config.data_dir.as_deref());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 /// The stack size of a thread. Scripts convert deeply nested data. Only the used part takes up memory.
-const STACK_LEN_BYTES: usize = 16 << 20;
+pub const STACK_LEN_BYTES: usize = 16 << 20;
 
 /// Running threads. If one of them panics, the node fails.
 pub struct Threads {

@@ -93,8 +93,17 @@ pub(crate) fn treats_keys_alone(command: &Command) -> bool {
     match command.spec().name {
         "del" | "exists" | "mget" | "touch" | "unlink" => true,
         "mset" => command.arguments().len() % 2 == 1,
+        "msetex" => msetex_parts(command).is_some_and(|(_, options)| {
+            !options.iter().any(|option| [b"nx", b"xx"].iter().any(|name| option.eq_ignore_ascii_case(*name)))
+        }),
         _ => false,
     }
+}
+
+/// The keys and values of `MSETEX`, and its options.
+fn msetex_parts(command: &Command) -> Option<(&[Bytes], &[Bytes])> {
+    let count = usize::try_from(parse_integer(&command.arguments()[1])?).ok()?;
+    command.arguments()[2..].split_at_checked(count.checked_mul(2)?)
 }
 
 pub(crate) fn cross_slot() -> Reply {
@@ -234,9 +243,13 @@ pub(crate) fn all_replies(outcomes: Vec<Outcome>, is_read: bool) -> Result<Vec<R
 /// A command for each shard that has some of the keys.
 fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>) {
     let (name, arguments) = (command.spec().name, command.arguments());
-    let groups = arguments[1..].chunks(if name == "mset" { 2 } else { 1 }).enumerate();
+    let parts = (name == "msetex").then(|| msetex_parts(command)).flatten();
+    let (groups, options) = parts.unwrap_or((&arguments[1..], &[]));
+    let groups = groups.chunks(if name.starts_with("mset") { 2 } else { 1 }).enumerate();
     let own = |(shard, groups): (usize, Vec<(usize, &[Bytes])>)| {
-        let own = arguments[..1].iter().chain(groups.iter().flat_map(|(_, group)| *group));
+        let count = parts.map(|_| Bytes::from(groups.len().to_string()));
+        let own = arguments[..1].iter().chain(&count);
+        let own = own.chain(groups.iter().flat_map(|(_, group)| *group)).chain(options);
         let own = Command::new(command.spec(), own.cloned().collect(), command.database());
         let positions: Vec<usize> = groups.iter().map(|(position, _)| *position).collect();
         ((shard, own.expect("it has at least one key")), positions)
@@ -247,7 +260,7 @@ fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>)
             bug!(ValuesInShardOrder, return (Merge::Concatenate, commands));
             Merge::Positions(positions)
         }
-        "mset" => Merge::Same,
+        "mset" | "msetex" => Merge::Same,
         _ => Merge::Sum,
     };
     (merge, commands)

@@ -273,6 +273,23 @@ fn a_cross_shard_command_runs_between_its_neighbors_and_not_after_a_failure() {
 }
 
 #[test]
+fn msetex_without_a_condition_is_split_with_its_options() {
+    Test::pipeline(SHARDED, "msetex 3 foo 1 bar 2 {bar}2 3 ex 5")
+        .round(
+            &["2 commit [1: msetex 2 bar 2 {bar}2 3 ex 5, 2: msetex 1 foo 1 ex 5]"],
+            [Ok(ShardResponse::Committed(vec![vec![Reply::Integer(1)]; 2]))],
+        )
+        .ends_with([Reply::Integer(1)]);
+    for line in ["msetex 2 foo 1 bar 2 NX", "msetex 2 foo 1 bar 2 px 5 xx", "msetex 3 foo 1 bar 2"] {
+        assert_eq!(
+            crate::plan::alone(SHARDED, &commands(line)[0]),
+            Some(crate::plan::Plan::Optimistic),
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn a_leaderboard_is_dropped_in_its_shards_before_the_next_command() {
     let (spread, one) = (Reply::error("SPREAD highest 1: elsewhere"), || replies([Reply::Integer(1)]));
     let mut test = Test::pipeline(UNSHARDED, "lb.drop a; exists a");

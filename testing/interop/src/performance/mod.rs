@@ -11,6 +11,7 @@ mod page;
 mod programs;
 mod readme;
 mod redis_commands;
+pub mod redis_memory;
 mod redis_servers;
 mod results;
 mod session;

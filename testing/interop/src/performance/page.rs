@@ -5,12 +5,11 @@ use super::{chart, verdict};
 
 pub const PATH: &str = "docs/reference/performance.md";
 /// The sections, with the metric of their chart if they have one.
-const SECTIONS: [(&str, Option<&str>); 7] = [
+const SECTIONS: [(&str, Option<&str>); 6] = [
     ("etcd", Some(THROUGHPUT)),
     ("failover", Some(GAP)),
     ("syncing", Some(THROUGHPUT)),
     ("not-syncing", Some(THROUGHPUT)),
-    ("redis-memory", Some(PER_ITEM)),
     ("etcd-memory", None),
     ("shards", Some(THROUGHPUT)),
 ];

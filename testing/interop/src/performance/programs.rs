@@ -9,9 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use xtask::{binary, conda, packages, steps};
 
-const VALKEY: &str = "valkey-server=9.1.0";
-const REDIS: &str = "redis-server=8.8.0";
-
 /// The paths of all programs.
 pub struct Programs {
     /// Quorate and etcd.
@@ -29,11 +26,11 @@ impl Programs {
     /// # Errors
     /// What could not be installed or built.
     pub fn install(root: &Path, quorate: Option<PathBuf>, etcd: Option<PathBuf>) -> Result<Programs, String> {
-        let valkey = conda::install(root, VALKEY)?;
+        let valkey = conda::install(root, conda::VALKEY)?;
         Ok(Programs {
             valkey: valkey.join("valkey-server"),
             valkey_benchmark: valkey.join("valkey-benchmark"),
-            redis: conda::install(root, REDIS)?.join("redis-server"),
+            redis: conda::install(root, conda::REDIS)?.join("redis-server"),
             // The etcd of conda-forge is older than this one.
             binaries: Binaries {
                 etcd: etcd.map_or_else(|| etcd::fetch(root), Ok)?,

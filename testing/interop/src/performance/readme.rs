@@ -1,8 +1,8 @@
 //! The figures in README.
 
 use super::etcd_requests::{DEFAULT_TIMEOUTS, EQUAL_TIMEOUTS, ETCD, MANY_PUTS};
-use super::redis_commands::{HASHES, STRINGS, VALKEY};
-use super::results::{GAP, PER_ITEM, QUORATE, Results, THROUGHPUT, readable};
+
+use super::results::{GAP, QUORATE, Results, THROUGHPUT, readable};
 use super::verdict::{Outcome, compare, compare_loads};
 
 const START: &str = "<!-- figures -->\n";
@@ -16,7 +16,7 @@ pub fn with_figures(readme: &str, results: &Results) -> Result<String, String> {
     let parts = readme.split_once(START).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
     let (before, after) =
         parts.ok_or_else(|| format!("README.md needs the lines {} and {END}", START.trim()))?;
-    let figures = [writes, failover, redis_commands, memory].map(|figure| figure(results));
+    let figures = [writes, failover, redis_commands].map(|figure| figure(results));
     let list: String = figures.into_iter().flatten().map(|figure| figure + "\n").collect();
     Ok(format!("{before}{START}\n{list}\n{END}{after}"))
 }
@@ -68,14 +68,6 @@ fn extremes(results: &Results, section: &str) -> Option<String> {
     both.into_iter().filter_map(extreme).reduce(|win, loss| format!("{win}, {loss}"))
 }
 
-fn memory(results: &Results) -> Option<String> {
-    Some(format!(
-        "- **Memory:** 16-byte strings take {} times as much as in Valkey, and ten-field hashes {} times.",
-        ratio(results, ["redis-memory", STRINGS, VALKEY, PER_ITEM])?,
-        ratio(results, ["redis-memory", HASHES, VALKEY, PER_ITEM])?,
-    ))
-}
-
 /// Quorate's median divided by the peer's.
 fn ratio(results: &Results, [section, load, peer, metric]: [&str; 4]) -> Option<String> {
     let median = |server| Some(results.summary([section, load, server, metric])?.median);
@@ -84,7 +76,8 @@ fn ratio(results: &Results, [section, load, peer, metric]: [&str; 4]) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use super::{HASHES, PER_ITEM, QUORATE, Results, STRINGS, THROUGHPUT, VALKEY, extremes, with_figures};
+    use super::super::redis_commands::VALKEY;
+    use super::{ETCD, MANY_PUTS, QUORATE, Results, THROUGHPUT, extremes, with_figures};
 
     #[test]
     fn the_worst_loss_is_named() {
@@ -99,17 +92,16 @@ mod tests {
 
     #[test]
     fn only_measured_figures_replace_the_old_ones() {
-        let mut results = Results::default();
-        for (load, server, bytes) in [(STRINGS, QUORATE, 9.0), (STRINGS, VALKEY, 3.0), (HASHES, QUORATE, 1.0)]
-        {
-            results.add(["redis-memory", load, server, PER_ITEM], bytes);
-        }
+        let mut results = Results::new(vec![("etcd version", "3.5.1".to_owned()), ("cores", "2".to_owned())]);
+        results.add(["etcd", MANY_PUTS, QUORATE, THROUGHPUT], 9.0);
         let readme = |figures: &str| format!("a\n<!-- figures -->\n\n{figures}\n<!-- /figures -->\nb\n");
         assert_eq!(with_figures(&readme("old"), &results), Ok(readme("")));
-        results.add(["redis-memory", HASHES, VALKEY, PER_ITEM], 2.0);
-        let memory = "- **Memory:** 16-byte strings take 3.0 times as much as in Valkey, \
-                      and ten-field hashes 0.50 times.\n";
-        assert_eq!(with_figures(&readme("old"), &results), Ok(readme(memory)));
+        results.add(["etcd", MANY_PUTS, ETCD, THROUGHPUT], 3.0);
+        let written = with_figures(&readme("old"), &results).expect("it has the markers");
+        assert!(
+            written.contains("3.0 times the throughput of etcd 3.5.1") && !written.contains("old"),
+            "{written}"
+        );
         assert!(with_figures("a\n", &results).is_err());
     }
 }

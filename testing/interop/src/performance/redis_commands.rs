@@ -1,7 +1,7 @@
-//! Measures Quorate, Valkey and Redis with the same commands from `valkey-benchmark`: speed, memory, and shards.
+//! Measures Quorate, Valkey and Redis with the same commands from `valkey-benchmark`: speed and shards.
 
 use super::redis_servers::{Durability, RedisServers};
-use super::results::{CPU, EMPTY, P50, P99, PER_ITEM, QUORATE, RESIDENT, THROUGHPUT};
+use super::results::{CPU, P50, P99, QUORATE, RESIDENT, THROUGHPUT};
 use super::session::{MIB, Session, cpu_us, limited, resident_bytes};
 use crate::process::output;
 use quorate_redis_oracle::Connection;
@@ -14,9 +14,6 @@ use std::thread;
 pub const VALKEY: &str = "Valkey";
 const PLAIN_SET: &str = "`SET`";
 const PIPELINED_ZADD: &str = "`ZADD`, pipelined";
-pub const STRINGS: &str = "small strings";
-pub const HASHES: &str = "small hashes";
-const SORTED_SET: &str = "large sorted set";
 const SERVERS: [&str; 3] = [QUORATE, VALKEY, "Redis"];
 
 // `valkey-benchmark` replaces `__rand_int__` with twelve digits, and each `__rand_1st__` with the same twelve digits.
@@ -67,7 +64,7 @@ pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), St
     for (section, durability) in [("syncing", Durability::Disk), ("not-syncing", Durability::Memory)] {
         for name in session.in_turn(SERVERS) {
             session.step(&format!("Redis commands, {section}, {name}"), |session| {
-                let server = start(session, name, durability, "speed")?;
+                let server = start(session, name, durability)?;
                 add_members(&server, board)?;
                 add_keys(session, &server, SET, session.scale.redis_keys())?;
                 for load in LOADS {
@@ -78,56 +75,20 @@ pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), St
             })?;
         }
     }
-    session.step("memory for Redis data", |session| memory(session, board))?;
+
     for (shards, name) in session.in_turn([(1, "1 shard"), (16, "16 shards"), (128, "128 shards")]) {
         session.step(name, |session| sharded(session, shards, name))?;
     }
     Ok(())
 }
 
-fn start(
-    session: &Session<'_>,
-    name: &str,
-    durability: Durability,
-    dir: &str,
-) -> Result<RedisServers, String> {
-    let (programs, dir) = (session.programs, session.data.join(dir));
+fn start(session: &Session<'_>, name: &str, durability: Durability) -> Result<RedisServers, String> {
+    let (programs, dir) = (session.programs, session.data.join("speed"));
     match name {
         QUORATE => RedisServers::quorate(&programs.binaries.quorate, durability, &dir),
         VALKEY => RedisServers::peer(&programs.valkey, durability, &dir),
         _ => RedisServers::peer(&programs.redis, durability, &dir),
     }
-}
-
-/// Each data set gets a new server. They all wait together, which saves time and does not affect their memory.
-fn memory(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), String> {
-    let scale = session.scale;
-    let fields: Vec<String> =
-        (0..10).flat_map(|at| [format!("field{at}"), format!("v{at}__rand_1st__")]).collect();
-    let hash: Vec<&str> =
-        ["HSET", "key:__rand_1st__"].into_iter().chain(fields.iter().map(String::as_str)).collect();
-    let mut loaded = Vec::new();
-    for name in session.in_turn(SERVERS) {
-        for (data, count) in [(STRINGS, scale.items), (HASHES, scale.redis_keys()), (SORTED_SET, scale.items)]
-        {
-            let server = start(session, name, Durability::Disk, &format!("memory-{}", loaded.len()))?;
-            let empty = resident_bytes(&server.pids())?;
-            match data {
-                STRINGS => add_keys(session, &server, SET, count)?,
-                HASHES => add_keys(session, &server, &hash, count)?,
-                _ => add_members(&server, board)?,
-            }
-            loaded.push((name, data, count, server, empty));
-        }
-    }
-    thread::sleep(scale.idle);
-    for (name, data, count, server, empty) in loaded {
-        let full = resident_bytes(&server.pids())?;
-        let values =
-            [(PER_ITEM, (full - empty) / count as f64), (RESIDENT, full / MIB), (EMPTY, empty / MIB)];
-        session.record(["redis-memory", data, name], &values);
-    }
-    Ok(())
 }
 
 fn sharded(session: &mut Session<'_>, shards: u32, name: &str) -> Result<(), String> {

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-const KEYSPACE: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
+const KEYSPACE: &str = "[[keyspace]]\nname = \"redis\"\ndata = \"redis\"\n";
+const LINEARIZABLE: &str = "level = \"linearizable\"\n";
 
 /// Whether a server syncs a write before it responds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +48,15 @@ impl RedisServers {
     /// If `dir` cannot be written.
     pub fn quorate(binary: &Path, durability: Durability, dir: &Path) -> Result<RedisServers, String> {
         let settings = if durability == Durability::Memory { "durability = \"memory\"\n" } else { "" };
-        RedisServers::cluster(binary, 1, settings, &[], dir)
+        RedisServers::cluster(binary, 1, &format!("{LINEARIZABLE}{settings}"), &[], dir)
+    }
+
+    /// Starts one node of Quorate with a keyspace of this level, and empty data in `dir`.
+    ///
+    /// # Errors
+    /// If `dir` cannot be written.
+    pub fn at_level(binary: &Path, level: &str, dir: &Path) -> Result<RedisServers, String> {
+        RedisServers::cluster(binary, 1, &format!("level = \"{level}\"\n"), &[], dir)
     }
 
     /// Starts three nodes of Quorate with this number of shards, and empty data in `dir`.
@@ -57,7 +66,13 @@ impl RedisServers {
     pub fn sharded(binary: &Path, shards: u32, dir: &Path) -> Result<RedisServers, String> {
         let settings = if shards > 1 { format!("shards = {shards}\n") } else { String::new() };
         // The nodes compete for the cores of one machine.
-        RedisServers::cluster(binary, 3, &settings, &["--election-ms", "1000"], dir)
+        RedisServers::cluster(
+            binary,
+            3,
+            &format!("{LINEARIZABLE}{settings}"),
+            &["--election-ms", "1000"],
+            dir,
+        )
     }
 
     fn cluster(

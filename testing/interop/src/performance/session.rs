@@ -17,30 +17,17 @@ pub const MIB: f64 = (1 << 20) as f64;
 #[derive(Clone, Copy)]
 pub struct Scale {
     pub rounds: usize,
-    /// The number of strings, and of members of the sorted set. The other data sets are fractions of it.
+    /// The number of members of the sorted set. The other data sets are fractions of it.
     pub items: u64,
     pub etcd_load_ms: u64,
     /// If set, a load on a single Redis server ends after this many requests instead of a second.
     pub redis_requests: Option<u64>,
-    /// How long a server is idle before its memory is measured.
-    pub idle: Duration,
 }
 
 impl Scale {
-    pub const FULL: Scale = Scale {
-        rounds: 3,
-        items: 1_000_000,
-        etcd_load_ms: 1500,
-        redis_requests: None,
-        idle: Duration::from_secs(5),
-    };
-    pub const QUICK: Scale = Scale {
-        rounds: 1,
-        items: 20_000,
-        etcd_load_ms: 300,
-        redis_requests: Some(1600),
-        idle: Duration::from_secs(1),
-    };
+    pub const FULL: Scale = Scale { rounds: 3, items: 1_000_000, etcd_load_ms: 1500, redis_requests: None };
+    pub const QUICK: Scale =
+        Scale { rounds: 1, items: 20_000, etcd_load_ms: 300, redis_requests: Some(1600) };
 
     /// The number of hashes, and of the keys that Redis loads use.
     pub fn redis_keys(self) -> u64 {
@@ -68,7 +55,6 @@ impl Scale {
             ("stored etcd keys", count(self.stored_etcd_keys())),
             ("etcd load", format!("{} s", self.etcd_load_ms as f64 / 1e3)),
             ("redis load", redis_load.unwrap_or_else(|| "1 s".to_owned())),
-            ("idle", format!("{} s", self.idle.as_secs())),
         ]
     }
 }

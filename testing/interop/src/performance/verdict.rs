@@ -7,7 +7,7 @@ const CLEAR_FACTOR: f64 = 1.1;
 const SYNCING: &str = "Valkey and Redis, syncing";
 const NOT_SYNCING: &str = "Valkey and Redis, not syncing";
 /// The peers, what is compared, and its section and metric.
-const ROWS: [[&str; 4]; 12] = [
+const ROWS: [[&str; 4]; 11] = [
     ["etcd", "throughput", "etcd", THROUGHPUT],
     ["", "p99 latency", "etcd", P99],
     ["", "CPU time", "etcd", CPU],
@@ -16,7 +16,6 @@ const ROWS: [[&str; 4]; 12] = [
     [SYNCING, "throughput", "syncing", THROUGHPUT],
     ["", "p99 latency", "syncing", P99],
     ["", "CPU time", "syncing", CPU],
-    ["", "memory", "redis-memory", PER_ITEM],
     [NOT_SYNCING, "throughput", "not-syncing", THROUGHPUT],
     ["", "p99 latency", "not-syncing", P99],
     ["", "CPU time", "not-syncing", CPU],

@@ -55,7 +55,7 @@ const JAVASCRIPT: [&str; 19] = [
 /// A client of Redis Cluster with its own rules for commands that go to all primaries.
 const GLIDE: &str = "valkey-glide-sync==2.6.0";
 /// The functions in `packages.py` that the short form runs, and what they need.
-const SMOKE: ([&str; 2], [&str; 2]) = (["redis_py", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
+const SMOKE: ([&str; 3], [&str; 2]) = (["redis_py", "redis_py_cache", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
 const DIR: &str = "target/redis-packages";
 const PROGRAMS: &str = "testing/interop/src/redis_packages";
 

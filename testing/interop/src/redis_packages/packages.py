@@ -54,6 +54,26 @@ def redis_py():
     assert [add(keys=["sum"], args=[5], client=client(node)) for node in range(3)] == [5, 10, 15]
 
 
+def redis_py_cache():
+    """redis-py refuses to cache for a server below 7.4."""
+    from redis.cache import CacheConfig
+
+    def count_gets():
+        return client(0).info("commandstats")["cmdstat_get"]["calls"]
+
+    caching = redis.Redis(port=PORTS[0], protocol=3, cache_config=CacheConfig())
+    for value in (b"old", b"new"):
+        client(1).set("cached", value)
+        # It is fresh after the invalidation. Then some read does not reach the node.
+        until = time.monotonic() + 20
+        while True:
+            before = count_gets() if caching.get("cached") == value else None
+            if caching.get("cached") == value and count_gets() == before:
+                break
+            assert time.monotonic() < until, f"{value} is not served from the cache"
+            time.sleep(0.01)
+
+
 def limits():
     from limits import parse, storage, strategies
 
@@ -281,8 +301,8 @@ def streams():
 
 
 JOBS = (
-    redis_py, limits, throttled, walrus, python_redis_lock, pottery, dramatiq, huey, rq, celery, saq, arq, aiocache,
-    flask_caching, apscheduler, django_redis, streams,
+    redis_py, redis_py_cache, limits, throttled, walrus, python_redis_lock, pottery, dramatiq, huey, rq, celery, saq,
+    arq, aiocache, flask_caching, apscheduler, django_redis, streams,
 )  # fmt: skip
 # So often is a job tried while the leader is killed, as an application would do it.
 ATTEMPTS = 5

@@ -1,7 +1,7 @@
-//! `cargo xtask redis-suite`: runs Redis' own tests, or those of the client library redis-py, unmodified.
+//! `cargo xtask redis-suite`: runs Valkey's own tests, or those of the client library redis-py, unmodified.
 //!
 //! **Problem.** These tests show what programs may expect, but many of them need features that Quorate does not have.
-//! **Idea.** They run against Redis 7.0 and against a cluster. What passes with Redis must pass with Quorate, unless a
+//! **Idea.** They run against Valkey or Redis, and against a cluster. What passes there must pass with Quorate, unless a
 //! table explains the failure. The examples in the README of redis-py run before its tests.
 
 mod outcomes;
@@ -29,7 +29,7 @@ const FILES: [&str; 5] =
 const TEST_TIMEOUT_S: &str = "20";
 const USAGE: &str = "options:
   --endpoint HOST:PORT   test this server instead of a new cluster; it loses all its data
-  --source DIR           the source of Redis 7.0 (Debian's source package)
+  --source DIR           the source of Valkey 9.1 (Debian's source package)
   --unit NAME            run only this unit, such as unit/keyspace; can be repeated
   --skip NAME            skip this test; /TEXT is a regular expression; can be repeated
   --redis-py             run the tests of redis-py instead";
@@ -55,14 +55,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             _ => return Err(usage()),
         }
     }
-    let redis = start_redis()?;
     let endpoint = Endpoint::open(root, &target, address, &root.join("target/redis-suite/nodes"))?;
     if is_library {
-        return run_library_tests(root, &redis, &endpoint);
+        return run_library_tests(root, &start_redis()?, &endpoint);
     }
     let source = source.map_or_else(|| own_tests::fetch(root), Ok)?;
     let units = if units.is_empty() { &own_tests::UNITS[..] } else { &units };
-    own_tests::run(&source, units, &skipped, &redis, &endpoint)
+    own_tests::run(&source, units, &skipped, &endpoint)
 }
 
 fn run_library_tests(root: &Path, redis: &Server, endpoint: &Endpoint) -> Result<(), String> {
@@ -73,18 +72,10 @@ fn run_library_tests(root: &Path, redis: &Server, endpoint: &Endpoint) -> Result
     for protocol in ["2", "3"] {
         let (theirs, ours) =
             (suite.test(redis.address(), protocol)?, suite.test(endpoint.address(), protocol)?);
-        println!(
-            "RESP{protocol}: {} tests pass with Redis 7.0, {} with Quorate",
-            theirs.passed(),
-            ours.passed()
-        );
+        println!("RESP{protocol}: {} tests pass with Redis, {} with Quorate", theirs.passed(), ours.passed());
         wrong.extend(judge(&theirs, &ours));
     }
-    if wrong.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("these pass only with Redis 7.0:\n{}", wrong.join("\n")))
-    }
+    if wrong.is_empty() { Ok(()) } else { Err(format!("these pass only with Redis:\n{}", wrong.join("\n"))) }
 }
 
 /// The library with its tests, and a Python environment for it.

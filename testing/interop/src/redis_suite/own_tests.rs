@@ -1,4 +1,4 @@
-//! Runs Redis' own tests, unmodified.
+//! Runs Valkey's own tests, unmodified.
 //!
 //! They control a server of their own, or test an external one with fewer tests. Each unit runs by itself, because one
 //! that ends early would end the others.
@@ -15,7 +15,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use xtask::packages;
+use xtask::{conda, packages};
 
 /// The units that have tests for an external server.
 pub const UNITS: [&str; 33] = [
@@ -55,7 +55,7 @@ pub const UNITS: [&str; 33] = [
 ];
 /// Excludes the tests that an external server cannot run, and those that take minutes.
 const TAGS: &str = "-needs:debug -slow -cluster -needs:repl";
-/// Debian's Redis accepts the length that this test sends, and waits for the arguments.
+/// Valkey accepts the length that this test sends, and waits for the arguments.
 const WAITS_FOREVER: &str = "Out of range multibulk payload length";
 /// The units of the short form. They are fast, and do not depend on timing.
 pub const SMOKE_UNITS: [&str; 2] = ["unit/keyspace", "unit/type/incr"];
@@ -63,20 +63,20 @@ pub const SMOKE_UNITS: [&str; 2] = ["unit/keyspace", "unit/type/incr"];
 const TEST_TIMEOUT_S: &str = "300";
 /// Nodes are restarted after so many units.
 const UNITS_PER_RESTART: usize = 6;
-/// Debian 12 has Redis 7.0.
-const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main\n";
+/// Debian 14 has Valkey 9.1. conda-forge has only its programs.
+const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian forky main\n";
 
-/// Downloads Debian's source package of Redis, unless it is there. Returns the directory of the source. This changes no
+/// Downloads Debian's source package of Valkey, unless it is there. Returns the directory of the source. This changes no
 /// setting of the system, and needs no permissions.
 ///
 /// # Errors
 /// If `apt-get` fails.
 pub fn fetch(root: &Path) -> Result<PathBuf, String> {
-    let (source, dir) = (root.join("target/redis-suite/source"), root.join("target/redis-suite/download"));
+    let (source, dir) = (root.join("target/redis-suite/valkey"), root.join("target/redis-suite/download"));
     if source.exists() {
         return Ok(source);
     }
-    let failed = |error| format!("cannot download the source of Redis to {}: {error}", dir.display());
+    let failed = |error| format!("cannot download the source of Valkey to {}: {error}", dir.display());
     empty_dir(&dir)?;
     ["lists/partial", "source"]
         .iter()
@@ -90,38 +90,33 @@ pub fn fetch(root: &Path) -> Result<PathBuf, String> {
         ("Cache", ""),
     ];
     let places = places.map(|(setting, name)| format!("-oDir::{setting}={}", dir.join(name).display()));
-    for arguments in [&["update"][..], &["source", "--download-only", "redis"]] {
+    for arguments in [&["update"][..], &["source", "--download-only", "valkey"]] {
         let mut apt = Command::new("apt-get");
         output(apt.arg("-oAcquire::Retries=3").args(&places).args(arguments).current_dir(&dir))?;
     }
-    let unpack = "tar xzf redis_7.0.*.orig.tar.gz --strip-components 1 -C source";
+    let unpack = "tar xf valkey_*.orig.tar.* --strip-components 1 -C source";
     output(Command::new("sh").args(["-c", unpack]).current_dir(&dir))?;
     fs::rename(dir.join("source"), &source).and_then(|()| fs::remove_dir_all(&dir)).map_err(failed)?;
     Ok(source)
 }
 
-/// Runs units against both servers, and prints how many tests pass. `skipped` are names of tests, or regular
+/// Runs units against Valkey and an endpoint, and prints how many tests pass. `skipped` are names of tests, or regular
 /// expressions after a slash.
 ///
 /// # Errors
-/// The tests that pass only with Redis, unless that is documented.
-pub fn run(
-    source: &Path,
-    units: &[&str],
-    skipped: &[&str],
-    redis: &Server,
-    endpoint: &Endpoint,
-) -> Result<(), String> {
+/// The tests that pass only with Valkey, unless that is documented.
+pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint) -> Result<(), String> {
     packages::need(&["tcl"])?;
+    let valkey = Server::valkey().ok_or("Valkey cannot be installed")?;
     let source =
         &source.canonicalize().map_err(|error| format!("cannot find {}: {error}", source.display()))?;
-    println!("| unit | Redis 7.0 | Quorate |\n|---|---:|---:|");
+    println!("| unit | Valkey | Quorate |\n|---|---:|---:|");
     let (mut all, mut differences) = ([0; 2], Differences::new(endpoint.kind()));
     for (number, unit) in units.iter().enumerate() {
         if number > 0 && number.is_multiple_of(UNITS_PER_RESTART) {
             endpoint.restart(number / UNITS_PER_RESTART)?;
         }
-        let theirs = run_unit(source, unit, redis.address(), skipped)?;
+        let theirs = run_unit(source, unit, valkey.address(), skipped)?;
         let ours = match differences.skipped_tests() {
             known if known.contains(unit) => format!("[exception]: {unit} is skipped"),
             known => run_unit(source, unit, endpoint.address(), &[skipped, &known].concat())?,
@@ -133,7 +128,7 @@ pub fn run(
     }
     println!("| all | {} | {} |", all[0], all[1]);
     if all[0] == 0 {
-        return Err(format!("no test passes with Redis: is its source in {}?", source.display()));
+        return Err(format!("no test passes with Valkey: is its source in {}?", source.display()));
     }
     endpoint.check_logs().and(differences.report())
 }
@@ -150,6 +145,7 @@ fn run_unit(source: &Path, unit: &str, server: SocketAddr, skipped: &[&str]) -> 
     let base_port = free_port().map_err(|error| format!("no free port: {error}"))?.saturating_add(32);
     command.args(["--baseport", &base_port.to_string()]);
     command.args(skipped.iter().chain([&WAITS_FOREVER]).flat_map(|name| ["--skiptest", name]));
+    command.env("VALKEY_BIN_DIR", conda::install(&xtask::repository(), conda::VALKEY)?);
     // One error would end the unit without `--durable`.
     command.args(["--singledb", "--durable", "--clients", "1", "--tags", TAGS]).current_dir(source);
     let output = command.output().map_err(|error| format!("cannot run {unit}: {error}"))?;
@@ -162,7 +158,7 @@ fn passed(printed: &str) -> impl Iterator<Item = &str> {
     tests.map(|test| test.rsplit_once(" (").map_or(test, |(name, _time)| name))
 }
 
-/// The tests that passed only with Redis: each with its name, and the reason in the next line.
+/// The tests that passed only with Valkey: each with its name, and the reason in the next line.
 fn lost(theirs: &str, ours: &str) -> Vec<String> {
     let lines: Vec<&str> = ours.lines().collect();
     // An error outside of a test ends its block, so the later tests of the block do not run.

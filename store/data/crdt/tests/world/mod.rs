@@ -66,10 +66,10 @@ fn empty() -> MergedData {
 /// What clients see: the time to live and the content of each key.
 pub fn contents(dataset: &Dataset, now_ms: i64) -> BTreeMap<(u16, Bytes), (Option<i64>, Vec<String>)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let content = |value: &Value| {
+    let content = |value: Value<'_>| {
         let mut content: Vec<String> = match value {
             Value::String(value) => vec![text(value.bytes())],
-            Value::Hash(hash) => hash.iter().map(|(name, value)| text(name) + "=" + &text(value)).collect(),
+            Value::Hash(hash) => hash.iter().map(|(name, value)| text(&name) + "=" + &text(&value)).collect(),
             Value::Set(set) => set.iter().map(|member| text(&member)).collect(),
             Value::SortedSet(set) => {
                 set.iter().map(|(member, score)| format!("{}:{:?}", text(member), score.get())).collect()
@@ -83,7 +83,9 @@ pub fn contents(dataset: &Dataset, now_ms: i64) -> BTreeMap<(u16, Bytes), (Optio
     let entries = (0..DATABASES)
         .flat_map(|database| dataset.entries(database, UnixMs(now_ms)).map(move |held| (database, held)));
     entries
-        .map(|(database, held)| ((database, held.key.clone()), (held.expires_at_ms, content(held.value))))
+        .map(|(database, held)| {
+            ((database, Bytes::copy_from_slice(held.key)), (held.expires_at_ms, content(held.value)))
+        })
         .collect()
 }
 

@@ -4,8 +4,9 @@ use crate::argument::{at_least, is};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
+use crate::request_budget::ELEMENT_LEN_BYTES;
 use crate::spec::CommandResult;
-use crate::value::Set;
+use crate::value::{PACKED_LEN_MAX_BYTES, Set};
 use bytes::Bytes;
 use indexmap::IndexSet;
 use quorate_resp::Reply;
@@ -13,7 +14,7 @@ use rustc_hash::FxBuildHasher;
 
 type Combine = fn(&View<'_>, &[Bytes]) -> Result<Vec<Bytes>, Failure>;
 
-fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<&'a Set>>, Failure> {
+fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<Set<'a>>>, Failure> {
     keys.iter().map(|key| view.set(key)).collect()
 }
 
@@ -22,21 +23,23 @@ fn common<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<impl Iterator<Item = By
     let mut sets = sets(view, keys)?.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
     sets.sort_by_key(|set| set.len());
     let (budget, smallest) = (view.budget(), sets.first().copied());
-    let is_in_all =
-        move |member: &Bytes| sets[1..].iter().all(|set| budget.may_look_up(member) && set.contains(member));
+    let is_in_all = move |member: &Bytes| {
+        sets[1..].iter().all(|set| budget.may_search(*set, member) && set.contains(member))
+    };
     Ok(budget.metered(smallest.into_iter().flat_map(Set::iter), |_| 2).filter(is_in_all))
 }
 
 pub(crate) fn intersection(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
-    view.budget().collect(common(view, keys)?)
+    view.budget().collect_members(common(view, keys)?)
 }
 
 pub(crate) fn union(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
     let (budget, mut all) = (view.budget(), IndexSet::<_, FxBuildHasher>::default());
     let members = sets(view, keys)?.into_iter().flatten().flat_map(Set::iter);
     for member in members.take_while(|member| budget.may_look_up(member)) {
+        let copied_bytes = member.len().min(PACKED_LEN_MAX_BYTES);
         if all.insert(member) {
-            budget.allocate_elements(2)?;
+            budget.allocate(2 * ELEMENT_LEN_BYTES + copied_bytes)?;
         }
     }
     budget.check().map(|()| all.into_iter().collect())
@@ -45,10 +48,10 @@ pub(crate) fn union(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failu
 pub(crate) fn difference(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
     let (budget, sets) = (view.budget(), sets(view, keys)?);
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Vec::new()) };
-    let others: Vec<&Set> = others.iter().flatten().copied().collect();
+    let others: Vec<Set<'_>> = others.iter().flatten().copied().collect();
     let is_in_none =
-        |member: &Bytes| others.iter().all(|set| budget.may_look_up(member) && !set.contains(member));
-    budget.collect(budget.metered(first.iter(), |_| 2).filter(is_in_none))
+        |member: &Bytes| others.iter().all(|set| budget.may_search(*set, member) && !set.contains(member));
+    budget.collect_members(budget.metered(first.iter(), |_| 2).filter(is_in_none))
 }
 
 pub(crate) fn read(view: &View<'_>, combine: Combine) -> CommandResult {

@@ -17,7 +17,7 @@ const BYTEWISE_FACTOR: usize = 4;
 
 /// The content of a string; empty if it does not exist.
 fn content(view: &View<'_>, key: &[u8]) -> Result<Bytes, Failure> {
-    Ok(view.text(key)?.map(|text| text.bytes().clone()).unwrap_or_default())
+    Ok(view.text(key)?.map(|text| text.to_bytes()).unwrap_or_default())
 }
 
 fn bit(bytes: &[u8], offset: usize) -> bool {
@@ -92,19 +92,15 @@ fn unit(word: Option<&Bytes>) -> Result<bool, Failure> {
 }
 
 pub(crate) fn bitcount(view: &View<'_>) -> CommandResult {
-    let Some(text) = view.text(view.argument(1))? else { return Ok(Reply::Integer(0)) };
-    let bytes = text.bytes();
-    let range = match &view.arguments[2..] {
-        [] => range(bytes.len(), 0, -1, false),
-        [start, end, rest @ ..] if rest.len() <= 1 => {
-            let (start, end) = (integer(start)?, integer(end)?);
-            if start < 0 && end < 0 && start > end {
-                return Ok(Reply::Integer(0));
-            }
-            range(bytes.len(), start, end, unit(rest.first())?)
-        }
+    let (start, end, counts_bits) = match &view.arguments[2..] {
+        [] => (0, -1, false),
+        [start, end, rest @ ..] if rest.len() <= 1 => (integer(start)?, integer(end)?, unit(rest.first())?),
         _ => return Err(Failure::SYNTAX),
     };
+    let Some(text) = view.text(view.argument(1))? else { return Ok(Reply::Integer(0)) };
+    let bytes = text.bytes();
+    let range =
+        range(bytes.len(), start, end, counts_bits).filter(|_| start >= 0 || end >= 0 || start <= end);
     let Some((first, last)) = range else { return Ok(Reply::Integer(0)) };
     view.budget().read(BYTEWISE_FACTOR * ((last - first) >> 3))?;
     let whole = bytes[first >> 3..=last >> 3].iter().map(|byte| byte.count_ones() as usize).sum::<usize>();
@@ -135,10 +131,6 @@ pub(crate) fn bitpos(view: &View<'_>) -> CommandResult {
         1 => true,
         _ => return Err(Failure::fixed("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(text) = view.text(view.argument(1))? else {
-        return Ok(Reply::Integer(if wanted { -1 } else { 0 }));
-    };
-    let bytes = text.bytes();
     let rest = &view.arguments[3..];
     let (start, end, counts_bits) = match rest {
         [] => (0, -1, false),
@@ -150,6 +142,10 @@ pub(crate) fn bitpos(view: &View<'_>) -> CommandResult {
         }
         _ => return Err(Failure::SYNTAX),
     };
+    let Some(text) = view.text(view.argument(1))? else {
+        return Ok(Reply::Integer(if wanted { -1 } else { 0 }));
+    };
+    let bytes = text.bytes();
     let Some((first, last)) = range(bytes.len(), start, end, counts_bits) else {
         return Ok(Reply::Integer(-1));
     };

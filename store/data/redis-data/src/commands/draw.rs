@@ -57,7 +57,7 @@ pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
     if view.count() == 2 {
         let Some(hash) = view.hash(key)? else { return Ok(Reply::Null) };
         let position = view.rng().below(hash.len() as u64) as usize;
-        return Ok(hash.at(position).map(|(field, _)| field.clone()).into());
+        return Ok(hash.pick(vec![position]).next().map(|field| field.name.to_bytes()).into());
     }
     let wanted = negatable(view.argument(2))?;
     let with_values = view.count() == 4 && is(view.argument(3), "withvalues");
@@ -70,14 +70,12 @@ pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
     let Some(hash) = view.hash(key)? else { return Ok(Reply::Array(Vec::new())) };
     let positions = random_positions(view, wanted, hash.len())?;
     view.budget().allocate_elements(usize::from(with_values) * positions.len())?;
-    let drawn = positions.into_iter().filter_map(|position| hash.at(position));
-    Ok(if with_values {
-        let pair =
-            |(field, value): (&Bytes, &Bytes)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
-        Reply::Pairs(drawn.map(pair).collect())
-    } else {
-        Reply::Array(drawn.map(|(field, _)| Reply::Bulk(field.clone())).collect())
-    })
+    let (drawn, budget) = (hash.pick(positions), view.budget());
+    if !with_values {
+        return budget.share_all(drawn.map(|field| Some(field.name)));
+    }
+    let pairs = drawn.map(|field| Ok((budget.share(field.name)?.into(), budget.share(field.value)?.into())));
+    pairs.collect::<Result<_, _>>().map(Reply::Pairs)
 }
 
 pub(crate) fn srandmember(view: &View<'_>) -> CommandResult {
@@ -92,7 +90,9 @@ pub(crate) fn srandmember(view: &View<'_>) -> CommandResult {
     let wanted = negatable(view.argument(2))?;
     let Some(set) = view.set(key)? else { return Ok(Reply::Array(Vec::new())) };
     let positions = random_positions(view, wanted, set.len())?;
-    Ok(Reply::Array(positions.into_iter().filter_map(|position| set.at(position)).map(Reply::Bulk).collect()))
+    let members = view.budget().charged(positions.into_iter().map(|position| set.at(position)));
+    let members = members.map(Reply::Bulk).collect();
+    view.budget().check().map(|()| Reply::Array(members))
 }
 
 pub(crate) fn spop(edit: &mut Edit<'_>) -> CommandResult {
@@ -108,7 +108,9 @@ pub(crate) fn spop(edit: &mut Edit<'_>) -> CommandResult {
         set.map_or(0, Set::len),
     )?;
     edit.budget().allocate_elements(3 * positions.len())?;
-    let members: Vec<Bytes> = positions.into_iter().filter_map(|position| set?.at(position)).collect();
+    let members = positions.into_iter().filter_map(|position| Some(set?.at(position)));
+    let members: Vec<Bytes> = edit.budget().charged(members).collect();
+    edit.budget().check()?;
     edit.check_logged(members.iter())?;
     if !members.is_empty() {
         edit.make(Change::RemoveMembers { key, members: members.clone() });

@@ -30,12 +30,12 @@ const BAD_DATA: Failure = Failure::fixed("ERR Bad data format");
 pub(crate) fn dump(view: &View<'_>) -> CommandResult {
     let key = view.argument(1);
     let Some(entry) = view.entry(key) else { return Ok(Reply::Null) };
-    let len_bytes = entry.value.memory_bytes() + entry.value.other_bytes();
+    let len_bytes = entry.value.memory_bytes();
     view.budget().allocate(len_bytes)?;
     // The checksum and the elements take longer than a copy.
     view.budget().read(8 * len_bytes)?;
     let mut writer = Writer::of_value(Vec::new());
-    let held = Held { key, value: &entry.value, expires_at_ms: None };
+    let held = Held { key, value: entry.value, expires_at_ms: None };
     let written = held.write(&mut writer, view.dataset.ahead_ms()).and_then(|()| writer.finish());
     let (dumped, _) = written.map_err(|error| Failure::made(format!("ERR {error}")))?;
     Ok(Reply::Bulk(dumped.into()))
@@ -184,7 +184,7 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
         }
         Kind::Hash => Change::PutFields { key, pairs },
         _ => {
-            if !SortedSet::new().has_capacity_for(scores.keys().map(Bytes::len)) {
+            if !SortedSet::EMPTY.has_capacity_for(scores.keys().map(Bytes::len)) {
                 return Err(sorted_set::FULL);
             }
             let mut scores: Vec<(Bytes, Score)> = scores.into_iter().collect();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 
 #[derive(Default)]
-struct Conditions {
+pub(super) struct Conditions {
     if_none: bool,
     if_any: bool,
     if_later: bool,
@@ -18,7 +18,7 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn parse(arguments: &[Bytes]) -> Result<Conditions, Failure> {
+    pub(super) fn parse(arguments: &[Bytes]) -> Result<Conditions, Failure> {
         let mut conditions = Conditions::default();
         for arg in arguments {
             match () {
@@ -44,7 +44,7 @@ impl Conditions {
     }
 
     /// Whether the condition allows changing the expiry from `current_ms` to `at_ms`. No expiry counts as the latest.
-    fn allow(&self, current_ms: Option<i64>, at_ms: i64) -> bool {
+    pub(super) fn allow(&self, current_ms: Option<i64>, at_ms: i64) -> bool {
         let is_later = current_ms.is_some_and(|current_ms| at_ms > current_ms);
         let is_earlier = current_ms.is_none_or(|current_ms| at_ms < current_ms);
         (!self.if_none || current_ms.is_none())

@@ -2,10 +2,11 @@
 
 use crate::argument::integer;
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::number::Wide;
 use crate::spec::CommandResult;
+use crate::value::{Element, Hash};
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer, put_integer};
 
@@ -21,9 +22,27 @@ pub(crate) fn put_all(edit: &mut Edit<'_>, name: &str) -> Result<usize, Failure>
     Ok(edit.make(Change::PutFields { key, pairs }).count)
 }
 
+/// The change that writes fields of `hash`. It concerns expiries only if it must.
+pub(super) fn put_fields(
+    key: Bytes,
+    pairs: Vec<(Bytes, Bytes)>,
+    expiry: Expiry,
+    hash: Option<Hash<'_>>,
+) -> Change {
+    let has_expiries = || hash.is_some_and(|hash| hash.first_expiry_ms().is_some());
+    if expiry == Expiry::Never || (expiry == Expiry::Kept && !has_expiries()) {
+        return Change::PutFields { key, pairs };
+    }
+    Change::WriteFields { key, pairs, expiry }
+}
+
+/// Writes the field after the key, and keeps its expiry.
 fn put_one(edit: &mut Edit<'_>, value: Bytes) {
     let (key, field) = (edit.argument(1).clone(), edit.argument(2).clone());
-    edit.make(Change::PutFields { key, pairs: vec![(field, value)] });
+    let may_expire = edit.view().keys().keys().field_deadlines().len() > 0;
+    let hash = may_expire.then(|| edit.view().hash(&key).ok()?).flatten();
+    let change = put_fields(key, vec![(field, value)], Expiry::Kept, hash);
+    edit.make(change);
 }
 
 pub(crate) fn hsetnx(edit: &mut Edit<'_>) -> CommandResult {
@@ -37,13 +56,13 @@ pub(crate) fn hsetnx(edit: &mut Edit<'_>) -> CommandResult {
 
 pub(crate) fn hget(view: &View<'_>) -> CommandResult {
     let hash = view.hash(view.argument(1))?;
-    Ok(hash.and_then(|hash| hash.get(view.argument(2))).cloned().into())
+    Ok(hash.and_then(|hash| hash.get(view.argument(2))).map(Element::to_bytes).into())
 }
 
 pub(crate) fn hmget(view: &View<'_>) -> CommandResult {
     let hash = view.hash(view.argument(1))?;
-    let get = |field: &Bytes| Reply::from(hash.and_then(|hash| hash.get(field)).cloned());
-    Ok(Reply::Array(view.arguments[2..].iter().map(get).collect()))
+    let values = view.arguments[2..].iter().map(|field| hash.and_then(|hash| hash.get(field)));
+    view.budget().share_all(values)
 }
 
 pub(crate) fn hdel(edit: &mut Edit<'_>) -> CommandResult {
@@ -54,12 +73,12 @@ pub(crate) fn hdel(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn hlen(view: &View<'_>) -> CommandResult {
-    Ok(Reply::count(view.hash(view.argument(1))?.map_or(0, crate::value::Hash::len)))
+    Ok(Reply::count(view.hash(view.argument(1))?.map_or(0, Hash::len)))
 }
 
 pub(crate) fn hstrlen(view: &View<'_>) -> CommandResult {
     let value = view.hash(view.argument(1))?.and_then(|hash| hash.get(view.argument(2)));
-    Ok(Reply::count(value.map_or(0, Bytes::len)))
+    Ok(Reply::count(value.map_or(0, |value| value.len())))
 }
 
 pub(crate) fn hexists(view: &View<'_>) -> CommandResult {
@@ -68,31 +87,37 @@ pub(crate) fn hexists(view: &View<'_>) -> CommandResult {
 }
 
 /// Converts all fields and values with `convert`.
-fn all<T>(view: &View<'_>, convert: impl Fn(&Bytes, &Bytes) -> T) -> Result<Vec<T>, Failure> {
+fn all<T>(
+    view: &View<'_>,
+    convert: impl Fn(Element<'_>, Element<'_>) -> Result<T, Failure>,
+) -> Result<Vec<T>, Failure> {
     let hash = view.hash(view.argument(1))?;
-    let elements = size_of::<T>() / size_of::<Reply>();
-    view.budget().allocate_elements(elements * hash.map_or(0, crate::value::Hash::len))?;
-    let fields = hash.into_iter().flat_map(crate::value::Hash::iter);
-    Ok(fields.map(|(field, value)| convert(field, value)).collect())
+    let (elements, len) = (size_of::<T>() / size_of::<Reply>(), hash.map_or(0, Hash::len));
+    view.budget().allocate_elements(elements * len)?;
+    let mut all = Vec::with_capacity(len);
+    for (field, value) in hash.into_iter().flat_map(Hash::iter) {
+        all.push(convert(field, value)?);
+    }
+    Ok(all)
 }
 
 pub(crate) fn hkeys(view: &View<'_>) -> CommandResult {
-    Ok(Reply::Array(all(view, |field, _| Reply::Bulk(field.clone()))?))
+    Ok(Reply::Array(all(view, |field, _| view.budget().share(field).map(Reply::Bulk))?))
 }
 
 pub(crate) fn hvals(view: &View<'_>) -> CommandResult {
-    Ok(Reply::Array(all(view, |_, value| Reply::Bulk(value.clone()))?))
+    Ok(Reply::Array(all(view, |_, value| view.budget().share(value).map(Reply::Bulk))?))
 }
 
 pub(crate) fn hgetall(view: &View<'_>) -> CommandResult {
-    let pair = |field: &Bytes, value: &Bytes| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
-    Ok(Reply::Map(all(view, pair)?))
+    let budget = view.budget();
+    Ok(Reply::Map(all(view, |field, value| Ok((budget.share(field)?.into(), budget.share(value)?.into())))?))
 }
 
 /// The current value of the field to increment.
 fn current(edit: &Edit<'_>) -> Result<Option<Bytes>, Failure> {
     let hash = edit.view().hash(edit.argument(1))?;
-    Ok(hash.and_then(|hash| hash.get(edit.argument(2))).cloned())
+    Ok(hash.and_then(|hash| hash.get(edit.argument(2))).map(Element::to_bytes))
 }
 
 pub(crate) fn hincrby(edit: &mut Edit<'_>) -> CommandResult {

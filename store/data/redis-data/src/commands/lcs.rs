@@ -47,9 +47,7 @@ fn options(arguments: &[Bytes]) -> Result<Options, Failure> {
 pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
     let text = |key| {
         let refused = Failure::fixed("ERR The specified keys must contain string values");
-        view.text(key)
-            .map_err(|_| refused)
-            .map(|text| text.map(|text| text.bytes().clone()).unwrap_or_default())
+        view.text(key).map_err(|_| refused).map(|text| text.map(|text| text.to_bytes()).unwrap_or_default())
     };
     let (a, b) = (text(view.argument(1))?, text(view.argument(2))?);
     let options = options(&view.arguments[3..])?;

@@ -1,6 +1,6 @@
 //! Commands for lists, except those that remove elements from their ends.
 
-use crate::argument::{at_least, integer, is, range, resolve_index};
+use crate::argument::{at_least, integer, is, negatable, range, resolve_index};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
@@ -23,15 +23,15 @@ fn steps_to(index: i64, len: usize) -> usize {
 /// request runs out of steps.
 fn find<'a>(
     view: &View<'a>,
-    list: &'a List,
+    list: List<'a>,
     end: End,
     count: usize,
     value: &'a Bytes,
 ) -> impl Iterator<Item = usize> + use<'a> {
     let steps =
-        |element: &&Bytes| 1 + if element.len() == value.len() { value.len() / STEP_LEN_BYTES } else { 0 };
+        |element: &&[u8]| 1 + if element.len() == value.len() { value.len() / STEP_LEN_BYTES } else { 0 };
     let elements = view.budget().metered(list.iter_from(end).take(count), steps);
-    elements.enumerate().filter(move |(_, element)| *element == value).map(|(distance, _)| distance)
+    elements.enumerate().filter(move |(_, element)| *element == &value[..]).map(|(distance, _)| distance)
 }
 
 /// Pushes the values after the key. Returns the new length.
@@ -54,7 +54,8 @@ pub(crate) fn lindex(view: &View<'_>) -> CommandResult {
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Null) };
     let index = resolve_index(integer(view.argument(2))?, list.len());
     view.budget().spend(steps_to(index, list.len()))?;
-    Ok(usize::try_from(index).ok().and_then(|index| list.at(index)).cloned().into())
+    let element = usize::try_from(index).ok().and_then(|index| list.at(index));
+    Ok(element.map(|element| view.budget().copy(element)).transpose()?.into())
 }
 
 pub(crate) fn lset(edit: &mut Edit<'_>) -> CommandResult {
@@ -74,7 +75,12 @@ pub(crate) fn lrange(view: &View<'_>) -> CommandResult {
     let (start, len) = range(start, end, list.len());
     view.budget().spend(steps_to(start as i64, list.len()))?;
     view.budget().allocate_elements(len)?;
-    Ok(Reply::Array(list.range(start, len).cloned().map(Reply::Bulk).collect()))
+    let mut elements = Vec::with_capacity(len);
+    for element in list.range(start, len) {
+        view.budget().allocate(element.len())?;
+        elements.push(Reply::Bulk(Bytes::copy_from_slice(element)));
+    }
+    Ok(Reply::Array(elements))
 }
 
 pub(crate) fn ltrim(edit: &mut Edit<'_>) -> CommandResult {
@@ -88,7 +94,7 @@ pub(crate) fn ltrim(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn lrem(edit: &mut Edit<'_>) -> CommandResult {
-    let count = integer(edit.argument(2))?;
+    let count = negatable(edit.argument(2))?;
     let (key, value) = (edit.argument(1).clone(), edit.argument(3));
     let Some(list) = edit.view().list(&key)? else { return Ok(Reply::Integer(0)) };
     let limit =
@@ -135,7 +141,7 @@ impl Search {
         while let Some(arg) = args.next() {
             let value = args.next().ok_or(Failure::SYNTAX)?;
             match () {
-                () if is(arg, "rank") => search.rank = integer(value)?,
+                () if is(arg, "rank") => search.rank = negatable(value)?,
                 () if is(arg, "count") => {
                     search.count = Some(at_least(value, 0, Failure::fixed("ERR COUNT can't be negative"))?);
                 }

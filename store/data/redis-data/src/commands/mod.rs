@@ -4,11 +4,13 @@
 pub(crate) mod algebra;
 mod bit_field;
 pub(crate) mod bits;
+pub(crate) mod compare;
 pub(crate) mod draw;
 pub(crate) mod dump;
 pub(crate) mod expiry;
 pub(crate) mod geo;
 pub(crate) mod hash;
+pub(crate) mod hash_expiry;
 pub(crate) mod hyper_log_log;
 pub(crate) mod key;
 pub(crate) mod lcs;

@@ -6,12 +6,8 @@ use crate::failure::Failure;
 use crate::keys::memory_bytes;
 use crate::spec::CommandResult;
 use crate::usage::Measure;
-use crate::value::Value;
 use bytes::Bytes;
-use quorate_resp::{Reply, parse_integer};
-
-/// Redis shares integers below this among all keys, and reports an infinite reference count for them.
-const SHARED_INTEGERS: i64 = 10_000;
+use quorate_resp::Reply;
 
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
@@ -32,13 +28,13 @@ pub(crate) fn object(view: &View<'_>) -> CommandResult {
     let counts_uses = uses.measure == Measure::Frequency;
     match name {
         "encoding" => Ok(Reply::Bulk(Bytes::from_static(entry.value.encoding().as_bytes()))),
-        "refcount" => Ok(Reply::Integer(if is_shared(&entry.value) { i64::from(i32::MAX) } else { 1 })),
-        "idletime" if !counts_uses => Ok(Reply::count((uses.idle_s(&entry.usage)) as usize)),
+        "refcount" => Ok(Reply::Integer(1)),
+        "idletime" if !counts_uses => Ok(Reply::count((uses.idle_s(&entry.record.usage)) as usize)),
         "idletime" => Err(Failure::fixed(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching \
              between policies at runtime LRU and LFU data will take some time to adjust.",
         )),
-        _ if counts_uses => Ok(Reply::Integer(uses.frequency(&entry.usage).into())),
+        _ if counts_uses => Ok(Reply::Integer(uses.frequency(&entry.record.usage).into())),
         _ => Err(Failure::fixed(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
              switching between policies at runtime LRU and LFU data will take some time to adjust.",
@@ -65,11 +61,5 @@ pub(crate) fn memory(view: &View<'_>) -> CommandResult {
         _ => return Err(Failure::SYNTAX),
     }
     let key = view.argument(2);
-    Ok(view.peek(key).map_or(Reply::Null, |entry| Reply::count(memory_bytes(key, entry))))
-}
-
-fn is_shared(value: &Value) -> bool {
-    let Value::String(text) = value else { return false };
-    let integer = parse_integer(text.bytes()).filter(|_| value.encoding() == "int");
-    integer.is_some_and(|integer| (0..SHARED_INTEGERS).contains(&integer))
+    Ok(view.peek(key).map_or(Reply::Null, |entry| Reply::count(memory_bytes(&entry.record.body))))
 }

@@ -13,9 +13,9 @@ use quorate_resp::Reply;
 /// Removes up to `count` elements from an existing list.
 fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<Bytes>, Failure> {
     let list = edit.view().list(key)?;
-    edit.budget().allocate_elements(2 * list.map_or(0, |list| list.len().min(count)))?;
-    let taken: Vec<Bytes> =
-        list.into_iter().flat_map(|list| list.iter_from(end)).take(count).cloned().collect();
+    edit.budget().allocate_elements(list.map_or(0, |list| list.len().min(count)))?;
+    let taken = list.into_iter().flat_map(|list| list.iter_from(end)).take(count);
+    let taken = taken.map(|element| edit.budget().copy(element)).collect::<Result<Vec<_>, _>>()?;
     if !taken.is_empty() {
         edit.make(Change::Pop { key: key.clone(), end, count: taken.len() });
     }
@@ -71,8 +71,8 @@ fn shift(edit: &mut Edit<'_>, from: End, onto: End) -> Result<Option<Bytes>, Fai
 }
 
 fn list_first(edit: &Edit<'_>, key: &Bytes) -> Result<Bytes, Failure> {
-    let first = edit.view().list(key)?.and_then(|list| list.at(0)).cloned();
-    Ok(first.expect("a list that is there has an element"))
+    let first = edit.view().list(key)?.and_then(|list| list.at(0));
+    edit.budget().copy(first.expect("a list that is there has an element"))
 }
 
 /// The ends in `LMOVE` and `BLMOVE`.
@@ -148,8 +148,9 @@ pub(crate) fn lmpop(edit: &mut Edit<'_>) -> CommandResult {
 pub(crate) fn timeout(text: &Bytes) -> Result<Option<u64>, Failure> {
     let bad = Failure::fixed("ERR timeout is not a float or out of range");
     let negative = Failure::fixed("ERR timeout is negative");
-    // As in Redis, too large values count as negative.
-    let ms = Wide::parse(text).ok_or(bad)?.ceil_thousandths().ok_or_else(|| negative.clone())?;
+    let beyond =
+        if text.starts_with(b"-") { negative.clone() } else { Failure::fixed("ERR timeout is out of range") };
+    let ms = Wide::parse(text).ok_or(bad)?.ceil_thousandths().ok_or(beyond)?;
     let ms = u64::try_from(ms).map_err(|_| negative)?;
     Ok((ms > 0).then_some(ms))
 }

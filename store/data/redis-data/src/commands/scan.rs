@@ -8,35 +8,41 @@ use crate::context::View;
 use crate::failure::Failure;
 use crate::request_budget::{ELEMENT_LEN_BYTES, LOOKUP_STEPS};
 use crate::spec::CommandResult;
+use crate::value::{Field, PACKED_LEN_MAX_BYTES};
 use bytes::Bytes;
-use quorate_resp::{Double, Reply, double_text, put_integer};
+use quorate_resp::{Reply, double_text};
 
 /// The default number of names in a step.
 const COUNT_DEFAULT: usize = 10;
 /// The maximum number of names in a step, so that other commands do not wait long.
 const COUNT_MAX: usize = 1_000_000;
 
-/// Redis does not store larger scores as integers in small sorted sets.
-const PACKED_INTEGER_MAX: u64 = 1 << 62;
-
 struct Options<'a> {
     count: usize,
     pattern: Option<&'a Bytes>,
     kind: Option<&'a Bytes>,
+    has_values: bool,
 }
 
 impl<'a> Options<'a> {
-    fn parse(arguments: &'a [Bytes], takes_kind: bool) -> Result<Options<'a>, Failure> {
-        let mut options = Options { count: COUNT_DEFAULT, pattern: None, kind: None };
+    fn parse(arguments: &'a [Bytes], command: &str) -> Result<Options<'a>, Failure> {
+        let mut options = Options { count: COUNT_DEFAULT, pattern: None, kind: None, has_values: true };
         let mut args = arguments.iter();
         while let Some(arg) = args.next() {
+            if is(arg, "novalues") {
+                if command != "hscan" {
+                    return Err(Failure::fixed("ERR NOVALUES option can only be used in HSCAN"));
+                }
+                options.has_values = false;
+                continue;
+            }
             let value = args.next().ok_or(Failure::SYNTAX)?;
             if is(arg, "count") {
                 let count = usize::try_from(integer(value)?).unwrap_or(0);
                 options.count = Some(count).filter(|count| *count > 0).ok_or(Failure::SYNTAX)?.min(COUNT_MAX);
             } else if is(arg, "match") {
                 options.pattern = Some(value);
-            } else if is(arg, "type") && takes_kind {
+            } else if is(arg, "type") && command == "scan" {
                 options.kind = Some(value);
             } else {
                 return Err(Failure::SYNTAX);
@@ -62,19 +68,12 @@ pub fn scan_cursor(text: &[u8]) -> Result<u64, Reply> {
     Ok(cursor(text)?)
 }
 
-/// Parses a cursor like C's `strtoul`: signs are allowed, and minus counts down from 2^64.
+/// Parses a cursor like C's `strtoull`, but it must not be negative.
 fn cursor(text: &[u8]) -> Result<u64, Failure> {
-    let (is_negative, digits) = match text.split_first() {
-        Some((b'-', rest)) => (true, rest),
-        Some((b'+', rest)) => (false, rest),
-        _ => (false, text),
-    };
-    let is_number =
-        digits.iter().all(u8::is_ascii_digit) && (digits.len() == text.len() || !digits.is_empty());
-    let add = |sum: u64, digit: &u8| sum.checked_mul(10)?.checked_add(u64::from(digit - b'0'));
-    let value = if is_number { digits.iter().try_fold(0, add) } else { None };
-    let value = value.ok_or(Failure::fixed("ERR invalid cursor"))?;
-    Ok(if is_negative { value.wrapping_neg() } else { value })
+    let text = str::from_utf8(text).unwrap_or_default().trim_ascii_start();
+    let is_zero =
+        text.strip_prefix('-').is_some_and(|digits| digits.starts_with('0') && digits.parse() == Ok(0));
+    if is_zero { Ok(0) } else { text.parse().map_err(|_| Failure::fixed("ERR invalid cursor")) }
 }
 
 fn scan_reply(view: &View<'_>, next: u64, items: Vec<Reply>) -> CommandResult {
@@ -84,12 +83,15 @@ fn scan_reply(view: &View<'_>, next: u64, items: Vec<Reply>) -> CommandResult {
 
 pub(crate) fn scan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(1))?;
-    let options = Options::parse(&view.arguments[2..], true)?;
+    let options = Options::parse(&view.arguments[2..], "scan")?;
     let mut items = Vec::new();
-    let next = view.keys().walk(cursor, options.count, |key, entry| {
+    let next = view.keys().walk(cursor, options.count, |entry| {
         let kind_fits = options.kind.is_none_or(|kind| is(kind, entry.value.kind()));
-        if options.takes(view, key, ELEMENT_LEN_BYTES) && kind_fits && !entry.is_expired(view.now) {
-            items.push(Reply::Bulk(key.clone()));
+        if options.takes(view, entry.name, ELEMENT_LEN_BYTES + entry.name.len())
+            && kind_fits
+            && !entry.is_expired(view.now)
+        {
+            items.push(Reply::Bulk(Bytes::copy_from_slice(entry.name)));
         }
     });
     scan_reply(view, next, items)
@@ -98,11 +100,13 @@ pub(crate) fn scan(view: &View<'_>) -> CommandResult {
 pub(crate) fn hscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(hash) = view.hash(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
-    let options = Options::parse(&view.arguments[3..], false)?;
+    let options = Options::parse(&view.arguments[3..], "hscan")?;
     let mut items = Vec::new();
-    let next = hash.walk(cursor, options.count, |field, value| {
-        if options.takes(view, field, 2 * ELEMENT_LEN_BYTES) {
-            items.extend([Reply::Bulk(field.clone()), Reply::Bulk(value.clone())]);
+    let next = hash.walk(cursor, options.count, |Field { name, value, .. }| {
+        let copied_bytes = (name.len() + value.len()).min(2 * PACKED_LEN_MAX_BYTES);
+        if options.takes(view, &name, 2 * ELEMENT_LEN_BYTES + copied_bytes) {
+            items.push(Reply::Bulk(name.to_bytes()));
+            items.extend(options.has_values.then(|| Reply::Bulk(value.to_bytes())));
         }
     });
     scan_reply(view, next, items)
@@ -111,36 +115,24 @@ pub(crate) fn hscan(view: &View<'_>) -> CommandResult {
 pub(crate) fn sscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(set) = view.set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
-    let options = Options::parse(&view.arguments[3..], false)?;
+    let options = Options::parse(&view.arguments[3..], "sscan")?;
     let mut items = Vec::new();
     let next = set.walk(cursor, options.count, |member| {
-        if options.takes(view, &member, ELEMENT_LEN_BYTES) {
-            items.push(Reply::Bulk(member));
+        if options.takes(view, member, ELEMENT_LEN_BYTES + member.len()) {
+            items.push(Reply::Bulk(Bytes::copy_from_slice(member)));
         }
     });
     scan_reply(view, next, items)
 }
 
-/// A score in the reply of a scan. In small sorted sets, Redis prints whole numbers with all their digits.
-fn score_text(score: Double, is_packed: bool) -> Vec<u8> {
-    let whole = score as i64;
-    let is_whole = whole as Double == score && whole.unsigned_abs() <= PACKED_INTEGER_MAX;
-    if !is_packed || !is_whole {
-        return double_text(score).into_bytes();
-    }
-    let mut text = Vec::new();
-    put_integer(&mut text, whole);
-    text
-}
-
 pub(crate) fn zscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(set) = view.sorted_set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
-    let options = Options::parse(&view.arguments[3..], false)?;
+    let options = Options::parse(&view.arguments[3..], "zscan")?;
     let mut items = Vec::new();
     let next = set.scan(cursor, options.count, |member, score| {
         if options.takes(view, member, 3 * ELEMENT_LEN_BYTES + member.len()) {
-            let score = Bytes::from(score_text(score.get(), set.is_packed()));
+            let score = Bytes::from(double_text(score.get()));
             items.extend([Reply::Bulk(Bytes::copy_from_slice(member)), Reply::Bulk(score)]);
         }
     });

@@ -53,6 +53,6 @@ pub(crate) fn smismember(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn smembers(view: &View<'_>) -> CommandResult {
     let set = view.set(view.argument(1))?;
-    view.budget().allocate_elements(set.map_or(0, crate::value::Set::len))?;
-    Ok(Reply::Set(set.into_iter().flat_map(crate::value::Set::iter).map(Reply::Bulk).collect()))
+    let members = view.budget().collect_members(set.into_iter().flat_map(crate::value::Set::iter))?;
+    Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect()))
 }

@@ -38,11 +38,12 @@ impl<'a> Pattern<'a> {
             self.before.len() + element.len() + self.after.len() + self.field.map_or(0, <[u8]>::len);
         view.budget().spend(2 * (LOOKUP_STEPS + len_bytes / STEP_LEN_BYTES)).ok()?;
         let key = [self.before, element, self.after].concat();
-        match (&view.entry(&key)?.value, self.field) {
-            (Value::String(text), None) => Some(text.bytes().clone()),
-            (Value::Hash(hash), Some(field)) => hash.get(field).cloned(),
-            _ => None,
-        }
+        let value = match (view.entry(&key)?.value, self.field) {
+            (Value::String(text), None) => text.element(),
+            (Value::Hash(hash), Some(field)) => hash.get(field)?,
+            _ => return None,
+        };
+        view.budget().share(value).ok()
     }
 }
 
@@ -128,10 +129,12 @@ pub(crate) fn reads_computed_keys(arguments: &[Bytes]) -> bool {
 /// The elements in their order, and whether that order means anything.
 fn elements(view: &View<'_>) -> Result<(Vec<Bytes>, bool), Failure> {
     let budget = view.budget();
-    Ok(match view.entry(view.argument(1)).map(|entry| &entry.value) {
+    Ok(match view.entry(view.argument(1)).map(|entry| entry.value) {
         None => (Vec::new(), true),
-        Some(Value::List(list)) => (budget.collect(list.iter().cloned())?, true),
-        Some(Value::Set(set)) => (budget.collect(set.iter())?, false),
+        Some(Value::List(list)) => {
+            (list.iter().map(|element| budget.copy(element)).collect::<Result<_, _>>()?, true)
+        }
+        Some(Value::Set(set)) => (budget.collect_members(set.iter())?, false),
         Some(Value::SortedSet(set)) => {
             (set.iter().map(|(member, _)| budget.copy(member)).collect::<Result<_, _>>()?, true)
         }
@@ -161,7 +164,7 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
         all = keyed.into_iter().map(|(_, element)| element).collect();
     } else {
         let score = |element: &Bytes| -> Result<Score, Failure> {
-            let text = value(element).unwrap_or_default();
+            let text = value(element).unwrap_or(Bytes::from_static(b"0"));
             view.budget().spend(LOOKUP_STEPS + text.len())?;
             parse_sort_score(&text)
                 .ok_or(Failure::fixed("ERR One or more scores can't be converted into double"))

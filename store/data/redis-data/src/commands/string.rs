@@ -1,11 +1,12 @@
 //! Commands that read or write whole strings, such as `SET` and `GET`.
 
-use crate::argument::{integer, is};
+use super::compare::Comparison;
+use crate::argument::{at_least, integer, is};
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
-use crate::value::StringEncoding;
+use crate::value::{StringEncoding, StringValue};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -56,9 +57,29 @@ fn is_same_option(one: &ExpiryOption<'_>, other: &ExpiryOption<'_>) -> bool {
 struct SetOptions<'a> {
     if_absent: bool,
     if_present: bool,
+    /// With the value or digest to compare with.
+    comparison: Option<(Comparison, &'a Bytes)>,
     gets: bool,
     keeps_expiry: bool,
     when: Option<ExpiryOption<'a>>,
+}
+
+impl SetOptions<'_> {
+    fn expiry(&self, edit: &Edit<'_>, command: &str) -> Result<Expiry, Failure> {
+        Ok(match self.when {
+            Some(when) => Expiry::At(when.at_ms(edit, command)?),
+            None if self.keeps_expiry => Expiry::Kept,
+            None => Expiry::Never,
+        })
+    }
+
+    /// Whether the conditions allow to set `key`.
+    fn allow(&self, view: &View<'_>, key: &[u8]) -> Result<bool, Failure> {
+        match self.comparison {
+            Some((comparison, operand)) => comparison.holds(view, key, operand),
+            None => Ok(!(self.if_absent || self.if_present) || view.exists(key) == self.if_present),
+        }
+    }
 }
 
 fn set_options(arguments: &[Bytes]) -> Result<SetOptions<'_>, Failure> {
@@ -66,9 +87,17 @@ fn set_options(arguments: &[Bytes]) -> Result<SetOptions<'_>, Failure> {
     let mut at = 0;
     while let Some(arg) = arguments.get(at) {
         let has_expiry = options.when.is_some() || options.keeps_expiry;
-        if is(arg, "nx") && !options.if_present {
+        let has_comparison = options.comparison.is_some();
+        if let Some((comparison, operand)) = Comparison::parse(arg).zip(arguments.get(at + 1)) {
+            let is_other = options.comparison.is_some_and(|(first, _)| first != comparison);
+            if is_other || options.if_absent || options.if_present {
+                return Err(Failure::SYNTAX);
+            }
+            options.comparison = Some((comparison, operand));
+            at += 1;
+        } else if is(arg, "nx") && !options.if_present && !has_comparison {
             options.if_absent = true;
-        } else if is(arg, "xx") && !options.if_absent {
+        } else if is(arg, "xx") && !options.if_absent && !has_comparison {
             options.if_present = true;
         } else if is(arg, "get") {
             options.gets = true;
@@ -96,18 +125,16 @@ fn put(edit: &mut Edit<'_>, key: &Bytes, value: &Bytes, expiry: Expiry) {
 pub(crate) fn set(edit: &mut Edit<'_>) -> CommandResult {
     let (key, value) = (edit.argument(1), edit.argument(2));
     let options = set_options(&edit.arguments[3..])?;
-    let at_ms = options.when.map(|when| when.at_ms(edit, "set")).transpose()?;
-    let old = if options.gets { Some(edit.view().text(key)?.map(|text| text.bytes().clone())) } else { None };
-    let is_conditional = options.if_absent || options.if_present;
-    if is_conditional && edit.view().exists(key) == options.if_absent {
+    let expiry = options.expiry(edit, "set")?;
+    let old = if options.gets { Some(edit.view().text(key)?.map(|text| text.to_bytes())) } else { None };
+    if !options.allow(&edit.view(), key)? {
         return Ok(old.map_or(Reply::Null, Reply::from));
     }
-    let expiry = match at_ms {
-        Some(at_ms) => Expiry::At(at_ms),
-        None if options.keeps_expiry => Expiry::Kept,
-        None => Expiry::Never,
-    };
-    put(edit, key, value, expiry);
+    if matches!(expiry, Expiry::At(at_ms) if at_ms <= edit.now.0) {
+        edit.make(Change::Delete { key: key.clone() });
+    } else {
+        put(edit, key, value, expiry);
+    }
     Ok(old.map_or(Reply::OK, Reply::from))
 }
 
@@ -127,13 +154,13 @@ pub(crate) fn set_for(edit: &mut Edit<'_>, unit_ms: i64, name: &str) -> CommandR
 }
 
 pub(crate) fn get(view: &View<'_>) -> CommandResult {
-    Ok(view.text(view.argument(1))?.map(|text| text.bytes().clone()).into())
+    Ok(view.text(view.argument(1))?.map(|text| text.to_bytes()).into())
 }
 
 pub(crate) fn mget(view: &View<'_>) -> CommandResult {
     // Other types are not rejected here, but are read as missing.
-    let one = |key: &Bytes| Reply::from(view.text(key).ok().flatten().map(|text| text.bytes().clone()));
-    Ok(Reply::Array(view.arguments[1..].iter().map(one).collect()))
+    let texts = view.arguments[1..].iter().map(|key| view.text(key).ok().flatten());
+    view.budget().share_all(texts.map(|text| text.map(StringValue::element)))
 }
 
 /// The keys and values after the name, which must be pairs.
@@ -165,16 +192,38 @@ pub(crate) fn msetnx(edit: &mut Edit<'_>) -> CommandResult {
     Ok(Reply::Integer(1))
 }
 
+pub(crate) fn msetex(edit: &mut Edit<'_>) -> CommandResult {
+    let invalid = Failure::fixed("ERR invalid numkeys value");
+    let count = at_least(edit.argument(1), 1, invalid.clone())?;
+    i32::try_from(count).map_err(|_| invalid)?;
+    let parts = edit.arguments[2..].split_at_checked(2 * count);
+    let (pairs, options) = parts.ok_or(Failure::fixed("ERR wrong number of key-value pairs"))?;
+    let (pairs, options) = (pairs.as_chunks::<2>().0, set_options(options)?);
+    if options.gets || options.comparison.is_some() {
+        return Err(Failure::SYNTAX);
+    }
+    let expiry = options.expiry(edit, "msetex")?;
+    for [key, _] in pairs {
+        if !options.allow(&edit.view(), key)? {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    for [key, value] in pairs {
+        put(edit, key, value, expiry);
+    }
+    Ok(Reply::Integer(1))
+}
+
 pub(crate) fn getset(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1);
-    let old = edit.view().text(key)?.map(|text| text.bytes().clone());
+    let old = edit.view().text(key)?.map(|text| text.to_bytes());
     put(edit, key, edit.argument(2), Expiry::Never);
     Ok(old.into())
 }
 
 pub(crate) fn getdel(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1);
-    let old = edit.view().text(key)?.map(|text| text.bytes().clone());
+    let old = edit.view().text(key)?.map(|text| text.to_bytes());
     if old.is_some() {
         edit.make(Change::Delete { key: key.clone() });
     }
@@ -199,7 +248,7 @@ pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
         }
         at += 1;
     }
-    let Some(value) = edit.view().text(key)?.map(|text| text.bytes().clone()) else { return Ok(Reply::Null) };
+    let Some(value) = edit.view().text(key)?.map(|text| text.to_bytes()) else { return Ok(Reply::Null) };
     match option {
         Some(when) => {
             let at_ms = when.at_ms(edit, "getex")?;

@@ -37,7 +37,7 @@ pub(crate) fn setrange(edit: &mut Edit<'_>) -> CommandResult {
 
 pub(crate) fn getrange(view: &View<'_>) -> CommandResult {
     let (start, end) = (integer(view.argument(2))?, integer(view.argument(3))?);
-    let bytes = view.text(view.argument(1))?.map(|text| text.bytes().clone()).unwrap_or_default();
+    let bytes = view.text(view.argument(1))?.map(|text| text.to_bytes()).unwrap_or_default();
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Bulk(Bytes::new()));
     }
@@ -76,7 +76,7 @@ pub(crate) fn decrby(edit: &mut Edit<'_>) -> CommandResult {
 
 pub(crate) fn incrbyfloat(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
-    let value = edit.view().text(&key)?.map(|text| text.bytes().clone());
+    let value = edit.view().text(&key)?.map(|text| text.to_bytes());
     edit.budget().spend(value.as_deref().map_or(0, Wide::steps) + Wide::steps(edit.argument(2)))?;
     let value = Wide::parse(value.as_deref().unwrap_or(b"0")).ok_or(Failure::NOT_FLOAT)?;
     let amount = Wide::parse(edit.argument(2)).ok_or(Failure::NOT_FLOAT)?;

@@ -91,6 +91,8 @@ impl From<Stopped> for Reply {
 /// The remaining budget of the current script.
 pub(crate) struct Budget {
     steps: AtomicU64,
+    /// How many the script had at its start.
+    granted: AtomicU64,
     supervisor: Option<Arc<dyn Supervisor>>,
     /// Whether a script has begun. The setup of an interpreter is never stopped.
     has_begun: AtomicBool,
@@ -106,6 +108,7 @@ impl Budget {
     pub(crate) fn new(supervisor: Option<Arc<dyn Supervisor>>) -> Budget {
         Budget {
             steps: AtomicU64::new(STEPS_MAX),
+            granted: AtomicU64::new(STEPS_MAX),
             supervisor,
             has_begun: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
@@ -164,6 +167,7 @@ impl Budget {
     pub(crate) fn begin(&self) {
         let steps = self.supervisor.as_ref().map_or(STEPS_MAX, |supervisor| supervisor.steps_max());
         self.steps.store(steps, Ordering::Relaxed);
+        self.granted.store(steps, Ordering::Relaxed);
         self.has_begun.store(true, Ordering::Relaxed);
         self.is_killed.store(false, Ordering::Relaxed);
         self.is_too_large.store(false, Ordering::Relaxed);
@@ -244,6 +248,11 @@ impl Budget {
             (false, true) => Stopped::KILLED,
             (false, false) => Stopped::TOO_LONG,
         }
+    }
+
+    /// How many steps the script has taken.
+    pub(crate) fn spent(&self) -> u64 {
+        self.granted.load(Ordering::Relaxed).saturating_sub(self.left())
     }
 
     /// How many steps are left.

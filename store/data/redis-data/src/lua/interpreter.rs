@@ -30,6 +30,9 @@ const LIBRARY_FACTOR: usize = 32;
 const LIBRARY_STEPS: u64 = 2_000_000;
 /// It may take this many more for each byte of its text. That is enough to register the most functions.
 const LIBRARY_STEPS_PER_BYTE: u64 = 128;
+/// About how many steps take a second, and how many a call of `os.clock` takes.
+const STEPS_PER_SECOND: u64 = 100_000_000;
+const CLOCK_STEPS: u64 = 20;
 /// Where the functions of the sandbox are, as the interpreter names it.
 const SANDBOX: &str = "=sandbox";
 /// How many calls are searched for the position of an error. Each tail call counts, and there can be millions.
@@ -102,6 +105,7 @@ impl Interpreter {
         library.raw_set("cjson", json::table(&lua, &json)?)?;
         library.raw_set("cmsgpack", message_pack::table(&lua)?)?;
         library.raw_set("struct", binary::table(&lua)?)?;
+        library.raw_set("os", os(&lua)?)?;
         let seed = Arc::new(AtomicU64::new(0));
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX);
         let native = (pattern::table(&lua)?, natives(&lua, &seed)?);
@@ -344,6 +348,16 @@ impl Interpreter {
     }
 }
 
+/// The table `os`. Its `clock` estimates the time of the script from its steps, so that it is the same on every machine.
+fn os(lua: &Lua) -> mlua::Result<Table> {
+    let budget = Budget::of(lua);
+    let clock = lua.create_function(move |_, ()| {
+        budget.spend(CLOCK_STEPS)?;
+        Ok(budget.spent() as mlua::Number / STEPS_PER_SECOND as mlua::Number)
+    })?;
+    lua.create_table_from([("clock", clock)])
+}
+
 /// The functions that only the sandbox calls.
 fn natives(lua: &Lua, seed: &Arc<AtomicU64>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
@@ -438,7 +452,7 @@ mod tests {
     const NATIVE_CLOSURES: &str = "bit.arshift bit.band bit.bnot bit.bor bit.bswap bit.bxor bit.lshift bit.rol bit.ror \
         bit.rshift bit.tobit bit.tohex cjson.decode cjson.decode_invalid_numbers cjson.decode_max_depth cjson.encode \
         cjson.encode_invalid_numbers cjson.encode_keep_buffer cjson.encode_max_depth cjson.encode_number_precision \
-        cjson.encode_sparse_array cmsgpack.pack cmsgpack.unpack cmsgpack.unpack_limit cmsgpack.unpack_one ipairs pairs \
+        cjson.encode_sparse_array cmsgpack.pack cmsgpack.unpack cmsgpack.unpack_limit cmsgpack.unpack_one ipairs os.clock pairs \
         redis.acl_check_cmd redis.breakpoint redis.call redis.debug redis.error_reply redis.log redis.pcall \
         redis.register_function redis.replicate_commands redis.set_repl redis.setresp redis.sha1hex redis.status_reply \
         string.find string.lower string.match string.rep string.reverse string.upper struct.pack struct.size \
@@ -464,7 +478,7 @@ mod tests {
                         ("C", _) => NATIVE_CLOSURES,
                         _ => IN_LUA,
                     };
-                    self.functions.entry(list).or_default().insert(path);
+                    self.functions.entry(list).or_default().insert(path.replace("server.", "redis."));
                 }
                 Value::Table(table) => {
                     let metatable = table.metatable().unwrap_or_else(|| panic!("{path} is not sealed"));

@@ -9,7 +9,7 @@
 //! and the caller undoes what it did. No script sees variables of another one. The result depends only on the
 //! arguments, the seed and the replies of the host.
 //!
-//! **Source.** The behavior of Redis 7.0, which the tests of this crate compare byte for byte.
+//! **Source.** The behavior of Redis 8.8, which the tests of this crate compare byte for byte.
 
 mod binary;
 mod bits;

@@ -18,7 +18,7 @@ const REPLICATION: [(&str, i32); 5] =
     [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
 
 /// The version whose behavior scripts can expect.
-const VERSION: (&str, i32) = ("7.0.15", 7 << 16 | 15);
+const VERSION: (&str, i32) = ("7.4.0", 7 << 16 | 4 << 8);
 
 /// The number of elements in a short reply.
 const SHORT_LEN: usize = 256;
@@ -211,7 +211,7 @@ fn log(arguments: &Arguments<'_>) -> Results {
     match number(&arguments.all[0]) {
         None => raise("First argument must be a number (log level)."),
         Some(0..=3) => Ok(Variadic::new()),
-        Some(_) => raise("Invalid debug level."),
+        Some(_) => raise("Invalid log level."),
     }
 }
 

@@ -441,6 +441,9 @@ for name in pairs(library) do
     globals[name] = seal(globals[name])
 end
 
+-- Valkey's name for it.
+globals.server = globals.redis
+
 local view = setmetatable({}, { __index = globals, __newindex = refuse, __metatable = seal {} })
 sealed[view] = true
 globals._G = view
@@ -477,7 +480,7 @@ local function begin_loading(content)
         return content
     end)
     sealed[redis] = true
-    loading = { redis = redis }
+    loading = { redis = redis, server = redis }
 end
 
 local function end_loading()

@@ -23,7 +23,7 @@ pub fn parse_score(text: &[u8]) -> Option<Score> {
     if let Some(integer) = parse_integer(text) {
         return Score::new(integer as Double);
     }
-    read(text).filter(|(_, is_lost)| !is_lost).map(|(score, _)| score)
+    read(text).filter(|(_, is_lost)| !is_lost && !text.is_empty()).map(|(score, _)| score)
 }
 
 /// Parses the bound of a range. Redis only checks that nothing is left after the number: leading white space, an empty
@@ -32,7 +32,7 @@ pub(crate) fn parse_bound(text: &[u8]) -> Option<Score> {
     read_loosely(text).map(|(score, _)| score)
 }
 
-/// Parses a number for `SORT`: like a bound, but not out of range.
+/// Parses a number for `SORT`: like a bound, but neither empty nor out of range.
 pub(crate) fn parse_sort_score(text: &[u8]) -> Option<Score> {
     read_loosely(text).filter(|(_, is_lost)| !is_lost).map(|(score, _)| score)
 }

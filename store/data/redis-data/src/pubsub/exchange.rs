@@ -166,7 +166,13 @@ impl Exchange {
         (self.paused_until, self.pause.value.only_writes)
     }
 
-    pub(crate) fn set_pause(&mut self, now: Time, pause: Pause) {
+    /// The default ends the pause. Any other only makes a running one longer or stricter.
+    pub(crate) fn set_pause(&mut self, now: Time, mut pause: Pause) {
+        if pause != Pause::default() && self.paused_until > now {
+            let left_ms = self.paused_until.since(now).as_nanos().div_ceil(1_000_000);
+            pause.left_ms = pause.left_ms.max(left_ms as u64);
+            pause.only_writes &= self.pause.value.only_writes;
+        }
         self.pause.set(self.incarnation, pause);
         self.start_pause(now);
     }

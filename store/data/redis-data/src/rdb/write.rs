@@ -104,6 +104,28 @@ impl<W: Write> Writer<W> {
         self.begin(name, expires_at_ms, value::STREAM_2)
     }
 
+    /// Starts a key with a hash of this number of fields, of which the first expires at `first_ms`. Before each field,
+    /// the caller writes a [length](Writer::length): 0, or 1 and the milliseconds by which it expires later than that.
+    /// Redis reads this since 7.4, and Valkey does not.
+    ///
+    /// # Errors
+    /// If the output fails.
+    ///
+    /// # Panics
+    /// If parts of the last key are missing.
+    pub fn expiring_hash(
+        &mut self,
+        name: &[u8],
+        expires_at_ms: Option<i64>,
+        first_ms: i64,
+        fields: u64,
+    ) -> io::Result<()> {
+        self.begin(name, expires_at_ms, 24)?;
+        self.left = fields;
+        self.put(&first_ms.to_le_bytes())?;
+        self.length(fields)
+    }
+
     /// Writes a part of the last key.
     ///
     /// # Errors

@@ -1,12 +1,12 @@
 //! Loads the state from pages, the newest first. So the first row of a name is the current one.
 
 use super::{DATASET, DATASET_KEY, FORMAT, corrupt};
-use crate::entry::Entry;
+use crate::entry::Position;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::pages::{self, Kind, Pages, Row};
 use crate::usage::Usage;
-use crate::value::Value;
+use crate::value::Body;
 use bytes::Bytes;
 use quorate_table::{Read, TableError};
 use quorate_types::codec::{DecodeError, Reader};
@@ -57,7 +57,7 @@ impl Head {
 enum Owner {
     Database(usize),
     /// A collection, by the number of its database and the place of its key.
-    Value(usize, usize),
+    Value(usize, Position),
 }
 
 /// Selects the keys whose name hash has this remainder, modulo the number of chunks.
@@ -113,7 +113,7 @@ impl Loading {
         if !self.filter.has(&name) {
             return Ok(());
         }
-        let Err(absent) = self.databases[at].all().find(&name) else { return Ok(()) };
+        let Err(absent) = self.databases[at].find(&name) else { return Ok(()) };
         if self.gone.contains(&(incarnation, name.clone())) {
             return Ok(());
         }
@@ -122,9 +122,10 @@ impl Loading {
             self.gone.insert((incarnation, Bytes::copy_from_slice(&name)));
             return Ok(());
         }
-        let entry = read_entry(value)?;
-        let parts_incarnation = entry.value.parts().map(|parts| parts.incarnation());
-        let position = self.databases[at].push(absent, &name, entry);
+        let mut input = Reader::new(value);
+        let body = Body::read_row(&name, input.read()?, input)?;
+        let parts_incarnation = body.open().content.parts().map(|parts| parts.incarnation());
+        let position = self.databases[at].push(absent, body, 0, Usage::default());
         if let Some(incarnation) = parts_incarnation
             && self.owners.insert(incarnation, Owner::Value(at, position)).is_some()
         {
@@ -138,8 +139,8 @@ impl Loading {
         let incarnation = rows[0].incarnation;
         let Some(Owner::Value(at, position)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
         let gone = &mut self.gone;
-        self.databases[at].change(position, |entry| {
-            let parts = entry.value.parts_mut().expect("it had parts when it was read");
+        self.databases[at].change(position, |record| {
+            let parts = record.body.parts_mut().expect("it had parts when it was read");
             let mut new = Vec::with_capacity(rows.len());
             for Row { kind, name, value, .. } in rows {
                 if *kind != Kind::PartGone {
@@ -161,9 +162,9 @@ impl Loading {
             let is_empty = match *owner {
                 Owner::Database(_) => false,
                 Owner::Value(at, position) => {
-                    let ended = self.databases[at].change(position, |entry| {
-                        let parts = entry.value.parts_mut().expect("it had parts when it was read");
-                        parts.end_load(generation, are_old).map(|()| entry.value.is_empty())
+                    let ended = self.databases[at].change(position, |record| {
+                        let parts = record.body.parts_mut().expect("it had parts when it was read");
+                        parts.end_load(generation, are_old).map(|()| record.body.value().is_empty())
                     });
                     ended.map_err(|error| corrupt("a collection", error))?
                 }
@@ -178,12 +179,6 @@ impl Loading {
         self.databases.iter_mut().for_each(|keys| keys.settle(generation, are_old));
         Ok(self.databases)
     }
-}
-
-fn read_entry(row: Bytes) -> Result<Entry, DecodeError> {
-    let mut input = Reader::new(row);
-    let expires_at_ms = if input.bool()? { Some(input.signed()?) } else { None };
-    Ok(Entry { value: Value::read_row(input)?, expires_at_ms, version: 0, usage: Usage::default() })
 }
 
 /// How many chunks the state should be loaded in.

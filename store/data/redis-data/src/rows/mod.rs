@@ -14,24 +14,22 @@
 //!
 //! ```text
 //! table            key          value
-//! DATASET          "board"      format u8 = 2 | next incarnation | count, incarnation of each database | `Pages`
+//! DATASET          "board"      format u8 = 3 | next incarnation | count, incarnation of each database | `Pages`
 //! PAGES, 2 tables  number u64   row to the end
 //!
 //! row   kind u8 | incarnation | name | value                 kind
 //!                                                     0, 1  a key of a database that is gone; one with its value: expires u8 (0, 1) | [ms] | kind u8 | content
 //!                                                     2, 3  a part of a collection that is gone; one with its value, see below
 //!
-//! kind of value               content                            part             its value
-//!  1 string                   form u8 | bytes to the end
-//! 10 packed hash, in order    (field | value) to the end
-//! 11 small hash               as 10
-//! 12 large hash               incarnation                                field            value
-//! 20 set of integers          integer to the end, ascending
-//! 21 small set                member to the end
-//! 22 large set                incarnation                                member           (nothing)
+//! kind of value               content                                    part             its value
+//! 1 to 3 string               bytes to the end
+//! 10, 11, 13, 14 small hash   as in memory, see `value/hash.rs`
+//! 12 large hash               incarnation                                field            expires u8 | [ms] | value
+//! 20, 21, 23 small set        as in memory, see `value/set.rs`
+//! 22 large set                incarnation                                member           0
 //! 30 short list               element to the end
 //! 31 long list                incarnation                                number u64       element to the end
-//! 40 small sorted set         (member | score) to the end
+//! 40 small sorted set         as in memory, see `value/sorted_set/packed.rs`
 //! 41 large sorted set         incarnation                                member           score
 //! 50 stream                   incarnation                                see `value/stream/parts.rs`
 //! ```
@@ -51,12 +49,13 @@ pub(crate) use load::{KeyFilter, Stored, chunks, load};
 pub(crate) use sweep::sweep;
 
 use crate::database::Database;
-use crate::entry::Entry;
+
 use crate::incarnation::Incarnation;
 use crate::pages::{self, Kind, Pages, Sizes, Writer};
+use crate::value::Opened;
 use bytes::Bytes;
 use quorate_table::{Batch, TableError, TableId};
-use quorate_types::codec::Write;
+use quorate_types::codec::{Codec, Write};
 use quorate_types::coverage_point::CoveragePoint;
 
 /// The format, the incarnations of the databases, and the existing pages.
@@ -67,7 +66,7 @@ pub const TABLES: [TableId; 3] = [DATASET, pages::TABLES[0], pages::TABLES[1]];
 /// The coverage points of this crate.
 pub const COVERAGE_POINTS: &[CoveragePoint] = &[pages::GENERATION_COMPLETE];
 
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 const DATASET_KEY: &[u8] = b"board";
 
 /// An error for invalid data.
@@ -75,12 +74,9 @@ fn corrupt(what: &str, detail: impl std::fmt::Display) -> TableError {
     TableError::Corrupt { detail: format!("{what} of the Redis data: {detail}").into() }
 }
 
-fn put_entry(entry: &Entry, out: &mut Vec<u8>) {
-    out.put_bool(entry.expires_at_ms.is_some());
-    if let Some(at_ms) = entry.expires_at_ms {
-        out.put_signed(at_ms);
-    }
-    entry.value.put_row(out);
+fn put_entry(Opened { expires_at_ms, content, .. }: Opened<'_>, out: &mut Vec<u8>) {
+    expires_at_ms.encode(out);
+    content.put_row(out);
 }
 
 /// Adds the rows of everything that has changed since the last call to `batch`. `next` is the first unused incarnation.
@@ -98,13 +94,11 @@ pub(crate) fn stage(
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {
         let incarnation = database.keys().incarnation();
-        database.keys_mut().save(generation, |key, entry| {
-            let Some(entry) = entry else {
-                writer.put(Kind::KeyGone, incarnation, key, None);
-                return true;
-            };
-            writer.put_key(incarnation, key, |out| put_entry(entry, out));
-            let Some(parts) = entry.value.parts_mut() else { return true };
+        database.keys_mut().take_gone().for_each(|key| writer.put(Kind::KeyGone, incarnation, &key, None));
+        database.keys_mut().save(generation, |body| {
+            let opened = body.open();
+            writer.put_key(incarnation, opened.name, |out| put_entry(opened, out));
+            let Some(parts) = body.parts_mut() else { return true };
             let incarnation = parts.incarnation();
             // Otherwise, the parts of a collection that changes all the time would never be written again.
             parts.carry(generation, &mut capacity);
@@ -113,7 +107,7 @@ pub(crate) fn stage(
         });
     }
     writer.end();
-    let is_complete = databases.iter().all(|database| database.keys().all().left() == 0);
+    let is_complete = databases.iter().all(|database| database.keys().left() == 0);
     pages.end(is_complete, granted - capacity, sizes.memory_bytes, batch);
     let mut row = vec![FORMAT];
     row.put_varint(next.0);

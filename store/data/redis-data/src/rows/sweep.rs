@@ -7,6 +7,7 @@
 
 use super::corrupt;
 use crate::database::Database;
+use crate::entry::Position;
 use crate::incarnation::Incarnation;
 use crate::pages::{self, Kind, Pages, Row, Sizes};
 use quorate_table::{Read, TableError};
@@ -19,7 +20,7 @@ const SPARE_SHARE: u64 = 4;
 const PARTS_MAX: usize = 16_384;
 
 /// The number of a database, and the place of a key in it.
-type KeyPosition = (usize, usize);
+type KeyPosition = (usize, Position);
 
 struct Sweep<'a> {
     databases: &'a mut [Database],
@@ -95,26 +96,27 @@ impl Sweep<'_> {
     fn find_key(&self, row: &Row) -> Option<KeyPosition> {
         let at =
             self.databases.iter().position(|database| database.keys().incarnation() == row.incarnation)?;
-        Some((at, self.databases[at].keys().all().find(&row.name).ok()?))
+        Some((at, self.databases[at].keys().find(&row.name).ok()?))
     }
 
     /// Writes parts of a collection again. It usually still has the `key` that its page names.
     fn collection(&mut self, incarnation: Incarnation, key: Option<KeyPosition>) -> Swept {
         let databases = &*self.databases;
         let of = |(at, position): KeyPosition| {
-            Some(databases[at].keys().all().hashed(position).1.value.parts()?.incarnation())
+            Some(databases[at].keys().at(position).body.open().content.parts()?.incarnation())
         };
         let all = || {
-            let positions = databases.iter().enumerate().flat_map(|(at, database)| {
-                (0..database.keys().all().len()).map(move |position| (at, position))
-            });
+            let positions = databases
+                .iter()
+                .enumerate()
+                .flat_map(|(at, database)| database.keys().iter().map(move |(position, _)| (at, position)));
             positions.filter_map(|position| Some((of(position)?, position))).collect()
         };
         let named = key.filter(|key| of(*key) == Some(incarnation));
         let found = named.or_else(|| self.collections.get_or_insert_with(all).get(&incarnation).copied());
         let Some((at, position)) = found else { return Swept::Free };
         let keys = self.databases[at].keys_mut();
-        let fits = keys.all().hashed(position).1.value.memory_bytes() as u64 <= self.spare_bytes;
+        let fits = keys.at(position).body.memory_bytes() as u64 <= self.spare_bytes;
         let mut no_capacity = 0;
         match keys.carry_parts(
             position,

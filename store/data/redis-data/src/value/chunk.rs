@@ -1,148 +1,121 @@
-//! A part of a list.
+//! A part of a long list: entries in one allocation, which is also their row.
 
 use super::End;
 use super::digest::{ElementDigest, Sequence};
-use bytes::Bytes;
-use quorate_types::codec::{DecodeError, Reader, Write};
-use std::collections::VecDeque;
+use super::packed::{Entries, Varint, splice};
+use quorate_types::codec::{DecodeError, Write};
+use std::ops::Range;
 
 /// The most elements of a chunk.
-const LEN_MAX: usize = 128;
+pub(super) const LEN_MAX: usize = 128;
 /// The most bytes of a chunk with more than one element.
-const LEN_MAX_BYTES: usize = 16 * 1024;
+pub(super) const LEN_MAX_BYTES: usize = 8 * 1024;
 
 /// Elements that share a row.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Chunk {
-    elements: VecDeque<Bytes>,
-    /// The total size of all elements.
-    len_bytes: usize,
+    entries: Box<[u8]>,
+    len: usize,
     sequence: Sequence,
 }
 
 impl Chunk {
-    pub(crate) fn len(&self) -> usize {
-        self.elements.len()
+    /// A chunk with these entries.
+    pub(super) fn of(entries: &[u8]) -> Result<Chunk, DecodeError> {
+        let len = Entries(entries).count_whole().ok_or(DecodeError::Truncated)?;
+        Ok(Chunk { entries: entries.into(), len, sequence: Sequence::of(Entries(entries)) })
     }
 
-    /// The total size of all elements.
-    pub(crate) fn len_bytes(&self) -> usize {
-        self.len_bytes
+    pub(super) fn len(&self) -> usize {
+        self.len
     }
 
-    pub(crate) fn at(&self, index: usize) -> Option<&Bytes> {
-        self.elements.get(index)
+    /// The row.
+    pub(super) fn entries(&self) -> &[u8] {
+        &self.entries
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Bytes> + ExactSizeIterator {
-        self.elements.iter()
+    pub(super) fn len_bytes(&self) -> usize {
+        self.entries.len()
     }
 
-    /// The elements from `start` on.
-    pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = &Bytes> {
-        self.elements.range(start..)
+    pub(super) fn iter(&self) -> Entries<'_> {
+        Entries(&self.entries)
     }
 
     /// Whether an element of this size fits.
-    pub(crate) fn has_capacity(&self, len_bytes: usize) -> bool {
-        self.len() < LEN_MAX && self.len_bytes + len_bytes <= LEN_MAX_BYTES
+    pub(super) fn has_capacity(&self, len_bytes: usize) -> bool {
+        self.len < LEN_MAX && self.len_bytes() + len_bytes <= LEN_MAX_BYTES
     }
 
     /// Whether it is too large.
-    pub(crate) fn overflows(&self) -> bool {
-        self.len() > LEN_MAX || (self.len_bytes > LEN_MAX_BYTES && self.len() > 1)
+    pub(super) fn overflows(&self) -> bool {
+        self.len > LEN_MAX || (self.len_bytes() > LEN_MAX_BYTES && self.len > 1)
     }
 
     /// The digest of the elements.
-    pub(crate) fn sequence(&self) -> Sequence {
+    pub(super) fn sequence(&self) -> Sequence {
         self.sequence
     }
 
-    /// The digest, computed from all elements.
-    pub(crate) fn count_sequence(&self) -> Sequence {
-        let mut sequence = Sequence::default();
-        self.elements.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
-        sequence
+    fn put(&mut self, range: Range<usize>, element: &[u8]) {
+        splice(&mut self.entries, range, &[&Varint::len_of(element), element]);
     }
 
     /// Pushes an element. Returns its share of the digest.
-    pub(crate) fn push(&mut self, end: End, element: Bytes) -> ElementDigest {
-        let element_digest = ElementDigest::of(&element);
-        self.sequence.push(end, element_digest);
-        self.len_bytes += element.len();
-        match end {
-            End::Left => self.elements.push_front(element),
-            End::Right => self.elements.push_back(element),
-        }
-        element_digest
+    pub(super) fn push(&mut self, end: End, element: &[u8]) -> ElementDigest {
+        let (at, digest) = (if end == End::Left { 0 } else { self.len_bytes() }, ElementDigest::of(element));
+        self.sequence.push(end, digest);
+        self.put(at..at, element);
+        self.len += 1;
+        digest
     }
 
-    /// Removes an element. Also returns its share of the digest.
-    pub(crate) fn pop(&mut self, end: End) -> Option<(Bytes, ElementDigest)> {
-        let element = match end {
-            End::Left => self.elements.pop_front(),
-            End::Right => self.elements.pop_back(),
-        }?;
-        self.len_bytes -= element.len();
-        let element_digest = ElementDigest::of(&element);
-        self.sequence.pop(end, element_digest);
-        Some((element, element_digest))
+    /// Removes `count` elements, which must exist. `each` gets them with their digests, the outermost first.
+    pub(super) fn pop(&mut self, end: End, count: usize, mut each: impl FnMut(&[u8], ElementDigest)) {
+        let start = if end == End::Left { 0 } else { self.len - count };
+        let range = self.iter().offsets(start..start + count);
+        let gone = Entries(&self.entries[range.clone()]);
+        let pop = |element| {
+            let digest = ElementDigest::of(element);
+            self.sequence.pop(end, digest);
+            each(element, digest);
+        };
+        if end == End::Left {
+            gone.for_each(pop)
+        } else {
+            gone.reversed().take(count).for_each(pop)
+        }
+        splice(&mut self.entries, range, &[]);
+        self.len -= count;
     }
 
     /// Replaces the element at `index`, which must exist. Returns the old one.
-    pub(crate) fn replace(&mut self, index: usize, element: Bytes) -> Bytes {
-        self.len_bytes += element.len();
-        let old = std::mem::replace(&mut self.elements[index], element);
-        self.len_bytes -= old.len();
-        self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(&self.elements[index]));
+    pub(super) fn replace(&mut self, index: usize, element: &[u8]) -> Box<[u8]> {
+        let old: Box<[u8]> = self.iter().nth(index).expect("there is an element at this position").into();
+        self.put(self.iter().offsets(index..index + 1), element);
+        self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(element));
         old
     }
 
-    pub(crate) fn insert(&mut self, index: usize, element: Bytes) {
-        self.len_bytes += element.len();
-        self.elements.insert(index, element);
-        self.sequence = self.count_sequence();
+    pub(super) fn insert(&mut self, index: usize, element: &[u8]) {
+        self.put(self.iter().offsets(index..index), element);
+        (self.len, self.sequence) = (self.len + 1, Sequence::of(self.iter()));
     }
 
-    /// Removes the elements for which `goes` returns true, and passes them to `each`.
-    pub(crate) fn remove(&mut self, mut goes: impl FnMut(usize) -> bool, mut each: impl FnMut(usize, Bytes)) {
-        let mut index = 0;
-        self.elements.retain_mut(|element| {
-            let stays = !goes(index);
-            if !stays {
-                self.len_bytes -= element.len();
-                each(index, std::mem::take(element));
-            }
-            index += 1;
-            stays
-        });
-        self.sequence = self.count_sequence();
-    }
-
-    /// Appends all elements.
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        // No encoded length takes more than five bytes.
-        out.reserve(self.len_bytes + 5 * self.len());
-        self.elements.iter().for_each(|element| out.put_bytes(element));
-    }
-
-    /// Reads elements up to the end of `input`.
-    pub(crate) fn read(input: &mut Reader) -> Result<Chunk, DecodeError> {
-        let mut chunk = Chunk::default();
-        while input.remaining() > 0 {
-            chunk.push(End::Right, Bytes::copy_from_slice(&input.bytes()?));
-        }
-        Ok(chunk)
+    /// Keeps the elements for which `stays` returns true, given their position and content.
+    pub(super) fn retain(&mut self, mut stays: impl FnMut(usize, &[u8]) -> bool) {
+        let mut entries = Vec::with_capacity(self.len_bytes());
+        let kept = self.iter().enumerate().filter(|(index, element)| stays(*index, element));
+        kept.for_each(|(_, element)| entries.put_bytes(element));
+        *self = Chunk::of(&entries).expect("the entries are whole");
     }
 
     /// Splits off the upper half.
-    pub(crate) fn split(&mut self) -> Chunk {
-        let elements = self.elements.split_off(self.len() / 2);
-        let len_bytes = elements.iter().map(Bytes::len).sum();
-        self.len_bytes -= len_bytes;
-        self.sequence = self.count_sequence();
-        let mut upper = Chunk { elements, len_bytes, sequence: Sequence::default() };
-        upper.sequence = upper.count_sequence();
+    pub(super) fn split(&mut self) -> Chunk {
+        let (lower, upper) = self.entries.split_at(self.iter().offsets(0..self.len / 2).end);
+        let [lower, upper] = [lower, upper].map(|half| Chunk::of(half).expect("the entries are whole"));
+        *self = lower;
         upper
     }
 }

@@ -11,7 +11,7 @@ use super::digest::{ElementDigest, Sequence};
 use super::parts::{Parts, PutRow};
 use crate::incarnation::Incarnation;
 use bytes::Bytes;
-use quorate_types::codec::{DecodeError, Reader};
+use quorate_types::codec::DecodeError;
 use std::collections::VecDeque;
 
 /// The number of the first chunk, in the middle of the range.
@@ -43,7 +43,7 @@ pub(crate) struct Chunks {
     incarnation: Incarnation,
     all: VecDeque<Numbered>,
     len: usize,
-    /// The total size of all elements.
+    /// The total size of all chunks.
     len_bytes: usize,
     /// The digest of all elements.
     sequence: Sequence,
@@ -70,9 +70,9 @@ impl Chunks {
         self.len
     }
 
-    /// The total size of all elements.
-    pub(crate) fn len_bytes(&self) -> usize {
-        self.len_bytes
+    /// The memory of the list. The allocator rounds each chunk up by an eighth, on average.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of::<Chunks>() + (self.all.len() + 2) * size_of::<Numbered>() * 3 / 2 + self.len_bytes * 9 / 8
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Chunk> {
@@ -93,72 +93,66 @@ impl Chunks {
         (at, index - start)
     }
 
-    pub(crate) fn at(&self, index: usize) -> Option<&Bytes> {
-        let (at, offset) = if index < self.len { self.find(index) } else { return None };
-        self.all[at].chunk.at(offset)
-    }
-
     /// The elements from `start` on.
-    pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = &[u8]> {
         let (at, offset) = if start < self.len { self.find(start) } else { (self.all.len(), 0) };
-        let first = self.all.get(at).into_iter().flat_map(move |first| first.chunk.from(offset));
-        first.chain(self.all.iter().skip(at + 1).flat_map(|next| next.chunk.iter()))
+        self.all.range(at..).flat_map(|one| one.chunk.iter()).skip(offset)
     }
 
-    pub(crate) fn push(&mut self, end: End, element: Bytes) {
-        let last = match end {
-            End::Left => self.all.front_mut(),
-            End::Right => self.all.back_mut(),
-        };
-        self.len += 1;
-        self.len_bytes += element.len();
-        if let Some(last) = last.filter(|last| last.chunk.has_capacity(element.len())) {
-            self.sequence.push(end, last.chunk.push(end, element));
-            last.is_changed = true;
-            return;
+    /// The position of the chunk at an end.
+    fn outermost(&self, end: End) -> Option<usize> {
+        self.all.len().checked_sub(1).map(|last| if end == End::Left { 0 } else { last })
+    }
+
+    pub(crate) fn push(&mut self, end: End, element: &[u8]) {
+        let outermost = self.outermost(end).map(|at| &self.all[at]);
+        if !outermost.is_some_and(|one| one.chunk.has_capacity(element.len())) {
+            let next = |one: &Numbered| if end == End::Left { one.number - STEP } else { one.number + STEP };
+            let new = Numbered::new(outermost.map_or(FIRST, next), Chunk::default());
+            if end == End::Left { self.all.push_front(new) } else { self.all.push_back(new) }
         }
-        let mut chunk = Chunk::default();
+        let at = self.outermost(end).expect("there is a chunk");
+        let Numbered { chunk, is_changed, .. } = &mut self.all[at];
+        self.len_bytes -= chunk.len_bytes();
         self.sequence.push(end, chunk.push(end, element));
-        match end {
-            End::Left => {
-                let number = self.all.front().map_or(FIRST, |first| first.number - STEP);
-                self.all.push_front(Numbered::new(number, chunk));
-            }
-            End::Right => {
-                let number = self.all.back().map_or(FIRST, |last| last.number + STEP);
-                self.all.push_back(Numbered::new(number, chunk));
-            }
-        }
+        (self.len, self.len_bytes, *is_changed) = (self.len + 1, self.len_bytes + chunk.len_bytes(), true);
     }
 
-    pub(crate) fn pop(&mut self, end: End) -> Option<Bytes> {
-        let at = if end == End::Left { 0 } else { self.all.len().checked_sub(1)? };
-        let last = self.all.get_mut(at)?;
-        let (element, element_digest) = last.chunk.pop(end)?;
-        last.is_changed = true;
-        self.len -= 1;
-        self.len_bytes -= element.len();
-        self.sequence.pop(end, element_digest);
-        if last.chunk.len() == 0 {
-            self.drop_empty(at);
+    /// Removes up to `count` elements. `each` gets them, the outermost first.
+    pub(crate) fn pop(&mut self, end: End, mut count: usize, mut each: impl FnMut(&[u8])) {
+        while let Some(at) = self.outermost(end).filter(|_| count > 0) {
+            let Numbered { chunk, is_changed, .. } = &mut self.all[at];
+            let taken = count.min(chunk.len());
+            self.len_bytes -= chunk.len_bytes();
+            chunk.pop(end, taken, |element, digest| {
+                self.sequence.pop(end, digest);
+                each(element);
+            });
+            self.len_bytes += chunk.len_bytes();
+            (self.len, count, *is_changed) = (self.len - taken, count - taken, true);
+            if chunk.len() == 0 {
+                self.drop_empty(at);
+            }
         }
-        Some(element)
     }
 
     fn drop_empty(&mut self, at: usize) {
         let empty = self.all.remove(at).expect("there is a chunk at this position");
         self.gone.extend(empty.is_stored.then_some(empty.number));
+        if self.all.len() < self.all.capacity() / 4 {
+            self.all.shrink_to(2 * self.all.len());
+        }
     }
 
     /// Replaces the element at `index`, which must exist. Returns the old one.
-    pub(crate) fn replace(&mut self, index: usize, element: Bytes) -> Bytes {
+    pub(crate) fn replace(&mut self, index: usize, element: &[u8]) -> Box<[u8]> {
         let (at, offset) = self.find(index);
-        self.all[at].is_changed = true;
-        self.len_bytes += element.len();
-        let old = self.all[at].chunk.replace(offset, element);
-        self.len_bytes -= old.len();
-        let new = self.all[at].chunk.at(offset).expect("it was just put");
-        self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(new));
+        let Numbered { chunk, is_changed, .. } = &mut self.all[at];
+        self.len_bytes -= chunk.len_bytes();
+        let old = chunk.replace(offset, element);
+        (self.len_bytes, *is_changed) = (self.len_bytes + chunk.len_bytes(), true);
+        self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(element));
+        self.split(at);
         old
     }
 
@@ -174,12 +168,10 @@ impl Chunks {
                 at += 1;
             }
             let into = &mut self.all[at];
-            into.chunk.insert(index - start, element);
+            into.chunk.insert(index - start, &element);
             into.is_changed = true;
             self.len += 1;
-            if into.chunk.overflows() {
-                self.split(at);
-            }
+            self.split(at);
         }
         self.put_together();
     }
@@ -195,8 +187,17 @@ impl Chunks {
         self.sequence
     }
 
-    /// Splits a chunk in two.
+    /// The digest, computed from all elements.
+    pub(crate) fn count_sequence(&self) -> Sequence {
+        assert_eq!(self.len_bytes, self.iter().map(Chunk::len_bytes).sum::<usize>());
+        Sequence::of(self.from(0))
+    }
+
+    /// Splits a chunk until no part is too large.
     fn split(&mut self, at: usize) {
+        if !self.all[at].chunk.overflows() {
+            return;
+        }
         let number = self.all[at].number;
         let next = self.all.get(at + 1).map_or(number + 2 * STEP, |next| next.number);
         let upper = self.all[at].chunk.split();
@@ -204,6 +205,8 @@ impl Chunks {
         if next - number < 2 {
             self.renumber();
         }
+        self.split(at + 1);
+        self.split(at);
     }
 
     /// Creates new gaps when one is used up.
@@ -224,8 +227,11 @@ impl Chunks {
             let end = start + numbered.chunk.len();
             if *index < end {
                 numbered.is_changed = true;
-                let goes = |offset| next.next_if_eq(&(start + offset)).is_some();
-                numbered.chunk.remove(goes, |offset, element| gone.push((start + offset, element)));
+                numbered.chunk.retain(|offset, element| {
+                    let index = next.next_if_eq(&(start + offset));
+                    gone.extend(index.map(|index| (index, Bytes::copy_from_slice(element))));
+                    index.is_none()
+                });
             }
             start = end;
             if numbered.chunk.len() == 0 { self.drop_empty(at) } else { at += 1 }
@@ -281,11 +287,8 @@ impl Parts for Chunks {
     fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {
         self.turn(generation);
         self.gone.drain(..).for_each(|number| row(&number.to_be_bytes(), None));
-        let mut out = Vec::new();
         for one in self.all.iter_mut().filter(|one| one.is_changed) {
-            out.clear();
-            one.chunk.put(&mut out);
-            row(&one.number.to_be_bytes(), Some(&out));
+            row(&one.number.to_be_bytes(), Some(one.chunk.entries()));
             (one.is_changed, one.is_stored, one.is_left) = (false, true, false);
         }
     }
@@ -300,7 +303,7 @@ impl Parts for Chunks {
             let number = number(name).filter(|number| number.abs_diff(FIRST) < FIRST / 2);
             let number = number.ok_or(DecodeError::Invalid { field: "number" })?;
             let Err(at) = self.all.binary_search_by_key(&number, |one| one.number) else { continue };
-            let chunk = Chunk::read(&mut Reader::new(Bytes::clone(row)))?;
+            let chunk = Chunk::of(row)?;
             if chunk.len() == 0 {
                 return Err(DecodeError::Truncated);
             }
@@ -344,7 +347,7 @@ mod tests {
         let mut sequence = Sequence::default();
         model.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
         assert_eq!(chunks.sequence(), sequence);
-        assert_eq!(chunks.len_bytes(), model.iter().map(Bytes::len).sum::<usize>());
+        assert_eq!(chunks.count_sequence(), sequence);
         assert!(chunks.iter().flat_map(|chunk| chunk.iter()).eq(model));
         assert!(chunks.all.iter().all(|one| (1..=128).contains(&one.chunk.len())));
         assert!(chunks.all.iter().is_sorted_by(|one, next| one.number < next.number));
@@ -360,23 +363,21 @@ mod tests {
                 let index = number % model.len().max(1);
                 match kind {
                     0 | 1 => for number in 0..number {
-                        chunks.push(End::Right, element(number));
+                        chunks.push(End::Right, &element(number));
                         model.push(element(number));
                     },
                     2 => {
-                        chunks.push(End::Left, element(number));
+                        chunks.push(End::Left, &element(number));
                         model.insert(0, element(number));
                     }
-                    3 if !model.is_empty() => for _ in 0..number.min(model.len()) {
-                        prop_assert_eq!(chunks.pop(End::Left), Some(model.remove(0)));
-                    },
-                    4 => prop_assert_eq!(chunks.pop(End::Right), model.pop()),
+                    3 => chunks.pop(End::Left, number, |element| assert_eq!(element, model.remove(0))),
+                    4 => chunks.pop(End::Right, number % 3, |element| assert_eq!(element, model.pop().unwrap())),
                     5 if !model.is_empty() => {
                         chunks.insert([(index, element(number))]);
                         model.insert(index, element(number));
                     }
                     6 if !model.is_empty() => {
-                        prop_assert_eq!(chunks.replace(index, element(number)), model[index].clone());
+                        prop_assert_eq!(&*chunks.replace(index, &element(number)), &model[index][..]);
                         model[index] = element(number);
                     }
                     7 => {
@@ -392,7 +393,7 @@ mod tests {
                     _ => save(&mut chunks, &mut rows),
                 }
                 check(&chunks, &model);
-                prop_assert_eq!(chunks.at(index), model.get(index));
+                prop_assert_eq!(chunks.from(index).next(), model.get(index).map(|element| &element[..]));
                 prop_assert!(chunks.from(index).eq(model.iter().skip(index)));
             }
             save(&mut chunks, &mut rows);
@@ -407,8 +408,8 @@ mod tests {
     #[test]
     fn a_gap_that_is_used_up_is_made_again() {
         let (mut chunks, mut rows) = (Chunks::new(Incarnation(0)), std::collections::BTreeMap::new());
-        (0..500).for_each(|number| chunks.push(End::Right, Bytes::from(number.to_string())));
-        let mut model: Vec<Bytes> = chunks.from(0).cloned().collect();
+        (0..500).for_each(|number| chunks.push(End::Right, &Bytes::from(number.to_string())));
+        let mut model: Vec<Bytes> = chunks.from(0).map(Bytes::copy_from_slice).collect();
         for number in 0..4000 {
             chunks.insert([(200, Bytes::from(number.to_string()))]);
             model.insert(200, Bytes::from(number.to_string()));

@@ -82,6 +82,12 @@ impl ElementDigest {
 }
 
 impl Sequence {
+    pub(crate) fn of<'a>(elements: impl Iterator<Item = &'a [u8]>) -> Sequence {
+        let mut sequence = Sequence::default();
+        elements.for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
+        sequence
+    }
+
     pub(crate) fn digest(self) -> u64 {
         self.sum
     }
@@ -127,9 +133,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn of(elements: &[Vec<u8>]) -> Sequence {
-        let mut sequence = Sequence::default();
-        elements.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
-        sequence
+        Sequence::of(elements.iter().map(Vec::as_slice))
     }
 
     proptest! {

@@ -1,15 +1,19 @@
 //! Lists: ordered elements, with fast access to both ends.
 //!
-//! A short list is a single [`Chunk`], a long one has many. Replies do not depend on the form.
+//! A short list is packed as entries. A long one has many such runs, its [`Chunks`]. Replies do not depend on the form.
 
-use super::chunk::Chunk;
+use super::chunk::{LEN_MAX, LEN_MAX_BYTES};
 use super::chunks::Chunks;
-use super::digest::{ElementDigest, Sequence};
-use super::parts::Parts;
-use crate::incarnation::Incarnation;
-use crate::read_counter::note_read;
+use super::packed::{Entries, Varint, Walk};
+use super::{Editor, Form, Large, Recorder, Value};
 use bytes::Bytes;
-use quorate_types::codec::{DecodeError, Reader};
+use quorate_types::codec::Write;
+use std::ops::Range;
+
+/// Redis packs a list of up to this size,
+const LISTPACK_LEN_MAX_BYTES: usize = 8192;
+/// and needs this much beside each element.
+const LISTPACK_FRAME_BYTES: usize = 2;
 
 /// An end of a list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,244 +25,204 @@ pub enum End {
 }
 
 /// Elements in order.
-#[derive(Clone, Debug)]
-pub struct List {
-    form: Form,
+#[derive(Clone, Copy, Debug)]
+pub struct List<'a>(Layout<'a>);
+
+#[derive(Clone, Copy, Debug)]
+enum Layout<'a> {
+    Short(&'a [u8]),
+    Long(&'a Chunks),
 }
 
-#[derive(Clone, Debug)]
-enum Form {
-    Short(Chunk),
-    Long(Box<Chunks>),
-}
-
-/// The data that a change of a [`List`] replaced.
+/// The data that a change of a long list replaced.
 #[derive(Clone, Debug)]
 pub(crate) enum Before {
     /// This number of elements was added at this end.
     Shorter(End, usize),
-    /// This element was removed from this end, if there was one.
-    One(End, Option<Bytes>),
-    /// These elements were removed from this end, the outermost first.
-    Longer(End, Vec<Bytes>),
+    /// These entries were removed from this end, the outermost first.
+    Longer(End, Vec<u8>),
     /// The old element at this position.
-    Element(usize, Bytes),
+    Element(usize, Box<[u8]>),
     /// An element was inserted at this position.
     Without(usize),
     /// These elements were removed from these positions, in ascending order.
     With(Vec<(usize, Bytes)>),
-    /// The list had the short form.
-    Short,
 }
 
-impl Default for List {
-    fn default() -> List {
-        List { form: Form::Short(Chunk::default()) }
+pub(super) fn is_valid(content: &[u8]) -> bool {
+    Entries(content).count_whole().is_some_and(|count| count <= LEN_MAX)
+}
+
+impl<'a> List<'a> {
+    pub(super) fn short(content: &'a [u8]) -> List<'a> {
+        List(Layout::Short(content))
     }
-}
 
-impl List {
+    pub(super) fn long(chunks: &'a Chunks) -> List<'a> {
+        List(Layout::Long(chunks))
+    }
+
     /// How many elements.
     #[must_use]
-    pub fn len(&self) -> usize {
-        match &self.form {
-            Form::Short(chunk) => chunk.len(),
-            Form::Long(chunks) => chunks.len(),
+    pub fn len(self) -> usize {
+        match self.0 {
+            Layout::Short(content) => Entries(content).count(),
+            Layout::Long(chunks) => chunks.len(),
         }
     }
 
-    /// About how much memory the elements need.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        let len_bytes = match &self.form {
-            Form::Short(chunk) => chunk.len_bytes(),
-            Form::Long(chunks) => chunks.len_bytes(),
-        };
-        len_bytes + self.len() * size_of::<Bytes>()
+    pub(super) fn memory_bytes(self) -> usize {
+        match self.0 {
+            Layout::Short(content) => content.len(),
+            Layout::Long(chunks) => chunks.memory_bytes(),
+        }
     }
 
     /// Whether it is empty. This never happens to the value of a key.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    pub fn is_empty(self) -> bool {
+        if let Layout::Short(content) = self.0 { content.is_empty() } else { self.len() == 0 }
     }
 
     /// The element at `index`.
     #[must_use]
-    pub fn at(&self, index: usize) -> Option<&Bytes> {
-        match &self.form {
-            Form::Short(chunk) => chunk.at(index),
-            Form::Long(chunks) => chunks.at(index),
-        }
+    pub fn at(self, index: usize) -> Option<&'a [u8]> {
+        self.range(index, 1).next()
     }
 
     /// All elements, left to right.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Bytes> {
-        let (short, long) = match &self.form {
-            Form::Short(chunk) => (Some(chunk), None),
-            Form::Long(chunks) => (None, Some(chunks.iter())),
-        };
-        short.into_iter().chain(long.into_iter().flatten()).flat_map(Chunk::iter).inspect(|_| note_read())
+    pub fn iter(self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.range(0, usize::MAX)
     }
 
     /// All elements, the one at `end` first.
-    pub fn iter_from(&self, end: End) -> impl Iterator<Item = &Bytes> {
-        let mut all = self.iter();
-        std::iter::from_fn(move || if end == End::Left { all.next() } else { all.next_back() })
-    }
-
-    /// Up to `len` elements from `start` on.
-    pub fn range(&self, start: usize, len: usize) -> impl Iterator<Item = &Bytes> {
-        let (short, long) = match &self.form {
-            Form::Short(chunk) => (Some(chunk.from(start.min(chunk.len()))), None),
-            Form::Long(chunks) => (None, Some(chunks.from(start))),
-        };
-        short.into_iter().flatten().chain(long.into_iter().flatten()).take(len).inspect(|_| note_read())
-    }
-
-    /// An empty list whose elements will be loaded from their own rows.
-    pub(crate) fn in_parts(incarnation: Incarnation) -> List {
-        List { form: Form::Long(Box::new(Chunks::new(incarnation))) }
-    }
-
-    /// Reads elements up to the end of `input`.
-    pub(crate) fn read(input: &mut Reader) -> Result<List, DecodeError> {
-        Ok(List { form: Form::Short(Chunk::read(input)?) })
-    }
-
-    fn push_one(&mut self, end: End, element: Bytes) {
-        match &mut self.form {
-            Form::Short(chunk) => {
-                chunk.push(end, element);
+    pub fn iter_from(self, end: End) -> Box<dyn Iterator<Item = &'a [u8]> + 'a> {
+        if end == End::Left {
+            return Box::new(self.iter());
+        }
+        Box::new(match self.0 {
+            Layout::Short(content) => Walk::Packed(Entries(content).reversed()),
+            Layout::Long(chunks) => {
+                Walk::Large(chunks.iter().rev().flat_map(|chunk| chunk.iter().reversed()))
             }
-            Form::Long(chunks) => chunks.push(end, element),
-        }
-    }
-
-    fn pop_one(&mut self, end: End) -> Option<Bytes> {
-        match &mut self.form {
-            Form::Short(chunk) => chunk.pop(end).map(|(element, _)| element),
-            Form::Long(chunks) => chunks.pop(end),
-        }
-    }
-
-    /// Pushes `values`, one after the other.
-    pub(crate) fn push(&mut self, end: End, values: &[Bytes]) -> Before {
-        values.iter().for_each(|value| self.push_one(end, Bytes::copy_from_slice(value)));
-        Before::Shorter(end, values.len())
-    }
-
-    /// Removes up to `count` elements from an end.
-    pub(crate) fn pop(&mut self, end: End, count: usize) -> Before {
-        // The usual case needs no separate list.
-        if count == 1 {
-            return Before::One(end, self.pop_one(end));
-        }
-        Before::Longer(end, (0..count.min(self.len())).map_while(|_| self.pop_one(end)).collect())
-    }
-
-    /// Replaces the element at `index`, if there is one.
-    pub(crate) fn set(&mut self, index: usize, value: &Bytes) -> Option<Before> {
-        (index < self.len())
-            .then(|| Before::Element(index, self.replace(index, Bytes::copy_from_slice(value))))
-    }
-
-    fn replace(&mut self, index: usize, element: Bytes) -> Bytes {
-        match &mut self.form {
-            Form::Short(chunk) => chunk.replace(index, element),
-            Form::Long(chunks) => chunks.replace(index, element),
-        }
-    }
-
-    /// Inserts `value` before the element at `index`, or at the end.
-    pub(crate) fn insert(&mut self, index: usize, value: &Bytes) -> Before {
-        let index = index.min(self.len());
-        self.insert_all(vec![(index, Bytes::copy_from_slice(value))]);
-        Before::Without(index)
-    }
-
-    /// Inserts elements at their final positions, in ascending order.
-    fn insert_all(&mut self, elements: Vec<(usize, Bytes)>) {
-        match &mut self.form {
-            Form::Short(chunk) => {
-                elements.into_iter().for_each(|(index, element)| chunk.insert(index, element));
-            }
-            Form::Long(chunks) => chunks.insert(elements),
-        }
-    }
-
-    /// Removes the elements at `indices`, in ascending order.
-    pub(crate) fn remove(&mut self, indices: &[usize]) -> Before {
-        Before::With(match &mut self.form {
-            Form::Short(chunk) => {
-                let (mut gone, mut next) = (Vec::new(), indices.iter().peekable());
-                let goes = |index| next.next_if_eq(&&index).is_some();
-                chunk.remove(goes, |index, element| gone.push((index, element)));
-                gone
-            }
-            Form::Long(chunks) => chunks.remove(indices),
         })
     }
 
-    /// Whether the list needs the long form.
-    pub(crate) fn overflows(&self) -> bool {
-        matches!(&self.form, Form::Short(chunk) if chunk.overflows())
+    /// Up to `len` elements from `start` on.
+    pub fn range(self, start: usize, len: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let all = match self.0 {
+            Layout::Short(content) => Walk::Packed(Entries(content).skip(start)),
+            Layout::Long(chunks) => Walk::Large(chunks.from(start)),
+        };
+        all.take(len)
     }
 
-    /// Changes to the long form.
-    pub(crate) fn spread(&mut self, incarnation: Incarnation) -> Before {
-        let mut chunks = Chunks::new(incarnation);
-        while let Some(element) = self.pop_one(End::Left) {
-            chunks.push(End::Right, element);
+    pub(super) fn encoding(self) -> &'static str {
+        let mut sizes = self.iter().scan(0, |sum, element| {
+            *sum += LISTPACK_FRAME_BYTES + element.len();
+            Some(*sum)
+        });
+        if sizes.all(|sum| sum <= LISTPACK_LEN_MAX_BYTES) { "listpack" } else { "quicklist" }
+    }
+}
+
+fn chunks<'a>(editor: &'a mut Editor<'_>) -> (&'a mut Chunks, &'a mut dyn Recorder) {
+    let (Large::List(chunks), recorder) = editor.large() else { unreachable!("the value is a list") };
+    (chunks, recorder)
+}
+
+/// Changes a short list to the long form, unless `count` more elements with these bytes fit. Returns whether it is
+/// still short.
+fn stays_short(editor: &mut Editor<'_>, count: usize, values: &[Bytes]) -> bool {
+    let Some((_, content)) = editor.packed() else { return false };
+    let len_bytes = content.len() + values.iter().map(Bytes::len).sum::<usize>();
+    let fits = Entries(content).count() + count <= LEN_MAX && len_bytes <= LEN_MAX_BYTES;
+    if !fits {
+        editor.spread(|old, recorder| {
+            let Value::List(list) = old else { unreachable!("the value is a list") };
+            let mut chunks = Chunks::new(recorder.new_incarnation());
+            list.iter().for_each(|element| chunks.push(End::Right, element));
+            Large::List(Box::new(chunks))
+        });
+    }
+    fits
+}
+
+/// Replaces the elements of a short list at these positions with `value`, or with nothing.
+fn splice(editor: &mut Editor<'_>, positions: Range<usize>, value: Option<&[u8]>) {
+    let range = Entries(editor.packed().expect("the list is short").1).offsets(positions);
+    match value {
+        Some(value) => editor.splice(Form::List, range, &[&Varint::len_of(value), value]),
+        None => editor.splice(Form::List, range, &[]),
+    }
+}
+
+/// Pushes `values`, one after the other.
+pub(crate) fn push(editor: &mut Editor<'_>, end: End, values: &[Bytes]) {
+    if stays_short(editor, values.len(), values) {
+        let at = if end == End::Left { 0 } else { LEN_MAX };
+        return values.iter().for_each(|value| splice(editor, at..at, Some(value)));
+    }
+    let (chunks, recorder) = chunks(editor);
+    values.iter().for_each(|value| chunks.push(end, value));
+    recorder.record(super::Before::List(Before::Shorter(end, values.len())));
+}
+
+/// Removes up to `count` elements from an end.
+pub(crate) fn pop(editor: &mut Editor<'_>, end: End, count: usize) {
+    if count == 0 {
+        return;
+    }
+    if let Some((_, content)) = editor.packed() {
+        let start = if end == End::Left { 0 } else { Entries(content).count().saturating_sub(count) };
+        return splice(editor, start..start.saturating_add(count), None);
+    }
+    let (chunks, recorder) = chunks(editor);
+    let (mut gone, is_recorded) = (Vec::new(), recorder.is_recorded());
+    chunks.pop(end, count, |element| {
+        if is_recorded {
+            gone.put_bytes(element);
         }
-        self.form = Form::Long(Box::new(chunks));
-        Before::Short
-    }
+    });
+    recorder.record(super::Before::List(Before::Longer(end, gone)));
+}
 
-    /// The chunks, if they have their own rows.
-    pub(crate) fn parts(&self) -> Option<&dyn Parts> {
-        let Form::Long(chunks) = &self.form else { return None };
-        Some(&**chunks)
+/// Replaces the element at `index`, which must exist.
+pub(crate) fn set(editor: &mut Editor<'_>, index: usize, value: &Bytes) {
+    if stays_short(editor, 0, std::slice::from_ref(value)) {
+        return splice(editor, index..index + 1, Some(value));
     }
+    let (chunks, recorder) = chunks(editor);
+    recorder.record(super::Before::List(Before::Element(index, chunks.replace(index, value))));
+}
 
-    /// As [`List::parts`].
-    pub(crate) fn parts_mut(&mut self) -> Option<&mut dyn Parts> {
-        let Form::Long(chunks) = &mut self.form else { return None };
-        Some(&mut **chunks)
+/// Inserts `value` before the element at `index`, or at the end.
+pub(crate) fn insert(editor: &mut Editor<'_>, index: usize, value: &Bytes) {
+    if stays_short(editor, 1, std::slice::from_ref(value)) {
+        return splice(editor, index..index, Some(value));
     }
+    let (chunks, recorder) = chunks(editor);
+    let index = index.min(chunks.len());
+    chunks.insert([(index, value.clone())]);
+    recorder.record(super::Before::List(Before::Without(index)));
+}
 
-    /// The digest of the content.
-    pub(crate) fn digest(&self) -> u64 {
-        match &self.form {
-            Form::Short(chunk) => chunk.sequence().digest(),
-            Form::Long(chunks) => chunks.sequence().digest(),
-        }
+/// Removes the elements at `indices`, in ascending order.
+pub(crate) fn remove(editor: &mut Editor<'_>, indices: &[usize]) {
+    if editor.packed().is_some() {
+        return indices.iter().rev().for_each(|index| splice(editor, *index..index.saturating_add(1), None));
     }
+    let (chunks, recorder) = chunks(editor);
+    recorder.record(super::Before::List(Before::With(chunks.remove(indices))));
+}
 
-    /// The digest, computed from all elements.
-    pub(crate) fn count_digest(&self) -> u64 {
-        let mut sequence = Sequence::default();
-        self.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
-        sequence.digest()
-    }
-
-    /// Undoes the last change.
-    pub(crate) fn restore(&mut self, before: Before) {
-        match before {
-            Before::Shorter(end, count) => (0..count).for_each(|_| drop(self.pop_one(end))),
-            Before::One(end, gone) => gone.into_iter().for_each(|element| self.push_one(end, element)),
-            Before::Longer(end, gone) => {
-                gone.into_iter().rev().for_each(|element| self.push_one(end, element));
-            }
-            Before::Element(index, element) => drop(self.replace(index, element)),
-            Before::Without(index) => drop(self.remove(&[index])),
-            Before::With(gone) => self.insert_all(gone),
-            Before::Short => {
-                let mut chunk = Chunk::default();
-                while let Some(element) = self.pop_one(End::Left) {
-                    chunk.push(End::Right, element);
-                }
-                self.form = Form::Short(chunk);
-            }
-        }
+/// Undoes the last change of a long list.
+pub(super) fn restore(chunks: &mut Chunks, before: Before) {
+    match before {
+        Before::Shorter(end, count) => chunks.pop(end, count, |_| ()),
+        Before::Longer(end, gone) => Entries(&gone).reversed().for_each(|element| chunks.push(end, element)),
+        Before::Element(index, element) => drop(chunks.replace(index, &element)),
+        Before::Without(index) => drop(chunks.remove(&[index])),
+        Before::With(gone) => chunks.insert(gone),
     }
 }

@@ -1,288 +1,283 @@
-//! Sets: unordered members.
+//! Sets: members without order.
 //!
-//! Redis stores a small set of integers as a sorted array. Once it has other members or too many, it becomes a table
-//! permanently. This type does the same.
+//! As in Redis, a small set of integers is a sorted array, and another small set is packed in the order of insertion.
+//! A large one is a [`Table`]. A set never returns to an earlier form.
+//!
+//! ```text
+//! integers   width u8 | integer …     ascending; each has this many bytes, the lowest first
+//! others     entry …
+//! ```
 
-use super::digest;
-use super::elements::{self, Elements};
-use super::parts::Parts;
-use crate::incarnation::Incarnation;
+use super::hash::{LOOSE_MAX, ORDERED_LEN_MAX_BYTES};
+use super::packed::{Entries, PACKED_LEN_MAX_BYTES, Varint, Walk, are_distinct};
+use super::table::Table;
+use super::{Before, Editor, Form, Large, Parts, Recorder, Value};
+use crate::effect::Expiry;
 use bytes::Bytes;
 use quorate_resp::{parse_integer, put_integer};
-use quorate_types::codec::{DecodeError, Reader};
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// The most members of a set of integers.
-pub(crate) const INTEGERS_MAX: usize = 512;
+const INTEGERS_MAX: usize = 512;
+/// Redis keeps the order of this many other members.
+const ORDERED_MAX: usize = 128;
 
 /// Members without order.
-#[derive(Clone, Debug)]
-pub struct Set {
-    members: Members,
+#[derive(Clone, Copy, Debug)]
+pub struct Set<'a>(Layout<'a>);
+
+#[derive(Clone, Copy, Debug)]
+enum Layout<'a> {
+    Integers(Integers<'a>),
+    Packed(Form, &'a [u8]),
+    Large(&'a Table),
 }
 
-#[derive(Clone, Debug)]
-enum Members {
-    Integers(Integers),
-    Any(Elements<()>),
+#[derive(Clone, Copy, Debug)]
+struct Integers<'a> {
+    width: usize,
+    bytes: &'a [u8],
 }
 
-#[derive(Clone, Default, Debug)]
-pub(crate) struct Integers {
-    /// Ascending.
-    all: Vec<i64>,
-    /// The sum over all members.
-    digest: u64,
-}
-
-impl Integers {
-    fn of(all: Vec<i64>) -> Integers {
-        let digest = all.iter().map(|integer| Integers::element_digest(*integer)).fold(0, u64::wrapping_add);
-        Integers { all, digest }
+impl<'a> Integers<'a> {
+    fn of(content: &'a [u8]) -> Integers<'a> {
+        let (width, bytes) = content.split_first().unwrap_or((&1, &[]));
+        Integers { width: usize::from(*width), bytes }
     }
 
-    /// The digest of a member.
-    fn element_digest(integer: i64) -> u64 {
-        digest::of(&integer.to_le_bytes())
+    fn len(self) -> usize {
+        self.bytes.len() / self.width
     }
 
-    fn insert(&mut self, position: usize, integer: i64) {
-        self.all.insert(position, integer);
-        self.digest = self.digest.wrapping_add(Integers::element_digest(integer));
+    fn at(self, index: usize) -> i64 {
+        let mut bytes = [0; 8];
+        bytes[8 - self.width..].copy_from_slice(&self.bytes[index * self.width..][..self.width]);
+        i64::from_le_bytes(bytes) >> (64 - 8 * self.width)
     }
 
-    fn remove(&mut self, position: usize) -> i64 {
-        let integer = self.all.remove(position);
-        self.digest = self.digest.wrapping_sub(Integers::element_digest(integer));
-        integer
+    fn iter(self) -> impl Iterator<Item = i64> + Clone + use<'a> {
+        (0..self.len()).map(move |index| self.at(index))
+    }
+
+    /// The position of `integer`, or where it belongs.
+    fn search(self, integer: i64) -> Result<usize, usize> {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = usize::midpoint(low, high);
+            if self.at(middle) < integer { low = middle + 1 } else { high = middle }
+        }
+        if low < self.len() && self.at(low) == integer { Ok(low) } else { Err(low) }
+    }
+
+    /// The bytes of these positions in the content.
+    fn offsets(self, positions: Range<usize>) -> Range<usize> {
+        1 + positions.start * self.width..1 + positions.end * self.width
     }
 }
 
-/// The data that a change of a [`Set`] replaced.
-#[derive(Clone, Debug)]
-pub(crate) enum Before {
-    /// The integer at this position is new.
-    NoInteger(usize),
-    /// This integer was removed from this position.
-    Integer(usize, i64),
-    /// The set had only these integers.
-    Integers(Integers),
-    /// A change of a set with other members.
-    Any(elements::Before<()>),
+/// The bytes that an integer needs, with its sign.
+fn width(integer: i64) -> usize {
+    (64 - (integer ^ integer >> 63).leading_zeros() as usize) / 8 + 1
 }
 
-fn text(integer: i64) -> Bytes {
+fn text(integer: i64) -> Vec<u8> {
     let mut out = Vec::new();
     put_integer(&mut out, integer);
-    out.into()
+    out
 }
 
-impl Set {
-    pub(crate) fn new() -> Set {
-        Set { members: Members::Integers(Integers::default()) }
+pub(super) fn is_valid(form: Form, content: &[u8]) -> bool {
+    if form == Form::Integers {
+        let integers @ Integers { width, bytes } = Integers::of(content);
+        return (1..=8).contains(&width)
+            && bytes.len().is_multiple_of(width)
+            && (1..=INTEGERS_MAX).contains(&integers.len())
+            && integers.iter().is_sorted_by(|one, next| one < next);
+    }
+    Entries(content).count_whole().is_some_and(|count| count <= ORDERED_MAX)
+        && Entries(content).all(|member| member.len() <= PACKED_LEN_MAX_BYTES)
+        && are_distinct(Entries(content))
+}
+
+impl<'a> Set<'a> {
+    pub(super) fn packed(form: Form, content: &'a [u8]) -> Set<'a> {
+        Set(if form == Form::Integers {
+            Layout::Integers(Integers::of(content))
+        } else {
+            Layout::Packed(form, content)
+        })
+    }
+
+    pub(super) fn large(table: &'a Table) -> Set<'a> {
+        Set(Layout::Large(table))
     }
 
     /// How many members.
     #[must_use]
-    pub fn len(&self) -> usize {
-        match &self.members {
-            Members::Integers(integers) => integers.all.len(),
-            Members::Any(all) => all.len(),
+    pub fn len(self) -> usize {
+        match self.0 {
+            Layout::Integers(integers) => integers.len(),
+            Layout::Packed(_, content) => Entries(content).count(),
+            Layout::Large(table) => table.len(),
         }
     }
 
-    /// About how much memory the members need.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        match &self.members {
-            Members::Integers(integers) => size_of_val(&integers.all[..]),
-            Members::Any(all) => all.memory_bytes(),
+    pub(super) fn memory_bytes(self) -> usize {
+        match self.0 {
+            Layout::Integers(Integers { bytes, .. }) | Layout::Packed(_, bytes) => bytes.len(),
+            Layout::Large(table) => table.memory_bytes(),
         }
+    }
+
+    /// How many bytes a search reads, unless that is as fast as in a table.
+    pub(crate) fn searched_bytes(self) -> usize {
+        if let Layout::Packed(_, content) = self.0 { content.len() } else { 0 }
     }
 
     /// Whether it is empty. This never happens to the value of a key.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    pub fn is_empty(self) -> bool {
+        if let Layout::Packed(_, content) = self.0 { content.is_empty() } else { self.len() == 0 }
     }
 
     /// Whether `member` is in it.
     #[must_use]
-    pub fn contains(&self, member: &[u8]) -> bool {
-        match &self.members {
-            Members::Integers(integers) => {
-                parse_integer(member).is_some_and(|integer| integers.all.binary_search(&integer).is_ok())
+    pub fn contains(self, member: &[u8]) -> bool {
+        match self.0 {
+            Layout::Integers(integers) => {
+                parse_integer(member).is_some_and(|one| integers.search(one).is_ok())
             }
-            Members::Any(all) => all.get(member).is_some(),
+            Layout::Packed(_, content) => Entries(content).locate(member).is_ok(),
+            Layout::Large(table) => table.get(member).is_some(),
         }
     }
 
-    /// The member at `index`, in arbitrary order.
+    /// The member at `index`, which is below the length, in arbitrary order. At most 1 KiB is copied.
     #[must_use]
-    pub fn at(&self, index: usize) -> Option<Bytes> {
-        match &self.members {
-            Members::Integers(integers) => integers.all.get(index).map(|integer| text(*integer)),
-            Members::Any(all) => all.at(index).map(|(member, ())| member.clone()),
+    pub fn at(self, index: usize) -> Bytes {
+        match self.0 {
+            Layout::Integers(integers) => text(integers.at(index)).into(),
+            Layout::Packed(_, content) => {
+                Bytes::copy_from_slice(Entries(content).nth(index).unwrap_or_default())
+            }
+            Layout::Large(table) => table.at(index).name.to_bytes(),
         }
     }
 
-    /// All members.
-    pub fn iter(&self) -> impl Iterator<Item = Bytes> {
-        (0..self.len()).map(|index| self.at(index).expect("an index below the length"))
+    /// All members. At most 1 KiB of each is copied.
+    pub fn iter(self) -> impl Iterator<Item = Bytes> + use<'a> {
+        match self.0 {
+            Layout::Packed(_, content) => Walk::Packed(Entries(content).map(Bytes::copy_from_slice)),
+            _ => Walk::Large((0..self.len()).map(move |index| self.at(index))),
+        }
     }
 
     /// All members; only integers are converted.
-    pub(crate) fn lend(&self) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
-        match &self.members {
-            Members::Integers(integers) => {
-                Box::new(integers.all.iter().map(|integer| Cow::Owned(text(*integer).to_vec())))
-            }
-            Members::Any(all) => Box::new(all.iter().map(|(member, ())| Cow::Borrowed(&member[..]))),
+    pub(crate) fn lend(self) -> Box<dyn Iterator<Item = Cow<'a, [u8]>> + 'a> {
+        match self.0 {
+            Layout::Integers(integers) => Box::new(integers.iter().map(|integer| text(integer).into())),
+            Layout::Packed(_, content) => Box::new(Entries(content).map(Cow::Borrowed)),
+            Layout::Large(table) => Box::new(table.iter().map(|field| field.name.as_slice().into())),
         }
     }
 
     /// Calls `each` for `count` members from `cursor` on, or for all if there are few. Returns the next cursor, 0 at
     /// the end.
-    pub fn walk(&self, cursor: u64, count: usize, mut each: impl FnMut(Bytes)) -> u64 {
-        match &self.members {
-            Members::Integers(_) => {
-                self.iter().for_each(each);
-                0
-            }
-            Members::Any(all) => all.walk(cursor, count, |member, ()| each(member.clone())),
+    pub fn walk(self, cursor: u64, count: usize, mut each: impl FnMut(&[u8])) -> u64 {
+        let Layout::Large(table) = self.0 else {
+            self.lend().for_each(|member| each(&member));
+            return 0;
+        };
+        table.walk(cursor, count, |field| each(&field.name))
+    }
+
+    pub(super) fn encoding(self) -> &'static str {
+        match self.0 {
+            Layout::Integers(_) => "intset",
+            Layout::Packed(Form::Set, _) => "listpack",
+            _ => "hashtable",
         }
     }
+}
 
-    pub(crate) fn encoding(&self) -> &'static str {
-        match &self.members {
-            Members::Integers(_) => "intset",
-            Members::Any(_) => "hashtable",
-        }
-    }
+fn table<'a>(editor: &'a mut Editor<'_>) -> (&'a mut Table, &'a mut dyn Recorder) {
+    let (Large::Set(table), recorder) = editor.large() else { unreachable!("the value is a set") };
+    (table, recorder)
+}
 
-    /// An empty set whose members will be loaded from their own rows.
-    pub(crate) fn in_parts(incarnation: Incarnation) -> Set {
-        Set { members: Members::Any(Elements::many(incarnation)) }
+/// The form of a packed set after a member was added. `None` if it is too large.
+fn form_for(form: Form, count: usize, member: &[u8]) -> Option<Form> {
+    if form != Form::LooseSet && count <= ORDERED_MAX && member.len() <= ORDERED_LEN_MAX_BYTES {
+        return Some(Form::Set);
     }
+    (count <= LOOSE_MAX && member.len() <= PACKED_LEN_MAX_BYTES).then_some(Form::LooseSet)
+}
 
-    /// Reads members up to the end of `input`.
-    pub(crate) fn read(input: &mut Reader) -> Result<Set, DecodeError> {
-        let mut all = Elements::new(false);
-        while input.remaining() > 0 {
-            if !matches!(all.put(&input.bytes()?, ()), elements::Before::Absent) {
-                return Err(DecodeError::Invalid { field: "member" });
-            }
-        }
-        Ok(Set { members: Members::Any(all) })
+/// Adds a member to a packed set. Returns whether it is new, or `None` if it does not fit.
+fn add_packed(editor: &mut Editor<'_>, member: &[u8]) -> Option<bool> {
+    let (form, content) = editor.packed()?;
+    let end = content.len();
+    if form != Form::Integers {
+        let Err(count) = Entries(content).locate(member) else { return Some(false) };
+        editor.splice(form_for(form, count + 1, member)?, end..end, &[&Varint::len_of(member), member]);
+        return Some(true);
     }
+    let integers = Integers::of(content);
+    let Some(integer) = parse_integer(member) else {
+        let form = form_for(form, integers.len() + 1, member)?;
+        let texts = integers.iter().map(text).map(|text| [&Varint::len_of(&text), &text[..]].concat());
+        let entries: Vec<u8> = texts.flatten().collect();
+        editor.splice(form, 0..end, &[&entries, &Varint::len_of(member), member]);
+        return Some(true);
+    };
+    let Err(at) = integers.search(integer) else { return Some(false) };
+    if integers.len() == INTEGERS_MAX {
+        return None;
+    }
+    if end > 0 && width(integer) <= integers.width {
+        editor.splice(form, integers.offsets(at..at), &[&integer.to_le_bytes()[..integers.width]]);
+    } else {
+        let (width, old) = (width(integer), integers.iter());
+        let all = old.clone().take(at).chain([integer]).chain(old.skip(at));
+        let bytes: Vec<u8> = all.flat_map(|one| one.to_le_bytes().into_iter().take(width)).collect();
+        editor.splice(form, 0..end, &[&[width as u8], &bytes]);
+    }
+    Some(true)
+}
 
-    /// Reads ascending integers up to the end of `input`.
-    pub(crate) fn read_integers(input: &mut Reader) -> Result<Set, DecodeError> {
-        let mut integers = Vec::new();
-        while input.remaining() > 0 {
-            integers.push(input.signed()?);
-        }
-        if !integers.is_sorted_by(|one, next| one < next) {
-            return Err(DecodeError::Invalid { field: "integer" });
-        }
-        Ok(Set { members: Members::Integers(Integers::of(integers)) })
+/// Adds a member. Returns whether it is new.
+pub(crate) fn add(editor: &mut Editor<'_>, member: &[u8]) -> bool {
+    if let Some(is_new) = add_packed(editor, member) {
+        return is_new;
     }
+    if editor.packed().is_some() {
+        editor.spread(|old, recorder| {
+            let Value::Set(set) = old else { unreachable!("the value is a set") };
+            let mut table = Table::new(recorder.new_incarnation());
+            set.lend().for_each(|member| drop(table.put(&member, &[], Expiry::Never)));
+            Large::Set(Box::new(table))
+        });
+    }
+    let (table, recorder) = table(editor);
+    let is_new = !table.has(member);
+    if is_new {
+        recorder.record(Before::Table(table.put(member, &[], Expiry::Never)));
+    }
+    is_new
+}
 
-    /// The members, ascending, if Redis would keep them as integers.
-    pub(crate) fn integers(&self) -> Option<&[i64]> {
-        if let Members::Integers(integers) = &self.members { Some(&integers.all) } else { None }
-    }
-
-    /// Adds a member; nothing changes if it exists.
-    pub(crate) fn add(&mut self, member: &Bytes) -> Option<Before> {
-        match &mut self.members {
-            Members::Integers(integers) => {
-                let integer = parse_integer(member).expect("a set that takes any member was mixed before");
-                let position = integers.all.binary_search(&integer).err()?;
-                integers.insert(position, integer);
-                Some(Before::NoInteger(position))
-            }
-            // Adding an existing member changes nothing.
-            Members::Any(all) => match all.put(member, ()) {
-                elements::Before::Value(..) => None,
-                before => Some(Before::Any(before)),
-            },
-        }
-    }
-
-    /// Removes a member.
-    pub(crate) fn remove(&mut self, member: &Bytes) -> Option<Before> {
-        match &mut self.members {
-            Members::Integers(integers) => {
-                let position = integers.all.binary_search(&parse_integer(member)?).ok()?;
-                Some(Before::Integer(position, integers.remove(position)))
-            }
-            Members::Any(all) => all.remove(member).map(Before::Any),
-        }
-    }
-
-    /// Converts to the form for any members, if `next` is not an integer or there are too many.
-    pub(crate) fn mix_for(&mut self, next: Option<&Bytes>) -> Option<Before> {
-        let Members::Integers(integers) = &mut self.members else { return None };
-        let is_other = next.is_some_and(|member| parse_integer(member).is_none());
-        if !is_other && integers.all.len() <= INTEGERS_MAX {
-            return None;
-        }
-        let integers = std::mem::take(integers);
-        let mut all = Elements::new(false);
-        integers.all.iter().for_each(|integer| drop(all.put(&text(*integer), ())));
-        self.members = Members::Any(all);
-        Some(Before::Integers(integers))
-    }
-
-    /// As [`Elements::overflows`].
-    pub(crate) fn overflows(&self, len_bytes: usize) -> bool {
-        matches!(&self.members, Members::Any(all) if all.overflows(len_bytes))
-    }
-
-    /// As [`Elements::spread`].
-    pub(crate) fn spread(&mut self, incarnation: Incarnation) -> Before {
-        let Members::Any(all) = &mut self.members else { unreachable!("integers are few") };
-        Before::Any(all.spread(incarnation))
-    }
-
-    /// As [`Elements::parts`].
-    pub(crate) fn parts(&self) -> Option<&dyn Parts> {
-        let Members::Any(all) = &self.members else { return None };
-        all.parts()
-    }
-
-    /// As [`Elements::parts`].
-    pub(crate) fn parts_mut(&mut self) -> Option<&mut dyn Parts> {
-        let Members::Any(all) = &mut self.members else { return None };
-        all.parts_mut()
-    }
-
-    /// The digest of the content.
-    pub(crate) fn digest(&self) -> u64 {
-        match &self.members {
-            Members::Integers(integers) => integers.digest,
-            Members::Any(all) => all.digest(),
-        }
-    }
-
-    /// The digest, computed from the whole content.
-    pub(crate) fn count_digest(&self) -> u64 {
-        match &self.members {
-            Members::Integers(integers) => Integers::of(integers.all.clone()).digest,
-            Members::Any(all) => all.count_digest(),
-        }
-    }
-
-    /// Undoes the last change.
-    pub(crate) fn restore(&mut self, before: Before) {
-        match (before, &mut self.members) {
-            (Before::NoInteger(position), Members::Integers(integers)) => drop(integers.remove(position)),
-            (Before::Integer(position, integer), Members::Integers(integers)) => {
-                integers.insert(position, integer);
-            }
-            (Before::Integers(integers), Members::Any(_)) => self.members = Members::Integers(integers),
-            (Before::Any(before), Members::Any(all)) => all.restore(before),
-            (before, _) => unreachable!("{before:?} was another form of set"),
-        }
-    }
+/// Removes a member. Returns whether it existed.
+pub(crate) fn remove(editor: &mut Editor<'_>, member: &[u8]) -> bool {
+    let Some((form, content)) = editor.packed() else {
+        let (table, recorder) = table(editor);
+        return table.remove(member).map(|before| recorder.record(Before::Table(before))).is_some();
+    };
+    let range = if form == Form::Integers {
+        let integers = Integers::of(content);
+        parse_integer(member).and_then(|one| integers.search(one).ok()).map(|at| integers.offsets(at..at + 1))
+    } else {
+        Entries(content).locate(member).ok()
+    };
+    range.map(|range| editor.splice(form, range, &[])).is_some()
 }

@@ -1,6 +1,7 @@
-//! Strings.
+//! Strings. A short one is packed with its key, and a long one can be shared with replies.
 
-use super::digest;
+use super::packed::{Element, PACKED_LEN_MAX_BYTES, allocated_bytes};
+use super::{Body, Editor, Form, Large, digest};
 use crate::VALUE_LEN_MAX_BYTES;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::parse_integer;
@@ -23,15 +24,107 @@ pub enum StringEncoding {
 }
 
 impl StringEncoding {
-    /// Its number in the log and in rows.
-    pub(crate) fn number(self) -> u8 {
-        self as u8
+    pub(super) fn form(self) -> Form {
+        match self {
+            StringEncoding::Auto => Form::AutoString,
+            StringEncoding::Text => Form::TextString,
+            StringEncoding::Raw => Form::RawString,
+        }
+    }
+
+    /// `None` for the form of another type.
+    #[inline]
+    pub(super) fn of(form: Form) -> Option<StringEncoding> {
+        match form {
+            Form::AutoString => Some(StringEncoding::Auto),
+            Form::TextString => Some(StringEncoding::Text),
+            Form::RawString => Some(StringEncoding::Raw),
+            _ => None,
+        }
     }
 }
 
-/// A string and its form.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StringValue {
+/// A string and its encoding.
+#[derive(Clone, Copy, Debug)]
+pub struct StringValue<'a> {
+    element: Element<'a>,
+    encoding: StringEncoding,
+}
+
+impl<'a> StringValue<'a> {
+    #[inline]
+    pub(super) fn packed(form: Form, content: &'a [u8]) -> StringValue<'a> {
+        let encoding = StringEncoding::of(form).expect("the form of a string");
+        StringValue { element: Element::Packed(content), encoding }
+    }
+
+    /// The content.
+    #[must_use]
+    pub fn bytes(self) -> &'a [u8] {
+        self.element.as_slice()
+    }
+
+    /// As [`Element::to_bytes`].
+    #[must_use]
+    pub fn to_bytes(self) -> Bytes {
+        self.element.to_bytes()
+    }
+
+    pub(crate) fn element(self) -> Element<'a> {
+        self.element
+    }
+
+    pub(super) fn memory_bytes(self) -> usize {
+        match self.element {
+            Element::Packed(bytes) => bytes.len(),
+            Element::Shared(bytes) => allocated_bytes(bytes.len()),
+        }
+    }
+
+    pub(crate) fn string_encoding(self) -> StringEncoding {
+        self.encoding
+    }
+
+    pub(crate) fn encoding(self) -> &'static str {
+        match self.encoding {
+            StringEncoding::Auto if parse_integer(self.bytes()).is_some() => "int",
+            StringEncoding::Auto | StringEncoding::Text if self.bytes().len() <= EMBEDDED_LEN_MAX_BYTES => {
+                "embstr"
+            }
+            _ => "raw",
+        }
+    }
+}
+
+/// A key with a copy of this string.
+pub(crate) fn body(name: &[u8], expires_at_ms: Option<i64>, bytes: &[u8], encoding: StringEncoding) -> Body {
+    if bytes.len() <= PACKED_LEN_MAX_BYTES {
+        return Body::packed(name, expires_at_ms, encoding.form(), bytes);
+    }
+    Body::large(name, expires_at_ms, Large::String(LongString::new(bytes, encoding)))
+}
+
+/// Writes `bytes` at `offset`. Zeros fill a gap.
+pub(crate) fn overwrite(editor: &mut Editor<'_>, offset: usize, bytes: &[u8]) {
+    if let Some((_, content)) = editor.packed() {
+        let (len, end) = (content.len(), offset + bytes.len());
+        if end <= PACKED_LEN_MAX_BYTES {
+            let gap = &[0; PACKED_LEN_MAX_BYTES][..offset.saturating_sub(len)];
+            return editor.splice(Form::RawString, offset.min(len)..end.min(len), &[gap, bytes]);
+        }
+        let text = LongString::new(content, StringEncoding::Raw);
+        editor.spread(|_, _| Large::String(text));
+    }
+    let (Large::String(text), recorder) = editor.large() else { unreachable!("the value is a string") };
+    if recorder.is_recorded() {
+        recorder.record(super::Before::String(Box::new(text.before(offset, bytes.len()))));
+    }
+    text.overwrite(offset, bytes);
+}
+
+/// A string that is not packed.
+#[derive(Clone, Debug)]
+pub(crate) struct LongString {
     bytes: Bytes,
     encoding: StringEncoding,
     /// The sum over all blocks, so that a change only recomputes the blocks that it touches.
@@ -47,7 +140,7 @@ fn count_digest(bytes: &[u8], first: usize, end: usize) -> u64 {
     all.fold(0, u64::wrapping_add)
 }
 
-/// The data that a change of a [`StringValue`] replaced.
+/// The data that a change of a [`LongString`] replaced.
 #[derive(Clone, Debug)]
 pub(crate) struct Before {
     offset: usize,
@@ -57,35 +150,26 @@ pub(crate) struct Before {
     encoding: StringEncoding,
 }
 
-impl StringValue {
-    pub(crate) fn new(bytes: &Bytes, encoding: StringEncoding) -> StringValue {
-        let bytes = Bytes::copy_from_slice(bytes);
-        let digest = count_digest(&bytes, 0, usize::MAX);
-        StringValue { bytes, encoding, digest }
-    }
-
-    /// The content.
-    #[must_use]
-    pub fn bytes(&self) -> &Bytes {
-        &self.bytes
-    }
-
-    pub(crate) fn string_encoding(&self) -> StringEncoding {
-        self.encoding
-    }
-
-    pub(crate) fn encoding(&self) -> &'static str {
-        match self.encoding {
-            StringEncoding::Auto if parse_integer(&self.bytes).is_some() => "int",
-            StringEncoding::Auto | StringEncoding::Text if self.bytes.len() <= EMBEDDED_LEN_MAX_BYTES => {
-                "embstr"
-            }
-            _ => "raw",
+impl LongString {
+    fn new(bytes: &[u8], encoding: StringEncoding) -> LongString {
+        LongString {
+            bytes: Bytes::copy_from_slice(bytes),
+            encoding,
+            digest: count_digest(bytes, 0, usize::MAX),
         }
     }
 
+    pub(super) fn view(&self) -> StringValue<'_> {
+        StringValue { element: Element::Shared(&self.bytes), encoding: self.encoding }
+    }
+
+    /// The digest, computed from the whole content.
+    pub(super) fn count_digest(&self) -> u64 {
+        count_digest(&self.bytes, 0, usize::MAX)
+    }
+
     /// The data that writing `len` bytes at `offset` will replace.
-    pub(crate) fn before(&self, offset: usize, len: usize) -> Before {
+    fn before(&self, offset: usize, len: usize) -> Before {
         let start = offset.min(self.bytes.len());
         let end = (offset + len).min(self.bytes.len());
         let replaced = Bytes::copy_from_slice(&self.bytes[start..end]);
@@ -114,7 +198,7 @@ impl StringValue {
     }
 
     /// Writes `bytes` at `offset`. Zeros fill a gap. Copies the content only if it is shared.
-    pub(crate) fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
+    fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
         assert!(end <= VALUE_LEN_MAX_BYTES, "a string's length was checked when the change was made");
         let len = self.bytes.len();
@@ -134,13 +218,12 @@ impl StringValue {
 
 #[cfg(test)]
 mod tests {
-    use super::{StringEncoding, StringValue};
-    use bytes::Bytes;
+    use super::{LongString, StringEncoding};
 
     #[test]
     fn encodings() {
         let check = |bytes: &[u8], encoding, expect| {
-            assert_eq!(StringValue::new(&Bytes::copy_from_slice(bytes), encoding).encoding(), expect);
+            assert_eq!(super::body(b"k", None, bytes, encoding).value().encoding(), expect);
         };
         check(b"12", StringEncoding::Auto, "int");
         check(b"012", StringEncoding::Auto, "embstr");
@@ -152,7 +235,7 @@ mod tests {
 
     #[test]
     fn the_digest_follows_every_change() {
-        let mut text = StringValue::new(&Bytes::from_static(b"abc"), StringEncoding::Auto);
+        let mut text = LongString::new(b"abc", StringEncoding::Auto);
         let mut steps = Vec::new();
         for (offset, len) in
             [(1, 1), (3, 4092), (4095, 2), (20_000, 0), (12_288, 5000), (0, 1), (30_000, 9000)]
@@ -160,25 +243,21 @@ mod tests {
             let bytes = vec![b'x'; len];
             steps.push((text.digest(), text.before(offset, len)));
             text.overwrite(offset, &bytes);
-            assert_eq!(
-                text.digest(),
-                StringValue::new(text.bytes(), StringEncoding::Auto).digest(),
-                "{offset}, {len}"
-            );
+            assert_eq!(text.digest(), text.count_digest(), "{offset}, {len}");
         }
         for (digest, before) in steps.into_iter().rev() {
             text.restore(before);
             assert_eq!(text.digest(), digest);
         }
-        assert_eq!(text.bytes(), "abc");
+        assert_eq!(text.bytes, "abc");
     }
 
     #[test]
     fn overwriting_leaves_what_readers_hold() {
-        let mut text = StringValue::new(&Bytes::from_static(b"abc"), StringEncoding::Auto);
-        let held = text.bytes().clone();
+        let mut text = LongString::new(b"abc", StringEncoding::Auto);
+        let held = text.view().to_bytes();
         text.overwrite(5, b"x");
         text.overwrite(1, b"B");
-        assert_eq!((&held[..], &text.bytes()[..]), (&b"abc"[..], &b"aBc\0\0x"[..]));
+        assert_eq!((&held[..], &text.bytes[..]), (&b"abc"[..], &b"aBc\0\0x"[..]));
     }
 }

@@ -6,7 +6,7 @@ use quorate_types::Rng;
 
 /// S set, H hash, L list, T text, Z sorted set, X stream, K any of them; M members, P pairs, R pairs the other way
 /// round, V values, each several; N and N1 numbers from 0 and from 1 on, B long bytes.
-const COMMANDS: [&str; 97] = [
+const COMMANDS: [&str; 102] = [
     "SADD S M",
     "SADD S M",
     "SADD S M",
@@ -102,6 +102,11 @@ const COMMANDS: [&str; 97] = [
     "XGROUP DESTROY X g",
     "XDEL X N-0 100-N 100-N1",
     "XTRIM X MAXLEN ~ 90",
+    "XTRIM X MAXLEN 80 ACKED",
+    "XACKDEL X g DELREF IDS 2 100-N 100-N",
+    "XADD i IDMP N1 N * f v",
+    "XADD i IDMP p N * f v",
+    "COPY i i DB 1 REPLACE",
     "XRANGE X 100-N + COUNT 20",
     "XREVRANGE X 100-N - COUNT 20",
 ];

@@ -1,6 +1,6 @@
-//! Sends the same commands to Redis 7.0 and to a dataset: the replies are the same, byte for byte.
+//! Sends the same commands to Redis 8.8 and to a dataset: the replies are the same, byte for byte.
 //!
-//! Runs only where a `redis-server` is installed, and says so otherwise. Sequences of commands are drawn from a seed.
+//! The server is installed from conda-forge. Sequences of commands are drawn from a seed.
 //! Each is sent to Redis as one batch, over both versions of the protocol, and also evaluated on a dataset. Every
 //! effect is encoded as in the log and applied to a second dataset, which must end up equal.
 
@@ -32,7 +32,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 fn server() -> Option<Server> {
-    Server::start()
+    Server::reference(&[])
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn refusals_are_those_of_redis() {
 /// Redis gives the same replies as the scenarios, for all that do not set the time. Blocking would hold the connection.
 #[test]
 fn scenarios_are_those_of_redis() {
-    let Some(server) = server() else { return };
+    let (Some(server), Some(valkey)) = (server(), Server::valkey()) else { return };
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios")).unwrap() {
         let path = entry.unwrap().path();
         let text = std::fs::read_to_string(&path).unwrap();
@@ -90,7 +90,8 @@ fn scenarios_are_those_of_redis() {
             let waiting: Vec<&str> = text.split("\n").collect();
             let waits = |at: usize| waiting.get(at + 1).is_some_and(|line| line.starts_with("  waits"));
             let lines = waiting.iter().enumerate().filter(|(at, _)| !waits(*at)).map(|(_, line)| *line);
-            check(&server, &path.display().to_string(), &steps(&lines.collect::<Vec<_>>().join("\n")));
+            let server = if path.ends_with("valkey.txt") { &valkey } else { &server };
+            check(server, &path.display().to_string(), &steps(&lines.collect::<Vec<_>>().join("\n")));
         }
     }
 }
@@ -144,12 +145,12 @@ fn transactions_are_stopped_as_by_redis() {
 /// The table of commands says what `COMMAND INFO` says, where Redis has the command.
 #[test]
 fn the_table_is_that_of_redis() {
-    let Some(server) = server() else { return };
-    let mut connection = server.connect(Protocol::Resp2);
+    let (Some(redis), Some(valkey)) = (server(), Server::valkey()) else { return };
     for spec in quorate_redis_data::commands()
         .iter()
         .filter(|spec| !matches!(spec.group, Group::Leaderboard | Group::Limiter | Group::Cache))
     {
+        let mut connection = if spec.name == "delifeq" { &valkey } else { &redis }.connect(Protocol::Resp2);
         let request = ["COMMAND", "INFO", spec.name].map(|arg| arg.as_bytes().to_vec().into());
         let Reply::Array(rows) = connection.send_request(&request) else { panic!("no reply") };
         let Reply::Array(row) = &rows[0] else { panic!("{} is unknown", spec.name) };

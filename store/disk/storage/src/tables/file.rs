@@ -14,6 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const BLOCK_BYTES: u32 = 4096;
+/// The blocks of a file with longer rows, on average and compressed, are not cached. Such rows are mostly the pages of
+/// Redis data, which a node reads once. They would fill the cache for good.
+const CACHED_ROW_MAX_BYTES: u64 = 8 << 10;
 /// A machine reads missing keys as often as existing ones, so each file has a Bloom filter in memory.
 const FILTER_BITS_PER_KEY: f32 = 10.0;
 
@@ -21,6 +24,8 @@ const FILTER_BITS_PER_KEY: f32 = 10.0;
 #[derive(Clone)]
 pub(super) struct Caches {
     blocks: Arc<Cache>,
+    /// A cache without capacity.
+    no_blocks: Arc<Cache>,
     files: Arc<DescriptorTable>,
     /// Files of different directories have the same numbers, so each directory needs an id here.
     id: u64,
@@ -32,6 +37,7 @@ impl Caches {
         let blocks = Arc::new(Cache::with_capacity_bytes(cache_bytes));
         Caches {
             blocks,
+            no_blocks: Arc::new(Cache::with_capacity_bytes(0)),
             files: Arc::new(DescriptorTable::new(max_open_files)),
             id: 0,
             next_id: Arc::default(),
@@ -76,18 +82,16 @@ impl TableFile {
     }
 
     pub(super) fn open(path: &Path, caches: &Caches) -> Result<TableFile, TableError> {
-        let (blocks, files) = (caches.blocks.clone(), Some(caches.files.clone()));
-        // Each block has a checksum. That of the whole file is not used.
-        let table = Table::recover(
-            PathBuf::from(path),
-            Checksum::from_raw(0),
-            0,
-            caches.id,
-            blocks,
-            files,
-            true,
-            true,
-        );
+        let open = |blocks: &Arc<Cache>| {
+            // Each block has a checksum. That of the whole file is not used.
+            let (checksum, files) = (Checksum::from_raw(0), Some(caches.files.clone()));
+            Table::recover(PathBuf::from(path), checksum, 0, caches.id, blocks.clone(), files, true, true)
+        };
+        let table = open(&caches.blocks).and_then(|table| {
+            let has_long_rows =
+                table.metadata.file_size / table.metadata.item_count.max(1) > CACHED_ROW_MAX_BYTES;
+            if has_long_rows { open(&caches.no_blocks) } else { Ok(table) }
+        });
         table.map(TableFile).map_err(|failure| error(path, failure))
     }
 

@@ -44,7 +44,7 @@ fn unit(arg: &Bytes) -> Result<Number, Failure> {
     known.ok_or(Failure::fixed("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
-fn member_position(set: &SortedSet, member: &[u8]) -> Option<Position> {
+fn member_position(set: SortedSet<'_>, member: &[u8]) -> Option<Position> {
     set.score(member).map(|score| Position::of_score(score.get() as u64))
 }
 

@@ -29,7 +29,7 @@ enum Form {
 /// What to look for, and what to do with it.
 #[derive(Default)]
 struct Query<'a> {
-    set: Option<&'a SortedSet>,
+    set: Option<SortedSet<'a>>,
     center: Option<Position>,
     shape: Option<Shape>,
     /// The length of its unit in meters.
@@ -55,7 +55,7 @@ struct Found {
 }
 
 impl<'a> Query<'a> {
-    fn new(set: Option<&'a SortedSet>) -> Query<'a> {
+    fn new(set: Option<SortedSet<'a>>) -> Query<'a> {
         Query { set, meters: 1.0, ..Query::default() }
     }
 

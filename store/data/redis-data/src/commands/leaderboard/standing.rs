@@ -29,7 +29,7 @@ const NAME_LEN_MAX_BYTES: usize = 1024;
 
 /// The rules under `key`, if it is a leaderboard.
 pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failure> {
-    let Some(Value::Hash(hash)) = view.entry(key).map(|entry| &entry.value) else { return Ok(None) };
+    let Some(Value::Hash(hash)) = view.entry(key).map(|entry| entry.value) else { return Ok(None) };
     let Some(text) = hash.get(RULES_FIELD) else { return Ok(None) };
     check_name(key)?;
     view.budget().note_steps(text.len() as u64);
@@ -102,8 +102,8 @@ pub(super) struct Standing<'a> {
     pub(super) rules: Rules,
     pub(super) season: Season,
     pub(super) key: Bytes,
-    pub(super) scores: Option<&'a SortedSet>,
-    times: Option<&'a Hash>,
+    pub(super) scores: Option<SortedSet<'a>>,
+    times: Option<Hash<'a>>,
     budget: &'a RequestBudget,
 }
 

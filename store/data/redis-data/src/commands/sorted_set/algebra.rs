@@ -20,8 +20,8 @@ use std::borrow::Cow;
 #[derive(Clone, Copy)]
 enum Source<'a> {
     Missing,
-    Set(&'a Set),
-    SortedSet(&'a SortedSet),
+    Set(Set<'a>),
+    SortedSet(SortedSet<'a>),
 }
 
 /// Members that are copied only if they are in the result.
@@ -33,7 +33,7 @@ fn whole(number: i32) -> Score {
 
 impl<'a> Source<'a> {
     fn of(view: &View<'a>, key: &[u8]) -> Result<Source<'a>, Failure> {
-        match view.entry(key).map(|entry| &entry.value) {
+        match view.entry(key).map(|entry| entry.value) {
             None => Ok(Source::Missing),
             Some(Value::Set(set)) => Ok(Source::Set(set)),
             Some(Value::SortedSet(set)) => Ok(Source::SortedSet(set)),

@@ -9,7 +9,7 @@ mod update;
 pub(crate) use algebra::zintercard;
 pub(crate) use pop::{bzmpop, zmpop};
 pub(crate) use range::zrangestore;
-pub(crate) use read::{zcard, zmscore, zrandmember, zrank, zrevrank, zscore};
+pub(crate) use read::{rank, zcard, zmscore, zrandmember, zscore};
 pub(crate) use update::{has_capacity, zadd, zincrby, zrem};
 
 use crate::context::Edit;
@@ -64,7 +64,7 @@ fn listed(members: impl Iterator<Item = (Bytes, Score)>, with_scores: bool) -> R
 
 /// Replaces the value of `key` with a sorted set. Returns the number of members.
 pub(crate) fn store(edit: &mut Edit<'_>, key: &Bytes, scores: Vec<(Bytes, Score)>) -> Result<usize, Failure> {
-    if !SortedSet::new().has_capacity_for(scores.iter().map(|(member, _)| member.len())) {
+    if !SortedSet::EMPTY.has_capacity_for(scores.iter().map(|(member, _)| member.len())) {
         return Err(FULL);
     }
     edit.reserve_elements(scores.iter().map(|(member, _)| member))?;

@@ -64,7 +64,7 @@ impl<'a> Ends<'a> {
 
     /// The ranks in this range, without the first `skipped` ones and at most `limit`. With `from_end`, both count from
     /// the last member, as do ranks in the arguments.
-    fn ranks(&self, set: &SortedSet, from_end: bool, skipped: usize, limit: usize) -> Range<usize> {
+    fn ranks(&self, set: SortedSet<'_>, from_end: bool, skipped: usize, limit: usize) -> Range<usize> {
         let (steps, count) = match *self {
             Ends::Ranks(start, end) => resolve_range(start, end, set.len()),
             Ends::Scores(low, high) => {
@@ -83,7 +83,7 @@ impl<'a> Ends<'a> {
         start..start + count
     }
 
-    fn all(&self, set: Option<&SortedSet>) -> Range<usize> {
+    fn all(&self, set: Option<SortedSet<'_>>) -> Range<usize> {
         set.map_or(0..0, |set| self.ranks(set, false, 0, usize::MAX))
     }
 }
@@ -156,7 +156,7 @@ impl<'a> RangeArgs<'a> {
         Some(RankQuery { skipped, count, from_end: self.from_end, reply_format })
     }
 
-    fn ranks(&self, set: &SortedSet) -> Range<usize> {
+    fn ranks(&self, set: SortedSet<'_>) -> Range<usize> {
         self.ends.ranks(set, self.from_end, self.skipped, self.limit)
     }
 }

@@ -25,15 +25,24 @@ pub(crate) fn zmscore(view: &View<'_>) -> CommandResult {
     Ok(Reply::Array(scores.into_iter().map(|score| score.map_or(Reply::Null, score_reply)).collect()))
 }
 
-pub(crate) fn zrank(view: &View<'_>) -> CommandResult {
-    let set = view.sorted_set(view.argument(1))?;
-    Ok(set.and_then(|set| set.rank(view.argument(2))).map_or(Reply::Null, Reply::count))
-}
-
-pub(crate) fn zrevrank(view: &View<'_>) -> CommandResult {
-    let set = view.sorted_set(view.argument(1))?;
-    let rank = set.and_then(|set| Some(set.len() - 1 - set.rank(view.argument(2))?));
-    Ok(rank.map_or(Reply::Null, Reply::count))
+/// `ZRANK`, or `ZREVRANK`.
+pub(crate) fn rank(view: &View<'_>, is_reversed: bool) -> CommandResult {
+    let with_score = match &view.arguments[3..] {
+        [] => false,
+        [option] if is(option, "withscore") => true,
+        [_] => return Err(Failure::SYNTAX),
+        _ => return Err(Failure::wrong_count(if is_reversed { "zrevrank" } else { "zrank" })),
+    };
+    let (set, member) = (view.sorted_set(view.argument(1))?, view.argument(2));
+    let Some((set, rank)) = set.and_then(|set| Some((set, set.rank(member)?))) else {
+        return Ok(if with_score { Reply::NullArray } else { Reply::Null });
+    };
+    let rank = Reply::count(if is_reversed { set.len() - 1 - rank } else { rank });
+    let score = with_score.then(|| set.score(member)).flatten();
+    Ok(match score {
+        Some(score) => Reply::Array(vec![rank, score_reply(score)]),
+        None => rank,
+    })
 }
 
 pub(crate) fn zrandmember(view: &View<'_>) -> CommandResult {

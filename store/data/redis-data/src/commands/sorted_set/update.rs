@@ -99,11 +99,11 @@ fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) 
 }
 
 /// Whether these members fit into a sorted set, or into a new one.
-pub(crate) fn has_capacity<'a>(set: Option<&SortedSet>, members: impl Iterator<Item = &'a Bytes>) -> bool {
+pub(crate) fn has_capacity<'a>(set: Option<SortedSet<'_>>, members: impl Iterator<Item = &'a Bytes>) -> bool {
     let lens = members.map(Bytes::len);
     match set {
         Some(set) => set.has_capacity_for(lens),
-        None => SortedSet::new().has_capacity_for(lens),
+        None => SortedSet::EMPTY.has_capacity_for(lens),
     }
 }
 

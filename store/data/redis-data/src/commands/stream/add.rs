@@ -1,24 +1,31 @@
 //! Commands that add entries to streams, or remove them.
 
 use super::arguments::{NewId, id, ids, new_id};
+use super::delete::{self, References};
 use super::{FIND_STEPS, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::spec::CommandResult;
-use crate::value::{Stream, StreamChange, StreamCounters, StreamId, Trim, TrimTo};
+use crate::value::{Receipt, Stream, StreamChange, StreamCounters, StreamId, Trim, TrimTo};
 use bytes::Bytes;
 use quorate_resp::Reply;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// With `~`, the maximum number of entries removed at once, unless `LIMIT` says otherwise.
 const TRIMMED_AT_ONCE: u64 = 10_000;
+/// The maximum length of the names of producers and their messages.
+const IDMP_LEN_MAX_BYTES: usize = 256;
 const TWO_LIMITS: Failure =
     Failure::fixed("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
 
 /// The options of `XADD` and `XTRIM`.
-struct Options {
+struct Options<'a> {
     trim: Option<Trim>,
+    references: Option<References>,
+    /// The producer, and its name for the message. Without a name, the content stands for it.
+    idempotence: Option<(&'a Bytes, Option<&'a Bytes>)>,
     must_exist: bool,
     /// The position of the new entry's id, and the id.
     id: Option<(usize, NewId)>,
@@ -30,9 +37,10 @@ fn positive(text: &Bytes, option: &str) -> Result<u64, Failure> {
     u64::try_from(integer(text)?).map_err(|_| negative())
 }
 
-impl Options {
-    fn parse(arguments: &[Bytes], adds: bool) -> Result<Options, Failure> {
-        let mut options = Options { trim: None, must_exist: false, id: None };
+impl<'a> Options<'a> {
+    fn parse(arguments: &'a [Bytes], adds: bool) -> Result<Options<'a>, Failure> {
+        let mut options =
+            Options { trim: None, references: None, idempotence: None, must_exist: false, id: None };
         let (mut at, mut limit) = (2, None);
         while let Some(arg) = arguments.get(at) {
             let more = &arguments[at + 1..];
@@ -60,9 +68,25 @@ impl Options {
                     limit = Some(positive(text, "LIMIT")?);
                     at += 1;
                 }
+                _ if options.references.is_none() && References::parse(arg).is_some() => {
+                    options.references = References::parse(arg);
+                }
                 _ if adds && is(arg, "nomkstream") => options.must_exist = true,
+                [producer, ..] if adds && is(arg, "idmpauto") => {
+                    options.set_idempotence("IDMPAUTO", producer, None)?;
+                    at += 1;
+                }
+                [producer, message, ..] if adds && is(arg, "idmp") => {
+                    options.set_idempotence("IDMP", producer, Some(message))?;
+                    at += 2;
+                }
                 _ if adds => {
                     options.id = Some((at, new_id(arg)?));
+                    if options.idempotence.is_some() {
+                        return Err(Failure::fixed(
+                            "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+                        ));
+                    }
                     break;
                 }
                 _ => return Err(Failure::SYNTAX),
@@ -71,6 +95,28 @@ impl Options {
         }
         options.limit(limit, adds)?;
         Ok(options)
+    }
+
+    fn set_idempotence(
+        &mut self,
+        option: &str,
+        producer: &'a Bytes,
+        message: Option<&'a Bytes>,
+    ) -> Result<(), Failure> {
+        if self.idempotence.replace((producer, message)).is_some() {
+            return Err(Failure::fixed("ERR syntax error, IDMP/IDMPAUTO specified multiple times"));
+        }
+        for (name, what) in [(Some(producer), "producer"), (message, "idempotent")] {
+            let text = match name.map(Bytes::len) {
+                Some(0) => format!("ERR syntax error, {option} requires a non-empty {what} ID"),
+                Some(len) if len > IDMP_LEN_MAX_BYTES => {
+                    format!("ERR the {what} ID of {option} can have up to {IDMP_LEN_MAX_BYTES} bytes")
+                }
+                _ => continue,
+            };
+            return Err(Failure::made(text));
+        }
+        Ok(())
     }
 
     fn limit(&mut self, limit: Option<u64>, adds: bool) -> Result<(), Failure> {
@@ -109,6 +155,15 @@ fn next_id(last: StreamId, id: NewId, now_ms: u64) -> Option<StreamId> {
     }
 }
 
+/// The name of a message that has none. It does not depend on the order of the fields.
+fn content_name(pairs: &[Bytes]) -> Bytes {
+    let of_pair = |[field, value]: &[Bytes; 2]| {
+        xxh3_128(&[xxh3_128(field), xxh3_128(value)].map(u128::to_le_bytes).concat())
+    };
+    let sum = pairs.as_chunks::<2>().0.iter().map(of_pair).fold(0, u128::wrapping_add);
+    Bytes::copy_from_slice(&sum.to_le_bytes())
+}
+
 pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, true)?;
     let (at, id) = options.id.unwrap_or((edit.count(), NewId::Auto));
@@ -124,6 +179,16 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     if stream.is_none() && options.must_exist {
         return Ok(Reply::Null);
     }
+    let at_ms = edit.now.0;
+    let named = |(producer, name): (&Bytes, Option<&Bytes>)| {
+        (producer.clone(), name.cloned().unwrap_or_else(|| content_name(pairs)))
+    };
+    let message = options.idempotence.map(named);
+    if let Some((stream, (producer, message))) = stream.zip(message.as_ref())
+        && let Some(id) = stream.receipt(producer, message, at_ms)
+    {
+        return Ok(shown_id(id));
+    }
     let last = stream.map_or(StreamId::MIN, |stream| stream.counters().last);
     if last == StreamId::MAX {
         return Err(Failure::fixed(
@@ -134,23 +199,24 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     let id = next_id(last, id, now_ms).ok_or(Failure::fixed(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
-    let change = StreamChange::Add { id, pairs: pairs.to_vec() };
-    edit.make(Change::Stream { key: key.clone(), change });
-    options.trim.map(|trim| trim_stream(edit, &key, &trim)).transpose()?;
-    Ok(shown_id(id))
-}
-
-/// Trims an existing stream. Returns how many entries were removed.
-fn trim_stream(edit: &mut Edit<'_>, key: &Bytes, trim: &Trim) -> Result<usize, Failure> {
-    let upto = edit.view().stream(key)?.and_then(|stream| stream.trim_end(trim));
-    let change = |upto| Change::Stream { key: key.clone(), change: StreamChange::Trim { upto } };
-    Ok(upto.map_or(0, |upto| edit.make(change(upto)).count))
+    let references = options.references.unwrap_or_default();
+    let add = |edit: &mut Edit<'_>| {
+        let change = StreamChange::Add { id, pairs: pairs.to_vec() };
+        edit.make(Change::Stream { key: key.clone(), change });
+        if let Some((producer, message)) = message {
+            let change = StreamChange::Remember { producer, receipt: Receipt { message, id, at_ms } };
+            edit.make(Change::Stream { key: key.clone(), change });
+        }
+        options.trim.map(|trim| delete::trim(edit, &key, &trim, references)).transpose()?;
+        Ok(shown_id(id))
+    };
+    if references == References::Keep { add(edit) } else { edit.atomically(add) }
 }
 
 pub(crate) fn xtrim(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, false)?;
     let trim = options.trim.ok_or(Failure::SYNTAX)?;
-    Ok(Reply::count(trim_stream(edit, &edit.argument(1).clone(), &trim)?))
+    Ok(Reply::count(delete::trim(edit, edit.argument(1), &trim, options.references.unwrap_or_default())?))
 }
 
 pub(crate) fn xdel(edit: &mut Edit<'_>) -> CommandResult {
@@ -194,6 +260,11 @@ pub(crate) fn xsetid(edit: &mut Edit<'_>) -> CommandResult {
     let view = edit.view();
     let stream = view.stream(&key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let old = stream.counters();
+    if last < old.last_deleted {
+        return Err(Failure::fixed(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+        ));
+    }
     view.budget().spend(FIND_STEPS)?;
     if stream.last().is_some_and(|entry| last < entry.id) {
         return Err(Failure::fixed(

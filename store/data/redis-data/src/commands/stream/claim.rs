@@ -1,6 +1,7 @@
 //! Commands that give pending entries to another consumer.
 
 use super::arguments::{id, start};
+use super::group::see;
 use super::{change_group, charge_delivery, naming, no_group, shown, shown_id};
 use crate::argument::{at_least, integer, is};
 use crate::context::Edit;
@@ -58,17 +59,25 @@ fn apply(
     old: GroupPosition,
     entries: Vec<Delivery>,
     gone: Vec<StreamId>,
-) {
+) -> Result<(), Failure> {
     let [key, group, consumer] = [1, 2, 3].map(|at| edit.argument(at).clone());
     if !gone.is_empty() {
         change_group(edit, &key, &group, GroupChange::Acknowledge { ids: gone });
     }
     if !entries.is_empty() {
         let (now_ms, position) = (edit.now.0, position.unwrap_or(old));
-        change_group(edit, &key, &group, GroupChange::Deliver { consumer, now_ms, position, entries });
-    } else if let Some(position) = position {
+        change_group(
+            edit,
+            &key,
+            &group,
+            GroupChange::Deliver { consumer, now_ms, is_active: true, position, entries },
+        );
+        return Ok(());
+    }
+    if let Some(position) = position {
         change_group(edit, &key, &group, GroupChange::SetPosition(position));
     }
+    see(edit, &key, &group, &consumer)
 }
 
 /// The options of `XCLAIM`, with times in milliseconds since 1970.
@@ -172,7 +181,7 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
         claims.claim(id, delivered_ms, deliveries)?;
     }
     let (entries, gone, replies) = claims.end();
-    apply(edit, position, old, entries, gone);
+    apply(edit, position, old, entries, gone)?;
     Ok(Reply::Array(replies))
 }
 
@@ -213,6 +222,6 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
     drop(pending);
     let (entries, gone, replies) = claims.end();
     let gone_replies = gone.iter().copied().map(shown_id).collect();
-    apply(edit, None, old, entries, gone);
+    apply(edit, None, old, entries, gone)?;
     Ok(Reply::Array(vec![shown_id(next), Reply::Array(replies), Reply::Array(gone_replies)]))
 }

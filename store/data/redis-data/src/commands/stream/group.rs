@@ -15,6 +15,8 @@ use quorate_resp::Reply;
 
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
+/// A consumer that polls an empty stream causes at most one write in this time.
+const SEEN_INTERVAL_MS: i64 = 100;
 const NO_STREAM: Failure = Failure::fixed(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
      option to create an empty stream automatically.",
@@ -91,7 +93,7 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
         return Ok(Reply::Array(HELP.iter().map(|line| Reply::Status((*line).into())).collect()));
     }
     let takes_options = ["create", "setid"].contains(&name);
-    let options = if takes_options {
+    let mut options = if takes_options {
         Options::parse(edit.arguments, name == "create")?
     } else {
         Options { creates_stream: false, read: None }
@@ -102,6 +104,7 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     if stream.is_none() && !options.creates_stream {
         return Err(NO_STREAM);
     }
+    options.read = options.read.map(|read| read.min(stream.map_or(0, |stream| stream.counters().added)));
     let known = stream.and_then(|stream| stream.group(&group));
     if known.is_none() && !["create", "destroy"].contains(&name) {
         return Err(naming(["NOGROUP No such consumer group '", "' for key name '", "'"], [&group, &key]));
@@ -125,9 +128,8 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
         "createconsumer" => {
             let (consumer, known) = (edit.argument(4), known.expect("the group was found"));
             let is_new = known.consumer(consumer).is_none();
-            let position = known.position();
             if is_new {
-                see(edit, &key, &group, consumer, position);
+                see(edit, &key, &group, consumer)?;
             }
             Ok(Reply::flag(is_new))
         }
@@ -141,16 +143,16 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     }
 }
 
-/// Creates a consumer or notes that it was active.
-pub(super) fn see(
-    edit: &mut Edit<'_>,
-    key: &Bytes,
-    group: &Bytes,
-    consumer: &Bytes,
-    position: GroupPosition,
-) {
-    let (consumer, now_ms) = (consumer.clone(), edit.now.0);
-    change_group(edit, key, group, GroupChange::Deliver { consumer, now_ms, position, entries: Vec::new() });
+/// Creates a consumer of an existing group, or notes that it has asked for entries and got none.
+pub(super) fn see(edit: &mut Edit<'_>, key: &Bytes, name: &Bytes, consumer: &Bytes) -> Result<(), Failure> {
+    let now_ms = edit.now.0;
+    let Some(group) = edit.view().stream(key)?.and_then(|stream| stream.group(name)) else { return Ok(()) };
+    if group.consumer(consumer).is_none_or(|known| now_ms.saturating_sub(known.seen_ms) >= SEEN_INTERVAL_MS) {
+        let (consumer, position, entries) = (consumer.clone(), group.position(), Vec::new());
+        let change = GroupChange::Deliver { consumer, now_ms, is_active: false, position, entries };
+        change_group(edit, key, name, change);
+    }
+    Ok(())
 }
 
 fn create(edit: &mut Edit<'_>, key: &Bytes, group: &Bytes, options: &Options) -> CommandResult {

@@ -17,7 +17,7 @@ const SUBCOMMANDS: [(&str, usize, usize); 4] =
 const COUNT_DEFAULT: usize = 10;
 /// About how many elements describe a group, and a consumer or a pending entry.
 const GROUP_ELEMENTS: usize = 16;
-const CONSUMER_ELEMENTS: usize = 10;
+const CONSUMER_ELEMENTS: usize = 12;
 
 fn map<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).to_vec())
@@ -59,11 +59,13 @@ fn consumers(view: &View<'_>, key: &Bytes, stream: &Stream) -> CommandResult {
     let group = group
         .ok_or_else(|| naming(["NOGROUP No such consumer group '", "' for key name '", "'"], [name, key]))?;
     view.budget().allocate_elements(CONSUMER_ELEMENTS * group.consumers().len())?;
+    let since = |at_ms: i64| view.now.0.saturating_sub(at_ms).max(0);
     let shown = group.consumers().map(|(name, consumer)| {
         map([
             ("name", Reply::Bulk(name.clone())),
             ("pending", Reply::count(consumer.pending)),
-            ("idle", Reply::Integer(view.now.0.saturating_sub(consumer.seen_ms).max(0))),
+            ("idle", Reply::Integer(since(consumer.seen_ms))),
+            ("inactive", Reply::Integer(consumer.active_ms.map_or(-1, since))),
         ])
     });
     Ok(Reply::Array(shown.collect()))
@@ -147,6 +149,7 @@ fn all_of_group(
         map([
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", unix_ms(consumer.seen_ms)),
+            ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), unix_ms)),
             ("pel-count", Reply::count(consumer.pending)),
             ("pending", Reply::Array(pending.collect())),
         ])

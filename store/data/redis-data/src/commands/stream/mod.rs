@@ -3,6 +3,7 @@
 mod add;
 mod arguments;
 mod claim;
+mod delete;
 mod group;
 mod info;
 mod pending;
@@ -11,6 +12,7 @@ mod read_arguments;
 
 pub(crate) use add::{xadd, xdel, xlen, xsetid, xtrim};
 pub(crate) use claim::{xautoclaim, xclaim};
+pub(crate) use delete::{xackdel, xdelex};
 pub(crate) use group::xgroup;
 pub(crate) use info::xinfo;
 pub(crate) use pending::{xack, xpending};

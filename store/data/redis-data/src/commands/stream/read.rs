@@ -1,8 +1,9 @@
 //! Commands that read entries of streams, possibly after blocking.
 
 use super::arguments::{end, id, start};
+use super::group::see;
 use super::read_arguments::{LAST, ReadArguments};
-use super::{all_shown, change_group, charge_delivery, naming, pending_from, shown, shown_id};
+use super::{FIND_STEPS, all_shown, change_group, charge_delivery, naming, pending_from, shown, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
@@ -46,6 +47,10 @@ pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
         let stream = view.stream(key)?;
         let after = match &text[..] {
             text if text == LAST.as_bytes() => stream.map_or(StreamId::MIN, |stream| stream.counters().last),
+            b"+" => {
+                view.budget().spend(FIND_STEPS)?;
+                stream.and_then(|stream| stream.last()?.id.previous()).unwrap_or(StreamId::MIN)
+            }
             b">" => {
                 return Err(Failure::fixed(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
@@ -85,11 +90,12 @@ enum ReadFrom {
 fn wanted_id(text: &Bytes) -> Result<ReadFrom, Failure> {
     match &text[..] {
         b">" => Ok(ReadFrom::New),
-        text if text == LAST.as_bytes() => Err(Failure::fixed(
-            "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
-             by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result \
+        [sign @ (b'$' | b'+')] => Err(Failure::made(format!(
+            "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
+             by specifying a proper ID, or use the > ID to get new messages. The {0} ID would just return an empty result \
              set.",
-        )),
+            char::from(*sign)
+        ))),
         text => Ok(match id(text, 0)? {
             // This is how Redis stores `>`.
             StreamId::MAX => ReadFrom::New,
@@ -140,15 +146,15 @@ fn read_new(
     let view = edit.view();
     let Some(stream) = view.stream(key)? else { return Ok(None) };
     let Some(old) = stream.group(group).map(StreamGroup::position) else { return Ok(None) };
-    let Some(first) = old.last.next() else { return Ok(None) };
     let (mut ids, mut replies) = (Vec::new(), Vec::new());
-    for entry in stream.iter_from(first).take(arguments.count.unwrap_or(usize::MAX)) {
+    let entries = old.last.next().into_iter().flat_map(|first| stream.iter_from(first));
+    for entry in entries.take(arguments.count.unwrap_or(usize::MAX)) {
         charge_delivery(view.budget(), consumer)?;
         ids.push(entry.id);
         replies.push(shown(view.budget(), entry)?);
     }
     if ids.is_empty() {
-        return Ok(None);
+        return see(edit, key, group, consumer).map(|()| None);
     }
     let (now_ms, position) = (edit.now.0, stream.advance(old, ids.iter().copied()));
     let pending = if arguments.acknowledges { Vec::new() } else { ids };
@@ -157,7 +163,13 @@ fn read_new(
         edit,
         key,
         group,
-        GroupChange::Deliver { consumer: consumer.clone(), now_ms, position, entries },
+        GroupChange::Deliver {
+            consumer: consumer.clone(),
+            now_ms,
+            is_active: !arguments.acknowledges,
+            position,
+            entries,
+        },
     );
     Ok(Some(Reply::Array(replies)))
 }
@@ -187,7 +199,12 @@ fn read_pending(
     }
     view.budget().check()?;
     let (consumer, position) = (consumer.clone(), known.position());
-    change_group(edit, key, group, GroupChange::Deliver { consumer, now_ms, position, entries });
+    change_group(
+        edit,
+        key,
+        group,
+        GroupChange::Deliver { consumer, now_ms, is_active: false, position, entries },
+    );
     Ok(Reply::Array(replies))
 }
 
@@ -221,6 +238,11 @@ pub(crate) fn return_new(edit: &mut Edit<'_>, key: &Bytes, ids: &[Bytes]) -> Res
         return Ok(false);
     }
     let (consumer, now_ms) = (consumer.clone(), edit.now.0);
-    change_group(edit, key, name, GroupChange::Deliver { consumer, now_ms, position, entries });
+    change_group(
+        edit,
+        key,
+        name,
+        GroupChange::Deliver { consumer, now_ms, is_active: false, position, entries },
+    );
     Ok(true)
 }

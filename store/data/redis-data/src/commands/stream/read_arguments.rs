@@ -51,10 +51,11 @@ impl<'a> ReadArguments<'a> {
                 }
                 rest @ [_, ..] if is(arg, "streams") => {
                     if rest.len() % 2 == 1 {
-                        return Err(Failure::fixed(
-                            "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be \
-                             specified.",
-                        ));
+                        let (name, ids) =
+                            if is_group { ("xreadgroup", "ID or '>'") } else { ("xread", "ID, '+', or '$'") };
+                        return Err(Failure::made(format!(
+                            "ERR Unbalanced '{name}' list of streams: for each stream key an {ids} must be specified."
+                        )));
                     }
                     if is_group && group.is_none() {
                         return Err(Failure::fixed("ERR Missing GROUP option for XREADGROUP"));

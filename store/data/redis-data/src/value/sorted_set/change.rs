@@ -1,16 +1,18 @@
-//! Changes of sorted sets, and how to undo them. Each change returns what it replaced.
+//! Changes of sorted sets, and how to undo those of large ones.
 
-use super::packed::{Packed, is_packable};
-use super::{Members, Ranked, SortedSet, element_digest};
+use super::packed::{self, Packed, is_packable};
+use super::top::Top;
+use super::{Ranked, element_digest};
 use crate::incarnation::Incarnation;
+use crate::value::{self, Body, Editor, Form, Large, Recorder, Value};
 use bytes::Bytes;
 use quorate_ranking::{Ranking, Score};
 use std::ops::Range;
 
 /// The seed for hashes of members. All replicas need the same one, and the log contains no secrets.
-pub(super) const SEED: u64 = 0;
+const SEED: u64 = 0;
 
-/// The data that a change of a [`SortedSet`] replaced.
+/// The data that a change of a large sorted set replaced.
 #[derive(Clone, Debug)]
 pub(crate) enum Before {
     /// This member is new.
@@ -21,74 +23,38 @@ pub(crate) enum Before {
     Members(Vec<(Bytes, Score)>),
     /// All members were removed at once.
     All(Box<Ranking>, u64),
-    /// The set had the packed form.
-    Packed(Packed),
 }
 
-impl SortedSet {
-    /// Creates a set from sorted members.
-    ///
+impl Ranked {
+    pub(crate) fn new(incarnation: Incarnation) -> Ranked {
+        Ranked { incarnation, ranking: Ranking::with_seed(SEED), digest: 0, top: Top::default() }
+    }
+
     /// # Panics
-    /// If they are not in ascending order, or one occurs twice.
-    pub(crate) fn from_sorted(
-        items: &[(Bytes, Score)],
-        incarnation: impl FnOnce() -> Incarnation,
-    ) -> SortedSet {
-        let longest_bytes = items.iter().map(|(member, _)| member.len()).max().unwrap_or(0);
-        let mut set = SortedSet::new();
-        if is_packable(items.len(), longest_bytes) {
-            let is_new = items.iter().all(|(member, score)| set.put(member, *score).is_none());
-            assert!(is_new, "no member is there twice");
-        } else {
-            let items = items.iter().map(|(member, score)| (&member[..], *score));
-            set.digest =
-                items.clone().map(|(member, score)| element_digest(member, score)).fold(0, u64::wrapping_add);
-            let ranking = Ranking::from_sorted(SEED, items);
-            let ranking = ranking.unwrap_or_else(|error| panic!("a sorted set is stored in order: {error}"));
-            set.members = Members::ranked(incarnation(), ranking);
-        }
-        set
+    /// If the members are not in ascending order, or one occurs twice.
+    pub(super) fn from_sorted<'a>(
+        incarnation: Incarnation,
+        items: impl Iterator<Item = (&'a [u8], Score)> + Clone,
+    ) -> Ranked {
+        let digest =
+            items.clone().map(|(member, score)| element_digest(member, score)).fold(0, u64::wrapping_add);
+        let ranking = Ranking::from_sorted(SEED, items);
+        let ranking = ranking.unwrap_or_else(|error| panic!("a sorted set is stored in order: {error}"));
+        Ranked { incarnation, ranking, digest, top: Top::default() }
     }
 
-    /// Whether `member` fits into the set's current form.
-    pub(crate) fn takes(&self, member: &[u8]) -> bool {
-        match &self.members {
-            Members::Packed(packed) => {
-                is_packable(packed.len() + 1, member.len()) || packed.score(member).is_some()
-            }
-            Members::Ranked(_) => true,
-        }
-    }
-
-    /// Changes to the large form permanently.
-    pub(crate) fn spread(&mut self, incarnation: Incarnation) -> Before {
-        let Members::Packed(packed) = &mut self.members else { unreachable!("a large one stays as it is") };
-        let packed = std::mem::take(packed);
-        let ranking = Ranking::from_sorted(SEED, packed.iter()).expect("packed members ascend");
-        self.members = Members::ranked(incarnation, ranking);
-        Before::Packed(packed)
-    }
-
-    /// Sets a member's score. Returns the old one. An equal score changes nothing.
-    ///
-    /// # Panics
-    /// If the member does not [fit](SortedSet::takes).
-    pub(crate) fn put(&mut self, member: &[u8], score: Score) -> Option<Score> {
-        let old = match &mut self.members {
-            Members::Packed(packed) => packed.put(member, score).expect("the set takes this member"),
-            Members::Ranked(ranked) => ranked.ranking.insert(member, score),
-        };
+    /// Sets a member's score. Returns the old one.
+    pub(super) fn put(&mut self, member: &[u8], score: Score) -> Option<Score> {
+        let old = self.ranking.insert(member, score);
         self.count(member, old, score);
         old
     }
 
     /// Sets the scores of several members in order. Returns the old ones.
-    pub(crate) fn put_all(&mut self, items: &[(&[u8], Score)]) -> Vec<Option<Score>> {
-        let Members::Ranked(ranked) = &mut self.members else {
-            return items.iter().map(|(member, score)| self.put(member, *score)).collect();
-        };
+    fn put_all(&mut self, items: &[(Bytes, Score)]) -> Vec<Option<Score>> {
+        let items: Vec<_> = items.iter().map(|(member, score)| (&member[..], *score)).collect();
         let mut old = Vec::with_capacity(items.len());
-        ranked.ranking.insert_batch(items, &mut old);
+        self.ranking.insert_batch(&items, &mut old);
         items.iter().zip(&old).for_each(|((member, score), old)| self.count(member, *old, *score));
         old
     }
@@ -96,8 +62,6 @@ impl SortedSet {
     /// Updates the digest for a changed score.
     fn count(&mut self, member: &[u8], old: Option<Score>, score: Score) {
         if old != Some(score) {
-            // In packed form, a zero has no sign.
-            let score = if self.is_packed() { packed_score(score) } else { score };
             old.into_iter().chain([score]).for_each(|score| self.top.change(score));
             let before = old.map_or(0, |old| element_digest(member, old));
             self.digest = self.digest.wrapping_add(element_digest(member, score)).wrapping_sub(before);
@@ -105,35 +69,25 @@ impl SortedSet {
     }
 
     /// Removes a member. Returns its score.
-    pub(crate) fn remove(&mut self, member: &[u8]) -> Option<Score> {
-        let score = match &mut self.members {
-            Members::Packed(packed) => packed.remove(member),
-            Members::Ranked(ranked) => ranked.ranking.remove(member),
-        }?;
+    pub(super) fn remove(&mut self, member: &[u8]) -> Option<Score> {
+        let score = self.ranking.remove(member)?;
         self.digest = self.digest.wrapping_sub(element_digest(member, score));
         self.top.change(score);
         Some(score)
     }
 
     /// Removes the members with these ranks, which must exist. Returns them if `is_wanted`.
-    pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>, is_wanted: bool) -> Before {
+    pub(super) fn remove_ranks(&mut self, ranks: Range<usize>, is_wanted: bool) -> Before {
         self.top.forget();
-        let is_all = ranks.len() == self.len();
-        if let Members::Ranked(ranked) = &mut self.members
-            && is_all
-        {
-            return Before::All(Box::new(ranked.ranking.take_all()), std::mem::take(&mut self.digest));
+        if ranks.len() == self.ranking.len() {
+            return Before::All(Box::new(self.ranking.take_all()), std::mem::take(&mut self.digest));
         }
-        let (mut gone, mut digest) = (Vec::new(), self.digest);
-        for (member, score) in self.range(ranks.clone()) {
-            digest = digest.wrapping_sub(element_digest(member, score));
+        let mut gone = Vec::new();
+        for (member, score) in self.ranking.iter(ranks.clone()) {
+            self.digest = self.digest.wrapping_sub(element_digest(member, score));
             gone.extend(is_wanted.then(|| (Bytes::copy_from_slice(member), score)));
         }
-        self.digest = digest;
-        match &mut self.members {
-            Members::Packed(packed) => packed.remove_ranks(ranks),
-            Members::Ranked(ranked) => drop(ranked.ranking.remove_ranks(ranks)),
-        }
+        self.ranking.remove_ranks(ranks);
         Before::Members(gone)
     }
 
@@ -142,29 +96,114 @@ impl SortedSet {
         match before {
             Before::Absent(member) => drop(self.remove(&member)),
             Before::Score(member, score) => drop(self.put(&member, score)),
-            Before::Members(members) => {
-                let members: Vec<_> = members.iter().map(|(member, score)| (&member[..], *score)).collect();
-                self.put_all(&members);
-            }
+            Before::Members(members) => drop(self.put_all(&members)),
             Before::All(ranking, digest) => {
-                let Members::Ranked(ranked) = &mut self.members else {
-                    unreachable!("a large one stays large")
-                };
-                ranked.ranking = *ranking;
-                self.digest = digest;
+                (self.ranking, self.digest) = (*ranking, digest);
                 self.top.forget();
             }
-            Before::Packed(packed) => self.members = Members::Packed(packed),
         }
     }
 }
 
-fn packed_score(score: Score) -> Score {
-    Score::new(score.get() + 0.0).expect("a score and nothing are a score")
+fn ranked<'a>(editor: &'a mut Editor<'_>) -> (&'a mut Ranked, &'a mut dyn Recorder) {
+    let (Large::SortedSet(ranked), recorder) = editor.large() else {
+        unreachable!("the value is a sorted set")
+    };
+    (ranked, recorder)
 }
 
-impl Members {
-    pub(super) fn ranked(incarnation: Incarnation, ranking: Ranking) -> Members {
-        Members::Ranked(Box::new(Ranked { incarnation, ranking }))
+/// A key without an expiry that has these members. Nothing is recorded.
+///
+/// # Panics
+/// If they are not in ascending order, or one occurs twice.
+pub(crate) fn body(name: &[u8], items: &[(Bytes, Score)], recorder: &mut dyn Recorder) -> Body {
+    if is_packable(items.len(), items.iter().map(|(member, _)| member.len()).max().unwrap_or(0)) {
+        let mut body = Body::packed(name, None, Form::SortedSet, &[]);
+        let old = put_all(&mut Editor::new(&mut body, recorder), items);
+        assert!(old.iter().all(Option::is_none), "no member is there twice");
+        return body;
     }
+    let items = items.iter().map(|(member, score)| (&member[..], *score));
+    Body::large(
+        name,
+        None,
+        Large::SortedSet(Box::new(Ranked::from_sorted(recorder.new_incarnation(), items))),
+    )
+}
+
+/// Records the previous score of a member of a large set.
+fn note(recorder: &mut dyn Recorder, member: &Bytes, old: Option<Score>, score: Score) {
+    if old != Some(score) && recorder.is_recorded() {
+        let member = member.clone();
+        recorder.record(value::Before::SortedSet(match old {
+            Some(old) => Before::Score(member, old),
+            None => Before::Absent(member),
+        }));
+    }
+}
+
+/// Sets a member's score. Returns the old one. An equal score changes nothing.
+pub(crate) fn put(editor: &mut Editor<'_>, member: &Bytes, score: Score) -> Option<Score> {
+    if let Some((form, content)) = editor.packed() {
+        match Packed(content).locate_member(member) {
+            Ok((range, old)) => {
+                if old != score {
+                    editor.splice(form, range, &[]);
+                    packed::insert(editor, member, score);
+                }
+                return Some(old);
+            }
+            Err(count) if is_packable(count + 1, member.len()) => {
+                packed::insert(editor, member, score);
+                return None;
+            }
+            Err(_) => editor.spread(|old, recorder| {
+                let Value::SortedSet(set) = old else { unreachable!("the value is a sorted set") };
+                let items: Vec<_> = set.iter().collect();
+                Large::SortedSet(Box::new(Ranked::from_sorted(recorder.new_incarnation(), items.into_iter())))
+            }),
+        }
+    }
+    let (ranked, recorder) = ranked(editor);
+    let old = ranked.put(member, score);
+    note(recorder, member, old, score);
+    old
+}
+
+/// Sets the scores of several members in order. Returns the old ones.
+pub(crate) fn put_all(editor: &mut Editor<'_>, scores: &[(Bytes, Score)]) -> Vec<Option<Score>> {
+    let mut old = Vec::with_capacity(scores.len());
+    while editor.packed().is_some() {
+        let Some((member, score)) = scores.get(old.len()) else { return old };
+        old.push(put(editor, member, *score));
+    }
+    let ((ranked, recorder), rest) = (ranked(editor), &scores[old.len()..]);
+    let rest_old = ranked.put_all(rest);
+    rest.iter().zip(&rest_old).for_each(|((member, score), old)| note(recorder, member, *old, *score));
+    old.extend(rest_old);
+    old
+}
+
+/// Removes a member. Returns whether it existed.
+pub(crate) fn remove(editor: &mut Editor<'_>, member: &Bytes) -> bool {
+    if let Some((form, content)) = editor.packed() {
+        return Packed(content)
+            .locate_member(member)
+            .map(|(range, _)| editor.splice(form, range, &[]))
+            .is_ok();
+    }
+    let (ranked, recorder) = ranked(editor);
+    let Some(score) = ranked.remove(member) else { return false };
+    recorder.record(value::Before::SortedSet(Before::Score(member.clone(), score)));
+    true
+}
+
+/// Removes the members with these ranks, which must exist.
+pub(crate) fn remove_ranks(editor: &mut Editor<'_>, ranks: Range<usize>) {
+    if let Some((form, content)) = editor.packed() {
+        return editor.splice(form, Packed(content).offsets(ranks), &[]);
+    }
+    let (ranked, recorder) = ranked(editor);
+    let before = ranked.remove_ranks(ranks, recorder.is_recorded());
+    recorder.record(value::Before::SortedSet(before));
 }

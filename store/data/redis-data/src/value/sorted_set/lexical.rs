@@ -47,25 +47,22 @@ impl LexBound<'_> {
     }
 }
 
-impl SortedSet {
+impl SortedSet<'_> {
     /// The members between two positions, without the first `skipped`: the distance of the first one from the first
     /// member, or from the last if `from_end`, and their number.
     pub(crate) fn between(
-        &self,
+        self,
         low: LexBound<'_>,
         high: LexBound<'_>,
         from_end: bool,
         skipped: usize,
     ) -> (usize, usize) {
-        match &self.members {
-            Members::Packed(packed) if from_end => run(
-                packed.iter().rev(),
-                |member| !high.precedes(member),
-                |member| low.precedes(member),
-                skipped,
-            ),
+        match self.members {
+            Members::Packed(packed) if from_end => {
+                run(packed.rev(), |member| !high.precedes(member), |member| low.precedes(member), skipped)
+            }
             Members::Packed(packed) => {
-                run(packed.iter(), |member| low.precedes(member), |member| !high.precedes(member), skipped)
+                run(packed, |member| low.precedes(member), |member| !high.precedes(member), skipped)
             }
             Members::Ranked(ranked) => {
                 let (start, end) = (low.rank(&ranked.ranking), high.rank(&ranked.ranking));

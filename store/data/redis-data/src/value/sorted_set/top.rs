@@ -79,14 +79,15 @@ impl Clone for Top {
 
 #[cfg(test)]
 mod tests {
-    use super::super::SortedSet;
+    use super::super::{Ranked, SortedSet};
     use super::RankQuery;
     use crate::incarnation::Incarnation;
     use quorate_ranking::Score;
     use quorate_resp::Reply;
     use quorate_types::Rng;
 
-    fn reply_to(set: &SortedSet, query: RankQuery) -> Reply {
+    fn reply_to(set: &Ranked, query: RankQuery) -> Reply {
+        let set = SortedSet::ranked(set);
         let end = (query.skipped + query.count).min(set.len());
         let start = query.skipped.min(end);
         let ranks = if query.from_end { set.len() - end..set.len() - start } else { start..end };
@@ -106,8 +107,11 @@ mod tests {
         for seed in 0..20 {
             let mut rng = Rng::new(seed);
             let members = 400;
-            let first: Vec<_> = (100..members).map(|member| (member.to_string().into(), none)).collect();
-            let mut set = SortedSet::from_sorted(&first, || Incarnation(1));
+            let first: Vec<_> = (100..members).map(|member| (member.to_string(), none)).collect();
+            let mut set = Ranked::from_sorted(
+                Incarnation(1),
+                first.iter().map(|(member, score)| (member.as_bytes(), *score)),
+            );
             let query = RankQuery {
                 skipped: rng.below(3) as usize * 10,
                 count: 20,
@@ -118,8 +122,8 @@ mod tests {
                 let member = rng.below(members).to_string();
                 let score = Score::new(rng.below(30) as f64).expect("a number");
                 match rng.below(40) {
-                    0 if set.len() > 60 => {
-                        let start = rng.below(set.len() as u64 - 5) as usize;
+                    0 if set.ranking.len() > 60 => {
+                        let start = rng.below(set.ranking.len() as u64 - 5) as usize;
                         let before = set.remove_ranks(start..start + 5, true);
                         assert_eq!(reply_to(&set, query), reply_to(&set.clone(), query));
                         set.restore(before);

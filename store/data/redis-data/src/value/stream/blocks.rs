@@ -137,6 +137,10 @@ impl<B: Block> Blocks<B> {
     }
 
     pub fn insert(&mut self, at: usize, mut named: NameTable<B>) {
+        if self.all.capacity() == 0 {
+            // Most streams have one block.
+            self.all.reserve_exact(1);
+        }
         named.row.touch();
         self.all.insert(at, named);
     }

@@ -1,6 +1,6 @@
 //! How a stream changes, and the encoding of that in the log.
 
-use super::{GroupChange, GroupPosition, StreamCounters, StreamId};
+use super::{GroupChange, GroupPosition, Receipt, StreamCounters, StreamId};
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::layout;
@@ -26,6 +26,8 @@ pub enum StreamChange {
     SetCounters(StreamCounters),
     /// Changes a group.
     Group { group: Bytes, change: GroupChange },
+    /// Remembers a message of a producer.
+    Remember { producer: Bytes, receipt: Receipt },
 }
 
 layout! {
@@ -35,11 +37,12 @@ layout! {
         3 = Delete { ids },
         4 = SetCounters(counters),
         5 = Group { group, change },
+        6 = Remember { producer, receipt },
     }
     enum GroupChange: "change of a group" {
         1 = SetPosition(position),
         2 = Remove,
-        3 = Deliver { consumer, now_ms, position, entries },
+        3 = Deliver { consumer, now_ms, is_active, position, entries },
         4 = Acknowledge { ids },
         5 = RemoveConsumer { consumer },
     }

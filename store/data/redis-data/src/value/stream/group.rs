@@ -4,7 +4,7 @@
 use super::StreamId;
 use super::blocks::RowState;
 use super::pending::{PendingEntries, PendingEntry};
-use crate::value::digest;
+use crate::value::{allocated_bytes, digest};
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use std::collections::BTreeMap;
@@ -21,11 +21,16 @@ pub struct GroupPosition {
 /// A consumer of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct StreamConsumer {
-    /// When it last read or claimed entries, in milliseconds since 1970.
+    /// When it last tried to read or claim entries, in milliseconds since 1970.
     pub seen_ms: i64,
+    /// When it last got entries to acknowledge.
+    pub active_ms: Option<i64>,
     /// How many delivered entries it has not acknowledged.
     pub pending: usize,
 }
+
+/// When a consumer was seen, and when it was active.
+pub(super) type Times = (i64, Option<i64>);
 
 /// A group.
 #[derive(Clone, Debug)]
@@ -41,7 +46,8 @@ pub struct StreamGroup {
 }
 
 fn of_consumer(name: &[u8], consumer: StreamConsumer) -> u64 {
-    digest::under(consumer.seen_ms as u64, name)
+    let active = consumer.active_ms.map_or(0, |at_ms| digest::link(at_ms as u64, 1));
+    digest::under((consumer.seen_ms as u64).wrapping_add(active), name)
 }
 
 fn of_pending(entry: &PendingEntry) -> u64 {
@@ -49,7 +55,22 @@ fn of_pending(entry: &PendingEntry) -> u64 {
     digest::link(digest::of(&entry.id.to_bytes()), digest::under(delivery, &entry.consumer))
 }
 
+/// The memory of a node of a map from names to `T`, which has space for eleven of them.
+pub(super) fn node_bytes<T>() -> usize {
+    allocated_bytes(11 * size_of::<(Bytes, T)>())
+}
+
 impl StreamGroup {
+    /// About how much memory the group needs. Its map, and the blocks of its pending entries, are not full.
+    pub(super) fn memory_bytes(&self, name: &[u8]) -> usize {
+        const CONSUMER_BYTES: usize = 2 * size_of::<(Bytes, StreamConsumer)>() + 32;
+        let consumers_bytes = node_bytes::<StreamConsumer>().max(self.consumers.len() * CONSUMER_BYTES);
+        size_of::<StreamGroup>()
+            + allocated_bytes(name.len())
+            + consumers_bytes
+            + self.pending_len() * size_of::<PendingEntry>() * 5 / 4
+    }
+
     pub(super) fn new(number: u64, position: GroupPosition) -> StreamGroup {
         StreamGroup {
             number,
@@ -110,28 +131,29 @@ impl StreamGroup {
         self.pending.last()
     }
 
-    /// Creates a consumer, or sets when it was seen. Returns the old time.
-    pub(super) fn see(&mut self, name: &Bytes, seen_ms: i64) -> Option<i64> {
+    /// Creates a consumer, or sets its times. Returns the old ones.
+    pub(super) fn see(&mut self, name: &Bytes, (seen_ms, active_ms): Times) -> Option<Times> {
         self.row.touch();
         let old = self.consumers.get_mut(name).map(|consumer| {
             self.digest = self.digest.wrapping_sub(of_consumer(name, *consumer));
-            std::mem::replace(&mut consumer.seen_ms, seen_ms)
+            let old = std::mem::replace(consumer, StreamConsumer { seen_ms, active_ms, ..*consumer });
+            (old.seen_ms, old.active_ms)
         });
         if old.is_none() {
-            let consumer = StreamConsumer { seen_ms, pending: 0 };
+            let consumer = StreamConsumer { seen_ms, active_ms, pending: 0 };
             self.consumers.insert(Bytes::copy_from_slice(name), consumer);
         }
         self.digest = self.digest.wrapping_add(of_consumer(name, self.consumers[name]));
         old
     }
 
-    /// Removes a consumer, whose pending entries must be removed first. Returns when it was seen.
-    pub(super) fn remove_consumer(&mut self, name: &[u8]) -> Option<i64> {
+    /// Removes a consumer, whose pending entries must be removed first. Returns its times.
+    pub(super) fn remove_consumer(&mut self, name: &[u8]) -> Option<Times> {
         self.row.touch();
         let consumer = self.consumers.remove(name)?;
         assert_eq!(consumer.pending, 0, "a consumer takes no entries with it");
         self.digest = self.digest.wrapping_sub(of_consumer(name, consumer));
-        Some(consumer.seen_ms)
+        Some((consumer.seen_ms, consumer.active_ms))
     }
 
     fn count(&mut self, entry: &PendingEntry, is_added: bool) {
@@ -191,7 +213,7 @@ impl StreamGroup {
     }
 
     /// ```text
-    /// name | last id | read, or 0 | count, (consumer | seen)*
+    /// name | last id | read, or 0 | count, (consumer | seen | active, if ever)*
     /// ```
     pub(super) fn put(&self, name: &[u8], out: &mut Vec<u8>) {
         out.put_bytes(name);
@@ -199,7 +221,7 @@ impl StreamGroup {
         out.put_varint(self.consumers.len() as u64);
         for (name, consumer) in &self.consumers {
             out.put_bytes(name);
-            out.put_signed(consumer.seen_ms);
+            (consumer.seen_ms, consumer.active_ms).encode(out);
         }
     }
 
@@ -207,9 +229,9 @@ impl StreamGroup {
     pub(super) fn read(number: u64, input: &mut Reader) -> Result<(Bytes, StreamGroup), DecodeError> {
         let name = Bytes::copy_from_slice(&input.bytes()?);
         let mut group = StreamGroup::new(number, input.read()?);
-        let consumers: Vec<(Bytes, i64)> = input.read()?;
-        consumers.into_iter().for_each(|(name, seen_ms)| {
-            let _ = group.see(&name, seen_ms);
+        let consumers: Vec<(Bytes, Times)> = input.read()?;
+        consumers.into_iter().for_each(|(name, times)| {
+            let _ = group.see(&name, times);
         });
         Ok((name, group))
     }

@@ -2,7 +2,7 @@
 
 use super::StreamId;
 use super::blocks::Blocks;
-use super::group::{GroupPosition, StreamGroup};
+use super::group::{GroupPosition, StreamGroup, Times, node_bytes};
 use super::pending::{PendingBlock, PendingEntry};
 use crate::value::PutRow;
 use bytes::Bytes;
@@ -22,11 +22,13 @@ pub enum GroupChange {
     SetPosition(GroupPosition),
     /// Removes the group.
     Remove,
-    /// A consumer got entries. Creates it if it does not exist.
+    /// A consumer has asked for entries. Creates it if it does not exist.
     Deliver {
         consumer: Bytes,
         /// Milliseconds since 1970.
         now_ms: i64,
+        /// Whether it got entries that it did not have before.
+        is_active: bool,
         position: GroupPosition,
         /// The unacknowledged entries: the id, when it was delivered, and how often.
         entries: Vec<(StreamId, i64, u64)>,
@@ -47,12 +49,12 @@ pub(super) enum Before {
     Delivered {
         consumer: Bytes,
         /// `None` if there was no consumer.
-        seen_ms: Option<i64>,
+        times: Option<Times>,
         position: GroupPosition,
         entries: Vec<(StreamId, Option<PendingEntry>)>,
     },
-    /// These entries were pending, and this consumer was seen at that time, if it was removed.
-    Pending(Vec<PendingEntry>, Option<(Bytes, i64)>),
+    /// These entries were pending, and this consumer had these times, if it was removed.
+    Pending(Vec<PendingEntry>, Option<(Bytes, Times)>),
 }
 
 /// A group with its name, if that was read, and its pending entries.
@@ -64,8 +66,9 @@ pub(super) struct Groups {
     all: BTreeMap<Bytes, StreamGroup>,
     /// The number of the next group.
     next: u64,
-    /// The sum over all groups.
+    /// The sums over all groups.
     digest: u64,
+    memory_bytes: usize,
     /// Numbers of removed groups that may have rows.
     gone: Vec<u64>,
     /// Parts that were read from rows before all of them are known.
@@ -85,8 +88,16 @@ impl Groups {
         self.digest
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes + usize::from(!self.all.is_empty()) * node_bytes::<StreamGroup>()
+    }
+
     /// The digest, computed from all groups.
     pub fn count_digest(&self) -> u64 {
+        assert_eq!(
+            self.memory_bytes,
+            self.iter().map(|(name, group)| group.memory_bytes(name)).sum::<usize>()
+        );
         let digest = |(name, group): (&Bytes, &StreamGroup)| {
             let mut group = group.clone();
             group.recount();
@@ -102,21 +113,26 @@ impl Groups {
             let group = StreamGroup::new(self.next, *position);
             self.next += 1;
             self.digest = self.digest.wrapping_add(group.digest(name));
+            self.memory_bytes += group.memory_bytes(name);
             self.all.insert(Bytes::copy_from_slice(name), group);
             return Some(Before::NoGroup);
         };
         self.digest = self.digest.wrapping_sub(group.digest(name));
+        self.memory_bytes -= group.memory_bytes(name);
         if *change == GroupChange::Remove {
             return self.remove(name).map(Before::Group);
         }
         let before = match change {
             GroupChange::SetPosition(position) => Some(Before::Position(group.set_position(*position))),
-            GroupChange::Deliver { consumer, now_ms, position, entries } => Some(Before::Delivered {
-                consumer: consumer.clone(),
-                seen_ms: group.see(consumer, *now_ms),
-                position: group.set_position(*position),
-                entries: deliver(group, consumer, entries),
-            }),
+            GroupChange::Deliver { consumer, now_ms, is_active, position, entries } => {
+                let active_ms = is_active.then_some(*now_ms).or_else(|| group.consumer(consumer)?.active_ms);
+                Some(Before::Delivered {
+                    consumer: consumer.clone(),
+                    times: group.see(consumer, (*now_ms, active_ms)),
+                    position: group.set_position(*position),
+                    entries: deliver(group, consumer, entries),
+                })
+            }
             GroupChange::Acknowledge { ids } => {
                 let gone: Vec<_> = ids.iter().filter_map(|id| group.remove_pending(*id)).collect();
                 (!gone.is_empty()).then_some(Before::Pending(gone, None))
@@ -126,12 +142,13 @@ impl Groups {
                 let ids: Vec<_> =
                     group.pending_from(StreamId::MIN).filter(theirs).map(|entry| entry.id).collect();
                 let gone = ids.into_iter().filter_map(|id| group.remove_pending(id)).collect();
-                let seen_ms = group.remove_consumer(consumer);
-                seen_ms.map(|seen_ms| Before::Pending(gone, Some((consumer.clone(), seen_ms))))
+                let times = group.remove_consumer(consumer);
+                times.map(|times| Before::Pending(gone, Some((consumer.clone(), times))))
             }
             GroupChange::Remove => unreachable!("it was removed above"),
         };
         self.digest = self.digest.wrapping_add(group.digest(name));
+        self.memory_bytes += group.memory_bytes(name);
         before
     }
 
@@ -147,11 +164,13 @@ impl Groups {
         if let Before::Group(mut group) = before {
             group.row.touch();
             self.digest = self.digest.wrapping_add(group.digest(name));
+            self.memory_bytes += group.memory_bytes(name);
             self.all.insert(name.clone(), *group);
             return;
         }
         let group = self.all.get_mut(name).expect("the group that was changed exists");
         self.digest = self.digest.wrapping_sub(group.digest(name));
+        self.memory_bytes -= group.memory_bytes(name);
         match before {
             Before::NoGroup => {
                 self.next = group.number;
@@ -160,7 +179,7 @@ impl Groups {
             }
             Before::Group(_) => unreachable!("it was restored above"),
             Before::Position(position) => drop(group.set_position(position)),
-            Before::Delivered { consumer, seen_ms, position, entries } => {
+            Before::Delivered { consumer, times, position, entries } => {
                 for (id, old) in entries.into_iter().rev() {
                     match old {
                         Some(old) => drop(group.set_pending(old)),
@@ -168,19 +187,20 @@ impl Groups {
                     }
                 }
                 group.set_position(position);
-                match seen_ms {
-                    Some(seen_ms) => drop(group.see(&consumer, seen_ms)),
+                match times {
+                    Some(times) => drop(group.see(&consumer, times)),
                     None => drop(group.remove_consumer(&consumer)),
                 }
             }
             Before::Pending(gone, consumer) => {
-                consumer.into_iter().for_each(|(name, seen_ms)| {
-                    let _ = group.see(&name, seen_ms);
+                consumer.into_iter().for_each(|(name, times)| {
+                    let _ = group.see(&name, times);
                 });
                 gone.into_iter().for_each(|entry| drop(group.set_pending(entry)));
             }
         }
         self.digest = self.digest.wrapping_add(group.digest(name));
+        self.memory_bytes += group.memory_bytes(name);
     }
 }
 
@@ -303,6 +323,7 @@ impl Groups {
             }
             group.recount();
             self.digest = self.digest.wrapping_add(group.digest(&name));
+            self.memory_bytes += group.memory_bytes(&name);
             self.all.insert(name, group);
         }
         Ok(())

@@ -12,6 +12,7 @@ mod id;
 mod packed_len;
 mod parts;
 mod pending;
+mod producers;
 mod progress;
 mod trim;
 
@@ -21,14 +22,16 @@ pub use group::{GroupPosition, StreamConsumer, StreamGroup};
 pub use groups::GroupChange;
 pub use id::StreamId;
 pub use pending::PendingEntry;
+pub use producers::Receipt;
 pub(crate) use trim::{Trim, TrimTo};
 
-use super::digest;
+use super::{allocated_bytes, digest};
 use crate::incarnation::Incarnation;
 use blocks::{Blocks, NameTable};
 use bytes::Bytes;
 use entries::{Drained, Entries, Size};
 use groups::Groups;
+use producers::Producers;
 use std::ops::RangeInclusive;
 
 /// A stream's counters, which cover all its entries, including removed ones.
@@ -50,6 +53,7 @@ pub struct Stream {
     totals: Totals,
     entries: Blocks<Entries>,
     groups: Groups,
+    producers: Producers,
     /// The newest generation with a row.
     generation: u64,
 }
@@ -90,6 +94,7 @@ enum BeforeParts {
     Longer(Vec<Removed>),
     /// A group with this name was changed.
     Group(Bytes, groups::Before),
+    Producer(producers::Before),
 }
 
 impl Stream {
@@ -100,6 +105,7 @@ impl Stream {
             totals: Totals::default(),
             entries: Blocks::default(),
             groups: Groups::default(),
+            producers: Producers::default(),
             generation: 0,
         }
     }
@@ -110,9 +116,15 @@ impl Stream {
         self.totals.len
     }
 
-    /// About how much memory the entries need, without those of groups.
+    /// About how much memory it needs.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.totals.len_bytes + self.len() * size_of::<StreamId>()
+        // The names of the fields, and spare capacity.
+        const BLOCK_BYTES: usize = size_of::<NameTable<Entries>>() + 192;
+        let entries_bytes = self.entries.len() * BLOCK_BYTES + self.totals.len_bytes;
+        allocated_bytes(size_of::<Stream>())
+            + entries_bytes
+            + self.groups.memory_bytes()
+            + self.producers.memory_bytes()
     }
 
     /// Whether it has no entries.
@@ -176,6 +188,16 @@ impl Stream {
     #[must_use]
     pub fn group(&self, name: &[u8]) -> Option<&StreamGroup> {
         self.groups.get(name)
+    }
+
+    /// The entry that a producer's message has become, if that was recently.
+    pub(crate) fn receipt(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
+        self.producers.find(producer, message, now_ms)
+    }
+
+    /// Whether it would recognize any message as a repetition.
+    pub(crate) fn has_receipts(&self, now_ms: i64) -> bool {
+        self.producers.remembers_any(now_ms)
     }
 
     /// Adds an entry, whose id is higher than all before. `pairs` are names and values in turn.
@@ -265,6 +287,9 @@ impl Stream {
             StreamChange::Group { group, change } => {
                 BeforeParts::Group(group.clone(), self.groups.change(group, change)?)
             }
+            StreamChange::Remember { producer, receipt } => {
+                BeforeParts::Producer(self.producers.remember(producer, receipt))
+            }
         };
         let count = match &parts {
             BeforeParts::Longer(removed) if removed.is_empty() => return None,
@@ -289,6 +314,7 @@ impl Stream {
                 }
             }
             BeforeParts::Group(name, before) => self.groups.restore(&name, before),
+            BeforeParts::Producer(before) => self.producers.restore(before),
         }
     }
 
@@ -296,7 +322,8 @@ impl Stream {
     pub(crate) fn digest(&self) -> u64 {
         let StreamCounters { last, last_deleted, added } = self.totals.counters;
         let ids = [last, last_deleted].map(StreamId::to_bytes).concat();
-        let parts = digest::link(self.totals.digest, self.groups.digest());
+        let parts =
+            digest::link(self.totals.digest, self.groups.digest().wrapping_add(self.producers.digest()));
         digest::link(digest::under(added, &ids), parts)
     }
 
@@ -305,6 +332,7 @@ impl Stream {
         assert_eq!(self.totals.digest, self.sum(), "the digest is that of the entries");
         assert_eq!(self.totals.len_bytes, self.count_len_bytes(), "the size is that of the entries");
         assert_eq!(self.groups.digest(), self.groups.count_digest(), "the digest is that of the groups");
+        assert_eq!(self.producers.digest(), self.producers.count_digest(), "and that of the producers");
         self.digest()
     }
 

@@ -5,6 +5,7 @@
 //! "c"                       last id | last deleted id | how many entries were added | number of the next group
 //! "e" | id                  a block of entries from this id on, see `entries.rs`
 //! "g" | number              a group, see `group.rs`
+//! "m" | producer            the producer's last messages, see `producers.rs`
 //! "p" | number | id         a block of the group's pending entries from this id on, see `pending.rs`
 //! ```
 //!
@@ -12,6 +13,7 @@
 
 use super::entries::Entries;
 use super::groups::{GROUP, PENDING};
+use super::producers::PRODUCER;
 use super::{Stream, StreamId, Totals, change};
 use crate::incarnation::Incarnation;
 use crate::value::{Parts, PutRow};
@@ -22,18 +24,22 @@ const COUNTERS: &[u8] = b"c";
 const ENTRIES: &[u8] = b"e";
 
 /// The name of a part.
-enum Name {
+enum Name<'a> {
     Counters,
     Entries(StreamId),
     Group,
+    Producer(&'a [u8]),
 }
 
-fn parse(name: &[u8]) -> Option<Name> {
+fn parse(name: &[u8]) -> Option<Name<'_>> {
     if name == COUNTERS {
         return Some(Name::Counters);
     }
     if matches!(name.first(), Some(&(GROUP | PENDING))) {
         return Some(Name::Group);
+    }
+    if let [PRODUCER, producer @ ..] = name {
+        return Some(Name::Producer(producer));
     }
     name.strip_prefix(ENTRIES).and_then(StreamId::from_bytes).map(Name::Entries)
 }
@@ -50,6 +56,7 @@ impl Stream {
             self.generation = generation;
             self.entries.turn();
             self.groups.turn();
+            self.producers.turn();
         }
     }
 }
@@ -63,16 +70,18 @@ impl Parts for Stream {
         self.incarnation = Some(incarnation);
         self.entries.renew();
         self.groups.renew();
+        self.producers.renew();
     }
 
     fn left(&self) -> usize {
-        self.entries.left() + self.groups.left()
+        self.entries.left() + self.groups.left() + self.producers.left()
     }
 
     fn carry(&mut self, generation: u64, capacity: &mut usize) {
         self.turn(generation);
         self.entries.carry(capacity);
         self.groups.carry(capacity);
+        self.producers.carry(capacity);
     }
 
     fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {
@@ -82,6 +91,7 @@ impl Parts for Stream {
         row(COUNTERS, Some(&counters));
         self.entries.save(ENTRIES, row);
         self.groups.save(row);
+        self.producers.save(row);
     }
 
     fn has(&self, name: &[u8]) -> bool {
@@ -89,6 +99,7 @@ impl Parts for Stream {
             Some(Name::Counters) => self.totals.len > 0,
             Some(Name::Entries(first)) => self.entries.has(first),
             Some(Name::Group) => self.groups.has(name),
+            Some(Name::Producer(producer)) => self.producers.has(producer),
             None => false,
         }
     }
@@ -108,6 +119,7 @@ impl Parts for Stream {
                 }
                 Name::Entries(first) => self.entries.load(first, row)?,
                 Name::Group => self.groups.load(name, row)?,
+                Name::Producer(producer) => self.producers.load(producer, row)?,
             }
         }
         Ok(())
@@ -120,6 +132,7 @@ impl Parts for Stream {
         }
         self.generation = generation;
         self.entries.end_load(are_old);
+        self.producers.end_load(are_old);
         let ids = self.entries.iter().flat_map(Entries::iter).map(|entry| entry.id);
         if !ids.chain(self.totals.counters.last.next()).is_sorted_by(|id, next| id < next) {
             return Err(DecodeError::Invalid { field: "entries" });

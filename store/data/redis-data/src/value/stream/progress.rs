@@ -3,13 +3,13 @@
 //! A stream counts all entries that were ever added, but not their positions. So the number of entries before an id is
 //! known only where none was deleted on its own. The results are the same as in Redis.
 
-use super::{GroupPosition, Stream, StreamId};
+use super::{GroupPosition, Stream, StreamCounters, StreamId};
 
 impl Stream {
     /// Whether an entry may have been deleted on its own, with this id or a higher one.
-    fn has_gap_from(&self, first: StreamId, start: StreamId) -> bool {
+    fn has_gap_from(&self, start: StreamId) -> bool {
         let deleted = self.counters().last_deleted;
-        !self.is_empty() && deleted != StreamId::MIN && first <= deleted && start <= deleted
+        !self.is_empty() && deleted != StreamId::MIN && start <= deleted
     }
 
     /// How many entries were added up to `id`, if this is known. `first` is the id of the first entry.
@@ -18,7 +18,13 @@ impl Stream {
         if counters.added == 0 {
             return Some(0);
         }
-        if id == counters.last || (len == 0 && id < counters.last) {
+        if len == 0 && id <= counters.last {
+            return Some(counters.added);
+        }
+        if id != StreamId::MIN && id < counters.last_deleted {
+            return None;
+        }
+        if id == counters.last {
             return Some(counters.added);
         }
         let has_gap = counters.last_deleted != StreamId::MIN && counters.last_deleted >= first;
@@ -37,7 +43,8 @@ impl Stream {
         let first = self.first().map_or(StreamId::MIN, |entry| entry.id);
         ids.into_iter().filter(|id| *id > from.last).fold(from, |position, id| {
             let read = match position.read {
-                Some(read) if !self.has_gap_from(first, id) => Some(read + 1),
+                // Trimming may have removed entries that the group has not read.
+                Some(read) if position.last >= first && !self.has_gap_from(position.last) => Some(read + 1),
                 _ if self.counters().added > 0 => self.count_up_to(first, id),
                 read => read,
             };
@@ -48,10 +55,11 @@ impl Stream {
     /// How many entries a group has not read yet, if this is known.
     pub(crate) fn lag(&self, position: GroupPosition) -> Option<i64> {
         let first = self.first().map_or(StreamId::MIN, |entry| entry.id);
-        let added = self.counters().added;
+        let StreamCounters { added, last_deleted, .. } = self.counters();
         let read = match position.read {
-            _ if added == 0 => 0,
-            Some(read) if !self.has_gap_from(first, position.last) => read,
+            _ if added == 0 || self.is_empty() => added,
+            _ if position.last < first && last_deleted < first => return Some(self.len() as i64),
+            Some(read) if !self.has_gap_from(position.last) => read,
             _ => self.count_up_to(first, position.last)?,
         };
         Some(added.wrapping_sub(read) as i64)

@@ -51,4 +51,35 @@ impl Stream {
         }
         upto
     }
+
+    /// The entries up to `end` that trimming removes, if it must ask `may_remove` for each. As in Redis, `~` only limits
+    /// their number then, and trimming ends with the block in which it would end if all could be removed.
+    pub(crate) fn trimmed<E>(
+        &self,
+        trim: &Trim,
+        end: StreamId,
+        mut may_remove: impl FnMut(StreamId) -> Result<bool, E>,
+    ) -> Result<Vec<StreamId>, E> {
+        let mut ids = Vec::new();
+        for block in self.entries.iter() {
+            let (len, removed) = (u64::from(block.len), ids.len() as u64);
+            if trim.whole_blocks.is_some_and(|max| max > 0 && removed + len > max) {
+                break;
+            }
+            for entry in block.iter() {
+                let stays = match trim.to {
+                    TrimTo::Len(max) => (self.len() - ids.len()) as u64 <= max,
+                    TrimTo::Id(first) => entry.id >= first,
+                };
+                if stays || entry.id > end {
+                    return Ok(ids);
+                }
+                ids.extend(may_remove(entry.id)?.then_some(entry.id));
+            }
+            if matches!(trim.to, TrimTo::Len(max) if self.len() as u64 - removed - len < max) {
+                break;
+            }
+        }
+        Ok(ids)
+    }
 }

@@ -56,6 +56,7 @@ impl Add for RedisStatus {
             lookups: Lookups {
                 hits: self.lookups.hits + other.lookups.hits,
                 misses: self.lookups.misses + other.lookups.misses,
+                expired: self.lookups.expired + other.lookups.expired,
             },
             evicted: self.evicted + other.evicted,
             memory_bytes: self.memory_bytes + other.memory_bytes,

@@ -225,7 +225,8 @@ impl SpeculativeReplica {
                 }
                 done += 1;
                 if let Some(used) = &mut self.fresh_reads.used_keys {
-                    request.commands().iter().for_each(|command| used.note(now, command));
+                    let touching = request.commands().iter().filter(|command| command.touches());
+                    touching.for_each(|command| used.note(now, command));
                 }
                 let (mut reply_limit, mut replies) =
                     (ReplyLimit::new(request.origin, &self.dataset), Vec::new());

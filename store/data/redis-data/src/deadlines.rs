@@ -1,0 +1,107 @@
+//! Keys in the order in which something in them expires.
+//!
+//! Each bucket has its own index, so that it can move to another shard as a whole. **Invariant:** `firsts` has the
+//! earliest deadline of each bucket that has one.
+
+use crate::entry::Position;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+use std::ops::Bound;
+
+/// The memory of a deadline: ten bytes in nodes that are about half full.
+pub(crate) const DEADLINE_BYTES: usize = 24;
+
+/// A time and the place of a key in its bucket. The time has 48 bits: those more than 4,000 years from 1970 are equal.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(Rust, packed(2))]
+struct Deadline {
+    high: i32,
+    low: u16,
+    index: u32,
+}
+
+impl Deadline {
+    fn new(at_ms: i64, position: Position) -> Deadline {
+        let at_ms = at_ms.clamp(-(1 << 47), (1 << 47) - 1);
+        Deadline { high: (at_ms >> 16) as i32, low: at_ms as u16, index: position.index }
+    }
+
+    fn at_ms(self) -> i64 {
+        i64::from(self.high) << 16 | i64::from(self.low)
+    }
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Deadlines {
+    buckets: Vec<BTreeSet<Deadline>>,
+    firsts: BTreeSet<(Deadline, u8)>,
+    len: usize,
+}
+
+impl Deadlines {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn first_ms(&self) -> Option<i64> {
+        self.firsts.first().map(|(deadline, _)| deadline.at_ms())
+    }
+
+    /// Replaces the deadline of the key at `position`.
+    #[inline]
+    pub(crate) fn replace(&mut self, position: Position, old_ms: Option<i64>, new_ms: Option<i64>) {
+        if old_ms != new_ms {
+            self.replace_other(position, old_ms, new_ms);
+        }
+    }
+
+    fn replace_other(&mut self, position: Position, old_ms: Option<i64>, new_ms: Option<i64>) {
+        let number = usize::from(position.bucket);
+        if self.buckets.len() <= number {
+            self.buckets.resize_with(number + 1, BTreeSet::new);
+        }
+        let bucket = &mut self.buckets[number];
+        let first = bucket.first().copied();
+        self.len -= usize::from(old_ms.is_some_and(|at_ms| bucket.remove(&Deadline::new(at_ms, position))));
+        self.len += usize::from(new_ms.is_some_and(|at_ms| bucket.insert(Deadline::new(at_ms, position))));
+        if bucket.first() != first.as_ref() {
+            first.map(|first| self.firsts.remove(&(first, position.bucket)));
+            self.firsts.extend(bucket.first().map(|first| (*first, position.bucket)));
+        }
+    }
+
+    /// The positions with a deadline before `now_ms`, in arbitrary order.
+    pub(crate) fn before(&self, now_ms: i64) -> impl Iterator<Item = Position> {
+        let buckets = self.firsts.iter().take_while(move |(first, _)| first.at_ms() < now_ms);
+        buckets.flat_map(move |&(_, bucket)| {
+            let due = self.buckets[usize::from(bucket)].iter().take_while(move |one| one.at_ms() < now_ms);
+            due.map(move |deadline| Position { bucket, index: deadline.index })
+        })
+    }
+
+    /// All deadlines, the earliest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, Position)> {
+        // The next deadline of each bucket that has begun.
+        let (mut firsts, mut begun) = (self.firsts.iter().copied().peekable(), BinaryHeap::new());
+        let mut last: Option<(Deadline, u8)> = None;
+        std::iter::from_fn(move || {
+            if let Some((deadline, bucket)) = last {
+                let mut later =
+                    self.buckets[usize::from(bucket)].range((Bound::Excluded(deadline), Bound::Unbounded));
+                begun.extend(later.next().map(|next| Reverse((*next, bucket))));
+            }
+            let first = firsts.next_if(|first| begun.peek().is_none_or(|Reverse(next)| first < next));
+            last = first.or_else(|| begun.pop().map(|Reverse(next)| next));
+            last.map(|(deadline, bucket)| (deadline.at_ms(), Position { bucket, index: deadline.index }))
+        })
+    }
+
+    /// Panics unless it has exactly these deadlines.
+    pub(crate) fn check(&self, expected: impl Iterator<Item = (i64, Position)>) {
+        let mut expected: Vec<_> =
+            expected.map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
+        expected.sort_unstable();
+        let found: Vec<_> = self.iter().map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
+        assert_eq!((found, self.len), (expected.clone(), expected.len()), "deadlines are those of the keys");
+    }
+}

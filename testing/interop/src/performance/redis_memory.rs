@@ -1,0 +1,134 @@
+//! `cargo xtask redis-memory`: the memory of Redis data in Quorate and in Valkey, for each type.
+//!
+//! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per key are the growth of
+//! the resident memory during the second half, so that buffers of a fixed size do not count.
+
+use super::programs::build;
+use super::redis_servers::{Durability, RedisServers};
+use super::session::{MIB, resident_bytes};
+use quorate_redis_oracle::Connection;
+use quorate_resp::{Protocol, Reply};
+use quorate_types::Bytes;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+use xtask::conda;
+
+const USAGE: &str = "usage: cargo xtask redis-memory [--binary FILE] [PART OF THE NAME OF A DATA SET]";
+/// How long the servers are idle after loading, and after deleting.
+const LOADED_IDLE: Duration = Duration::from_secs(20);
+const DELETED_IDLE: Duration = Duration::from_secs(60);
+const PIPELINE: usize = 1000;
+
+/// The name, the number of keys, the command, and the arguments for each of its elements. `#` stands for the eight
+/// digits of the key, and `@` for the number of the element.
+type DataSet = (&'static str, u64, &'static str, &'static str, usize);
+
+const DATA_SETS: [DataSet; 8] = [
+    ("string of 16 bytes", 2_000_000, "SET", "abcdefgh#", 1),
+    ("the same with a time to live", 2_000_000, "SET", "abcdefgh# PX 1#", 1),
+    ("hash of 10 fields", 600_000, "HSET", "field@ v@#", 10),
+    ("list of 10", 600_000, "RPUSH", "v@#", 10),
+    ("set of 10", 600_000, "SADD", "v@#", 10),
+    ("sorted set of 10", 600_000, "ZADD", "@ v@#", 10),
+    ("hash of 1,000 fields", 4_000, "HSET", "field@ v@#", 1000),
+    ("list of 1,000", 10_000, "RPUSH", "v@#", 1000),
+];
+
+/// Prints a table.
+///
+/// # Errors
+/// If a server could not be installed or started, or refused a command.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let (quorate, filter) = match arguments[..] {
+        ["--binary", file, ref rest @ ..] if rest.len() < 2 => (PathBuf::from(file), rest.first()),
+        ref rest @ ([] | [_]) if !rest.iter().any(|arg| arg.starts_with('-')) => {
+            (build(root, "release")?, rest.first())
+        }
+        _ => return Err(USAGE.to_owned()),
+    };
+    let (valkey, dir) =
+        (conda::install(root, conda::VALKEY)?.join("valkey-server"), root.join("target/redis-memory"));
+    let mut all = Vec::new();
+    for data in DATA_SETS.iter().filter(|data| filter.is_none_or(|part| data.0.contains(part))) {
+        // Lists need a leader.
+        for name in ["Valkey", "linearizable", "causal"]
+            .into_iter()
+            .filter(|name| (*name, data.2) != ("causal", "RPUSH"))
+        {
+            let dir = dir.join(all.len().to_string());
+            let server = match name {
+                "Valkey" => RedisServers::peer(&valkey, Durability::Disk, &dir),
+                level => RedisServers::at_level(&quorate, level, &dir),
+            };
+            all.push((data, name, server?));
+        }
+    }
+    // All servers wait together.
+    let phase = |what: &str, idle, work: &dyn Fn(&DataSet, &RedisServers) -> Result<(), String>| {
+        eprintln!("{what}");
+        all.iter().try_for_each(|(data, _, server)| work(data, server))?;
+        thread::sleep(idle);
+        all.iter()
+            .map(|(.., server)| Ok((resident_bytes(&server.pids())?, counted_bytes(server)?)))
+            .collect::<Result<Vec<_>, String>>()
+    };
+    let empty = phase("starting", Duration::from_secs(2), &|_, _| Ok(()))?;
+    let half =
+        phase("loading the first half", LOADED_IDLE, &|data, server| send(server, data, 0..data.1 / 2))?;
+    let full = phase("loading the second half", LOADED_IDLE, &|data, server| {
+        send(server, data, data.1 / 2..data.1)
+    })?;
+    let deleted =
+        phase("deleting", DELETED_IDLE, &|data, server| send(server, &("", 0, "DEL", "", 0), 0..data.1))?;
+    println!(
+        "| data | server | bytes per key | times Valkey's | `used_memory_dataset` per key | MiB with all keys | MiB left after deleting |"
+    );
+    println!("|---|---|---:|---:|---:|---:|---:|");
+    let mut valkey_bytes = 0.0;
+    for (at, ((data, keys, ..), name, _)) in all.iter().enumerate() {
+        let [bytes, counted] =
+            [full[at].0 - half[at].0, full[at].1 - half[at].1].map(|sum| sum / (keys / 2) as f64);
+        let is_first = *name == "Valkey";
+        valkey_bytes = if is_first { bytes } else { valkey_bytes };
+        let [with_keys, left] = [full[at].0, deleted[at].0].map(|bytes| (bytes - empty[at].0) / MIB);
+        let (data, ratio) = (if is_first { data } else { "" }, bytes / valkey_bytes);
+        println!("| {data} | {name} | {bytes:.0} | {ratio:.2} | {counted:.0} | {with_keys:.0} | {left:.0} |");
+    }
+    drop(all);
+    crate::cluster::empty_dir(&dir)
+}
+
+/// Sends the command for each of these keys.
+fn send(
+    server: &RedisServers,
+    (.., command, element, count): &DataSet,
+    keys: Range<u64>,
+) -> Result<(), String> {
+    let elements = (0..*count).map(|at| element.replace('@', &at.to_string()));
+    let template = [format!("{command} key:#")].into_iter().chain(elements).collect::<Vec<_>>().join(" ");
+    let mut connection = Connection::open(server.addresses()[0], Protocol::Resp2);
+    let step = (PIPELINE / count.max(&1)).max(1);
+    for first in keys.clone().step_by(step) {
+        let lines =
+            (first..keys.end).take(step).map(|key| Bytes::from(template.replace('#', &format!("{key:08}"))));
+        let words = |line: Bytes| line.split(|byte| *byte == b' ').map(|word| line.slice_ref(word)).collect();
+        let commands: Vec<Vec<Bytes>> = lines.map(words).collect();
+        connection.send(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        if let Some(error) = commands.iter().map(|_| connection.receive()).find(Reply::is_error) {
+            return Err(format!("{command} was refused: {error:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// The memory that the server counts for its data.
+fn counted_bytes(server: &RedisServers) -> Result<f64, String> {
+    let mut connection = Connection::open(server.addresses()[0], Protocol::Resp2);
+    let reply = connection.send_request(&["INFO", "memory"].map(Bytes::from));
+    let text = if let Reply::Bulk(text) = &reply { String::from_utf8_lossy(text) } else { "".into() };
+    let found = text.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok());
+    found.ok_or_else(|| format!("unexpected reply to INFO: {reply:?}"))
+}
