@@ -202,6 +202,8 @@ bugs! {
     ShareOutlivesSet, "share-outlives-set", "Increments still count after the value that they were added to was replaced.";
     TimeBehindSeen, "time-behind-seen", "A replica's clock ignores the timestamps that it has seen.";
     LateWriteUnread, "late-write-unread", "After a restart, a replica does not know what was deleted, and accepts older writes that arrive late.";
+    ReleasedIsOlder, "released-is-older", "A replica forgets the stamps of elements too early: it takes every write that arrives for newer than them.";
+    ReleasedBeforeSaved, "released-before-saved", "A replica frees the merge state of an element whose row is not up to date.";
     OwnClockTrusted, "own-clock-trusted", "A replica decides by its own wall clock which keys have expired.";
     FormerMemberIgnored, "former-member-ignored", "A removed member that did not get the entry about its removal never learns of it.";
     // First start.

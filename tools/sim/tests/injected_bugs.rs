@@ -265,13 +265,15 @@ const TOO_RARE: [Bug; 7] = [
 /// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
 const STAGED: [Bug; 3] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks, Bug::MemoryUnrecorded];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
-/// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next one by
+/// Three by `quorate-crdt`, because simulated runs are too short to read many rows. The next one by
 /// `quorate-redis-data`, three by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
 /// `LateResponseSaved` on by the services.
-const ELSEWHERE: [Bug; 46] = [
+const ELSEWHERE: [Bug; 48] = [
     Bug::NestedTxnUnchecked,
     Bug::OldPermissionsAccepted,
     Bug::LateWriteUnread,
+    Bug::ReleasedIsOlder,
+    Bug::ReleasedBeforeSaved,
     Bug::LockedKeyExpires,
     Bug::WatchOutlivesLeader,
     Bug::ReadWaitsForDeletedCopy,

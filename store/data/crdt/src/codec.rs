@@ -173,6 +173,21 @@ pub fn put_name(out: &mut Vec<u8>, id: &DeltaId) {
     }
 }
 
+/// The start of the names of all registers in a database.
+pub fn database_prefix(database: u16) -> Vec<u8> {
+    let mut out = vec![REGISTER];
+    out.put_varint(u64::from(database) + 1);
+    out
+}
+
+/// The start of the names of all registers of a key and type.
+pub fn key_prefix(key: &Key, kind: Kind) -> Vec<u8> {
+    let mut out = vec![REGISTER];
+    put_key(&mut out, key);
+    out.put_u8(kind as u8);
+    out
+}
+
 /// Encodes what clients see of a register.
 pub fn visible(id: &RegisterId, value: &Value) -> Vec<u8> {
     let mut out = Vec::with_capacity(LIKELY_LEN_BYTES);

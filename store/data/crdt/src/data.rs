@@ -1,23 +1,26 @@
-//! One replica: the dataset, where clients read, and the state, which replicas merge.
+//! One replica: it evaluates commands, and merges the updates of others.
 
-use crate::codec::{self, Encoder};
-use crate::delta::{Delta, Key, Kind, Part, RegisterId};
-use crate::show::{effect, registers};
+use crate::codec;
+use crate::delta::{Delta, RegisterId};
+use crate::registers::Registers;
+use crate::rows::{self, STATE};
+use crate::show;
 use crate::stamp::Stamp;
-use crate::state::{Changed, MergedState};
 use crate::supported::refusal;
+use crate::update_builder::UpdateBuilder;
 use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
-use crate::value::Value;
-use crate::write::Writer;
+use crate::value::{Combine, Value};
+use crate::write::{Write, Writer, increment};
 use quorate_redis_data::pubsub::{Message, SubscriberInterest};
 use quorate_redis_data::{
-    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Lookups, MemoryMeter, Outcome,
-    RequestLimit, UnixMs,
+    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Expiry, Lookups, MemoryMeter,
+    Outcome, RequestLimit, UnixMs,
 };
 use quorate_resp::Reply;
+use quorate_table::{Batch, Direction, Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, Dot, HybridClock, Rng, StateHash, Timestamp, VersionVector, bug};
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// Shorter replies need so little memory that they are not checked against the node's limit.
@@ -69,15 +72,15 @@ impl DecodedUpdate {
 }
 
 /// The Redis data of one replica.
+///
+/// Methods with the argument `tables` may read the rows of [`MergedData::stage`] there. After a [`TableError`], the data
+/// can contain a part of an update. It must not be used or staged any more.
 #[derive(Clone, Debug)]
 pub struct MergedData {
-    dataset: Dataset,
-    pub(crate) state: MergedState,
+    registers: Registers,
     clock: HybridClock,
-    /// All expiry times, with their registers.
-    expiring: BTreeSet<(i64, RegisterId)>,
-    /// A hash of everything that clients see.
-    hash: StateHash,
+    /// Notifications of commands, whose evaluation in the dataset was undone.
+    published: Vec<Message>,
     /// The declared consistency level, for error messages.
     level: &'static str,
 }
@@ -95,66 +98,131 @@ impl MergedData {
     #[must_use]
     pub fn new(databases: u16, level: &'static str) -> MergedData {
         MergedData {
-            dataset: Dataset::new(databases),
-            state: MergedState::default(),
+            registers: Registers::new(databases),
             clock: HybridClock::default(),
-            expiring: BTreeSet::new(),
-            hash: StateHash::default(),
+            published: Vec::new(),
             level,
         }
+    }
+
+    /// Reads the data from tables, which can be empty. Then [merge](MergedData::merge) all updates that came after the
+    /// last batch, this replica's own updates too.
+    ///
+    /// # Errors
+    /// [`TableError`] if the rows cannot be read, or are damaged.
+    ///
+    /// # Panics
+    /// If `databases` is 0.
+    pub fn open(tables: &dyn Read, databases: u16, level: &'static str) -> Result<MergedData, TableError> {
+        let mut data = MergedData::new(databases, level);
+        let mut from: Bound<&[u8]> = Bound::Unbounded;
+        bug!(LateWriteUnread, from = Bound::Included(&[codec::REGISTER]));
+        for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
+            data.restore_rows(&row?.1)?;
+        }
+        Ok(data)
+    }
+
+    /// Adds rows of one complete state to data that has nothing else, each row once. This needs little more memory than
+    /// the dataset. The data can be changed only with tables that contain these rows.
+    ///
+    /// # Errors
+    /// [`TableError`] if they are damaged. Nothing changed.
+    pub fn restore_rows(&mut self, rows: &Bytes) -> Result<(), TableError> {
+        self.decode_rows(rows)?.into_iter().for_each(|delta| self.registers.restore(delta));
+        Ok(())
+    }
+
+    /// How many rows [`MergedData::stage`] would add.
+    #[must_use]
+    pub fn changed_rows(&self) -> usize {
+        self.registers.changed_rows()
+    }
+
+    /// Adds the rows that changed since the last call. Commit the batch before the next call of any method, and then
+    /// call [`MergedData::release`].
+    ///
+    /// Call this regularly: all changed registers stay in memory until then.
+    pub fn stage(&mut self, batch: &mut Batch) {
+        self.registers.stage(batch);
+    }
+
+    /// Frees the merge state of elements whose rows are committed, if they are stable or exceed the cache limit.
+    pub fn release(&mut self) {
+        self.registers.release();
+    }
+
+    /// Sets how much memory the merge state of unstable elements may keep after their rows are committed. Beyond that,
+    /// concurrent updates must read rows.
+    pub fn set_cache_limit(&mut self, len_bytes: usize) {
+        self.registers.set_cache_limit(len_bytes);
     }
 
     /// The dataset that clients read.
     #[must_use]
     pub fn dataset(&self) -> &Dataset {
-        &self.dataset
+        self.registers.dataset()
     }
 
     /// Evaluates a transaction, or commands that arrived together. Each sees the effects of those before it. All that
     /// they write is one update, named by `dot`. Randomness comes from `seed`.
     ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    ///
     /// # Panics
     /// If a command's database does not exist.
-    pub fn evaluate(&mut self, dot: Dot, unix_ms: i64, seed: u64, commands: &[Command]) -> Evaluated {
-        self.evaluate_some(dot, unix_ms, seed, commands, usize::MAX)
+    pub fn evaluate(
+        &mut self,
+        tables: &dyn Read,
+        dot: Dot,
+        unix_ms: i64,
+        seed: u64,
+        commands: &[Command],
+    ) -> Result<Evaluated, TableError> {
+        self.evaluate_some(tables, dot, unix_ms, seed, commands, usize::MAX)
     }
 
     /// As [`MergedData::evaluate`], but postpones a command that [may be
     /// costly](quorate_redis_data::Spec::may_be_costly), and all that follow, once the replies have `max_bytes` or the
     /// work corresponds to that.
     ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    ///
     /// # Panics
     /// If a command's database does not exist.
     pub fn evaluate_some(
         &mut self,
+        tables: &dyn Read,
         dot: Dot,
         unix_ms: i64,
         seed: u64,
         commands: &[Command],
         max_bytes: usize,
-    ) -> Evaluated {
-        let (mut update, mut seeds) = (self.begin(dot, unix_ms), Rng::new(seed));
+    ) -> Result<Evaluated, TableError> {
+        let (mut update, mut seeds) = (self.begin(tables, dot, unix_ms), Rng::new(seed));
         let (mut replies, mut len_bytes) = (Vec::with_capacity(commands.len()), 0);
-        let steps = self.dataset.steps();
+        let steps = self.dataset().steps();
         for command in commands {
-            let work = usize::try_from(self.dataset.steps() - steps).unwrap_or(usize::MAX);
+            let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);
             if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly() {
                 break;
             }
             let reply = if let Some(refusal) = refusal(command, self.level) {
                 refusal
             } else if command.spec().is_read() {
-                let reply = self.dataset.read(UnixMs(unix_ms), seeds.next_u64(), command);
+                let reply = self.dataset().read(UnixMs(unix_ms), seeds.next_u64(), command);
                 let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
-                let checked = is_long.then(|| self.dataset.check_replies(len_bytes + reply.memory_bytes()));
+                let checked = is_long.then(|| self.dataset().check_replies(len_bytes + reply.memory_bytes()));
                 checked.and_then(Result::err).unwrap_or(reply)
             } else {
-                self.write(seeds.next_u64(), command, &mut update)
+                self.write(UnixMs(unix_ms), seeds.next_u64(), command, &mut update)?
             };
             len_bytes += reply.len_bytes();
             replies.push(reply);
         }
-        Evaluated { replies, update: self.end(update) }
+        Ok(Evaluated { replies, update: self.end(update) })
     }
 
     /// The error if these commands exceed the budget of one request together. Changes nothing.
@@ -164,7 +232,7 @@ impl MergedData {
     pub fn transaction_refusal(&mut self, unix_ms: i64, seed: u64, commands: &[Command]) -> Option<Reply> {
         let may_exceed =
             commands.len() > 1024 || commands.iter().any(|command| command.spec().may_be_costly());
-        may_exceed.then(|| self.dataset.refusal(UnixMs(unix_ms), seed, commands)).flatten()
+        may_exceed.then(|| self.registers.dataset_mut().refusal(UnixMs(unix_ms), seed, commands)).flatten()
     }
 
     /// Reads an update of another replica, for [`MergedData::merge_decoded`].
@@ -172,13 +240,13 @@ impl MergedData {
     /// # Errors
     /// [`DecodeError`] if `body` is damaged, or from a newer version.
     pub fn decode(&self, dot: Dot, time: u64, body: &Bytes) -> Result<DecodedUpdate, DecodeError> {
-        DecodedUpdate::new(dot, time, body, self.dataset.databases())
+        DecodedUpdate::new(dot, time, body, self.dataset().databases())
     }
 
     /// Whether [`MergedData::merge_rows`] can read these rows, and none has a time after `latest`.
     #[must_use]
     pub fn can_merge_rows(&self, rows: &Bytes, latest: u64) -> bool {
-        let deltas = codec::decode(rows, Stamp::NEVER, self.dataset.databases());
+        let deltas = codec::decode(rows, Stamp::NEVER, self.dataset().databases());
         deltas.is_ok_and(|deltas| newest(&deltas) <= latest)
     }
 
@@ -187,57 +255,68 @@ impl MergedData {
     ///
     /// One replica is enough to call this. The clocks of all replicas must have passed `before_ms`, and all updates
     /// that they made before must be merged here, because one of them may extend the key's time to live.
-    pub fn delete_expired(&mut self, dot: Dot, unix_ms: i64, before_ms: i64, limit: usize) -> Option<Update> {
-        let mut update = self.begin(dot, unix_ms);
+    ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    pub fn delete_expired(
+        &mut self,
+        tables: &dyn Read,
+        dot: Dot,
+        unix_ms: i64,
+        before_ms: i64,
+        limit: usize,
+    ) -> Result<Option<Update>, TableError> {
+        let mut update = self.begin(tables, dot, unix_ms);
         for _ in 0..limit {
-            let first = self.expiring.first().filter(|(at_ms, _)| *at_ms < before_ms.min(unix_ms));
-            let Some(key) = first.map(|(_, id)| id.key.clone()) else { break };
+            let Some(key) = self.registers.expired(before_ms.min(unix_ms)) else { break };
             let change = Change::Expire { key: Bytes::copy_from_slice(&key.name) };
-            self.dataset.notify(None, &[Effect { database: key.database, change }]);
-            let changed = self.commit(&mut update, |writer| writer.expire(key));
-            self.show(&changed);
+            self.registers.dataset_mut().notify(None, &[Effect { database: key.database, change }]);
+            update.write(&mut self.registers, Write::Expire { key })?;
         }
-        self.end(update)
+        Ok(self.end(update))
     }
 
     /// Merges an update of another replica. After a restart, also merges this replica's own updates.
     ///
     /// # Errors
-    /// [`DecodeError`] if `body` is damaged. Nothing changed.
-    pub fn merge(&mut self, dot: Dot, time: u64, body: &Bytes) -> Result<(), DecodeError> {
-        let update = self.decode(dot, time, body)?;
-        self.merge_decoded(update);
-        Ok(())
+    /// [`TableError`] if `body` is damaged, or a row cannot be read.
+    pub fn merge(&mut self, tables: &dyn Read, dot: Dot, time: u64, body: &Bytes) -> Result<(), TableError> {
+        let update = self.decode(dot, time, body).map_err(rows::corrupt)?;
+        self.merge_decoded(tables, update)
     }
 
     /// Merges an update that was read before.
-    pub fn merge_decoded(&mut self, update: DecodedUpdate) {
+    ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    pub fn merge_decoded(&mut self, tables: &dyn Read, update: DecodedUpdate) -> Result<(), TableError> {
         self.observe(update.time);
-        self.merge_deltas(update.deltas);
+        self.merge_deltas(tables, update.deltas)
     }
 
     /// Merges rows that another replica read with [`crate::rows_since`].
     ///
     /// # Errors
-    /// [`DecodeError`] if they are damaged. Nothing changed.
-    pub fn merge_rows(&mut self, rows: &Bytes) -> Result<(), DecodeError> {
-        let deltas = codec::decode(rows, Stamp::NEVER, self.dataset.databases())?;
-        self.observe(newest(&deltas));
-        self.merge_deltas(deltas);
-        Ok(())
+    /// [`TableError`] if they are damaged, or a row of this replica cannot be read.
+    pub fn merge_rows(&mut self, tables: &dyn Read, rows: &Bytes) -> Result<(), TableError> {
+        let deltas = self.decode_rows(rows)?;
+        self.merge_deltas(tables, deltas)
     }
 
     /// Replaces the data by that of another replica, which has the updates in `version`. `rows` are all of its rows.
     /// What other updates have written here stays.
     ///
     /// # Errors
-    /// [`DecodeError`] if the rows are damaged. Nothing changed.
-    pub fn replace(&mut self, rows: &[Bytes], version: &VersionVector) -> Result<(), DecodeError> {
+    /// As [`MergedData::merge_rows`], but nothing changed.
+    pub fn replace(
+        &mut self,
+        tables: &dyn Read,
+        rows: &[Bytes],
+        version: &VersionVector,
+    ) -> Result<(), TableError> {
         let mut data = self.emptied();
-        rows.iter().try_for_each(|rows| data.merge_rows(rows))?;
-        let own = self.state.names().filter_map(|id| self.state.get(&id)?.without(version));
-        data.merge_deltas(own.collect());
-        data.state.take_place_of(&self.state);
+        rows.iter().try_for_each(|rows| data.merge_rows(tables, rows))?;
+        data.registers.take_place_of(&self.registers, tables, version)?;
         *self = data;
         Ok(())
     }
@@ -245,18 +324,15 @@ impl MergedData {
     /// An empty replica with the same settings, clock and subscriber interest.
     #[must_use]
     pub fn emptied(&self) -> MergedData {
-        let mut data = MergedData::new(self.dataset.databases(), self.level);
-        data.dataset.set_interest(self.dataset.interest().cloned());
-        data.dataset.set_memory_meter(self.dataset.memory_meter().cloned());
-        data.clock = self.clock;
-        data
+        MergedData { registers: self.registers.emptied(), published: Vec::new(), ..*self }
     }
 
-    /// Deletes tombstones that are no longer needed, because every replica has the updates in `stable`.
+    /// Deletes tombstones and [releases](MergedData::release) elements, because every replica has the updates in
+    /// `stable`.
     ///
     /// All updates that a replica made before it had these must be merged here.
     pub fn forget(&mut self, stable: &VersionVector) {
-        self.state.forget(stable);
+        self.registers.forget(stable);
     }
 
     /// The clock that gives updates their times. It has seen the times of all merged updates.
@@ -273,218 +349,172 @@ impl MergedData {
 
     /// The sizes of all databases, in order.
     pub fn sizes(&self) -> impl Iterator<Item = DatabaseSize> {
-        self.dataset.sizes()
+        self.dataset().sizes()
     }
 
     /// As [`Dataset::set_interest`].
     pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
-        self.dataset.set_interest(Some(interest));
+        self.registers.dataset_mut().set_interest(Some(interest));
     }
 
     /// As [`Dataset::set_memory_meter`].
     pub fn set_memory_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.dataset.set_memory_meter(meter);
+        self.registers.dataset_mut().set_memory_meter(meter);
     }
 
     /// As [`Dataset::set_request_limit`].
     pub fn set_request_limit(&mut self, limit: RequestLimit) {
-        self.dataset.set_request_limit(limit);
+        self.registers.dataset_mut().set_request_limit(limit);
     }
 
     /// As [`Dataset::take_published`]. These are the notifications about this replica's own changes.
     pub fn take_published(&mut self) -> Vec<Message> {
-        self.dataset.take_published()
+        self.published.extend(self.registers.dataset_mut().take_published());
+        std::mem::take(&mut self.published)
     }
 
     /// As [`Dataset::lookups`].
     #[must_use]
     pub fn lookups(&self) -> Lookups {
-        self.dataset.lookups()
+        self.dataset().lookups()
     }
 
-    /// As [`Dataset::memory_bytes`], without what is needed to merge changes.
+    /// As [`Dataset::memory_bytes`], plus the merge state that is in memory.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.dataset.memory_bytes()
+        self.dataset().memory_bytes() + self.registers.merge_state_bytes() as u64
     }
 
     /// The number of registers, including tombstones.
     #[must_use]
     pub fn registers(&self) -> usize {
-        self.state.len()
+        self.registers.len()
     }
 
     /// The number of tombstones. Some can be counted twice.
     #[must_use]
     pub fn tombstones(&self) -> usize {
-        self.state.tombstones()
+        self.registers.state().tombstones()
     }
 
     /// A hash of everything that clients see. Replicas that have the same updates have the same hash. Reading it costs
     /// nothing.
     #[must_use]
     pub fn state_hash(&self) -> StateHash {
-        self.hash
+        self.registers.hash()
     }
 
     /// Panics if an invariant is broken. For tests and simulations.
-    pub fn check_invariants(&self) {
-        self.state.check_invariants();
-        let mut visible: BTreeMap<RegisterId, Value> = self.state.visible().collect();
-        let mut hash = StateHash::default();
-        visible.iter().for_each(|(id, value)| hash.add_item(&codec::visible(id, value)));
-        assert_eq!(hash, self.hash, "the hash is up to date");
-        let expiring = visible.iter().filter_map(|(id, value)| match value {
-            Value::ExpiresAt(at_ms) => Some((*at_ms, id.clone())),
-            _ => None,
-        });
-        assert_eq!(
-            expiring.collect::<BTreeSet<_>>(),
-            self.expiring,
-            "the index of expiry times is up to date"
-        );
-        visible.retain(|id, _| id.part != Part::Expiry || self.shows(&id.key, id.kind));
-        let databases = 0..self.dataset.databases();
-        let held = databases.flat_map(|database| {
-            self.dataset.entries(database, UnixMs(i64::MIN)).flat_map(move |held| registers(database, held))
-        });
-        assert_eq!(held.collect::<BTreeMap<_, _>>(), visible, "the dataset shows the state");
+    pub fn check_invariants(&self, tables: &dyn Read) {
+        self.registers.check_invariants(tables);
     }
 
-    fn begin(&self, dot: Dot, unix_ms: i64) -> UpdateBuilder {
-        let time = self.clock.clone().next(unix_ms);
-        let timestamp = Timestamp { time, replica: dot.replica };
-        let stamp = Stamp { timestamp, sequence: dot.sequence, position: 0 };
-        UpdateBuilder { now: UnixMs(unix_ms), stamp, body: Encoder::new(stamp), is_empty: true }
+    fn begin<'a>(&self, tables: &'a dyn Read, dot: Dot, unix_ms: i64) -> UpdateBuilder<'a> {
+        let timestamp = Timestamp { time: self.clock.clone().next(unix_ms), replica: dot.replica };
+        UpdateBuilder::new(tables, Stamp { timestamp, sequence: dot.sequence, position: 0 })
     }
 
-    fn end(&mut self, mut update: UpdateBuilder) -> Option<Update> {
-        if update.is_empty {
-            return None;
-        }
-        let time = update.stamp.timestamp.time;
-        self.clock.observe(time);
-        Some(Update { time, body: update.body.finish() })
+    fn end(&mut self, update: UpdateBuilder<'_>) -> Option<Update> {
+        update.finish().inspect(|update| self.clock.observe(update.time))
     }
 
     /// Evaluates a command that can write, and adds its deltas to the update.
-    fn write(&mut self, seed: u64, command: &Command, update: &mut UpdateBuilder) -> Reply {
-        let by_name = match removal_by_name(&self.dataset, update.now, command).transpose() {
+    fn write(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        command: &Command,
+        update: &mut UpdateBuilder<'_>,
+    ) -> Result<Reply, TableError> {
+        let by_name = match removal_by_name(self.dataset(), now, command).transpose() {
             Ok(by_name) => by_name,
-            Err(refusal) => return refusal,
+            Err(refusal) => return Ok(refusal),
         };
         if by_name
             .as_ref()
-            .is_some_and(|one| update.body.len_bytes() + update_len_bytes(one) > UPDATE_LEN_MAX_BYTES)
+            .is_some_and(|one| update.len_bytes() + update_len_bytes(one) > UPDATE_LEN_MAX_BYTES)
         {
-            return Reply::error(
+            return Ok(Reply::error(
                 "ERR nothing was done: a keyspace without a leader cannot remove so many members at once: use a \
                  smaller range",
-            );
+            ));
         }
-        let command = by_name.as_ref().unwrap_or(command);
-        let InDataset { outcome, effects } = self.dataset.evaluate(update.now, seed, command);
-        let Outcome::Reply(reply) = outcome else { unreachable!("blocking commands are refused") };
-        for effect in &effects {
-            if let Change::Expire { key: name } = &effect.change {
-                let key = Key::new(effect.database, name);
-                self.commit(update, |writer| writer.expire(key));
-            }
-        }
-        if reply.is_error() {
-            return reply;
-        }
-        let changed = self.commit(update, |writer| writer.command(command, &effects));
-        // The dataset has added the increment to the visible value, the state to this replica's share. With fractions,
-        // the results can differ in the last digit. The state's result wins.
-        let sums: Vec<_> = changed.into_iter().filter(|changed| changed.is_combined).collect();
-        self.show(&sums);
-        match (reply, sums.last().map(|changed| &changed.after)) {
-            (Reply::Bulk(_), Some(Value::Bytes(sum))) => Reply::Bulk(Bytes::copy_from_slice(sum)),
+        let (reply, writes) = self.try_out(now, seed, by_name.as_ref().unwrap_or(command));
+        writes.into_iter().try_for_each(|write| update.write(&mut self.registers, write))?;
+        // The dataset has added the increment to the visible value, the register to this replica's share. With
+        // fractions, the results can differ in the last digit. The register's result wins.
+        Ok(match (reply, update.take_sum()) {
+            (Reply::Bulk(_), Some(Value::Bytes(sum))) => Reply::Bulk(Bytes::copy_from_slice(&sum)),
             (Reply::Double(_), Some(Value::Score(sum))) => Reply::Double(sum.get()),
+            (Reply::Error(text), _) if String::from_utf8_lossy(&text).contains("not an integer") => {
+                self.count_beyond_range(command, update)?.unwrap_or(Reply::Error(text))
+            }
             (reply, _) => reply,
+        })
+    }
+
+    /// Evaluates a command in the dataset, and undoes it. Its writes are then merged like those of other replicas: that
+    /// needs the values that they replace, which only the dataset has.
+    fn try_out(&mut self, now: UnixMs, seed: u64, command: &Command) -> (Reply, Vec<Write>) {
+        let dataset = self.registers.dataset_mut();
+        dataset.record();
+        let before = dataset.savepoint();
+        let InDataset { outcome, effects } = dataset.evaluate(now, seed, command);
+        let Outcome::Reply(reply) = outcome else { unreachable!("blocking commands are refused") };
+        let mut writer = Writer { dataset, now, writes: Vec::new() };
+        writer.expired(&effects);
+        if !reply.is_error() {
+            writer.command(command, &effects);
         }
+        let writes = writer.writes;
+        self.published.extend(dataset.take_published());
+        dataset.retract(before);
+        dataset.stop_recording();
+        (reply, writes)
     }
 
-    /// Adds the deltas of `write` to the state and to the update. The dataset must already show them.
-    fn commit(&mut self, update: &mut UpdateBuilder, write: impl FnOnce(&mut Writer<'_>)) -> Vec<Changed> {
-        let UpdateBuilder { now, stamp, .. } = *update;
-        let mut writer =
-            Writer { state: &self.state, dataset: &self.dataset, now, stamp, deltas: Vec::new() };
-        write(&mut writer);
-        let Writer { stamp, deltas, .. } = writer;
-        update.stamp = stamp;
-        let mut changed = Vec::new();
-        for delta in deltas {
-            update.is_empty = false;
-            update.body.put(&delta);
-            self.state.merge(delta, &mut changed);
+    /// Concurrent increments can add up to more than 64 bits, which the dataset does not take for an integer. Such a
+    /// counter can still count toward zero. `None` if the command is not about one.
+    fn count_beyond_range(
+        &mut self,
+        command: &Command,
+        update: &mut UpdateBuilder<'_>,
+    ) -> Result<Option<Reply>, TableError> {
+        let Some((id, amount)) = increment(command) else { return Ok(None) };
+        let count = show::value(self.dataset(), &id).and_then(|value| value.integer());
+        let Some(count) = count.filter(|count| i64::try_from(*count).is_err()) else { return Ok(None) };
+        if self.registers.get(update.tables(), &id)?.is_none_or(|register| register.shares.is_empty()) {
+            return Ok(None);
         }
-        self.update_indexes(&changed);
-        changed
-    }
-
-    pub(crate) fn merge_deltas(&mut self, deltas: Vec<Delta>) {
-        let mut changed = Vec::new();
-        deltas.into_iter().for_each(|delta| self.state.merge(delta, &mut changed));
-        self.update_indexes(&changed);
-        self.show(&changed);
-    }
-
-    fn update_indexes(&mut self, changed: &[Changed]) {
-        for Changed { id, before, after, .. } in changed {
-            if let Value::ExpiresAt(at_ms) = before {
-                self.expiring.remove(&(*at_ms, id.clone()));
-            }
-            if let Value::ExpiresAt(at_ms) = after {
-                self.expiring.insert((*at_ms, id.clone()));
-            }
-            if *before != Value::Absent {
-                self.hash.remove_item(&codec::visible(id, before));
-            }
-            if *after != Value::Absent {
-                self.hash.add_item(&codec::visible(id, after));
-            }
+        if count.signum() == i128::from(amount.signum()) {
+            return Ok(Some(Reply::error(
+                "ERR increment or decrement would overflow: concurrent increments have taken the counter beyond 64 \
+                 bits: count toward zero, or write a new value",
+            )));
         }
+        let text = |number: i128| Value::Bytes(number.to_string().as_bytes().into());
+        let expiry =
+            show::value(self.dataset(), &RegisterId::expiry(id.key.clone(), id.kind)).unwrap_or_default();
+        let sum = count + i128::from(amount);
+        let effect = show::effect(&id, &text(sum), Expiry::Kept);
+        update.write(
+            &mut self.registers,
+            Write::Add { id, combine: Combine::Sum, amount: text(amount.into()), expiry },
+        )?;
+        update.take_sum();
+        self.registers.dataset_mut().notify(Some(command), &[effect]);
+        Ok(Some(i64::try_from(sum).map_or_else(|_| Reply::BigNumber(sum.to_string().into()), Reply::Integer)))
     }
 
-    /// Makes the same changes in the dataset.
-    fn show(&mut self, changed: &[Changed]) {
-        for change in changed {
-            let RegisterId { key, kind, part, .. } = &change.id;
-            let puts_element = *part != Part::Expiry && change.after != Value::Absent;
-            // A value of another type has already replaced the element that is to be removed.
-            if puts_element || self.shows(key, *kind) {
-                self.dataset.apply(&effect(change));
-            }
-            if puts_element {
-                self.show_expiry(key, *kind);
-            }
-        }
+    fn decode_rows(&mut self, rows: &Bytes) -> Result<Vec<Delta>, TableError> {
+        let deltas = codec::decode(rows, Stamp::NEVER, self.dataset().databases()).map_err(rows::corrupt)?;
+        self.observe(newest(&deltas));
+        Ok(deltas)
     }
 
-    /// Whether the dataset has a value of this type under the key.
-    fn shows(&self, key: &Key, kind: Kind) -> bool {
-        self.dataset.get(key.database, &key.name).is_some_and(|held| Kind::of(held.value) == Some(kind))
+    fn merge_deltas(&mut self, tables: &dyn Read, deltas: Vec<Delta>) -> Result<(), TableError> {
+        deltas.into_iter().try_for_each(|delta| self.registers.merge(tables, delta).map(drop))
     }
-
-    /// Sets the time to live of a key that may be new in the dataset.
-    fn show_expiry(&mut self, key: &Key, kind: Kind) {
-        let register = self.state.register(&RegisterId::expiry(key.clone(), kind));
-        if let Some(Value::ExpiresAt(at_ms)) = register.map(|register| &register.value) {
-            let change = Change::ExpireAt { key: Bytes::copy_from_slice(&key.name), at_ms: *at_ms };
-            self.dataset.apply(&Effect { database: key.database, change });
-        }
-    }
-}
-
-/// An update to which commands are added.
-struct UpdateBuilder {
-    now: UnixMs,
-    /// The stamp of its last write.
-    stamp: Stamp,
-    body: Encoder,
-    is_empty: bool,
 }
 
 /// The newest time in `deltas`; 0 if there is none.

@@ -2,7 +2,7 @@
 
 use crate::register::Register;
 use crate::stamp::Stamp;
-use crate::value::Value;
+use crate::value::{Value, heap_bytes};
 use quorate_redis_data::value;
 use quorate_types::{StateHash, VersionVector};
 use std::cmp::Ordering;
@@ -25,9 +25,8 @@ impl Key {
         Key { hash: hash(name), database, name: name.into() }
     }
 
-    /// The hash of the name.
-    pub fn hash(&self) -> u64 {
-        self.hash
+    pub fn heap_bytes(&self) -> usize {
+        heap_bytes(&self.name)
     }
 
     /// Whether `other` can be the same key. Different keys rarely have the same hash.
@@ -36,7 +35,7 @@ impl Key {
     }
 }
 
-pub fn hash(name: &[u8]) -> u64 {
+fn hash(name: &[u8]) -> u64 {
     let mut hash = StateHash::default();
     hash.add_item(name);
     hash.0 as u64
@@ -119,6 +118,10 @@ impl RegisterId {
     /// Whether it is the one of [`RegisterId::string`].
     pub fn is_string(&self) -> bool {
         self.kind == Kind::String && matches!(&self.part, Part::Element(name) if name.is_empty())
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.key.heap_bytes() + if let Part::Element(name) = &self.part { heap_bytes(name) } else { 0 }
     }
 
     /// The start of a scan over one type of a key.

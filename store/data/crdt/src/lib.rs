@@ -21,17 +21,16 @@
 //! later than all timestamps that the writer had seen. `tests/scenarios.txt` has an example of each rule. [`refusal`]
 //! says which commands cannot be merged, and why.
 //!
-//! The modules, from the bottom up: `register` is the CRDT for a single element, `state` merges all of them, `write`
-//! turns commands into deltas, and [`MergedData`] keeps a [`Dataset`](quorate_redis_data::Dataset) next to the state,
-//! where clients read.
+//! The modules, from the bottom up: `register` is the CRDT for a single element, and `state` merges all of them.
+//! `registers` shows them in a [`Dataset`](quorate_redis_data::Dataset), where clients read, and keeps only recent ones
+//! in memory. `write` and `update_builder` turn commands into deltas.
 //!
 //! **Invariant:** replicas that have the same updates show the same data, whatever order the updates came in.
 //!
-//! **Invariant:** after each call, the dataset shows exactly what the state contains.
+//! **Invariant:** after each call, the dataset shows exactly what the registers contain.
 //!
-//! **Limit:** the state and the dataset are both in memory. A short string takes about 100 bytes more than without this
-//! crate, and other elements about 300 bytes. Tables hold a copy of the state, for restarts and for replicas that are
-//! far behind.
+//! **Limit:** tombstones stay in memory until every replica has them. So do all changed registers until their rows are
+//! written, at about 400 bytes each.
 //!
 //! Sources: Shapiro et al., "A comprehensive study of convergent and commutative replicated data types" (2011);
 //! Almeida, Shoker, Baquero, "Delta state replicated data types" (2018).
@@ -42,12 +41,13 @@ mod codec;
 mod data;
 mod delta;
 mod register;
+mod registers;
 mod rows;
 mod show;
 mod stamp;
 mod state;
-mod strings;
 mod supported;
+mod update_builder;
 mod update_size;
 mod value;
 mod write;

@@ -48,9 +48,14 @@ impl Register {
         self.shares.iter().fold(self.value.clone(), add)
     }
 
-    /// Whether it holds a string value without increments.
-    pub fn is_only_written(&self) -> bool {
-        matches!(self.value, Value::Bytes(_)) && self.shares.is_empty()
+    /// Whether it keeps older writes from coming back, and must be cleaned up when they can no longer arrive.
+    pub fn is_tombstone(&self) -> bool {
+        self.value == Value::Absent && self.written != Stamp::NEVER
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        let shares = self.shares.iter().map(|share| size_of_val(share) + share.amount.heap_bytes());
+        self.value.heap_bytes() + shares.sum::<usize>()
     }
 
     /// Everything under the key that was written at this stamp or before is deleted.
@@ -77,7 +82,10 @@ impl Register {
 
     fn merge_share(&mut self, share: ReplicaIncrements) {
         match self.shares.binary_search_by_key(&share.replica(), ReplicaIncrements::replica) {
-            Err(at) => self.shares.insert(at, share),
+            Err(at) => {
+                self.shares.reserve_exact(1);
+                self.shares.insert(at, share);
+            }
             Ok(at) => {
                 let known = &mut self.shares[at];
                 bug!(ShareAddedTwice, {

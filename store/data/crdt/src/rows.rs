@@ -1,4 +1,4 @@
-//! The state in tables, for restarts and for replicas that are far behind.
+//! The complete merge state in tables: for released registers, for restarts, and for replicas that are far behind.
 //!
 //! Each delta has a row. If a replica lacks updates that nobody has in memory anymore, another replica sends the rows
 //! that are newer instead. They are merged like updates.
@@ -11,15 +11,15 @@
 //! If the row key would be too long, its end is replaced by a hash.
 
 use crate::codec::{self, Encoder};
-use crate::data::MergedData;
-use crate::delta::{Delta, DeltaId};
+use crate::delta::{Delta, DeltaId, RegisterId};
+use crate::register::Register;
 use crate::stamp::Stamp;
-use quorate_table::{Batch, Direction, Read, TableError, TableId};
+use quorate_table::{Direction, Read, TableError, TableId};
 use quorate_types::codec::DecodeError;
-use quorate_types::{Bytes, StateHash, VersionVector, bug};
+use quorate_types::{Bytes, StateHash, VersionVector};
 use std::ops::Bound;
 
-const STATE: TableId = TableId(28);
+pub const STATE: TableId = TableId(28);
 /// All tables of this crate.
 pub const TABLES: [TableId; 1] = [STATE];
 
@@ -30,48 +30,33 @@ const CHUNK_ROWS: usize = 10_000;
 /// A chunk that has reached this size is complete.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
 
-impl MergedData {
-    /// How many rows [`MergedData::stage`] would add.
-    #[must_use]
-    pub fn changed_rows(&self) -> usize {
-        self.state.unsaved()
-    }
+/// The register in the row with this name, which must exist.
+pub fn read(tables: &dyn Read, id: &RegisterId) -> Result<Register, TableError> {
+    let row = tables.get(STATE, &row_key(&DeltaId::Register(id.clone()), &mut Vec::new()))?;
+    let found = row.map(|row| register(&row)).transpose()?.flatten().filter(|(found, _)| found == id);
+    let missing = || TableError::Corrupt { detail: "a row of merged data is missing".into() };
+    found.map(|(_, register)| register).ok_or_else(missing)
+}
 
-    /// Adds the rows that changed since the last call. The batch must be committed before the next call.
-    ///
-    /// Call this regularly: the names of all changed rows are kept until then.
-    pub fn stage(&mut self, batch: &mut Batch) {
-        let (mut key, mut row) = (Vec::new(), Encoder::new(Stamp::NEVER));
-        for id in self.state.take_unsaved() {
-            let key = row_key(&id, &mut key);
-            match self.state.get(&id) {
-                Some(delta) => {
-                    row.put(&delta);
-                    batch.put(STATE, key, row.finish());
-                }
-                None => batch.delete(STATE, key),
-            }
-        }
-    }
+/// The registers whose names start with `prefix`. If it is very long, others can be among them.
+pub fn scan(
+    tables: &dyn Read,
+    mut prefix: Vec<u8>,
+) -> impl Iterator<Item = Result<(RegisterId, Register), TableError>> {
+    prefix.truncate(KEY_LEN_MAX_BYTES);
+    // Without an end, the scan would pass over all deleted rows that follow.
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX).expect("a prefix starts with a tag");
+    let end = [&prefix[..last], &[prefix[last] + 1]].concat();
+    let rows = tables.range(STATE, (Bound::Included(&prefix), Bound::Excluded(&end)), Direction::Forward);
+    rows.filter_map(|row| row.and_then(|(_, row)| register(&row)).transpose())
+}
 
-    /// Reads the data from tables, which can be empty. Then [merge](MergedData::merge) all updates that came after the
-    /// last batch, this replica's own updates too.
-    ///
-    /// # Errors
-    /// [`TableError`] if the rows cannot be read, or are damaged.
-    ///
-    /// # Panics
-    /// If `databases` is 0.
-    pub fn open(tables: &dyn Read, databases: u16, level: &'static str) -> Result<MergedData, TableError> {
-        let mut data = MergedData::new(databases, level);
-        let mut from: Bound<&[u8]> = Bound::Unbounded;
-        bug!(LateWriteUnread, from = Bound::Included(&[codec::REGISTER]));
-        for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
-            data.merge_rows(&row?.1).map_err(corrupt)?;
-        }
-        drop(data.state.take_unsaved());
-        Ok(data)
-    }
+/// `None` if the row is a tombstone of a key or database.
+pub fn register(row: &Bytes) -> Result<Option<(RegisterId, Register)>, TableError> {
+    Ok(match codec::decode(row, Stamp::NEVER, u16::MAX).map_err(corrupt)?.pop() {
+        Some(Delta::Register { id, register }) => Some((id, register)),
+        _ => None,
+    })
 }
 
 /// Rows for a replica that is far behind.
@@ -106,7 +91,7 @@ pub fn rows_since(tables: &dyn Read, seen: &VersionVector, from: Option<&[u8]>) 
 }
 
 /// `key` is a reusable buffer.
-fn row_key(id: &DeltaId, key: &mut Vec<u8>) -> Bytes {
+pub fn row_key(id: &DeltaId, key: &mut Vec<u8>) -> Bytes {
     key.clear();
     codec::put_name(key, id);
     if key.len() > KEY_LEN_MAX_BYTES {
@@ -119,7 +104,7 @@ fn row_key(id: &DeltaId, key: &mut Vec<u8>) -> Bytes {
     Bytes::copy_from_slice(key)
 }
 
-fn corrupt(error: DecodeError) -> TableError {
+pub fn corrupt(error: DecodeError) -> TableError {
     TableError::Corrupt { detail: format!("a row of merged data: {error}").into() }
 }
 
@@ -131,41 +116,58 @@ mod tests {
     use quorate_table::{Batch, MemoryTables, Tables};
     use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
 
-    fn write(data: &mut MergedData, replica: ReplicaId, sequence: u64, args: &str) {
+    fn write(data: &mut MergedData, tables: &MemoryTables, replica: ReplicaId, sequence: u64, args: &str) {
         let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         let command = Command::parse(args, 0).unwrap();
-        assert!(data.evaluate(Dot { replica, sequence }, 0, 0, &[command]).update.is_some());
+        assert!(data.evaluate(tables, Dot { replica, sequence }, 0, 0, &[command]).unwrap().update.is_some());
+    }
+
+    fn save(data: &mut MergedData, tables: &mut MemoryTables) {
+        let mut batch = Batch::new();
+        data.stage(&mut batch);
+        tables.commit(batch).unwrap();
+        data.release();
     }
 
     /// An old copy has a key that was deleted since, and new writes.
     #[test]
     fn replaced_data_keeps_only_unknown_writes() {
         let [one, two] = [1, 2].map(|node| ReplicaId { node: NodeId(node), incarnation: 1 });
-        let (mut data, mut tables) = (MergedData::new(1, "causal"), MemoryTables::new());
-        write(&mut data, one, 1, "mset deleted 1 kept 1");
-        write(&mut data, one, 2, "incr count");
-        let mut current = data.clone();
-        let mut batch = Batch::new();
-        data.stage(&mut batch);
-        tables.commit(batch).unwrap();
-        write(&mut current, two, 1, "del deleted");
+        let [(mut data, mut tables), (mut current, mut current_tables)] = [(); 2].map(|()| {
+            let (mut data, tables) = (MergedData::new(1, "causal"), MemoryTables::new());
+            data.set_cache_limit(0);
+            write(&mut data, &tables, one, 1, "mset deleted 1 kept 1");
+            write(&mut data, &tables, one, 2, "incr count");
+            (data, tables)
+        });
+        write(&mut current, &current_tables, two, 1, "del deleted");
         let version = [(one, 2), (two, 1)].into_iter().collect();
         current.forget(&version);
-        write(&mut data, ReplicaId { incarnation: 2, ..one }, 1, "incr count");
+        save(&mut current, &mut current_tables);
+        let again = ReplicaId { incarnation: 2, ..one };
+        write(&mut data, &tables, again, 1, "incr count");
+        save(&mut data, &mut tables);
+        write(&mut data, &tables, again, 2, "sadd unsaved 1");
 
-        let mut current_tables = MemoryTables::new();
-        let mut batch = Batch::new();
-        current.stage(&mut batch);
-        current_tables.commit(batch).unwrap();
         let rows = rows_since(&current_tables, &VersionVector::new(), None).unwrap().rows;
-        data.replace(&[rows], &version).unwrap();
-        data.check_invariants();
-        write(&mut current, ReplicaId { incarnation: 2, ..one }, 1, "incr count");
+        data.replace(&tables, &[rows], &version).unwrap();
+        data.check_invariants(&tables);
+        write(&mut current, &current_tables, again, 1, "incr count");
+        write(&mut current, &current_tables, again, 2, "sadd unsaved 1");
         assert_eq!(data.state_hash(), current.state_hash());
-        let mut batch = Batch::new();
-        data.stage(&mut batch);
-        tables.commit(batch).unwrap();
+        save(&mut data, &mut tables);
         assert_eq!(MergedData::open(&tables, 1, "causal").unwrap().state_hash(), data.state_hash());
+    }
+
+    #[test]
+    fn a_missing_row_is_an_error() {
+        let replica = ReplicaId { node: NodeId(1), incarnation: 1 };
+        let (mut data, mut tables) = (MergedData::new(1, "causal"), MemoryTables::new());
+        data.set_cache_limit(0);
+        write(&mut data, &tables, replica, 1, "incr count");
+        save(&mut data, &mut tables);
+        let command = Command::parse(vec!["incr".into(), "count".into()], 0).unwrap();
+        assert!(data.evaluate(&MemoryTables::new(), Dot { replica, sequence: 2 }, 0, 0, &[command]).is_err());
     }
 
     #[test]
@@ -177,7 +179,9 @@ mod tests {
             let name = [&[b'k'; 2 * KEY_LEN_MAX_BYTES], sequence.to_string().as_bytes()].concat();
             let args = vec!["set".into(), name.into(), Bytes::from(vec![b'v'; CHUNK_LEN_BYTES / 4])];
             let command = Command::parse(args, 0).unwrap();
-            assert!(data.evaluate(Dot { replica, sequence }, 0, 0, &[command]).update.is_some());
+            assert!(
+                data.evaluate(&tables, Dot { replica, sequence }, 0, 0, &[command]).unwrap().update.is_some()
+            );
         }
         let mut batch = Batch::new();
         data.stage(&mut batch);
@@ -187,7 +191,7 @@ mod tests {
         let (mut other, mut from, mut chunks) = (MergedData::new(1, "causal"), None::<Bytes>, 0);
         loop {
             let chunk = rows_since(&tables, &VersionVector::new(), from.as_deref()).unwrap();
-            other.merge_rows(&chunk.rows).unwrap();
+            other.merge_rows(&MemoryTables::new(), &chunk.rows).unwrap();
             chunks += 1;
             from = chunk.next;
             if from.is_none() {

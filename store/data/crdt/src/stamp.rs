@@ -23,6 +23,9 @@ impl Stamp {
         position: 0,
     };
 
+    /// Before every write, but not [`Stamp::NEVER`].
+    pub const OLDEST: Stamp = Stamp { position: 1, ..Stamp::NEVER };
+
     /// The update that contains the write.
     pub fn dot(self) -> Dot {
         Dot { replica: self.timestamp.replica, sequence: self.sequence }

@@ -1,12 +1,9 @@
-//! The state of a replica: registers for the elements, and tombstones for what was deleted.
+//! The merge state in memory: tombstones, and the registers that are cached.
 //!
 //! The state has the newest [`Delta`] of each name. It does not keep registers that a tombstone has deleted. So deltas
 //! do not depend on one another, and each can be sent by itself.
 //!
-//! Most keys only have a string, which [`Strings`] keeps in less memory. It moves to the other registers before
-//! anything else happens to its key, and back when a new string replaces everything.
-//!
-//! **Invariant:** a key in `strings` has no other registers, and no tombstone.
+//! It knows nothing of released registers. The caller loads or deletes those that a delta concerns (`registers.rs`).
 //!
 //! **Invariant:** merging deltas is commutative, associative and idempotent.
 //!
@@ -16,7 +13,6 @@
 use crate::delta::{Deleted, Delta, DeltaId, Key, Kind, RegisterId};
 use crate::register::{Register, ReplicaIncrements};
 use crate::stamp::Stamp;
-use crate::strings::Strings;
 use crate::value::Value;
 use quorate_types::{ReplicaId, VersionVector};
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -30,6 +26,20 @@ pub struct Changed {
     pub after: Value,
     /// Whether the value contains increments.
     pub is_combined: bool,
+}
+
+/// The memory of an entry in a B-tree, whose nodes are about two thirds full.
+const fn entry_bytes<T>() -> usize {
+    size_of::<T>() * 3 / 2
+}
+
+/// About how much memory a cached register needs.
+pub fn register_bytes(id: &RegisterId, register: &Register) -> usize {
+    entry_bytes::<(RegisterId, Register)>() + id.heap_bytes() + register.heap_bytes()
+}
+
+fn deleted_bytes(key: &Key) -> usize {
+    entry_bytes::<(Key, Deleted)>() + key.heap_bytes()
 }
 
 /// Tombstones of one replica's updates, by sequence.
@@ -68,9 +78,11 @@ impl Tombstones {
 pub struct MergedState {
     flushed: BTreeMap<u16, Stamp>,
     deleted: BTreeMap<Key, Deleted>,
-    strings: Strings,
-    /// All other registers.
     registers: BTreeMap<RegisterId, Register>,
+    /// The expiry times among `registers`.
+    expiring: BTreeSet<(i64, RegisterId)>,
+    /// The memory of `deleted` and `registers`.
+    len_bytes: usize,
     /// Tombstones that can be deleted once every replica has the update with this sequence.
     tombstones: BTreeMap<ReplicaId, Tombstones>,
     /// No tombstone of these updates is needed any more.
@@ -84,65 +96,31 @@ impl MergedState {
     pub fn merge(&mut self, delta: Delta, changed: &mut Vec<Changed>) {
         match delta {
             Delta::Flushed { database, upto } => self.merge_flushed(database, upto, changed),
-            Delta::Deleted { key, upto } => {
-                self.unpack(&key);
-                self.merge_deleted(&key, &upto, changed);
-            }
-            Delta::Register { id, register } if self.merge_string(&id, &register, changed) => {}
-            Delta::Register { id, register } => {
-                self.unpack(&id.key);
-                let replaced = register.replaces_key.then(|| id.clone());
-                self.update(id, register, changed);
-                replaced.into_iter().for_each(|id| self.pack(id));
-            }
+            Delta::Deleted { key, upto } => self.merge_deleted(&key, &upto, changed),
+            Delta::Register { id, register } => self.update(id, register, changed),
         }
     }
 
-    /// Merges a string if its key has nothing else. False if this needs the other registers.
-    fn merge_string(&mut self, id: &RegisterId, register: &Register, changed: &mut Vec<Changed>) -> bool {
-        if !id.is_string() || !register.is_only_written() {
-            return false;
-        }
-        let string_slot = self.strings.find(&id.key);
-        let before = match string_slot {
-            Some(string_slot) if register.written <= self.strings.written(string_slot) => {
-                return self.strings.replaces_key(string_slot) || !register.replaces_key;
-            }
-            Some(_) if !register.replaces_key => return false,
-            Some(string_slot) => self.strings.value(string_slot),
-            None if register.written <= self.flushed_upto(&id.key) || !self.is_free(&id.key) => return false,
-            None => Value::Absent,
-        };
-        if !self.strings.put(&id.key, string_slot, register) {
-            return false;
-        }
-        self.note_changed(&DeltaId::Register(id.clone()), string_slot.is_none());
-        if before != register.value {
-            let after = register.value.clone();
-            changed.push(Changed { id: id.clone(), before, after, is_combined: false });
-        }
-        true
+    /// Adds a register that has a row already.
+    pub fn load(&mut self, id: RegisterId, register: Register) {
+        self.len_bytes += register_bytes(&id, &register);
+        self.index_expiry(&id, &Value::Absent, &register.value);
+        assert!(self.registers.insert(id, register).is_none(), "it was not cached");
     }
 
-    /// Whether the key has neither a tombstone nor registers, besides those in `strings`.
-    fn is_free(&self, key: &Key) -> bool {
-        let there = self.registers.range(RegisterId::first(key, Kind::String)..);
-        let mut there = there.take_while(|(id, _)| id.key.may_be(key));
-        !self.deleted.contains_key(key) && there.all(|(id, _)| id.key != *key)
+    /// Removes a register, and leaves its row as it is.
+    pub fn unload(&mut self, id: &RegisterId) {
+        let register = self.registers.remove(id).expect("it is cached");
+        self.len_bytes -= register_bytes(id, &register);
+        self.index_expiry(id, &register.value, &Value::Absent);
     }
 
-    /// Moves the string of a key to the other registers.
-    fn unpack(&mut self, key: &Key) {
-        if let Some(string) = self.strings.take(key) {
-            self.registers.insert(RegisterId::string(key.clone()), string);
+    fn index_expiry(&mut self, id: &RegisterId, before: &Value, after: &Value) {
+        if let Value::ExpiresAt(at_ms) = before {
+            self.expiring.remove(&(*at_ms, id.clone()));
         }
-    }
-
-    /// Moves a string back to `strings`, if its key has nothing else.
-    fn pack(&mut self, id: RegisterId) {
-        let Some(string) = self.registers.remove(&id) else { return };
-        if !string.is_only_written() || !self.is_free(&id.key) || !self.strings.put(&id.key, None, &string) {
-            self.registers.insert(id, string);
+        if let Value::ExpiresAt(at_ms) = after {
+            self.expiring.insert((*at_ms, id.clone()));
         }
     }
 
@@ -157,10 +135,6 @@ impl MergedState {
         let keys = self.deleted.keys().filter(|key| key.database == database).cloned();
         for key in keys.collect::<Vec<_>>() {
             self.drop_tombstones(&key, |stamp| *stamp <= upto);
-        }
-        for (id, before) in self.strings.take_old(database, upto) {
-            self.note_removed(DeltaId::Register(id.clone()));
-            changed.push(Changed { id, before, after: Value::Absent, is_combined: false });
         }
         let there = self.registers.iter().filter(|(id, _)| id.key.database == database);
         let old = there.filter(|(_, register)| register.has(upto)).map(|(id, _)| id.clone());
@@ -178,6 +152,7 @@ impl MergedState {
         }
         let newest = |kind: Kind| if is_raised(kind) { upto[kind as usize] } else { old[kind as usize] };
         self.deleted.insert(key.clone(), Kind::ALL.map(newest));
+        self.len_bytes += if known.is_none() { deleted_bytes(key) } else { 0 };
         let id = DeltaId::Deleted(key.clone());
         self.note_changed(&id, known.is_none());
         // Most commands give all types the same stamp.
@@ -214,28 +189,31 @@ impl MergedState {
     }
 
     fn update(&mut self, id: RegisterId, delta: Register, changed: &mut Vec<Changed>) {
-        let deleted = self.deleted_upto(&id);
+        let deleted = self.deleted_upto(&id.key, id.kind);
         let name = DeltaId::Register(id.clone());
         let entry = self.registers.entry(id.clone());
         let is_new = matches!(entry, Entry::Vacant(_));
         let register = entry.or_default();
+        self.len_bytes -= if is_new { 0 } else { register_bytes(&id, register) };
         let (before, known) = (register.visible(), register.deletes_upto());
         let newest = known.max(delta.deletes_upto());
         register.merge(delta);
         register.delete(deleted);
+        self.len_bytes += register_bytes(&id, register);
         let (after, written, deletes_upto) = (register.visible(), register.written, register.deletes_upto());
         let is_combined = !register.shares.is_empty();
         let is_empty = *register == Register::default();
-        let is_tombstone = register.value == Value::Absent && written != Stamp::NEVER;
+        let is_tombstone = register.is_tombstone();
         self.note_changed(&name, is_new);
         if is_empty {
-            self.registers.remove(&id);
+            self.unload(&id);
             self.note_removed(name);
         } else if is_tombstone {
             self.note_tombstone(written, &name);
         }
         let key = id.key.clone();
         if before != after {
+            self.index_expiry(&id, &before, &after);
             changed.push(Changed { id, before, after, is_combined });
         }
         if deletes_upto > known {
@@ -266,21 +244,21 @@ impl MergedState {
         }
     }
 
-    /// The newest tombstone that applies to the register.
-    fn deleted_upto(&self, id: &RegisterId) -> Stamp {
-        let all = self.all_deleted_upto(&id.key);
-        self.deleted.get(&id.key).map_or(all, |upto| upto[id.kind as usize].max(all))
+    /// The newest tombstone that applies to one type of value under a key.
+    pub fn deleted_upto(&self, key: &Key, kind: Kind) -> Stamp {
+        let all = self.all_deleted_upto(key);
+        self.deleted.get(key).map_or(all, |upto| upto[kind as usize].max(all))
     }
 
     /// The newest tombstone of all types under the key, besides its own one.
     fn all_deleted_upto(&self, key: &Key) -> Stamp {
-        let flushed = self.flushed_upto(key);
+        let flushed = self.flushed_upto(key.database);
         let string = self.registers.get(&RegisterId::string(key.clone()));
         string.map_or(flushed, |string| string.deletes_upto().max(flushed))
     }
 
-    fn flushed_upto(&self, key: &Key) -> Stamp {
-        self.flushed.get(&key.database).copied().unwrap_or_default()
+    pub fn flushed_upto(&self, database: u16) -> Stamp {
+        self.flushed.get(&database).copied().unwrap_or_default()
     }
 
     /// Deletes the tombstones of a key that are no longer needed.
@@ -290,6 +268,7 @@ impl MergedState {
         upto.iter_mut().filter(|stamp| is_needless(stamp)).for_each(|stamp| *stamp = Stamp::NEVER);
         if *upto == Deleted::default() {
             self.deleted.remove(key);
+            self.len_bytes -= deleted_bytes(key);
             self.note_removed(DeltaId::Deleted(key.clone()));
         } else if *upto != before {
             self.note_changed(&DeltaId::Deleted(key.clone()), false);
@@ -307,6 +286,9 @@ impl MergedState {
                 tombstones.queue.pop_front().into_iter().for_each(|(_, id)| self.forget_one(id, stable));
             }
             if !tombstones.queue.is_empty() {
+                if tombstones.queue.len() < tombstones.queue.capacity() / 4 {
+                    tombstones.queue.shrink_to(2 * tombstones.queue.len());
+                }
                 self.tombstones.insert(replica, tombstones);
             }
         }
@@ -330,7 +312,7 @@ impl MergedState {
                 }
                 register.written = Stamp::NEVER;
                 if *register == Register::default() {
-                    self.registers.remove(name);
+                    self.unload(name);
                     self.note_removed(id);
                 } else {
                     self.note_changed(&id, false);
@@ -339,12 +321,26 @@ impl MergedState {
         }
     }
 
-    /// A register, unless it is in `strings`.
+    /// Whether every replica has the update with this write.
+    pub fn is_stable(&self, stamp: Stamp) -> bool {
+        self.stable.contains(stamp.dot())
+    }
+
+    /// Whether the row of the register is up to date.
+    pub fn is_saved(&self, id: &RegisterId) -> bool {
+        !self.unsaved.contains_key(&DeltaId::Register(id.clone()))
+    }
+
+    /// A key with a cached expiry time before `before_ms`.
+    pub fn expired(&self, before_ms: i64) -> Option<&Key> {
+        self.expiring.first().filter(|(at_ms, _)| *at_ms < before_ms).map(|(_, id)| &id.key)
+    }
+
     pub fn register(&self, id: &RegisterId) -> Option<&Register> {
         self.registers.get(id)
     }
 
-    /// The registers of a key and type, including tombstones, but without `strings`.
+    /// The registers of a key and type, including tombstones.
     pub fn registers<'a>(
         &'a self,
         key: &'a Key,
@@ -366,11 +362,7 @@ impl MergedState {
             }
             DeltaId::Deleted(key) => Delta::Deleted { key: key.clone(), upto: *self.deleted.get(key)? },
             DeltaId::Register(id) => {
-                let mut register = match self.registers.get(id) {
-                    Some(register) => register.clone(),
-                    None if id.is_string() => self.strings.register(self.strings.find(&id.key)?),
-                    None => return None,
-                };
+                let mut register = self.registers.get(id)?.clone();
                 register.replaces_key &= !self.stable.contains(register.written.dot());
                 Delta::Register { id: id.clone(), register }
             }
@@ -381,21 +373,13 @@ impl MergedState {
     pub fn names(&self) -> impl Iterator<Item = DeltaId> + '_ {
         let flushed = self.flushed.keys().map(|database| DeltaId::Flushed(*database));
         let deleted = self.deleted.keys().map(|key| DeltaId::Deleted(key.clone()));
-        let registers = self.registers.keys().cloned().chain(self.strings.iter().map(|(id, _)| id));
-        flushed.chain(deleted).chain(registers.map(DeltaId::Register))
+        flushed.chain(deleted).chain(self.registers.keys().cloned().map(DeltaId::Register))
     }
 
-    /// This state replaces `before`, whose rows are in the tables. Rows that this state lacks must be deleted.
-    pub fn take_place_of(&mut self, before: &MergedState) {
-        let may_have_row = before.names().chain(before.unsaved.keys().cloned());
-        self.unsaved.extend(may_have_row.map(|id| (id, true)));
-    }
-
-    /// Everything that clients see.
+    /// The registers that have a value.
     pub fn visible(&self) -> impl Iterator<Item = (RegisterId, Value)> + '_ {
         let registers = self.registers.iter().map(|(id, register)| (id.clone(), register.visible()));
-        let strings = self.strings.iter().map(|(id, string_slot)| (id, self.strings.value(string_slot)));
-        registers.filter(|(_, value)| *value != Value::Absent).chain(strings)
+        registers.filter(|(_, value)| *value != Value::Absent)
     }
 
     /// How many deltas [`MergedState::take_unsaved`] would return.
@@ -411,7 +395,7 @@ impl MergedState {
     /// Panics if an invariant is broken.
     pub fn check_invariants(&self) {
         for (id, register) in &self.registers {
-            let deleted = self.deleted_upto(id);
+            let deleted = self.deleted_upto(&id.key, id.kind);
             let mut stamps = register.shares.iter().map(|share| share.since).chain([register.written]);
             assert!(stamps.all(|stamp| stamp == Stamp::NEVER || stamp > deleted), "{id:?} is deleted");
             assert!(*register != Register::default(), "{id:?} contains nothing");
@@ -420,16 +404,32 @@ impl MergedState {
                 "shares are ordered by replica"
             );
         }
-        self.strings.check_invariants();
-        for (id, string_slot) in self.strings.iter() {
-            assert!(self.is_free(&id.key), "{id:?} is alone");
-            assert!(self.strings.written(string_slot) > self.flushed_upto(&id.key), "{id:?} is deleted");
-        }
+        let expiring = self.visible().filter_map(|(id, value)| match value {
+            Value::ExpiresAt(at_ms) => Some((at_ms, id)),
+            _ => None,
+        });
+        assert_eq!(
+            expiring.collect::<BTreeSet<_>>(),
+            self.expiring,
+            "the index of expiry times is up to date"
+        );
+        let registers = self.registers.iter().map(|(id, register)| register_bytes(id, register));
+        let len_bytes: usize = registers.chain(self.deleted.keys().map(deleted_bytes)).sum();
+        assert_eq!(len_bytes, self.len_bytes, "the memory is counted");
+    }
+
+    /// About how much memory it needs. This is cheap.
+    pub fn memory_bytes(&self) -> usize {
+        let tombstones: usize = self.tombstones.values().map(|tombstones| tombstones.queue.capacity()).sum();
+        self.len_bytes
+            + tombstones * size_of::<(u64, DeltaId)>()
+            + self.expiring.len() * entry_bytes::<(i64, RegisterId)>()
+            + self.unsaved.len() * entry_bytes::<(DeltaId, bool)>()
     }
 
     /// The number of registers, including tombstones.
     pub fn len(&self) -> usize {
-        self.registers.len() + self.strings.len()
+        self.registers.len()
     }
 
     /// The number of tombstones. Some can be counted twice.

@@ -27,7 +27,21 @@ pub enum Combine {
     Min,
 }
 
+/// About how much memory a shared copy of `text` needs, with its counters and the allocator's rounding.
+pub fn heap_bytes(text: &[u8]) -> usize {
+    if text.is_empty() { 0 } else { (2 * size_of::<usize>() + text.len()).next_multiple_of(16) }
+}
+
 impl Value {
+    pub fn heap_bytes(&self) -> usize {
+        if let Value::Bytes(text) = self { heap_bytes(text) } else { 0 }
+    }
+
+    /// The integer that it spells, even beyond 64 bits.
+    pub fn integer(&self) -> Option<i128> {
+        if let Value::Bytes(text) = self { integer(text) } else { None }
+    }
+
     /// Adds `other`. Fractions are rounded, so replicas must add in the same order.
     pub fn combined(&self, combine: Combine, other: &Value) -> Value {
         match (self, other) {
@@ -44,9 +58,12 @@ impl Value {
     }
 }
 
+fn integer(text: &[u8]) -> Option<i128> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
 /// The sum of two numbers. A string that is not a number counts as zero.
 fn sum(one: &[u8], other: &[u8]) -> Arc<[u8]> {
-    let integer = |text| std::str::from_utf8(text).ok()?.parse::<i128>().ok();
     if let Some(sum) = integer(one).zip(integer(other)).and_then(|(one, other)| one.checked_add(other)) {
         return sum.to_string().as_bytes().into();
     }

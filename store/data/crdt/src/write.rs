@@ -1,31 +1,72 @@
-//! Turns commands into deltas.
+//! Translates commands into writes that can be merged.
 //!
-//! A delta follows from the command's arguments, not from what changed on this replica. For example, `SADD` writes a
+//! A write follows from the command's arguments, not from what changed on this replica. For example, `SADD` writes a
 //! member even if it exists: it must win over an older `SREM` that has not arrived yet. Results that Redis computes
 //! from the arguments, such as expiry times, come from the dataset and from the effects of the command.
 
-use crate::delta::{Deleted, Delta, Key, Kind, RegisterId};
-use crate::register::{Register, ReplicaIncrements};
-use crate::stamp::Stamp;
-use crate::state::MergedState;
+use crate::delta::{Key, Kind, RegisterId};
+use crate::show;
 use crate::value::{Combine, Value};
 use quorate_redis_data::{Change, Command, Dataset, Effect, Expiry, UnixMs, parse_score, value};
 use quorate_resp::{Reply, parse_integer};
-use quorate_types::{Bytes, HybridClock, Timestamp};
+use quorate_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Collects the deltas of a command after its evaluation in the dataset.
+/// One step of a command. It has no stamp yet.
+#[derive(Debug)]
+pub enum Write {
+    Flush {
+        database: u16,
+    },
+    Delete {
+        key: Key,
+    },
+    /// Deletes a key that has expired.
+    Expire {
+        key: Key,
+    },
+    /// Replaces everything under the key by a string.
+    Replace {
+        key: Key,
+        value: Value,
+    },
+    /// Comes before the elements of a key are set. It deletes values of other types, and leaves the key this expiry.
+    Begin {
+        key: Key,
+        kind: Kind,
+        expiry: Value,
+    },
+    Set {
+        id: RegisterId,
+        value: Value,
+    },
+    /// Adds to this replica's share of a register. It includes [`Write::Begin`].
+    Add {
+        id: RegisterId,
+        combine: Combine,
+        amount: Value,
+        expiry: Value,
+    },
+}
+
+/// Collects the writes of a command, while the dataset shows its result.
 pub struct Writer<'a> {
-    pub state: &'a MergedState,
     pub dataset: &'a Dataset,
     pub now: UnixMs,
-    /// The stamp of the last write.
-    pub stamp: Stamp,
-    pub deltas: Vec<Delta>,
+    pub writes: Vec<Write>,
 }
 
 impl Writer<'_> {
-    /// Adds the deltas of a command that succeeded with these effects.
+    /// Adds the writes for the keys that had expired before a command.
+    pub fn expired(&mut self, effects: &[Effect]) {
+        for effect in effects {
+            if let Change::Expire { key } = &effect.change {
+                self.writes.push(Write::Expire { key: Key::new(effect.database, key) });
+            }
+        }
+    }
+
+    /// Adds the writes of a command that succeeded with these effects.
     pub fn command(&mut self, command: &Command, effects: &[Effect]) {
         let arguments = command.arguments();
         let key = |at: usize| Key::new(command.database(), &arguments[at]);
@@ -80,11 +121,6 @@ impl Writer<'_> {
         }
     }
 
-    fn stamp(&mut self) -> Stamp {
-        self.stamp = self.stamp.next();
-        self.stamp
-    }
-
     /// Commands on strings and times to live: their effects contain the complete result.
     fn effect(&mut self, effect: &Effect) {
         let key = |name: &[u8]| Key::new(effect.database, name);
@@ -94,12 +130,7 @@ impl Writer<'_> {
                 if *expiry == Expiry::Kept {
                     return self.put(&key, Kind::String, std::iter::once((&b""[..], value)));
                 }
-                // Skips one stamp, which belongs to the tombstone (`Register::deletes_upto`).
-                self.stamp();
-                let id = RegisterId::string(key.clone());
-                let register =
-                    Register { written: self.stamp(), value, replaces_key: true, ..Register::default() };
-                self.deltas.push(Delta::Register { id, register });
+                self.writes.push(Write::Replace { key: key.clone(), value });
                 if let Expiry::At(at_ms) = expiry {
                     self.write(RegisterId::expiry(key, Kind::String), Value::ExpiresAt(*at_ms));
                 }
@@ -107,54 +138,31 @@ impl Writer<'_> {
             Change::ExpireAt { key: name, at_ms } => self.set_expiry(key(name), Value::ExpiresAt(*at_ms)),
             Change::Persist { key: name } => self.set_expiry(key(name), Value::Absent),
             Change::Delete { key: name } => self.delete(key(name)),
-            // `MergedData::write` handles expired keys.
+            // `Writer::expired` handles these.
             Change::Expire { .. } => {}
             other => unreachable!("other commands are translated from their arguments: {other:?}"),
         }
     }
 
     fn write(&mut self, id: RegisterId, value: Value) {
-        let register = Register { written: self.stamp(), value, ..Register::default() };
-        self.deltas.push(Delta::Register { id, register });
+        self.writes.push(Write::Set { id, value });
     }
 
     fn flush(&mut self, database: u16) {
-        let upto = self.stamp();
-        self.deltas.push(Delta::Flushed { database, upto });
+        self.writes.push(Write::Flush { database });
     }
 
     fn delete(&mut self, key: Key) {
-        let upto = [self.stamp(); Kind::ALL.len()];
-        self.deltas.push(Delta::Deleted { key, upto });
-    }
-
-    /// Deletes an expired key as of the time when it expired, not as of now. Other replicas may have written to the key
-    /// since then, for example to a counter that restarts every minute. These writes stay.
-    pub fn expire(&mut self, key: Key) {
-        let registers = || Kind::ALL.into_iter().flat_map(|kind| self.state.registers(&key, kind));
-        let newest = registers().map(|(_, register)| register.newest().timestamp.time).max();
-        let ended = registers().filter_map(|(_, register)| match register.value {
-            Value::ExpiresAt(at_ms) => Some(last_time_of(at_ms)),
-            _ => None,
-        });
-        // Stamps can be ahead of the wall clock. All visible registers must be deleted in any case.
-        let time = ended.max().max(newest.map(|time| time + 1)).unwrap_or_default();
-        if time > self.stamp.timestamp.time {
-            return self.delete(key);
-        }
-        let timestamp = Timestamp { time, ..self.stamp.timestamp };
-        let upto = [Stamp { timestamp, position: 0, ..self.stamp }; Kind::ALL.len()];
-        self.deltas.push(Delta::Deleted { key, upto });
+        self.writes.push(Write::Delete { key });
     }
 
     fn set_expiry(&mut self, key: Key, value: Value) {
-        let kind = self.dataset.get(key.database, &key.name).and_then(|held| Kind::of(held.value));
-        let kind = kind.expect("only existing keys get a time to live");
+        let kind = show::kind(self.dataset, &key).expect("only existing keys get a time to live");
         self.write(RegisterId::expiry(key, kind), value);
     }
 
     fn put<'a>(&mut self, key: &Key, kind: Kind, elements: impl Iterator<Item = (&'a [u8], Value)>) {
-        self.begin(key, kind);
+        self.writes.push(Write::Begin { key: key.clone(), kind, expiry: self.expiry(key) });
         for (name, value) in elements {
             self.write(RegisterId::element(key.clone(), kind, name), value);
         }
@@ -164,21 +172,9 @@ impl Writer<'_> {
         names.for_each(|name| self.write(RegisterId::element(key.clone(), kind, name), Value::Absent));
     }
 
-    /// The first delta of every write to a key: it replaces values of other types.
-    fn begin(&mut self, key: &Key, kind: Kind) {
-        let stamp = self.stamp();
-        let mut upto = [stamp; Kind::ALL.len()];
-        upto[kind as usize] = Stamp::NEVER;
-        self.deltas.push(Delta::Deleted { key: key.clone(), upto });
-        // Two cases need a new time to live: the last element of the old value was removed, or `KEEPTTL` was used on a
-        // value of another type.
-        let expiry = RegisterId::expiry(key.clone(), kind);
-        let known = self.state.register(&expiry).map_or(Value::Absent, |register| register.value.clone());
+    fn expiry(&self, key: &Key) -> Value {
         let expires_at_ms = self.dataset.get(key.database, &key.name).and_then(|held| held.expires_at_ms);
-        let shown = expires_at_ms.map_or(Value::Absent, Value::ExpiresAt);
-        if known != shown {
-            self.write(expiry, shown);
-        }
+        expires_at_ms.map_or(Value::Absent, Value::ExpiresAt)
     }
 
     /// The rules of a leaderboard are stored as a hash.
@@ -240,36 +236,24 @@ impl Writer<'_> {
         self.add(key, Kind::String, b"", Combine::Sum, amount);
     }
 
-    /// Adds to this replica's share of a register.
     fn add(&mut self, key: &Key, kind: Kind, name: &[u8], combine: Combine, amount: Value) {
         let id = RegisterId::element(key.clone(), kind, name);
-        let replica = self.stamp.timestamp.replica;
-        let shares = self.state.register(&id).map_or(&[][..], |register| &register.shares);
-        let own = shares.iter().find(|share| share.replica() == replica && share.combine == combine);
-        let share = match own {
-            Some(share) if combine == Combine::Sum => {
-                // Other replicas may not have the first increment yet, which replaced values of other types.
-                let deleted: Option<&Deleted> = self.state.deleted(key);
-                self.deltas.extend(deleted.map(|upto| Delta::Deleted { key: key.clone(), upto: *upto }));
-                let amount = share.amount.combined(combine, &amount);
-                ReplicaIncrements { since: share.since, last: self.stamp(), combine, amount }
-            }
-            // The replica already has a better score.
-            Some(share) if share.amount.combined(combine, &amount) == share.amount => return,
-            _ => {
-                self.begin(key, kind);
-                let stamp = self.stamp();
-                ReplicaIncrements { since: stamp, last: stamp, combine, amount }
-            }
-        };
-        let register = Register { shares: vec![share], ..Register::default() };
-        self.deltas.push(Delta::Register { id, register });
+        self.writes.push(Write::Add { id, combine, amount, expiry: self.expiry(key) });
     }
 }
 
-/// The last timestamp of a millisecond.
-fn last_time_of(unix_ms: i64) -> u64 {
-    HybridClock::default().next(unix_ms.saturating_add(1)) - 1
+/// The counter of a command that adds an integer, and that integer.
+pub fn increment(command: &Command) -> Option<(RegisterId, i64)> {
+    let arguments = command.arguments();
+    let (kind, name, amount): (_, &[u8], _) = match command.spec().name {
+        "incr" => (Kind::String, b"", 1),
+        "decr" => (Kind::String, b"", -1),
+        "incrby" => (Kind::String, b"", parse_integer(&arguments[2])?),
+        "decrby" => (Kind::String, b"", parse_integer(&arguments[2])?.checked_neg()?),
+        "hincrby" => (Kind::Hash, &arguments[2], parse_integer(&arguments[3])?),
+        _ => return None,
+    };
+    Some((RegisterId::element(Key::new(command.database(), &arguments[1]), kind, name), amount))
 }
 
 fn bytes(text: &[u8]) -> Value {

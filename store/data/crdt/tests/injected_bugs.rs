@@ -7,13 +7,15 @@ use quorate_types::Bug;
 use quorate_types::bug::missed;
 
 const SEEDS: u64 = 500;
-const BUGS: [Bug; 6] = [
+const BUGS: [Bug; 8] = [
     Bug::TieByArrival,
     Bug::ClearEndsNewer,
     Bug::ShareAddedTwice,
     Bug::ShareOutlivesSet,
     Bug::TimeBehindSeen,
     Bug::LateWriteUnread,
+    Bug::ReleasedIsOlder,
+    Bug::ReleasedBeforeSaved,
 ];
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod convergence;
 mod injected_bugs;
+mod memory;
 mod one_order;
 mod scenarios;
 mod world;

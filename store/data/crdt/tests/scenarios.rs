@@ -9,6 +9,7 @@
 use quorate_crdt::{MergedData, Update};
 use quorate_redis_data::Command;
 use quorate_resp::{Reply, split_inline};
+use quorate_table::MemoryTables;
 use quorate_types::{Dot, NodeId, ReplicaId};
 
 const REPLICAS: usize = 2;
@@ -17,7 +18,9 @@ fn shown(reply: &Reply) -> String {
     let all = |items: &[Reply]| items.iter().map(shown).collect::<Vec<_>>().join(" ");
     match reply.clone().plain() {
         Reply::Error(text) => format!("-{}", String::from_utf8_lossy(&text)),
-        Reply::Status(text) | Reply::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
+        Reply::Status(text) | Reply::Bulk(text) | Reply::BigNumber(text) => {
+            String::from_utf8_lossy(&text).into_owned()
+        }
         Reply::Integer(number) => number.to_string(),
         Reply::Double(number) => format!("{number:?}"),
         Reply::Null => "null".to_owned(),
@@ -47,7 +50,9 @@ impl Replicas {
         let command = |text: &str| Command::parse(split_inline(text.trim().as_bytes()).unwrap(), 0).unwrap();
         let commands: Vec<_> = commands.split(';').map(command).collect();
         let sent = &mut self.sent[at].0;
-        let evaluated = self.data[at].evaluate(Replicas::dot(at, sent.len() + 1), self.now_ms, 0, &commands);
+        let evaluated = self.data[at]
+            .evaluate(&MemoryTables::new(), Replicas::dot(at, sent.len() + 1), self.now_ms, 0, &commands)
+            .unwrap();
         sent.extend(evaluated.update);
         evaluated.replies
     }
@@ -56,7 +61,7 @@ impl Replicas {
         for (at, (sent, delivered)) in self.sent.iter_mut().enumerate() {
             for (before, update) in sent.iter().enumerate().skip(*delivered) {
                 let dot = Replicas::dot(at, before + 1);
-                self.data[1 - at].merge(dot, update.time, &update.body).unwrap();
+                self.data[1 - at].merge(&MemoryTables::new(), dot, update.time, &update.body).unwrap();
             }
             *delivered = sent.len();
         }

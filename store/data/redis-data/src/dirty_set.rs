@@ -103,7 +103,8 @@ impl DirtySet {
     pub(crate) fn put_back(&mut self, position: usize, last: usize) {
         self.push(last);
         self.set(last, self.get(position));
-        self.set(position, OTHER);
+        // If it had a row, that is deleted or in `gone`.
+        self.set(position, NEW);
     }
 
     /// All `len` items must be written, because there are no rows yet.

@@ -140,8 +140,7 @@ impl MergedExport {
     /// # Errors
     /// As above.
     pub fn add_rows(&mut self, rows: &Bytes) -> Result<(), ExportError> {
-        let corrupt = |error| TableError::Corrupt { detail: format!("a row of merged data: {error}").into() };
-        Ok(self.shard.merge_rows(rows).map_err(corrupt)?)
+        Ok(self.shard.restore_rows(rows)?)
     }
 
     /// Drops the rows of the current shard, so that it can begin again.

@@ -256,8 +256,8 @@ fn no_command_exceeds_its_budget_without_a_leader() {
     let mut search = Search::new();
     let accepts = |command: &Command| quorate_crdt::refusal(command, "causal").is_none();
     let dot = |sequence| Dot { replica: ReplicaId { node: NodeId(1), incarnation: 1 }, sequence };
-    let mut data = MergedData::new(2, "causal");
-    data.evaluate(dot(1), NOW.0, 1, &Vec::from_iter(content().into_iter().filter(accepts)));
+    let (mut data, tables) = (MergedData::new(2, "causal"), quorate_table::MemoryTables::new());
+    data.evaluate(&tables, dot(1), NOW.0, 1, &Vec::from_iter(content().into_iter().filter(accepts))).unwrap();
     data.set_request_limit(LIMIT);
     for spec in commands() {
         let all = search.commands(spec).into_iter().filter(accepts);
@@ -271,15 +271,15 @@ fn no_command_exceeds_its_budget_without_a_leader() {
         let repeats = if spec.is_read() { REPEATS } else { 2 };
         let (mut copy, commands) = (None, vec![command.clone(); repeats]);
         let data = if spec.is_read() { &mut data } else { copy.insert(data.clone()) };
-        let (len_bytes, update_bytes) = (data.memory_bytes(), repeats * update_len_bytes(&command));
+        let (len_bytes, update_bytes) = (data.dataset().memory_bytes(), repeats * update_len_bytes(&command));
         assert!(update_bytes < UPDATE_LEN_MAX_BYTES || spec.is_read());
         let allocated = allocation_counter::measure(|| {
             if data.transaction_refusal(NOW.0, 1, &commands).is_none() {
-                data.evaluate(dot(2), NOW.0, 1, &commands);
+                data.evaluate(&tables, dot(2), NOW.0, 1, &commands).unwrap();
             }
         });
         // An element needs several times as much for merging as for reading.
-        let removed_bytes = 8 * len_bytes.saturating_sub(data.memory_bytes());
+        let removed_bytes = 8 * len_bytes.saturating_sub(data.dataset().memory_bytes());
         let cost = Cost { allocated_bytes: allocated.bytes_max, removed_bytes, ..UNCHARGED };
         let charged_bytes = LIMIT.memory_bytes + if spec.is_read() { 0 } else { update_bytes };
         search.check("without a leader", &command, cost, charged_bytes as u64);

@@ -37,6 +37,9 @@ struct PeerStatus {
 struct Replica {
     id: ReplicaId,
     data: MergedData,
+    /// The same replica, but it never releases a register. It must give the same replies and show the same data.
+    cached: Option<MergedData>,
+    cache_max_bytes: usize,
     seen: VersionVector,
     /// The updates that it merged or made, in order.
     log: Vec<usize>,
@@ -48,6 +51,20 @@ struct Replica {
     saved: (VersionVector, usize),
 }
 
+impl Replica {
+    fn next_dot(&self) -> Dot {
+        Dot { replica: self.id, sequence: self.seen.get(self.id).unwrap_or(0) + 1 }
+    }
+
+    fn in_cached(&mut self, work: impl FnOnce(&mut MergedData, &MemoryTables)) {
+        self.cached
+            .as_mut()
+            .into_iter()
+            .zip([work])
+            .for_each(|(cached, work)| work(cached, &MemoryTables::new()));
+    }
+}
+
 pub struct World {
     rng: Rng,
     replicas: Vec<Replica>,
@@ -55,6 +72,9 @@ pub struct World {
     now_ms: i64,
     /// Whether keys expire during the run.
     keys_expire: bool,
+    /// The start of most keys.
+    prefix: String,
+    saves_often: bool,
     /// Prints each step.
     pub trace: bool,
 }
@@ -92,19 +112,28 @@ pub fn contents(dataset: &Dataset, now_ms: i64) -> BTreeMap<(u16, Bytes), (Optio
 impl World {
     pub fn new(seed: u64, trace: bool) -> World {
         let mut rng = Rng::new(seed);
-        let replicas = (1..=3).map(|node| Replica {
-            id: ReplicaId { node: NodeId(node), incarnation: 1 },
-            data: empty(),
-            seen: VersionVector::new(),
-            log: Vec::new(),
-            peer_status: vec![PeerStatus::default(); 3],
-            ahead_ms: rng.below(3) as i64,
-            tables: MemoryTables::new(),
-            saved: Default::default(),
+        let replicas = (1..=3).map(|node| {
+            let (mut data, cache_max_bytes) = (empty(), [0, 0, 1_000, usize::MAX][rng.below(4) as usize]);
+            data.set_cache_limit(cache_max_bytes);
+            Replica {
+                id: ReplicaId { node: NodeId(node), incarnation: 1 },
+                data,
+                cached: Some(empty()),
+                cache_max_bytes,
+                seen: VersionVector::new(),
+                log: Vec::new(),
+                peer_status: vec![PeerStatus::default(); 3],
+                ahead_ms: rng.below(3) as i64,
+                tables: MemoryTables::new(),
+                saved: Default::default(),
+            }
         });
         let replicas = replicas.collect();
+        // Names that do not fit into the key of a row.
+        let prefix = if rng.chance(1, 16) { "k".repeat(1_100) } else { String::new() };
+        let saves_often = rng.chance(1, 2);
         let keys_expire = rng.chance(1, 3);
-        World { replicas, sent: Vec::new(), now_ms: START_MS, keys_expire, trace, rng }
+        World { replicas, sent: Vec::new(), now_ms: START_MS, keys_expire, prefix, saves_often, trace, rng }
     }
 
     fn say(&self, what: impl FnOnce() -> String) {
@@ -132,19 +161,37 @@ impl World {
                 }
                 _ => {}
             }
-            self.replicas[at].data.check_invariants();
+            if self.saves_often && self.rng.chance(1, 2) {
+                self.save(at);
+            }
+            let Replica { data, cached, tables, .. } = &self.replicas[at];
+            data.check_invariants(tables);
+            assert!(
+                cached.iter().all(|cached| cached.state_hash() == data.state_hash()),
+                "releasing is invisible"
+            );
         }
         self.finish();
     }
 
     fn write(&mut self, at: usize) {
         let count = if self.rng.chance(1, 4) { 1 + self.rng.below(3) } else { 1 };
-        let commands: Vec<_> = (0..count).map(|_| command(&mut self.rng, self.keys_expire)).collect();
+        let commands: Vec<_> =
+            (0..count).map(|_| command(&mut self.rng, &self.prefix, self.keys_expire)).collect();
         let now_ms = self.now_ms + self.replicas[at].ahead_ms;
         self.say(|| format!("{} at {now_ms}: {}", at + 1, described(&commands)));
         let seed = self.rng.next_u64();
-        self.make(at, |data, dot| {
-            let evaluated = data.evaluate(dot, now_ms, seed, &commands);
+        let replica = &mut self.replicas[at];
+        let (dot, no_rows) = (replica.next_dot(), MemoryTables::new());
+        let mut cached = replica.cached.take();
+        let expect =
+            cached.as_mut().map(|cached| cached.evaluate(&no_rows, dot, now_ms, seed, &commands).unwrap());
+        self.make(at, |data, tables, dot| {
+            let evaluated = data.evaluate(tables, dot, now_ms, seed, &commands).unwrap();
+            assert!(
+                expect.is_none_or(|expect| expect.replies == evaluated.replies),
+                "releasing is invisible"
+            );
             let succeeded = |(command, reply): &(Command, Reply)| match command.spec().name {
                 "expire" | "pexpire" | "persist" => *reply == Reply::Integer(1),
                 _ => !reply.is_error(),
@@ -152,18 +199,20 @@ impl World {
             let done = commands.into_iter().zip(evaluated.replies).filter(succeeded);
             evaluated.update.map(|update| (update, done.map(|(command, _)| command).collect()))
         });
+        self.replicas[at].cached = cached;
     }
 
     /// Lets a replica make an update, and sends it.
     fn make(
         &mut self,
         at: usize,
-        work: impl FnOnce(&mut MergedData, Dot) -> Option<(quorate_crdt::Update, Vec<Command>)>,
+        work: impl FnOnce(&mut MergedData, &MemoryTables, Dot) -> Option<(quorate_crdt::Update, Vec<Command>)>,
     ) {
         let replica = &mut self.replicas[at];
-        let dot = Dot { replica: replica.id, sequence: replica.seen.get(replica.id).unwrap_or(0) + 1 };
+        let dot = replica.next_dot();
         let past = replica.seen.clone();
-        if let Some((update, commands)) = work(&mut replica.data, dot) {
+        if let Some((update, commands)) = work(&mut replica.data, &replica.tables, dot) {
+            replica.in_cached(|cached, tables| cached.merge(tables, dot, update.time, &update.body).unwrap());
             replica.seen.raise(dot.replica, dot.sequence);
             replica.log.push(self.sent.len());
             self.sent.push(Sent { dot, time: update.time, body: update.body, past, commands });
@@ -191,7 +240,8 @@ impl World {
     fn merge(&mut self, at: usize, sent: usize) {
         let Sent { dot, time, body, .. } = &self.sent[sent];
         let replica = &mut self.replicas[at];
-        replica.data.merge(*dot, *time, body).unwrap();
+        replica.data.merge(&replica.tables, *dot, *time, body).unwrap();
+        replica.in_cached(|cached, tables| cached.merge(tables, *dot, *time, body).unwrap());
         replica.seen.raise(dot.replica, dot.sequence);
         replica.log.push(sent);
     }
@@ -221,6 +271,7 @@ impl World {
         if let Some(common) = self.common(at) {
             self.say(|| format!("{} forgets tombstones up to {}", at + 1, common.seen));
             self.replicas[at].data.forget(&common.seen);
+            self.replicas[at].in_cached(|cached, _| cached.forget(&common.seen));
         }
     }
 
@@ -228,17 +279,19 @@ impl World {
         if let Some(common) = self.common(at) {
             let now_ms = self.now_ms + self.replicas[at].ahead_ms;
             self.say(|| format!("{} at {now_ms}: deletes what expired before {}", at + 1, common.now_ms));
-            self.make(at, |data, dot| {
-                Some((data.delete_expired(dot, now_ms, common.now_ms, 2)?, Vec::new()))
+            self.make(at, |data, tables, dot| {
+                Some((data.delete_expired(tables, dot, now_ms, common.now_ms, 2).unwrap()?, Vec::new()))
             });
         }
     }
 
     fn save(&mut self, at: usize) {
+        self.say(|| format!("{} writes its rows", at + 1));
         let replica = &mut self.replicas[at];
         let mut batch = Batch::new();
         replica.data.stage(&mut batch);
         replica.tables.commit(batch).unwrap();
+        replica.data.release();
         replica.saved = (replica.seen.clone(), replica.log.len());
     }
 
@@ -247,9 +300,10 @@ impl World {
         self.say(|| format!("{} restarts", at + 1));
         let replica = &mut self.replicas[at];
         replica.data = MergedData::open(&replica.tables, DATABASES, "causal").unwrap();
+        replica.data.set_cache_limit(replica.cache_max_bytes);
         for sent in &replica.log[replica.saved.1..] {
             let Sent { dot, time, body, .. } = &self.sent[*sent];
-            replica.data.merge(*dot, *time, body).unwrap();
+            replica.data.merge(&replica.tables, *dot, *time, body).unwrap();
         }
     }
 
@@ -261,7 +315,8 @@ impl World {
         self.say(|| format!("{} merges rows of {}, up to {upto}", at + 1, from + 1));
         if upto.includes(&seen) || !seen.includes(&upto) {
             let replica = &mut self.replicas[at];
-            replica.data.merge_rows(&rows.rows).unwrap();
+            replica.data.merge_rows(&replica.tables, &rows.rows).unwrap();
+            replica.in_cached(|cached, tables| cached.merge_rows(tables, &rows.rows).unwrap());
             replica.seen.merge(&upto);
             self.save(at);
         }
@@ -276,13 +331,21 @@ impl World {
         }
         self.now_ms += 2 * LONG_MS;
         let now_ms = self.now_ms;
-        self.make(0, |data, dot| Some((data.delete_expired(dot, now_ms, now_ms, usize::MAX)?, Vec::new())));
+        self.make(0, |data, tables, dot| {
+            Some((data.delete_expired(tables, dot, now_ms, now_ms, usize::MAX).unwrap()?, Vec::new()))
+        });
         self.deliver_all();
         for replica in &mut self.replicas {
             replica.data.forget(&replica.seen);
-            replica.data.check_invariants();
+            replica.data.check_invariants(&replica.tables);
             assert_eq!(replica.data.tombstones(), 0);
         }
+        for at in 0..3 {
+            self.save(at);
+            let data = &self.replicas[at].data;
+            assert_eq!(data.memory_bytes(), data.dataset().memory_bytes(), "no merge state is in memory");
+        }
+        self.restart(0);
         self.compare("all tombstones are forgotten");
         let live = contents(self.replicas[0].data.dataset(), now_ms);
         let live: usize = live.values().map(|(_, content)| content.len() - 1).sum();
@@ -310,15 +373,15 @@ impl World {
 
     /// A replica that merges all updates in random order, without causality, has the same data.
     fn compare_with_any_order(&mut self) {
-        let mut data = empty();
+        let (mut data, no_rows) = (empty(), MemoryTables::new());
         let mut order: Vec<usize> = (0..self.sent.len()).collect();
         while !order.is_empty() {
             let next = order.swap_remove(self.rng.below(order.len() as u64) as usize);
             let Sent { dot, time, body, .. } = &self.sent[next];
             self.say(|| format!("a new replica merges {dot}"));
-            data.merge(*dot, *time, body).unwrap();
+            data.merge(&no_rows, *dot, *time, body).unwrap();
         }
-        data.check_invariants();
+        data.check_invariants(&no_rows);
         assert_eq!(contents(data.dataset(), i64::MIN), contents(self.replicas[0].data.dataset(), i64::MIN));
     }
 }
@@ -331,9 +394,9 @@ pub fn described(commands: &[Command]) -> String {
     commands.iter().map(described).collect::<Vec<_>>().join("; ")
 }
 
-fn command(rng: &mut Rng, keys_expire: bool) -> Command {
+fn command(rng: &mut Rng, prefix: &str, keys_expire: bool) -> Command {
     let database = u16::from(rng.chance(1, 10));
-    let key = ["a", "b", "c"][rng.below(3) as usize];
+    let key = prefix.to_owned() + ["a", "b", "c"][rng.below(3) as usize];
     let name = ["x", "y", "z"][rng.below(3) as usize];
     let number = rng.below(100);
     let end_ms = if keys_expire { START_MS + rng.below(40) as i64 } else { START_MS + LONG_MS };
@@ -347,7 +410,7 @@ fn command(rng: &mut Rng, keys_expire: bool) -> Command {
         0..4 => format!("set {key} {number}"),
         4 => format!("set {key} {number} pxat {end_ms}"),
         5 => format!("set {key} {number} keepttl"),
-        6 => format!("mset {key} {number} c {name}"),
+        6 => format!("mset {key} {number} {prefix}c {name}"),
         7..12 => format!("incr {key}"),
         12 => format!("decrby {key} {number}"),
         13 => format!("incrbyfloat {key} {number}.5"),

@@ -10,6 +10,7 @@ use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{Command, MemoryMeter, ShardRequest, ShardResponse};
 use quorate_resp::Reply;
+use quorate_table::TableError;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -148,7 +149,7 @@ impl Replica {
             ShardRequest::Session { request, .. } => (*request, true),
             request => (request, false),
         };
-        let (body, written) = match request {
+        let executed = match request {
             ShardRequest::Commands(commands) => self.evaluate(now, &commands, false, batch),
             ShardRequest::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
             ShardRequest::ReadRows { backup, chunk } => {
@@ -156,9 +157,17 @@ impl Replica {
                 self.replicate(now, batch, out);
                 // Without rows, their state no longer exists, and the reader starts again.
                 let rows = self.read_for_backup(now, backup, chunk, out);
-                (rows.unwrap_or(ShardResponse::RowsGone), None)
+                Ok((rows.unwrap_or(ShardResponse::RowsGone), None))
             }
-            other => (other.refusal(admit::no_watch(self.level)), None),
+            other => Ok((other.refusal(admit::no_watch(self.level)), None)),
+        };
+        let (body, written) = match executed {
+            Ok(executed) => executed,
+            Err(error) => {
+                self.replicate(now, batch, out);
+                self.on_merge_failed(now, &error, out);
+                return fail(self.id, origin, RequestFailure::DiskFailed, out);
+            }
         };
         // The position is set after the updates of the batch have positions.
         let dependencies = Dependencies { position: LogIndex(0), written };
@@ -173,14 +182,12 @@ impl Replica {
         commands: &[Command],
         is_transaction: bool,
         batch: &mut Batch,
-    ) -> (ShardResponse, Option<u64>) {
+    ) -> Result<(ShardResponse, Option<u64>), TableError> {
         let over_budget = || self.data.transaction_refusal(self.wall_clock.unix_ms(now), 0, commands);
         let refusal = admit::refusal(commands, is_transaction, self.level);
         if let Some(refusal) = refusal.or_else(|| is_transaction.then(over_budget).flatten()) {
-            return (
-                ShardResponse::Replies(vec![refusal; if is_transaction { 1 } else { commands.len() }]),
-                None,
-            );
+            let replies = vec![refusal; if is_transaction { 1 } else { commands.len() }];
+            return Ok((ShardResponse::Replies(replies), None));
         }
         let mut len = commands.len().max(1);
         bug!(DeltaInChunks, {
@@ -191,15 +198,16 @@ impl Replica {
         let max_bytes = if is_transaction { usize::MAX } else { REPLIES_LEN_BYTES };
         let mut updates =
             commands.chunks(len).map(|commands| self.make_update(now, commands, max_bytes, batch));
-        let (mut replies, mut written) = updates.next().unwrap_or_default();
-        for (more, last) in updates {
+        let (mut replies, mut written) = updates.next().transpose()?.unwrap_or_default();
+        for update in updates {
+            let (more, last) = update?;
             replies.extend(more);
             written = last.or(written);
         }
         if is_transaction {
             replies = vec![Reply::Array(replies)];
         }
-        (ShardResponse::Replies(replies), written)
+        Ok((ShardResponse::Replies(replies), written))
     }
 
     /// Executes commands until their replies have `max_bytes`. Their writes are one update, so other replicas show all
@@ -210,17 +218,18 @@ impl Replica {
         commands: &[Command],
         max_bytes: usize,
         batch: &mut Batch,
-    ) -> (Vec<Reply>, Option<u64>) {
+    ) -> Result<(Vec<Reply>, Option<u64>), TableError> {
         let Dot { replica, sequence } = self.core.next_dot();
         let dot = Dot { replica, sequence: sequence + batch.updates.len() as u64 };
         let (unix_ms, seed) = (self.wall_clock.unix_ms(now), self.seeds.next_u64());
-        let Evaluated { replies, update } = self.data.evaluate_some(dot, unix_ms, seed, commands, max_bytes);
+        let Evaluated { replies, update } =
+            self.data.evaluate_some(self.rows.tables(), dot, unix_ms, seed, commands, max_bytes)?;
         let written = update.map(|Update { time, body }| {
             batch.len_bytes += body.len();
             batch.updates.push(NewUpdate { time, body });
             dot.sequence
         });
-        (replies, written)
+        Ok((replies, written))
     }
 
     /// Logs and sends the updates of the batch. Its responses wait for that.

@@ -6,7 +6,7 @@ use crate::crash_loop::EntryGuard;
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_crdt::MergedData;
 use quorate_leaderless::Record;
-use quorate_table::TableError;
+use quorate_table::{Read, TableError};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{LogIndex, Term};
 
@@ -22,6 +22,7 @@ pub fn replay(
     entries: Vec<Entry>,
     stored: &Stored,
     data: &mut MergedData,
+    tables: &dyn Read,
     guard: &mut EntryGuard,
 ) -> Result<Vec<Record>, TableError> {
     let mut records = Vec::with_capacity(entries.len());
@@ -30,7 +31,7 @@ pub fn replay(
         let mut record = record(entry)?;
         if let Record::Update(update) = &mut record {
             let decoded = merging::decode(data, guard, update).map_err(|error| corrupt(index, error))?;
-            merging::merge(data, guard, update, Some(decoded));
+            merging::merge(data, tables, guard, update, Some(decoded))?;
         }
         rows::check_merged(&record, stored)?;
         records.push(record);

@@ -5,6 +5,7 @@ use crate::crash_loop::entry_id::EntryId;
 use crate::crash_loop::summary::EntrySummary;
 use quorate_crdt::{DecodedUpdate, EMPTY_UPDATE, MergedData};
 use quorate_leaderless::Update;
+use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
 
 /// Decodes an update from the log or from another replica. A skipped update becomes empty. It keeps its number, because
@@ -31,10 +32,20 @@ pub fn decode(
 }
 
 /// Merges an update that has passed [`decode`].
-pub fn merge(data: &mut MergedData, guard: &mut EntryGuard, update: &Update, decoded: Option<DecodedUpdate>) {
+///
+/// # Errors
+/// [`TableError`] if a row cannot be read. Then the data must not be used any more.
+pub fn merge(
+    data: &mut MergedData,
+    tables: &dyn Read,
+    guard: &mut EntryGuard,
+    update: &Update,
+    decoded: Option<DecodedUpdate>,
+) -> Result<(), TableError> {
     let watched = guard.count().then_some(EntryId::Update { group: guard.group(), dot: update.dot });
     watched.into_iter().for_each(|id| guard.enter(id, &update.body, &|| EntrySummary::of_update(update)));
     let decoded = decoded.map_or_else(|| data.decode(update.dot, update.time, &update.body), Ok);
-    data.merge_decoded(decoded.expect("invalid updates were dropped before this"));
+    let merged = data.merge_decoded(tables, decoded.expect("invalid updates were dropped before this"));
     watched.into_iter().for_each(|id| guard.leave(id, true));
+    merged
 }

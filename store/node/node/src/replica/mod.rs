@@ -56,6 +56,8 @@ use wall_clock::WallClock;
 const EXPIRED_MAX: usize = 1_000;
 /// The maximum number of such updates at a time. They are made twice a second.
 const EXPIRING_UPDATES_MAX: usize = 50;
+/// Unstable updates may keep this many times the memory of their cached merge state.
+const RECENT_PER_CACHED_BYTE: usize = 4;
 /// How often the deadlines of requests are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -124,7 +126,8 @@ impl Replica {
         let (rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level)?;
         data.observe(stored.clock);
-        let records = log::replay(entries, &stored, &mut data, &mut guard)?;
+        data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
+        let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;
         let recovered = leaderless::Recovered {
             version: stored.version,
             position: stored.position,
@@ -250,7 +253,9 @@ impl Replica {
     /// Checks the invariants in O(size of the data), for tests and the simulator.
     pub fn check_invariants(&self) {
         self.core.check_invariants();
-        self.data.check_invariants();
+        if !self.rows.is_stopped() {
+            self.data.check_invariants(self.rows.tables());
+        }
     }
 
     /// Processes one input. Ignores those for other protocols.
@@ -332,6 +337,7 @@ impl Replica {
     fn feed(&mut self, now: Time, input: leaderless::Input, out: &mut Vec<Effect>) {
         let (group, mut effects) = (self.id, std::mem::take(&mut self.scratch));
         self.core.step(now, input, &mut effects);
+        let mut merged = Ok(());
         for effect in effects.drain(..) {
             match effect {
                 leaderless::Effect::Append { position, records, then } => {
@@ -349,7 +355,9 @@ impl Replica {
                 leaderless::Effect::Deliver { updates } => {
                     for update in updates {
                         let decoded = self.decoded.remove(&update.dot);
-                        merging::merge(&mut self.data, &mut self.guard, &update, decoded);
+                        let (data, tables) = (&mut self.data, self.rows.tables());
+                        merged = merged
+                            .and_then(|()| merging::merge(data, tables, &mut self.guard, &update, decoded));
                     }
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
@@ -358,10 +366,15 @@ impl Replica {
             }
         }
         self.scratch = effects;
+        if let Err(error) = merged {
+            self.on_merge_failed(now, &error, out);
+        }
     }
 
     fn on_deferred(&mut self, now: Time, effect: leaderless::Effect, out: &mut Vec<Effect>) {
         match effect {
+            leaderless::Effect::Stable { .. } | leaderless::Effect::StoreRows { .. }
+                if self.rows.is_stopped() => {}
             leaderless::Effect::ReadReady { id } => {
                 let requests = self.requests.take_reads(id);
                 self.execute(now, requests, out);
@@ -418,12 +431,11 @@ impl Replica {
         let (chunks, is_last) =
             if is_new { (vec![rows.data], rows.is_last) } else { self.rows.receive(rows) };
         let merged = match is_outdated {
-            true if is_last => self.data.replace(&chunks, &version),
-            _ => chunks.iter().try_for_each(|chunk| self.data.merge_rows(chunk)),
+            true if is_last => self.data.replace(self.rows.tables(), &chunks, &version),
+            _ => chunks.iter().try_for_each(|chunk| self.data.merge_rows(self.rows.tables(), chunk)),
         };
         if let Err(error) = merged {
-            let detail = format!("another replica's rows cannot be read: {error}").into();
-            return self.on_tables_failed(now, &TableError::Corrupt { detail }, out);
+            return self.on_merge_failed(now, &error, out);
         }
         if is_last {
             self.rows.begin_merge(version);
@@ -445,9 +457,14 @@ impl Replica {
         let unix_ms = self.wall_clock.unix_ms(now);
         for _ in 0..EXPIRING_UPDATES_MAX {
             let dot = self.core.next_dot();
-            let deleted = self.data.delete_expired(dot, unix_ms, upto_ms, EXPIRED_MAX);
+            let deleted =
+                match self.data.delete_expired(self.rows.tables(), dot, unix_ms, upto_ms, EXPIRED_MAX) {
+                    Ok(deleted) => deleted,
+                    Err(error) => return self.on_merge_failed(now, &error, out),
+                };
             self.publish(out);
             let Some(Update { time, body }) = deleted else { return };
+            self.rows.on_changed(now, self.data.changed_rows());
             self.feed(now, leaderless::Input::Write { updates: vec![NewUpdate { time, body }] }, out);
         }
     }
@@ -471,6 +488,12 @@ impl Replica {
                 self.resume(now, out);
             }
         }
+    }
+
+    /// The data may contain a part of an update. A restart restores it from the rows and the log.
+    fn on_merge_failed(&mut self, now: Time, error: &TableError, out: &mut Vec<Effect>) {
+        self.rows.stop(error.clone());
+        self.on_tables_failed(now, error, out);
     }
 
     fn on_tables_failed(&mut self, now: Time, error: &TableError, out: &mut Vec<Effect>) {

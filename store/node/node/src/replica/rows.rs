@@ -1,4 +1,4 @@
-//! Stores the replica's rows in tables, for restarts and for replicas that are far behind.
+//! Stores the replica's rows in tables, for restarts, for merging, and for replicas that are far behind.
 //!
 //! Rows are written about once a second, or after 2,000 changed rows, in one batch with their version and log position.
 //! After they are durable, the log is compacted up to this position. A replica that needs compacted updates gets the
@@ -100,6 +100,8 @@ pub struct RowStore {
     merge: Option<Merge>,
     /// The state to store after all rows are deleted.
     emptying: Option<Stored>,
+    /// Why rows and data no longer match the version of the core. No rows are written any more.
+    failure: Option<TableError>,
 }
 
 impl RowStore {
@@ -126,6 +128,7 @@ impl RowStore {
             incoming: Vec::new(),
             merge: None,
             emptying: None,
+            failure: None,
         };
         Ok((store, stored))
     }
@@ -139,11 +142,20 @@ impl RowStore {
     }
 
     pub fn next_deadline(&self) -> Option<Time> {
-        self.write_at
+        self.write_at.filter(|_| self.failure.is_none())
     }
 
     pub fn is_due(&self, now: Time) -> bool {
-        self.write_at.is_some_and(|at| at <= now)
+        self.next_deadline().is_some_and(|at| at <= now)
+    }
+
+    /// A row could not be read or written. Later rows would claim updates that they contain only in part.
+    pub fn stop(&mut self, error: TableError) {
+        self.failure = Some(error);
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// The data has changed, and this number of rows must be written.
@@ -199,6 +211,7 @@ impl RowStore {
     }
 
     fn commit(&mut self, data: &mut MergedData, core: &Leaderless) -> Result<(), TableError> {
+        self.failure.clone().map_or(Ok(()), Err)?;
         let mut version = core.version().clone();
         if let Some(merge) = &self.merge {
             version.merge(&merge.version);
@@ -213,7 +226,8 @@ impl RowStore {
         };
         let mut batch = Batch::new();
         data.stage(&mut batch);
-        write_stored(&mut *self.tables, batch, &stored)?;
+        write_stored(&mut *self.tables, batch, &stored).inspect_err(|error| self.stop(error.clone()))?;
+        data.release();
         (self.committed, self.write_at) = (stored.position, None);
         Ok(())
     }

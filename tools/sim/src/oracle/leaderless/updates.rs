@@ -12,6 +12,7 @@ use quorate_crdt::MergedData;
 use quorate_leaderless::{Record, Update};
 use quorate_node::declaration::{DATABASES_MAX, Level};
 use quorate_node::{Effect, Replica};
+use quorate_table::MemoryTables;
 use quorate_types::codec::decode_whole;
 use quorate_types::{Dot, GroupId, LogIndex, NodeId, ReplicaId, StateHash, VersionVector};
 use std::collections::BTreeMap;
@@ -235,9 +236,9 @@ impl Updates {
 
     fn check_merged(&self, node: NodeId, replica: &Replica) -> Check {
         let version = replica.core().version();
-        let mut merged = MergedData::new(DATABASES_MAX, self.level);
+        let (mut merged, no_rows) = (MergedData::new(DATABASES_MAX, self.level), MemoryTables::new());
         for (dot, KnownUpdate { update, .. }) in self.made.iter().filter(|(dot, _)| version.contains(**dot)) {
-            if merged.merge(*dot, update.time, &update.body).is_err() {
+            if merged.merge(&no_rows, *dot, update.time, &update.body).is_err() {
                 return broken(Invariant::Convergence, format!("Update {dot} cannot be decoded."));
             }
         }

@@ -1,0 +1,163 @@
+//! Gives writes their stamps, merges them on this replica, and collects their deltas for the others.
+
+use crate::codec::Encoder;
+use crate::data::Update;
+use crate::delta::{Delta, Key, Kind, RegisterId};
+use crate::register::{Register, ReplicaIncrements};
+use crate::registers::Registers;
+use crate::stamp::Stamp;
+use crate::value::{Combine, Value};
+use crate::write::Write;
+use quorate_table::{Read, TableError};
+use quorate_types::{HybridClock, Timestamp};
+
+/// An update to which writes are added.
+pub struct UpdateBuilder<'a> {
+    tables: &'a dyn Read,
+    /// The stamp of its last write.
+    stamp: Stamp,
+    body: Encoder,
+    is_empty: bool,
+    /// The new value of the last counter that has changed.
+    sum: Option<Value>,
+}
+
+impl<'a> UpdateBuilder<'a> {
+    pub fn new(tables: &'a dyn Read, stamp: Stamp) -> UpdateBuilder<'a> {
+        UpdateBuilder { tables, stamp, body: Encoder::new(stamp), is_empty: true, sum: None }
+    }
+
+    pub fn tables(&self) -> &'a dyn Read {
+        self.tables
+    }
+
+    pub fn len_bytes(&self) -> usize {
+        self.body.len_bytes()
+    }
+
+    /// The new value of the last counter that has changed since the last call.
+    pub fn take_sum(&mut self) -> Option<Value> {
+        self.sum.take()
+    }
+
+    /// `None` if nothing was written.
+    pub fn finish(mut self) -> Option<Update> {
+        (!self.is_empty).then(|| Update { time: self.stamp.timestamp.time, body: self.body.finish() })
+    }
+
+    pub fn write(&mut self, registers: &mut Registers, write: Write) -> Result<(), TableError> {
+        let delta = match write {
+            Write::Flush { database } => Delta::Flushed { database, upto: self.stamp() },
+            Write::Delete { key } => Delta::Deleted { key, upto: [self.stamp(); Kind::ALL.len()] },
+            Write::Expire { key } => {
+                let upto = self.expired_at(registers, &key)?;
+                Delta::Deleted { key, upto: [upto; Kind::ALL.len()] }
+            }
+            Write::Replace { key, value } => {
+                // Skips one stamp, which belongs to the tombstone (`Register::deletes_upto`).
+                self.stamp();
+                let register =
+                    Register { written: self.stamp(), value, replaces_key: true, ..Register::default() };
+                Delta::Register { id: RegisterId::string(key), register }
+            }
+            Write::Begin { key, kind, expiry } => return self.begin(registers, key, kind, expiry),
+            Write::Set { id, value } => Delta::Register {
+                id,
+                register: Register { written: self.stamp(), value, ..Register::default() },
+            },
+            Write::Add { id, combine, amount, expiry } => {
+                return self.add(registers, id, combine, amount, expiry);
+            }
+        };
+        self.push(registers, delta)
+    }
+
+    fn stamp(&mut self) -> Stamp {
+        self.stamp = self.stamp.next();
+        self.stamp
+    }
+
+    fn push(&mut self, registers: &mut Registers, delta: Delta) -> Result<(), TableError> {
+        self.is_empty = false;
+        self.body.put(&delta);
+        let changed = registers.merge(self.tables, delta)?;
+        if let Some(counter) = changed.into_iter().rfind(|changed| changed.is_combined) {
+            self.sum = Some(counter.after);
+        }
+        Ok(())
+    }
+
+    /// An expired key is deleted as of the time when it expired, not as of now. Other replicas may have written to the
+    /// key since then, for example to a counter that restarts every minute. These writes stay.
+    fn expired_at(&mut self, registers: &mut Registers, key: &Key) -> Result<Stamp, TableError> {
+        let mut time = 0;
+        registers.for_each_of(self.tables, key, |register| {
+            let ended = if let Value::ExpiresAt(at_ms) = register.value { last_time_of(at_ms) } else { 0 };
+            // Stamps can be ahead of the wall clock. All visible registers must be deleted in any case.
+            time = time.max(ended).max(register.newest().timestamp.time + 1);
+        })?;
+        if time > self.stamp.timestamp.time {
+            return Ok(self.stamp());
+        }
+        Ok(Stamp { timestamp: Timestamp { time, ..self.stamp.timestamp }, position: 0, ..self.stamp })
+    }
+
+    fn begin(
+        &mut self,
+        registers: &mut Registers,
+        key: Key,
+        kind: Kind,
+        expiry: Value,
+    ) -> Result<(), TableError> {
+        let mut upto = [self.stamp(); Kind::ALL.len()];
+        upto[kind as usize] = Stamp::NEVER;
+        self.push(registers, Delta::Deleted { key: key.clone(), upto })?;
+        // Two cases need a new time to live: the last element of the old value was removed, or `KEEPTTL` was used on a
+        // value of another type.
+        let id = RegisterId::expiry(key, kind);
+        if registers.value(&id) == expiry {
+            Ok(())
+        } else {
+            self.write(registers, Write::Set { id, value: expiry })
+        }
+    }
+
+    fn add(
+        &mut self,
+        registers: &mut Registers,
+        id: RegisterId,
+        combine: Combine,
+        amount: Value,
+        expiry: Value,
+    ) -> Result<(), TableError> {
+        let replica = self.stamp.timestamp.replica;
+        let shares = registers.get(self.tables, &id)?.map_or(&[][..], |register| &register.shares);
+        let own = shares.iter().find(|share| share.replica() == replica && share.combine == combine).cloned();
+        let share = match own {
+            Some(share) if combine == Combine::Sum => {
+                // Other replicas may not have the first increment yet, which replaced values of other types.
+                if let Some(upto) = registers.state().deleted(&id.key).copied() {
+                    self.push(registers, Delta::Deleted { key: id.key.clone(), upto })?;
+                }
+                let amount = share.amount.combined(combine, &amount);
+                ReplicaIncrements { since: share.since, last: self.stamp(), combine, amount }
+            }
+            // The replica already has a better score.
+            Some(share) if share.amount.combined(combine, &amount) == share.amount => return Ok(()),
+            _ => {
+                self.begin(registers, id.key.clone(), id.kind, expiry)?;
+                let stamp = self.stamp();
+                ReplicaIncrements { since: stamp, last: stamp, combine, amount }
+            }
+        };
+        self.push(
+            registers,
+            Delta::Register { id, register: Register { shares: vec![share], ..Register::default() } },
+        )
+    }
+}
+
+/// The last timestamp of a millisecond.
+fn last_time_of(unix_ms: i64) -> u64 {
+    HybridClock::default().next(unix_ms.saturating_add(1)) - 1
+}

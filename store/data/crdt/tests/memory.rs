@@ -1,0 +1,122 @@
+//! The merge state needs no memory once every replica has the data, and little while one is away.
+
+#![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
+
+use quorate_crdt::{EMPTY_UPDATE, MergedData, rows_since};
+use quorate_redis_data::{Command, Dataset, UnixMs};
+use quorate_table::{Batch, MemoryTables, Tables};
+use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
+
+const KEYS: u64 = 4_000;
+const REPLICA: ReplicaId = ReplicaId { node: NodeId(1), incarnation: 1 };
+/// What does not grow with the number of keys.
+const SLACK_BYTES: i64 = 64 << 10;
+/// `#` stands for the number of the key.
+const SHAPES: [&str; 7] = [
+    "set key:# value:#",
+    "set key:# value:# px 1000000#",
+    "incrby key:# #",
+    "hset key:# a # b # c # d #",
+    "sadd key:# a# b# c# d#",
+    "zadd key:# 1 a# 2 b# 3 c# 4 d#",
+    "zincrby key:# 1.5 a#",
+];
+
+fn command(shape: &str, number: u64) -> Command {
+    let text = shape.replace('#', &number.to_string());
+    Command::parse(text.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0).unwrap()
+}
+
+/// The memory that dropping it frees.
+fn freed_bytes<T>(value: T) -> i64 {
+    -allocation_counter::measure(|| drop(value)).bytes_current
+}
+
+struct Replica {
+    data: MergedData,
+    tables: MemoryTables,
+    sequence: u64,
+}
+
+impl Replica {
+    fn new() -> Replica {
+        Replica { data: MergedData::new(1, "causal"), tables: MemoryTables::new(), sequence: 0 }
+    }
+
+    fn write(mut self, shape: &str) -> Replica {
+        for number in 1..=KEYS {
+            self.sequence += 1;
+            let dot = Dot { replica: REPLICA, sequence: self.sequence };
+            assert!(
+                self.data
+                    .evaluate(&self.tables, dot, 0, 0, &[command(shape, number)])
+                    .unwrap()
+                    .update
+                    .is_some()
+            );
+        }
+        self.save()
+    }
+
+    fn save(mut self) -> Replica {
+        let mut batch = Batch::new();
+        self.data.stage(&mut batch);
+        self.tables.commit(batch).unwrap();
+        self.data.release();
+        self
+    }
+
+    fn stabilize(mut self) -> Replica {
+        self.data.forget(&VersionVector::from_iter([(REPLICA, self.sequence)]));
+        self.save()
+    }
+}
+
+#[test]
+fn stable_data_needs_only_its_dataset() {
+    for shape in SHAPES {
+        let mut dataset = Dataset::new(1);
+        (1..=KEYS).for_each(|number| drop(dataset.evaluate(UnixMs(0), 0, &command(shape, number))));
+        let max_bytes = freed_bytes(dataset) + SLACK_BYTES;
+        let Replica { data, tables, .. } = Replica::new().write(shape).stabilize();
+        assert!(freed_bytes(data) <= max_bytes, "{shape}");
+        assert!(
+            freed_bytes(MergedData::open(&tables, 1, "causal").unwrap()) <= max_bytes,
+            "{shape}, restarted"
+        );
+    }
+}
+
+#[test]
+fn deleted_data_leaves_nothing() {
+    for (shape, removal) in
+        [(SHAPES[1], "del key:#"), (SHAPES[3], "hdel key:# a b c d"), (SHAPES[5], "flushdb")]
+    {
+        let mut dataset = Dataset::new(1);
+        for shape in [shape, removal] {
+            (1..=KEYS).for_each(|number| drop(dataset.evaluate(UnixMs(0), 0, &command(shape, number))));
+        }
+        let replica = Replica::new().write(shape).stabilize().write(removal).stabilize();
+        let rows = rows_since(&replica.tables, &VersionVector::new(), None).unwrap().rows;
+        assert_eq!(rows, EMPTY_UPDATE, "{removal}");
+        assert!(freed_bytes(replica.data) <= freed_bytes(dataset) + SLACK_BYTES, "{removal}");
+    }
+}
+
+#[test]
+fn unstable_merge_state_is_counted_and_limited() {
+    for shape in SHAPES {
+        let data = Replica::new().write(shape).data;
+        let counted_bytes = (data.memory_bytes() - data.dataset().memory_bytes()) as i64;
+        let dataset_bytes = freed_bytes(Replica::new().write(shape).stabilize().data);
+        let real_bytes = freed_bytes(data) - dataset_bytes;
+        assert!(
+            (counted_bytes - real_bytes).abs() < real_bytes / 5,
+            "{shape}: {counted_bytes} of {real_bytes}"
+        );
+    }
+    let mut replica = Replica::new();
+    replica.data.set_cache_limit(100_000);
+    let data = replica.write(SHAPES[0]).data;
+    assert!(data.memory_bytes() - data.dataset().memory_bytes() < 150_000);
+}
