@@ -147,21 +147,20 @@ impl RedisReplica {
         within(SILENCE_MAX, sent).await
     }
 
-    /// Reads the dump file in chunks. `each` also gets the length of the whole file.
+    /// Reads the dump file in chunks.
     ///
     /// # Errors
     /// If the network or `each` fails. The file is incomplete then.
-    pub async fn dump(&mut self, mut each: impl FnMut(&[u8], u64) -> io::Result<()>) -> io::Result<()> {
+    pub async fn dump(&mut self, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let line = self.line().await?;
         let len_bytes: Option<u64> = line.strip_prefix('$').and_then(|len| len.parse().ok());
-        let len_bytes = len_bytes.ok_or_else(|| io::Error::other(format!("it sent no dump file: {line}")))?;
-        let mut left = len_bytes;
+        let mut left = len_bytes.ok_or_else(|| io::Error::other(format!("it sent no dump file: {line}")))?;
         while left > 0 {
             if self.input.is_empty() {
                 self.fill().await?;
             }
             let len = self.input.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-            each(&self.input[..len], len_bytes)?;
+            each(&self.input[..len])?;
             self.input.advance(len);
             left -= len as u64;
         }

@@ -2,14 +2,22 @@
 
 use crate::process::{Process, free_address, run, start, take_turn};
 use crate::redis_files::{fill, redis, send_request};
+use quorate_redis_oracle::{Connection, Server};
+use quorate_resp::{Protocol, Reply};
 use std::path::Path;
+use std::time::Duration;
 
 /// A node of a new cluster. Returns its addresses for etcd and Redis clients.
 fn start_node(dir: &Path, name: &str) -> (Process, String, String) {
+    start_with(dir, name, &[])
+}
+
+fn start_with(dir: &Path, name: &str, flags: &[&str]) -> (Process, String, String) {
     let [clients, peers, redis_clients] = [free_address(), free_address(), free_address()];
     let data = dir.join(name).to_str().unwrap().to_owned();
     let listen = ["--listen-client", &clients, "--listen-peer", &peers, "--listen-redis", &redis_clients];
-    let arguments = ["serve", "--data", &data].into_iter().chain(listen).collect::<Vec<_>>();
+    let arguments =
+        ["serve", "--data", &data].into_iter().chain(listen).chain(flags.iter().copied()).collect::<Vec<_>>();
     let mut process = start(&arguments, &dir.join(format!("{name}.log")));
     process.wait_for("ready: node");
     (process, clients, redis_clients)
@@ -59,6 +67,150 @@ fn redis_is_imported_while_it_changes() {
     assert!(saved.status.success());
     let (_copy, mut copied) = redis(dir.path(), "copy.rdb").unwrap();
     assert_eq!(send_request(&mut copied, "DEBUG DIGEST"), digest);
+}
+
+/// Two primaries: the first has the slots of `{b}` and `{c}`, and the second those of `{a}` and `{d}`.
+fn start_cluster(dir: &Path) -> Option<[(Server, Connection); 2]> {
+    let ports = [(); 2].map(|()| quorate_processes::free_port().unwrap().to_string());
+    let [first, second] = [(&ports[0], "0 8191"), (&ports[1], "8192 16383")].map(|(port, slots)| {
+        let own = dir.join(port);
+        std::fs::create_dir(&own).unwrap();
+        let settings = ["--dir", own.to_str().unwrap(), "--cluster-enabled", "yes", "--cluster-port", port];
+        let server = Server::start_with(&settings)?;
+        let mut connection = server.connect(Protocol::Resp2);
+        send_request(&mut connection, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
+        Some((server, connection))
+    });
+    let mut nodes = [first?, second?];
+    let meet = format!("CLUSTER MEET 127.0.0.1 {} {}", nodes[1].0.address().port(), ports[1]);
+    send_request(&mut nodes[0].1, &meet);
+    let is_ready = |(_, connection): &mut (Server, Connection)| matches!(send_request(connection, "CLUSTER INFO"), Reply::Bulk(info) if info.starts_with(b"cluster_state:ok"));
+    let mut attempts = (0..600).inspect(|_| std::thread::sleep(Duration::from_millis(100)));
+    assert!(attempts.any(|_| nodes.iter_mut().all(is_ready)));
+    Some(nodes)
+}
+
+/// A node with the keyspace `carts`, which has eight shards, and a connection to it.
+fn start_sharded(dir: &Path) -> (Process, String, Connection) {
+    let config = dir.join("carts.toml");
+    std::fs::write(
+        &config,
+        "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 8\n",
+    )
+    .unwrap();
+    let (node, _, address) = start_with(dir, "sharded", &["--config", config.to_str().unwrap()]);
+    let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
+    send_request(&mut connection, "KEYSPACE carts");
+    (node, address, connection)
+}
+
+#[test]
+fn a_cluster_is_imported_into_shards() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let Some([(server, mut first), (_second, mut second)]) = start_cluster(dir.path()) else { return };
+    send_request(&mut first, "RPUSH {b}list 1 2");
+    send_request(&mut second, "SET {a}count 1 PXAT 4102444800000");
+    let (_node, address, mut ours) = start_sharded(dir.path());
+    let url = format!("redis://{}", server.address());
+    let arguments = ["import", &url, "--to", &address, "--keyspace", "carts", "--follow", "--replace"];
+    let mut import = start(&arguments, &dir.path().join("import.log"));
+    import.wait_for("caught up");
+    for _ in 0..50 {
+        send_request(&mut first, "INCR {c}count");
+        send_request(&mut second, "INCR {a}count");
+    }
+    send_request(&mut first, "RPOPLPUSH {b}list {b}other");
+    import.signal("INT");
+    import.wait_for("the destination has every change");
+    assert!(import.wait().success());
+    for line in ["LRANGE {b}list 0 -1", "LRANGE {b}other 0 -1", "GET {c}count"] {
+        assert_eq!(send_request(&mut ours, line), send_request(&mut first, line), "{line}");
+    }
+    for line in ["GET {a}count", "PEXPIRETIME {a}count"] {
+        assert_eq!(send_request(&mut ours, line), send_request(&mut second, line), "{line}");
+    }
+    assert_eq!(send_request(&mut ours, "DBSIZE"), Reply::Integer(4));
+
+    let Reply::Bulk(id) = send_request(&mut second, "CLUSTER MYID") else { panic!("a node has an id") };
+    send_request(&mut first, &format!("CLUSTER SETSLOT 5 MIGRATING {}", String::from_utf8_lossy(&id)));
+    let refused = run(&arguments);
+    assert!(
+        !refused.status.success()
+            && String::from_utf8_lossy(&refused.stderr).contains("slots of the cluster move")
+    );
+}
+
+#[test]
+fn current_servers_are_imported_into_shards() {
+    let _turn = take_turn();
+    let of_redis =
+        ["XADD stream IDMP producer message * a 1", "XNACK stream group FATAL IDS 1 1-1", "DELEX gone"];
+    for (server, own) in [(Server::reference(&[]), &of_redis[..]), (Server::valkey(), &["DELIFEQ gone 1"])] {
+        let Some(server) = server else { continue };
+        let (dir, mut source) = (tempfile::tempdir().unwrap(), server.connect(Protocol::Resp2));
+        let fields: Vec<String> = (0..1_200).map(|number| format!("f{number} {number}")).collect();
+        for line in [
+            &format!("HSETEX large PXAT 4102444800000 FIELDS 1200 {}", fields.join(" ")),
+            "HSET small a 1 b 2 c 3",
+            "HPEXPIREAT small 4102444800001 FIELDS 2 a b",
+            "XADD stream 1-1 a 1",
+            "XGROUP CREATE stream group 0",
+            "RPUSH queue a b c",
+            "SET gone 1",
+        ] {
+            send_request(&mut source, line);
+        }
+        let (_node, address, mut ours) = start_sharded(dir.path());
+        let url = format!("redis://{}", server.address());
+        let arguments = ["import", &url, "--to", &address, "--keyspace", "carts", "--follow"];
+        let mut import = start(&arguments, &dir.path().join("import.log"));
+        import.wait_for("caught up");
+        let changes = [
+            "HPEXPIREAT small 4102444800002 GT FIELDS 2 a c",
+            "HINCRBYFLOAT small b 0.5",
+            "HGETEX large PERSIST FIELDS 1 f7",
+            "HGETDEL large FIELDS 1 f8",
+            "MSETEX 2 one 1 two 2 PXAT 4102444800003",
+            "SET one changed IFEQ 1 KEEPTTL",
+            "RENAME two renamed",
+            "LMOVE queue taken LEFT RIGHT",
+            "XREADGROUP GROUP group ann STREAMS stream >",
+        ];
+        changes.iter().chain(own).for_each(|line| drop(send_request(&mut source, line)));
+        import.signal("INT");
+        import.wait_for("the destination has every change");
+        assert!(import.wait().success());
+        let names: Vec<String> = (0..1_200).map(|number| format!("f{number}")).collect();
+        for line in [
+            &format!("HPEXPIRETIME large FIELDS 1200 {}", names.join(" ")),
+            "HPEXPIRETIME small FIELDS 3 a b c",
+            "HMGET small a b c",
+            "MGET one two renamed gone",
+            "PEXPIRETIME one",
+            "PEXPIRETIME renamed",
+            "LRANGE queue 0 -1",
+            "LRANGE taken 0 -1",
+            "XRANGE stream - +",
+            "DBSIZE",
+        ] {
+            assert_eq!(send_request(&mut ours, line), send_request(&mut source, line), "{line:.40}");
+        }
+        let claim = "XCLAIM stream group bob 0 1-1 JUSTID";
+        assert_eq!(send_request(&mut ours, claim), send_request(&mut source, claim));
+    }
+}
+
+#[test]
+fn types_that_quorate_lacks_are_named_before_anything_is_written() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let (_node, address, mut ours) = start_sharded(dir.path());
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../store/data/redis-data/fixtures/dumps/redis-8.8.rdb");
+    let refused = run(&["snapshot", "load", file, "--to", &address, "--keyspace", "carts"]);
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && said.contains("2 keys: 1 array, 1 vector set"), "{said}");
+    assert_eq!(send_request(&mut ours, "DBSIZE"), Reply::Integer(0));
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u
     if count > 0 {
         tracing::warn!(
             connections = count,
-            "closing connections of Redis clients: this node reaches no leader, or its disk has failed"
+            "closing connections of Redis clients: this node is cut off from the others, or its disk has failed"
         );
     }
 }

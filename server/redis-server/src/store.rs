@@ -114,8 +114,8 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Whether this database evicts keys. Then only its leader decides whether there is memory for a write.
     fn evicts(&self, database: u16) -> bool;
 
-    /// Whether this node can execute no write in this database, while other nodes may: it reaches no leader of the
-    /// keyspace, or its disk has failed.
+    /// Whether this node cannot execute writes in this database, while other nodes may: it reaches no leader of the
+    /// keyspace or too few replicas, it is in a minority that lacks some shards, or its disk has failed.
     fn is_cut_off(&self, database: u16) -> bool;
 
     /// Whether the keyspace of this database declares reads that need no leader.

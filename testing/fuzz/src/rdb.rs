@@ -6,7 +6,7 @@ use crc::{CRC_64_REDIS, Crc};
 use quorate_redis_data::rdb::Reader;
 use quorate_resp::{Reply, split_inline};
 
-const VERSION: [u8; 2] = [10, 0];
+const VERSION: [u8; 2] = [14, 0];
 const FOOTER_LEN_BYTES: usize = 10;
 static SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
@@ -58,6 +58,11 @@ const VALUES: [&[u8]; 9] = [
     b"\xf5\x39#!lua name=a\nredis.register_function('f', function() end)",
 ];
 
+const FILES: [&[u8]; 2] = [
+    include_bytes!("../../../store/data/redis-data/fixtures/dumps/redis-8.8.rdb"),
+    include_bytes!("../../../store/data/redis-data/fixtures/dumps/valkey-9.1.rdb"),
+];
+
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut values = VALUES.map(<[u8]>::to_vec).to_vec();
     for lines in repository::redis_commands("") {
@@ -80,5 +85,5 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     // A field, a database and an expiry come first. A checksum of zero is not checked.
     let head = b"REDIS0010\xfa\x01a\x01b\xfe\0\xfb\x01\x01\xfc\0\0\0\0\0\x02\0\0";
     let file = |value: &Vec<u8>| [head, &value[..1], b"\x01k", &value[1..], b"\xff", &[0; 8]].concat();
-    values.iter().map(file).chain(values.iter().cloned()).collect()
+    values.iter().map(file).chain(values.iter().cloned()).chain(FILES.map(<[u8]>::to_vec)).collect()
 }

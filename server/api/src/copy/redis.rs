@@ -9,8 +9,9 @@ use quorate_node::Quorum;
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::rdb::{Commands, Item, Key, Kind, Part, Reader};
 use quorate_redis_data::{Command, Request, Response};
-use quorate_resp::Reply;
+use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const PAGE_KEYS: &[u8] = b"256";
@@ -184,9 +185,17 @@ fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<boo
         let is_due = |at_ms: i64| at_ms <= now_ms + 2 * EXPIRY_TOLERANCE_MS;
         return Ok(one.iter().chain(other).all(|(_, expiry)| expiry.is_some_and(is_due)));
     };
-    let is_close =
-        expiry.zip(*other_expiry).is_some_and(|(one, other)| (one - other).abs() <= EXPIRY_TOLERANCE_MS);
-    Ok((is_close || expiry == other_expiry) && (one == other || sorted(key, one)? == sorted(key, other)?))
+    let is_close = |one: i64, other: i64| one.abs_diff(other) <= EXPIRY_TOLERANCE_MS.unsigned_abs();
+    if expiry != other_expiry && !expiry.zip(*other_expiry).is_some_and(|(one, other)| is_close(one, other)) {
+        return Ok(false);
+    } else if one == other {
+        return Ok(true);
+    }
+    let ((one, fields), (other, other_fields)) = (sorted(key, one)?, sorted(key, other)?);
+    let mut expiries = fields.values().zip(other_fields.values());
+    Ok(one == other
+        && fields.keys().eq(other_fields.keys())
+        && expiries.all(|(one, other)| is_close(*one, *other)))
 }
 
 fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
@@ -195,9 +204,17 @@ fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
     std::iter::from_fn(|| reader.next().transpose()).collect::<Result<_, _>>().map_err(unreadable)
 }
 
-/// The content of a value, in an order that does not depend on how it was built.
-fn sorted(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
-    let mut items = items(key, value)?;
+/// The content of a value, in an order that does not depend on how it was built, and the expiries of its fields.
+fn sorted(key: &Bytes, value: &[u8]) -> Result<(Vec<Item>, BTreeMap<Bytes, i64>), CopyError> {
+    let (mut items, mut expiries) = (items(key, value)?, BTreeMap::new());
+    items.retain(|item| match item {
+        Item::Command(arguments) if arguments[0] == "HPEXPIREAT" => {
+            let at_ms = parse_integer(&arguments[2]).unwrap_or_default();
+            expiries.extend(arguments[5..].iter().map(|field| (field.clone(), at_ms)));
+            false
+        }
+        _ => true,
+    });
     if let [Item::Key(Key { kind: Kind::Set | Kind::Hash | Kind::SortedSet, .. }), parts @ ..] =
         &mut items[..]
     {
@@ -208,7 +225,7 @@ fn sorted(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
             _ => None,
         });
     }
-    Ok(items)
+    Ok((items, expiries))
 }
 
 /// Passes the commands that give a key this value to `put`.
@@ -217,15 +234,13 @@ fn restore(key: &Bytes, dumped: &Dumped, mut put: impl FnMut(&[&[u8]])) -> Resul
     let Some((value, expires_at_ms)) = dumped else { return Ok(()) };
     let mut commands = Commands::default();
     for item in items(key, value)? {
-        match item {
-            Item::Key(head) => commands.begin(Key { expires_at_ms: *expires_at_ms, ..head }),
-            Item::Part(part) => commands.add(part, &mut put),
-            Item::Command(arguments) => {
-                put(&arguments.iter().map(|argument| &argument[..]).collect::<Vec<_>>());
-            }
-        }
+        let item = match item {
+            Item::Key(head) => Item::Key(Key { expires_at_ms: *expires_at_ms, ..head }),
+            other => other,
+        };
+        commands.add(item, &mut put);
     }
-    commands.end_key(0, put);
+    commands.end_key(put);
     Ok(())
 }
 

@@ -91,7 +91,9 @@ impl Inner {
     }
 
     /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are those of its shards.
-    fn nodes(&self, statuses: &[ShardStatus]) -> Vec<Node> {
+    /// A node that is cut off names no leader, so that clients ask another one.
+    fn nodes(&self, keyspace: &Keyspace, statuses: &[ShardStatus]) -> Vec<Node> {
+        let is_cut_off = self.is_cut_off(keyspace);
         let (me, responding) = (self.handle.node_id(), reach::responding(&self.handle));
         let position = |status: &ShardStatus, id| {
             let known = status.followers.iter().find(|(follower, _)| *follower == id);
@@ -102,12 +104,16 @@ impl Inner {
                 id: id.0,
                 address: self.address(id)?,
                 is_me: id == me,
-                is_leader: statuses.iter().any(|status| self.leader(status) == Some(id)),
+                is_leader: !is_cut_off && statuses.iter().any(|status| self.leader(status) == Some(id)),
                 is_connected: responding.contains(&id),
                 position: statuses.iter().map(|status| position(status, id)).sum(),
             })
         };
         self.handle.members().iter().filter_map(|member| node(member.id)).collect()
+    }
+
+    fn is_cut_off(&self, keyspace: &Keyspace) -> bool {
+        self.handle.failure().borrow().is_some() || reach::is_cut_off(&self.handle, keyspace)
     }
 
     /// Where to redirect clients if this node is in a minority. Some of these members may be dead, so they take turns.
@@ -391,8 +397,7 @@ impl Store for RedisStore {
     }
 
     fn is_cut_off(&self, database: u16) -> bool {
-        let (handle, keyspace) = (&self.inner.handle, &self.shown(database));
-        handle.failure().borrow().is_some() || reach::lacks_leaders(handle, keyspace)
+        self.inner.is_cut_off(&self.shown(database))
     }
 
     fn reads_without_leader(&self, database: u16) -> bool {
@@ -441,7 +446,7 @@ impl Store for RedisStore {
             is_in_minority: reach::beyond_minority(&self.inner.handle, keyspace).is_some(),
             position: shards.iter().map(|status| status.applied.0).sum(),
             term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),
-            nodes: self.inner.nodes(&shards),
+            nodes: self.inner.nodes(keyspace, &shards),
             shards: shards.iter().enumerate().map(shard).collect(),
             databases,
             lookups,

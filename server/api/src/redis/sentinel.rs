@@ -21,7 +21,7 @@ pub(super) async fn announce_leaders(store: Arc<Inner>) {
             store.handle.pubsub().broker(|broker| broker.keyspaces_with(&CHANNEL).collect::<Vec<_>>());
         last.retain(|keyspace, _| subscribed.contains(keyspace));
         for keyspace in subscribed.iter().filter_map(|id| store.handle.hosted_keyspace(*id)) {
-            let nodes = store.nodes(&visible_shards(&keyspace));
+            let nodes = store.nodes(&keyspace, &visible_shards(&keyspace));
             let (keyspace, Some(new)) = (keyspace.id(), sentinel_master(&nodes)) else { continue };
             let new = &new.address;
             if let Some(old) = last.insert(keyspace, new.clone()).filter(|old| old != new) {

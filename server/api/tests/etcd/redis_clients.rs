@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 const TOKEN: &str = "t";
 const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\nshards = 3\n\
-                         [[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 1\n";
+                         [[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 1\n\
+                         [[keyspace]]\nname = \"visits\"\nlevel = \"eventual\"\ndata = \"redis\"\nselect = 2\n";
 
 fn start_nodes() -> Vec<(Running, RedisStore)> {
     let member = |name: &str| Member::new(node_id(TOKEN, name), name, &quorate_processes::free_address());
@@ -69,6 +70,9 @@ async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
         reply == Reply::OK && !store.is_cut_off(0) && !info.is_in_minority && info.nodes.len() == 3
     })
     .await;
+    let names_master =
+        async |database| quorate_redis_server::sentinel_master(&store.info(database).await.nodes).is_some();
+    eventually("it is the master of the eventual keyspace", async || names_master(2).await).await;
     for (node, _) in nodes.split_off(1) {
         node.shut_down().await;
     }
@@ -82,6 +86,8 @@ async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
     .await;
     assert!(!store.reads_without_leader(0));
     assert!(!store.is_cut_off(1) && !store.info(1).await.is_in_minority, "a causal keyspace needs no leader");
+    eventually("a write to the eventual keyspace needs two nodes", async || store.is_cut_off(2)).await;
+    assert_eq!([names_master(0).await, names_master(1).await, names_master(2).await], [false, true, false]);
     nodes.remove(0).0.shut_down().await;
 }
 

@@ -1,11 +1,10 @@
 //! The changes that a Redis server sends to its replicas, grouped into transactions for the destination.
 //!
 //! **Problem.** Commands must take effect once and in order, although nodes fail. **Idea.** Several commands become one
-//! transaction, which also stores the offset behind them. If a response is lost, the stored offset shows whether the
-//! transaction was executed. **Invariant.** A transaction of the source is never split, unless it uses several
+//! transaction, which the [destination](super::destination) executes exactly once. **Invariant.** A transaction of the source is never split, unless it uses several
 //! databases.
 
-use bytes::Bytes;
+use super::translate::Args;
 use quorate_resp::{RequestLimits, RequestParser};
 use std::collections::VecDeque;
 
@@ -17,16 +16,13 @@ const LEN_MAX_BYTES: u64 = 1 << 20;
 const TRANSACTION_COMMANDS_MAX: usize = 1_000_000;
 /// Maximum size of a transaction of the source.
 const TRANSACTION_LEN_MAX_BYTES: u64 = 256 << 20;
-/// The databases of a server, unless it is configured otherwise.
-const DATABASES: u64 = 16;
 
 /// Commands for one database that take effect together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Batch {
     pub database: u64,
-    pub commands: Vec<Vec<Bytes>>,
-    /// The offset behind them.
-    pub end: u64,
+    /// Single commands, and the commands of each transaction of the source.
+    pub transactions: Vec<Vec<Args>>,
 }
 
 /// Parses the replication stream into batches.
@@ -39,7 +35,10 @@ pub(super) struct Changes {
     database: u64,
     /// Whether the source has begun a transaction.
     is_in_transaction: bool,
-    commands: Vec<Vec<Bytes>>,
+    /// As in [`Batch`]. The last one is empty after `MULTI`.
+    transactions: Vec<Vec<Args>>,
+    /// The number of their commands.
+    count: usize,
     /// The offset where they start.
     start: u64,
     ready: VecDeque<Batch>,
@@ -54,7 +53,8 @@ impl Changes {
             offset,
             database: 0,
             is_in_transaction: false,
-            commands: Vec::new(),
+            transactions: Vec::new(),
+            count: 0,
             start: offset,
             ready: VecDeque::new(),
         }
@@ -68,7 +68,7 @@ impl Changes {
 
     /// The offset up to which everything is in batches that [`Changes::next`] has returned.
     pub(super) fn taken(&self) -> u64 {
-        if self.commands.is_empty() { self.offset } else { self.start }
+        if self.count == 0 { self.offset } else { self.start }
     }
 
     /// The next batch. `None` if more bytes are needed.
@@ -86,12 +86,12 @@ impl Changes {
             let start = self.offset;
             self.offset = self.fed - self.parser.buffer().len() as u64;
             self.take(start, request);
-            let is_full = self.commands.len() >= COMMANDS_MAX || self.offset - self.start >= LEN_MAX_BYTES;
+            let is_full = self.count >= COMMANDS_MAX || self.offset - self.start >= LEN_MAX_BYTES;
             if is_full && !self.is_in_transaction {
                 self.close();
             }
-            let is_too_large = self.commands.len() > TRANSACTION_COMMANDS_MAX
-                || self.offset - self.start > TRANSACTION_LEN_MAX_BYTES;
+            let is_too_large =
+                self.count > TRANSACTION_COMMANDS_MAX || self.offset - self.start > TRANSACTION_LEN_MAX_BYTES;
             if is_too_large && self.is_in_transaction {
                 return Err("it sent a transaction that is too large".to_owned());
             }
@@ -99,40 +99,42 @@ impl Changes {
         Ok(self.ready.pop_front())
     }
 
-    fn take(&mut self, start: u64, request: Vec<Bytes>) {
+    fn take(&mut self, start: u64, request: Args) {
         match (&request[0].to_ascii_lowercase()[..], &request[1..]) {
             // The server checks whether this replica is alive.
             (b"ping" | b"replconf", _) => {}
-            (b"multi", _) => self.is_in_transaction = true,
+            (b"multi", _) => {
+                self.is_in_transaction = true;
+                self.transactions.push(Vec::new());
+            }
             (b"exec", _) => self.is_in_transaction = false,
             (b"select", [number]) => {
                 self.close();
                 self.database = str::from_utf8(number).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
             }
-            // At the destination, databases can be in different keyspaces.
+            // At the destination, it becomes a command for each database.
             (b"flushall", _) => {
                 self.close();
-                let flush = |database| Batch {
-                    database,
-                    commands: vec![vec![Bytes::from_static(b"FLUSHDB")]],
-                    end: self.offset,
-                };
-                self.ready.extend((0..DATABASES).map(flush));
+                self.ready.push_back(Batch { database: self.database, transactions: vec![vec![request]] });
             }
             _ => {
-                if self.commands.is_empty() {
+                if self.count == 0 {
                     self.start = start;
                 }
-                self.commands.push(request);
+                self.count += 1;
+                match self.transactions.last_mut() {
+                    Some(open) if self.is_in_transaction => open.push(request),
+                    _ => self.transactions.push(vec![request]),
+                }
             }
         }
     }
 
     /// Makes a batch of the collected commands.
     fn close(&mut self) {
-        if !self.commands.is_empty() {
-            let commands = std::mem::take(&mut self.commands);
-            self.ready.push_back(Batch { database: self.database, commands, end: self.offset });
+        let transactions = std::mem::take(&mut self.transactions);
+        if std::mem::take(&mut self.count) > 0 {
+            self.ready.push_back(Batch { database: self.database, transactions });
         }
         self.start = self.offset;
     }
@@ -140,8 +142,8 @@ impl Changes {
 
 #[cfg(test)]
 mod tests {
-    use super::{Batch, COMMANDS_MAX, Changes, DATABASES, TRANSACTION_COMMANDS_MAX};
-    use bytes::Bytes;
+    use super::{Batch, COMMANDS_MAX, Changes, TRANSACTION_COMMANDS_MAX};
+    use crate::import::translate::tests;
     use quorate_resp::put_request;
 
     fn sent(lines: &[&str]) -> Vec<u8> {
@@ -151,8 +153,8 @@ mod tests {
     }
 
     fn text(batch: &Batch) -> String {
-        let args = |args: &Vec<Bytes>| String::from_utf8(args.join(&b' ')).unwrap();
-        format!("{}: {}", batch.database, batch.commands.iter().map(args).collect::<Vec<_>>().join(", "))
+        let transactions: Vec<_> = batch.transactions.iter().map(|commands| tests::text(commands)).collect();
+        format!("{}: {}", batch.database, transactions.join("; "))
     }
 
     fn all(changes: &mut Changes) -> Vec<String> {
@@ -166,7 +168,7 @@ mod tests {
         ]);
         let mut changes = Changes::new(100);
         changes.feed(&bytes);
-        assert_eq!(all(&mut changes), ["0: SET a 1, SET b 2", "3: INCR a, INCR a"]);
+        assert_eq!(all(&mut changes), ["0: SET a 1; SET b 2", "3: INCR a, INCR a"]);
         assert_eq!(changes.taken(), 100 + bytes.len() as u64);
     }
 
@@ -182,7 +184,7 @@ mod tests {
         changes.feed(&end[..end.len() - 1]);
         assert_eq!(changes.next(), Ok(None));
         changes.feed(&end[end.len() - 1..]);
-        assert_eq!(all(&mut changes), ["0: SET x y, INCR a, INCR b"]);
+        assert_eq!(all(&mut changes), ["0: SET x y; INCR a, INCR b"]);
         assert_eq!(changes.taken(), (begin.len() + end.len()) as u64);
     }
 
@@ -190,7 +192,7 @@ mod tests {
     fn many_commands_are_several_batches() {
         let mut changes = Changes::new(0);
         changes.feed(&sent(&vec!["INCR a"; COMMANDS_MAX + 1]));
-        let counts = std::iter::from_fn(|| changes.next().unwrap()).map(|batch| batch.commands.len());
+        let counts = std::iter::from_fn(|| changes.next().unwrap()).map(|batch| batch.transactions.len());
         assert_eq!(counts.collect::<Vec<_>>(), [COMMANDS_MAX, 1]);
     }
 
@@ -207,11 +209,9 @@ mod tests {
     }
 
     #[test]
-    fn all_databases_are_cleared() {
+    fn flushall_is_a_batch_of_its_own() {
         let mut changes = Changes::new(0);
         changes.feed(&sent(&["SET a 1", "FLUSHALL", "SET b 1"]));
-        let all = all(&mut changes);
-        assert_eq!(all.len() as u64, DATABASES + 2);
-        assert_eq!((&*all[0], &*all[1], &*all[17]), ("0: SET a 1", "0: FLUSHDB", "0: SET b 1"));
+        assert_eq!(all(&mut changes), ["0: SET a 1", "0: FLUSHALL", "0: SET b 1"]);
     }
 }

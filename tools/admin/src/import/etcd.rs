@@ -41,7 +41,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let destination = args.connection.connect_with(&endpoints, |config| {
         (config.exactly_once, config.timeout) = (true, config.timeout.max(TIMEOUT));
     })?;
-    if !args.replace {
+    if !args.options.replace {
         let any = destination.range(pb::RangeRequest { limit: 1, ..all_from(Bytes::new(), 0) }).await?;
         if any.count > 0 {
             return Err(Failure::new(format!(

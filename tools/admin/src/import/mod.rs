@@ -1,20 +1,25 @@
-//! `quorate import`: copies the data of a running Redis or etcd, and then follows its changes.
+//! `quorate import`: copies the data of a running Redis, Valkey or etcd, and then follows its changes.
 
 mod changes;
-mod deadlines;
+mod cluster;
+pub(crate) mod deadlines;
 mod destination;
 mod etcd;
+mod primary;
 mod redis;
+mod shards;
 mod source;
 mod spool;
+mod translate;
 
+use crate::snapshot::load::LoadOptions;
 use quorate_command::args::tcp_address;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use source::{Kind, Source};
 use std::path::PathBuf;
 
-/// Import the data of a running Redis or etcd, and follow its changes
+/// Import the data of a running Redis, Valkey or etcd, and follow its changes
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate import redis://10.0.0.5:6379 --to 127.0.0.1:6379 --follow
@@ -23,7 +28,7 @@ use std::path::PathBuf;
 
 To move without a pause: start the command with --follow and wait for \"caught up\". Stop the clients that write to the source, press Ctrl-C, and point the clients to the new address. After Ctrl-C (or SIGTERM), the command first applies everything that the source has.
 
-The source is never changed. In it, the command looks like a replica, or like a client with a watch. Clients of the destination see keys appear one after the other.")]
+If the source is a node of a Redis Cluster, the command imports from all primaries. The source is never changed. In it, the command looks like a replica, or like a client with a watch. Clients of the destination see keys appear one after the other.")]
 pub struct Args {
     /// redis://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed; rediss:// and etcds:// use
     /// TLS
@@ -34,9 +39,8 @@ pub struct Args {
     /// Apply changes of the source until this command is stopped
     #[arg(long)]
     follow: bool,
-    /// Import into databases that already contain keys, and overwrite keys that are in both; all others stay
-    #[arg(long)]
-    replace: bool,
+    #[command(flatten)]
+    options: LoadOptions,
     /// CA bundle to verify the source with [default: the system's]
     #[arg(long, value_name = "FILE")]
     source_cacert: Option<PathBuf>,
@@ -48,6 +52,9 @@ impl Args {
     pub fn run(&self) -> Result<(), Failure> {
         match self.source.kind {
             Kind::Redis => block_on(redis::import(self)),
+            Kind::Etcd if self.options.skip_unsupported => {
+                Err(Failure::Usage("--skip-unsupported needs a source with redis://".to_owned()))
+            }
             Kind::Etcd => block_on(etcd::import(self)),
         }
     }
@@ -63,4 +70,10 @@ impl Args {
         }
         Ok(addresses)
     }
+}
+
+/// A number in a reply to `INFO`.
+fn info_number(info: &[u8], name: &str) -> Option<u64> {
+    let info = String::from_utf8_lossy(info);
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?.trim().parse().ok()
 }

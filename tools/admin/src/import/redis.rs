@@ -1,247 +1,181 @@
-//! Imports from a Redis server, as its replica.
+//! Imports from a Redis or Valkey server as its replica, or from a cluster as a replica of each primary.
 
 use super::Args;
-use super::changes::Changes;
-use super::deadlines::{POSTPONED_MS, postpone};
+use super::cluster::{Cluster, SLOTS_MOVE, Slots};
 use super::destination::Destination;
-use super::spool::Spool;
-use crate::snapshot::load;
+use super::primary::{BEGIN_AGAIN, Primary, Servers};
+use super::translate::Translator;
+use crate::snapshot::load::{self, Survey};
+use futures_util::future::{join_all, try_join_all};
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, progress_line};
-use quorate_redis_client::{JoinError, RedisLink, RedisReplica, ReplicationOffset, SyncKind};
-use quorate_resp::Reply;
 use quorate_serve::serving::StopSignals;
-use quorate_tls::TlsOptions;
-use std::cell::{Cell, RefCell};
-use std::io::Write;
-use std::time::{Duration, Instant};
+use std::cell::Cell;
 use tempfile::NamedTempFile;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Mutex, oneshot};
 
 /// The usual address for Redis clients.
 const USUAL_ADDRESS: &str = "127.0.0.1:6379";
-/// How often this replica sends the source a heartbeat.
-const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the source can be unreachable.
-const TIMEOUT: Duration = Duration::from_secs(300);
-const PAUSE: Duration = Duration::from_secs(1);
 
-/// Copies the data of a Redis server, and optionally follows its changes.
+/// Copies the data of the source, and optionally follows its changes.
 ///
 /// # Errors
 /// A [`Failure`] that says what the destination has.
 pub(super) async fn import(args: &Args) -> Result<(), Failure> {
-    let tls = args.source.tls(args.source_cacert.as_ref())?;
-    let [address] = &args.source.addresses[..] else {
-        return Err(Failure::Usage("import from one Redis server at a time".to_owned()));
-    };
+    let servers = Servers { source: &args.source, tls: args.source.tls(args.source_cacert.as_ref())? };
     let addresses = args.destination(|| vec![USUAL_ADDRESS.to_owned()])?;
-    let mut signals = StopSignals::listen()?;
-    let source = Link { args, address, tls };
-    let (mut replica, joined) = source.join(None).await.map_err(|error| source.unreachable(&error))?;
-    let SyncKind::FromDump(start) = joined else {
-        return Err(Failure::new(format!("{address} did not send its data")));
-    };
-    let file = tokio::select! {
-        file = source.fetch(&mut replica) => file?,
-        stopped = signals.wait(&[]) => {
-            stopped?;
-            return Err(Failure::new("stopped: nothing was imported"));
+    let cluster = find_cluster(&servers).await?;
+    let primaries = match &cluster {
+        None => vec![Primary::new(&servers, &args.source.addresses[0], None)?],
+        Some(Cluster { addresses: nodes, .. }) if nodes.iter().any(|node| addresses.contains(node)) => {
+            return Err(Failure::Usage("the destination is a node of the source: use --to".to_owned()));
+        }
+        Some(Cluster { primaries, addresses, .. }) => {
+            let primary = |(address, slots): &(String, Slots)| {
+                Primary::new(&servers, address, Some((slots.clone(), addresses)))
+            };
+            primaries.iter().map(primary).collect::<Result<_, _>>()?
         }
     };
-    let postponed_ms = if args.follow { POSTPONED_MS } else { 0 };
-    let (path, to) = (file.path().to_owned(), addresses[0].clone());
-    let loader = load::Args::of(path, to, args.replace, postponed_ms, &args.connection);
-    // It reads the file and waits for the destination. Changes must be received in the meantime. The process can end
-    // before this thread does.
-    let (sender, loading) = oneshot::channel();
-    std::thread::spawn(move || sender.send(loader.run().map_err(|failure| failure.to_string())));
-    let loaded = async {
-        let outcome = loading.await.map_err(|_| Failure::new("loading has failed"))?;
-        outcome.map_err(Failure::new)
-    };
-    if !args.follow {
-        drop(replica);
-        return tokio::select! {
-            outcome = loaded => outcome.map(drop),
-            stopped = signals.wait(&[]) => stopped.and(Err(Failure::new("stopped: some keys are missing"))),
+    check_slots(&primaries).await?;
+    let mut signals = StopSignals::listen()?;
+    let progress = progress_line("received {human_pos} bytes");
+    // A server that has sent its file must not wait for the others, or until the file is loaded.
+    let (senders, files): (Vec<_>, Vec<_>) = primaries.iter().map(|_| oneshot::channel()).unzip();
+    let receiving = try_join_all(primaries.iter().zip(senders).map(async |(primary, sender)| {
+        let (replica, file) = primary.fetch(|len_bytes| progress.inc(len_bytes)).await?;
+        drop(sender.send(file));
+        if args.follow { Err(primary.receive(replica).await) } else { Ok(()) }
+    }));
+    let importing = async {
+        let files = tokio::select! {
+            files = try_join_all(files) => files.map_err(|_| Failure::new("a dump file is missing"))?,
+            stopped = signals.wait(&[]) => return stopped.and(Err(Failure::new("stopped: nothing was imported"))),
         };
-    }
-    let (options, user) = (args.connection.tls.options(), args.connection.user()?);
-    let mut destination = Destination::new(addresses, options, user, start.history.clone());
-    let following = Following {
-        source,
-        spool: Spool::new()?,
-        received: Cell::new(start.offset),
-        history: RefCell::new(start.history),
-        end: Cell::new(None),
-        has_end: Notify::new(),
-    };
-    let applied = async {
-        destination.use_databases(loaded.await?);
-        drop(file);
-        following.apply(destination, start.offset).await
+        progress.finish_and_clear();
+        check_slots(&primaries).await?;
+        let import = Import { args, addresses, primaries: &primaries };
+        if args.follow {
+            tokio::select! {
+                outcome = import.follow(files) => outcome,
+                failure = end_on_signal(&primaries, &mut signals) => Err(failure),
+            }
+        } else {
+            tokio::select! {
+                outcome = import.load(files) => outcome.map(drop),
+                stopped = signals.wait(&[]) => stopped.and(Err(Failure::new("stopped: some keys are missing"))),
+            }
+        }
     };
     tokio::select! {
-        failure = following.receive(replica) => Err(failure),
-        outcome = applied => outcome,
-        failure = following.end_on_signal(&mut signals) => Err(failure),
+        biased;
+        Err(failure) = receiving => Err(failure),
+        outcome = importing => outcome,
     }
 }
 
-/// The source.
-struct Link<'a> {
+/// The cluster of the first address that responds. `None` if the source is a single server.
+async fn find_cluster(servers: &Servers<'_>) -> Result<Option<Cluster>, Failure> {
+    let (addresses, mut failures) = (&servers.source.addresses, Vec::new());
+    for address in addresses {
+        match servers.cluster(address).await {
+            Ok(None) if addresses.len() > 1 => {
+                return Err(Failure::Usage(format!(
+                    "{address} is in no cluster: import from one server at a time"
+                )));
+            }
+            Ok(Some(cluster)) if cluster.primaries.is_empty() => {
+                failures.push(format!("{address}: its cluster has no slots"));
+            }
+            Ok(cluster) => return Ok(cluster),
+            Err(error) => failures.push(format!("{address}: {error}")),
+        }
+    }
+    Err(Failure::new(format!("cannot import from {}", failures.join("; "))))
+}
+
+async fn check_slots(primaries: &[Primary<'_>]) -> Result<(), Failure> {
+    try_join_all(primaries.iter().map(Primary::check_slots)).await.map(drop)
+}
+
+/// An import that has the dump files of all primaries.
+struct Import<'a> {
     args: &'a Args,
-    address: &'a str,
-    tls: Option<TlsOptions>,
+    /// The nodes of the destination.
+    addresses: Vec<String>,
+    primaries: &'a [Primary<'a>],
 }
 
-impl Link<'_> {
-    async fn join(&self, from: Option<&ReplicationOffset>) -> Result<(RedisReplica, SyncKind), JoinError> {
-        let user = self.args.source.user.as_ref().map(|user| (&*user.name, &*user.password));
-        RedisReplica::join(self.address, self.tls.as_ref(), user, from).await
-    }
-
-    fn unreachable(&self, error: &impl std::fmt::Display) -> Failure {
-        Failure::new(format!("cannot import from {}: {error}", self.address))
-    }
-
-    /// Stores the dump file of the source.
-    async fn fetch(&self, replica: &mut RedisReplica) -> Result<NamedTempFile, Failure> {
-        let mut file = NamedTempFile::new()?;
-        let progress = progress_line("received {human_pos} of {human_len} bytes");
-        let received = replica.dump(|bytes, len_bytes| {
-            progress.set_length(len_bytes);
-            progress.inc(bytes.len() as u64);
-            file.write_all(bytes)
-        });
-        received.await.map_err(|error| self.unreachable(&error))?;
-        Ok(file)
-    }
-
-    /// The offset that the source has reached.
-    async fn offset(&self) -> Option<u64> {
-        let mut link = RedisLink::open(self.address, self.tls.as_ref()).await.ok()?;
-        if let Some(user) = &self.args.source.user {
-            let auth = [&b"AUTH"[..], user.name.as_bytes(), user.password.as_bytes()];
-            let auth = auth.into_iter().filter(|arg| !arg.is_empty()).collect::<Vec<_>>();
-            link.send_request(&auth).await.ok()?;
-        }
-        let Reply::Bulk(text) = link.send_request(&[b"INFO", b"replication"]).await.ok()? else {
-            return None;
+impl Import<'_> {
+    async fn load(&self, files: Vec<NamedTempFile>) -> Result<Survey, Failure> {
+        let Args { connection, options, follow, .. } = self.args;
+        let paths = files.iter().map(|file| file.path().to_owned()).collect();
+        let loader = load::Args::of(paths, self.addresses[0].clone(), options.clone(), *follow, connection);
+        let slots: Vec<_> = self.primaries.iter().map(Primary::slots).collect();
+        let check_key = move |file: usize, key: &[u8]| match &slots[file] {
+            Some(slots) if !slots.has_key(key) => {
+                Err(Failure::new(format!("nothing was imported: {SLOTS_MOVE}")))
+            }
+            _ => Ok(()),
         };
-        let text = String::from_utf8_lossy(&text).into_owned();
-        let field = text.lines().find_map(|line| line.strip_prefix("master_repl_offset:"))?;
-        field.trim().parse().ok()
+        // It reads the files and waits for the destination. Changes must be received in the meantime. The process can
+        // end before this thread does.
+        let (sender, loading) = oneshot::channel();
+        std::thread::spawn(move || {
+            sender.send(loader.run_checked(check_key).map_err(|failure| failure.to_string()))
+        });
+        loading.await.map_err(|_| Failure::new("loading has failed"))?.map_err(Failure::new)
+    }
+
+    async fn follow(&self, files: Vec<NamedTempFile>) -> Result<(), Failure> {
+        let Args { connection, options, .. } = self.args;
+        let (tls, user) = (connection.tls.options(), connection.user()?);
+        let mut destination =
+            Destination::new(self.addresses.clone(), tls, user, connection.keyspace.clone())?;
+        destination.check().await?;
+        destination.continue_after(self.load(files).await?);
+        let (destination, behind) = (Mutex::new(destination), Cell::new(self.primaries.len()));
+        let on_caught_up = || {
+            if behind.replace(behind.get() - 1) == 1 {
+                let addresses: Vec<_> = self.primaries.iter().map(Primary::address).collect();
+                println!("caught up with {}; following changes until Ctrl-C", addresses.join(", "));
+            }
+        };
+        let counts = try_join_all(self.primaries.iter().enumerate().map(async |(number, primary)| {
+            let (ignores_functions, skips_unsupported) = (number > 0, options.skip_unsupported);
+            let mut translator =
+                Translator { slots: primary.slots(), ignores_functions, skips_unsupported, skipped: 0 };
+            let applied = primary.apply(&mut translator, &destination, on_caught_up).await?;
+            Ok::<_, Failure>((applied, translator.skipped))
+        }));
+        let (applied, skipped) =
+            counts.await?.iter().fold((0, 0), |sums, one| (sums.0 + one.0, sums.1 + one.1));
+        let checked = check_slots(self.primaries).await;
+        destination.into_inner().finish().await?;
+        checked.map_err(|failure| Failure::new(format!("{failure}. Keys may be missing. {BEGIN_AGAIN}")))?;
+        if skipped > 0 {
+            println!("skipped {} changes of types that Quorate does not have", grouped(skipped));
+        }
+        println!(
+            "done: applied {} commands; the destination has every change of the source",
+            grouped(applied)
+        );
+        Ok(())
     }
 }
 
-/// Changes on their way from the source to the destination.
-struct Following<'a> {
-    source: Link<'a>,
-    spool: Spool,
-    /// The offset behind everything in the spool.
-    received: Cell<u64>,
-    history: RefCell<String>,
-    /// Where to end.
-    end: Cell<Option<u64>>,
-    has_end: Notify,
-}
-
-impl Following<'_> {
-    /// Receives changes, and connects again when the connection is lost. Ends only with a failure.
-    async fn receive(&self, mut replica: RedisReplica) -> Failure {
-        let mut ticks = tokio::time::interval(ACKNOWLEDGE_INTERVAL);
-        loop {
-            let done = tokio::select! {
-                bytes = replica.changes() => match bytes {
-                    Ok(bytes) => {
-                        self.received.set(self.received.get() + bytes.len() as u64);
-                        if let Err(error) = self.spool.push(&bytes) {
-                            return Failure::new(format!("cannot store changes in a temporary file: {error}"));
-                        }
-                        Ok(())
-                    }
-                    Err(error) => Err(error),
-                },
-                _ = ticks.tick() => replica.acknowledge(self.received.get()).await,
-            };
-            if let Err(error) = done {
-                eprintln!("lost the connection to {}: {error}; connecting again", self.source.address);
-                match self.join_again().await {
-                    Ok(joined) => replica = joined,
-                    Err(failure) => return failure,
-                }
-            }
-        }
+/// After the first signal, the import ends when it has everything that the source has. After the second one, it ends at
+/// once.
+async fn end_on_signal(primaries: &[Primary<'_>], signals: &mut StopSignals) -> Failure {
+    if let Err(failure) = signals.wait(&[]).await {
+        return failure;
     }
-
-    async fn join_again(&self) -> Result<RedisReplica, Failure> {
-        let lost_at = Instant::now();
-        loop {
-            let from =
-                ReplicationOffset { history: self.history.borrow().clone(), offset: self.received.get() };
-            match self.source.join(Some(&from)).await {
-                Ok((replica, SyncKind::Continued { history })) => {
-                    history.into_iter().for_each(|history| drop(self.history.replace(history)));
-                    return Ok(replica);
-                }
-                Ok((_, SyncKind::FromDump(_))) => {
-                    return Err(Failure::new(format!(
-                        "{} no longer has the changes since the connection was lost: delete the imported data, and run this command again",
-                        self.source.address
-                    )));
-                }
-                Err(error) if lost_at.elapsed() > TIMEOUT => return Err(self.source.unreachable(&error)),
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    }
-
-    /// Applies changes until the end, if there is one.
-    async fn apply(&self, mut destination: Destination, start: u64) -> Result<(), Failure> {
-        let (mut changes, mut commands, mut has_caught_up) = (Changes::new(start), 0, false);
-        loop {
-            while let Some(mut batch) = changes.next().map_err(|error| self.source.unreachable(&error))? {
-                batch.commands.iter_mut().for_each(|command| postpone(command));
-                destination.apply(&batch).await?;
-                commands += batch.commands.len() as u64;
-            }
-            let applied = changes.taken();
-            if applied == self.received.get() && !has_caught_up {
-                has_caught_up = true;
-                println!("caught up with {}; following its changes until Ctrl-C", self.source.address);
-            }
-            if self.end.get().is_some_and(|end| applied >= end) {
-                destination.finish().await?;
-                println!(
-                    "done: applied {} commands; the destination has every change of the source (offset {applied})",
-                    grouped(commands)
-                );
-                return Ok(());
-            }
-            tokio::select! {
-                bytes = self.spool.next() => changes.feed(&bytes?),
-                () = self.has_end.notified() => {}
-            }
-        }
-    }
-
-    /// After the first signal, the import ends when it has everything that the source has. After the second one, it
-    /// ends at once.
-    async fn end_on_signal(&self, signals: &mut StopSignals) -> Failure {
-        if let Err(failure) = signals.wait(&[]).await {
-            return failure;
-        }
-        let end = self.source.offset().await.unwrap_or(self.received.get());
-        self.end.set(Some(end));
-        self.has_end.notify_one();
-        eprintln!("applying the last changes; press Ctrl-C again to stop at once");
-        match signals.wait(&[]).await {
-            Ok(()) => Failure::new(
-                "stopped: the last changes of the source are missing, and keys with a time to live do not expire",
-            ),
-            Err(failure) => failure,
-        }
+    join_all(primaries.iter().map(Primary::end_here)).await;
+    eprintln!("applying the last changes; press Ctrl-C again to stop at once");
+    match signals.wait(&[]).await {
+        Ok(()) => Failure::new(
+            "stopped: the last changes of the source are missing, and keys with a time to live do not expire",
+        ),
+        Err(failure) => failure,
     }
 }

@@ -1,6 +1,7 @@
-//! `quorate snapshot load`: loads a Redis dump file into a running cluster.
+//! `quorate snapshot load`: loads Redis dump files into a running cluster.
 
-use super::redis_file::{self, KeyCounts, is_taken, unreadable};
+use super::redis_file::{self, KeyCounts, unreadable};
+use crate::import::deadlines;
 use bytes::Bytes;
 use quorate_command::args::tcp_address;
 use quorate_command::client_tls::ClientTlsArgs;
@@ -8,7 +9,7 @@ use quorate_command::connection::{ConnectionArgs, block_on, login};
 use quorate_command::failure::Failure;
 use quorate_command::output::{progress_line, text};
 use quorate_redis_client::RedisLink;
-use quorate_redis_data::rdb::{Commands, Item, Key, Part};
+use quorate_redis_data::rdb::{Commands, Item, Part};
 use quorate_redis_server::VALUE_LEN_MAX_BYTES;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
@@ -18,23 +19,23 @@ use std::path::PathBuf;
 /// Send the requests when they reach this size.
 const TOGETHER_LEN_BYTES: usize = 256 << 10;
 
-/// Load a Redis dump file (RDB) into a running cluster
+/// Load dump files (RDB) of Redis or Valkey into a running cluster
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   redis-cli --rdb dump.rdb && quorate snapshot load dump.rdb --to 127.0.0.1:6380
   quorate snapshot save redis.rdb --keyspace redis
   quorate snapshot load redis.rdb --to 10.0.0.1:6379
 
-FILE is a Redis dump file (dump.rdb), or a backup of a keyspace with Redis data. The keys are written with normal commands, so clients see them appear one after the other. If the command fails halfway, run it again with --replace. Module data is skipped.")]
+A file is a dump file (dump.rdb), or a backup of a keyspace with Redis data. For a Redis Cluster, name one file of each primary. The keys are written with normal commands, so clients see them appear one after the other. If the command fails halfway, run it again with --replace.")]
 pub(crate) struct Args {
-    /// The dump file
-    file: PathBuf,
+    /// The dump files
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
     /// A node's address for Redis clients
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = tcp_address)]
     to: String,
-    /// Write into databases that already contain keys, and overwrite keys that are also in the file
-    #[arg(long)]
-    replace: bool,
+    #[command(flatten)]
+    options: LoadOptions,
     /// The keyspace that gets the keys [default: the home of the user, or those with the database numbers]
     #[arg(long, value_name = "NAME")]
     keyspace: Option<String>,
@@ -46,49 +47,104 @@ pub(crate) struct Args {
     password: Option<String>,
     #[command(flatten)]
     tls: ClientTlsArgs,
-    /// Added to all deadlines.
+    /// Whether all deadlines are [postponed](deadlines).
     #[arg(skip)]
-    postponed_ms: i64,
+    postpones: bool,
+}
+
+/// The flags that `quorate import` has too.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct LoadOptions {
+    /// Write into databases that already contain keys, and overwrite keys that are in both; all others stay
+    #[arg(long)]
+    pub replace: bool,
+    /// Leave out keys of types that Quorate does not have, such as JSON, vector sets and arrays
+    #[arg(long)]
+    pub skip_unsupported: bool,
+}
+
+/// What the files contain.
+#[derive(Default)]
+pub(crate) struct Survey {
+    supported: KeyCounts,
+    unsupported: KeyCounts,
+    /// The databases that get keys.
+    pub databases: BTreeSet<u64>,
+    pub has_expiring_fields: bool,
 }
 
 impl Args {
-    /// Loads this file into the node at `to`. All keys expire `postponed_ms` later than the file says.
+    /// Loads these files into the node at `to`.
     pub(crate) fn of(
-        file: PathBuf,
+        files: Vec<PathBuf>,
         to: String,
-        replace: bool,
-        postponed_ms: i64,
+        options: LoadOptions,
+        postpones: bool,
         connection: &ConnectionArgs,
     ) -> Args {
-        let ConnectionArgs { user, password, tls, .. } = connection;
+        let ConnectionArgs { keyspace, user, password, tls, .. } = connection;
         let (user, password, tls) = (user.clone(), password.clone(), tls.clone());
-        Args { file, to, replace, keyspace: None, user, password, tls, postponed_ms }
+        Args { files, to, options, keyspace: keyspace.clone(), user, password, tls, postpones }
     }
 
-    /// Returns the databases that have keys.
-    pub(crate) fn run(&self) -> Result<BTreeSet<u64>, Failure> {
-        // First read the whole file: nothing is written from a damaged file, or from one with unsupported data.
-        let (keys, databases) = self.scan_file()?;
-        block_on(self.load(keys, &databases))?;
-        Ok(databases)
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        self.run_checked(|_, _| Ok(())).map(drop)
     }
 
-    /// Reads the whole file. Returns the number of keys, and the databases that have keys.
-    fn scan_file(&self) -> Result<(u64, BTreeSet<u64>), Failure> {
-        let (mut keys, mut databases, mut name) = (0, BTreeSet::new(), Bytes::new());
-        let mut reader = redis_file::open(&self.file)?;
-        while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
+    /// Before anything is written, `check_key` gets each key with the position of its file.
+    pub(crate) fn run_checked(
+        &self,
+        check_key: impl Fn(usize, &[u8]) -> Result<(), Failure>,
+    ) -> Result<Survey, Failure> {
+        // First read all files: nothing is written from a damaged file, or from one with unsupported data.
+        let survey = self.survey(check_key)?;
+        let unsupported = survey.unsupported.text();
+        if survey.unsupported.keys() > 0 {
+            if !self.options.skip_unsupported {
+                return Err(Failure::new(format!(
+                    "nothing was written: Quorate does not have the types of {unsupported}. To leave them out, use --skip-unsupported"
+                )));
+            }
+            println!("skipping {unsupported}");
+        }
+        block_on(self.load(&survey))?;
+        Ok(survey)
+    }
+
+    /// The items of all files, each with the position of its file. Do not continue after an error.
+    fn items(&self) -> impl Iterator<Item = Result<(usize, Item), Failure>> {
+        self.files.iter().enumerate().flat_map(|(position, path)| {
+            let mut opened = Some(redis_file::open(path));
+            std::iter::from_fn(move || {
+                let Ok(reader) = opened.as_mut()? else { return opened.take()?.err().map(Err) };
+                let item = reader.next().map_err(|error| unreadable(path, &error)).transpose()?;
+                Some(item.map(|item| (position, item)))
+            })
+        })
+    }
+
+    fn survey(&self, check_key: impl Fn(usize, &[u8]) -> Result<(), Failure>) -> Result<Survey, Failure> {
+        let (mut survey, mut name) = (Survey::default(), Bytes::new());
+        for item in self.items() {
+            let (file, item) = item?;
             let longest = match item {
-                Item::Key(key) if !is_taken(key.kind) => 0,
+                Item::Key(key) if !key.kind.is_supported() => {
+                    survey.unsupported.add(key.kind);
+                    0
+                }
                 Item::Key(key) => {
-                    keys += 1;
-                    databases.insert(key.database);
+                    check_key(file, &key.name)?;
+                    survey.supported.add(key.kind);
+                    survey.databases.insert(key.database);
                     name = key.name;
                     name.len()
                 }
                 Item::Part(Part::String(part) | Part::Element(part) | Part::Scored(part, _)) => part.len(),
                 Item::Part(Part::Field(field, value)) => field.len().max(value.len()),
-                Item::Command(args) => args.iter().map(Bytes::len).max().unwrap_or(0),
+                Item::Command(args) => {
+                    survey.has_expiring_fields |= deadlines::is_for_fields(&args[0]);
+                    args.iter().map(Bytes::len).max().unwrap_or(0)
+                }
             };
             if longest > VALUE_LEN_MAX_BYTES {
                 let key = text(&name[..name.len().min(100)]).into_owned();
@@ -97,10 +153,10 @@ impl Args {
                 )));
             }
         }
-        Ok((keys, databases))
+        Ok(survey)
     }
 
-    async fn load(&self, keys: u64, databases: &BTreeSet<u64>) -> Result<(), Failure> {
+    async fn load(&self, survey: &Survey) -> Result<(), Failure> {
         let link = RedisLink::open(&self.to, self.tls.options().as_ref()).await;
         let link = link.map_err(|error| self.unreachable(&error))?;
         let mut loading = Loading {
@@ -121,48 +177,38 @@ impl Args {
         }
         // A node that redirects clients forwards these commands. Another one refuses this, which does not matter.
         loading.link.send_request(&[b"ASKING"]).await.map_err(|error| self.unreachable(&error))?;
-        for database in databases {
+        for database in &survey.databases {
             loading.enter(*database).await?;
         }
-        if self.replace {
+        if self.options.replace {
             // Delete all keys first, because the scores of a leaderboard have keys of their own.
             self.remove_present(&mut loading).await?;
         }
-        let (mut loaded, mut left_out) = (KeyCounts::default(), KeyCounts::default());
         let progress = progress_line("{pos} of {len} keys");
-        progress.set_length(keys);
-        let mut reader = redis_file::open(&self.file)?;
-        while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
-            match item {
-                Item::Key(key) if !is_taken(key.kind) => left_out.add(key.kind),
-                Item::Key(key) => {
-                    progress.inc(1);
-                    loaded.add(key.kind);
-                    loading.begin(key).await?;
-                }
-                Item::Part(part) => loading.add(part).await?,
-                Item::Command(args) => {
-                    loading.link.put(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
-                    loading.exchange_much().await?;
-                }
+        progress.set_length(survey.supported.keys());
+        for item in self.items() {
+            let (_, item) = item?;
+            if let Item::Key(key) = &item
+                && key.kind.is_supported()
+            {
+                progress.inc(1);
+                loading.end_key();
+                loading.enter(key.database).await?;
             }
+            loading.add(item).await?;
         }
         loading.end_key();
         loading.exchange().await?;
         drop(progress);
-        println!("loaded {} into {}", loaded.text(), self.to);
-        if left_out.keys() > 0 {
-            println!("skipped, because Quorate does not support them: {}", left_out.text());
-        }
+        println!("loaded {} into {}", survey.supported.text(), self.to);
         Ok(())
     }
 
-    /// Deletes the existing keys that are also in the file.
+    /// Deletes the existing keys that are also in the files.
     async fn remove_present(&self, loading: &mut Loading<'_>) -> Result<(), Failure> {
-        let mut reader = redis_file::open(&self.file)?;
-        while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
-            if let Item::Key(key) = item
-                && is_taken(key.kind)
+        for item in self.items() {
+            if let (_, Item::Key(key)) = item?
+                && key.kind.is_supported()
             {
                 loading.enter(key.database).await?;
                 loading.link.put(&[b"DEL", &key.name]);
@@ -188,13 +234,6 @@ struct Loading<'a> {
 }
 
 impl Loading<'_> {
-    async fn begin(&mut self, key: Key) -> Result<(), Failure> {
-        self.end_key();
-        self.enter(key.database).await?;
-        self.commands.begin(key);
-        Ok(())
-    }
-
     /// Selects the database for the next requests, if it may be written to.
     async fn enter(&mut self, database: u64) -> Result<(), Failure> {
         if self.database.replace(database) == Some(database) {
@@ -209,22 +248,22 @@ impl Loading<'_> {
             self.link.send_request(&[b"DBSIZE"]).await.map_err(|error| self.args.unreachable(&error))?;
         match size {
             Reply::Integer(0) => Ok(()),
-            Reply::Integer(_) if self.args.replace => Ok(()),
+            Reply::Integer(_) if self.args.options.replace => Ok(()),
             Reply::Integer(keys) => Err(Failure::new(format!(
-                "database {database} at {} already contains {keys} keys: use --replace to load the file anyway and overwrite keys that are in both",
+                "database {database} at {} already contains {keys} keys: use --replace to load the data anyway and overwrite keys that are in both",
                 self.args.to
             ))),
             refusal => Err(self.refused(&refusal)),
         }
     }
 
-    async fn add(&mut self, part: Part) -> Result<(), Failure> {
-        self.commands.add(part, |command| self.link.put(command));
+    async fn add(&mut self, item: Item) -> Result<(), Failure> {
+        self.commands.add(item, |command| put(&mut self.link, command, self.args.postpones));
         self.exchange_much().await
     }
 
     fn end_key(&mut self) {
-        self.commands.end_key(self.args.postponed_ms, |command| self.link.put(command));
+        self.commands.end_key(|command| put(&mut self.link, command, self.args.postpones));
     }
 
     /// Sends the requests if there are many.
@@ -247,5 +286,12 @@ impl Loading<'_> {
             "{} rejected a command: {text}. Fix the cause, then run this command again with --replace, which overwrites keys but deletes none",
             self.args.to
         ))
+    }
+}
+
+fn put(link: &mut RedisLink, command: &[&[u8]], postpones: bool) {
+    match postpones.then(|| deadlines::postponed(command)).flatten() {
+        Some((at, time)) => link.put(&[&command[..at], &[&time[..]], &command[at + 1..]].concat()),
+        None => link.put(command),
     }
 }

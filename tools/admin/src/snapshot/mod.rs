@@ -1,7 +1,7 @@
 //! `quorate snapshot`: saves backups of a running cluster, and creates new clusters from backups.
 
 pub(super) mod load;
-mod redis_file;
+pub(super) mod redis_file;
 mod restore;
 mod retention;
 mod save;
@@ -40,7 +40,7 @@ impl Args {
             Command::Save(args) => args.run(),
             Command::Status(args) => args.run(),
             Command::Restore(args) => args.run(),
-            Command::Load(args) => args.run().map(drop),
+            Command::Load(args) => args.run(),
         }
     }
 }

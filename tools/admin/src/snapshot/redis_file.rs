@@ -4,20 +4,18 @@ use bytes::Bytes;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_node::RestoredRedis;
-use quorate_redis_data::rdb::{Commands, Item, Kind, Reader};
+use quorate_redis_data::rdb::{self, Commands, HEADER_LEN_BYTES, Item, Kind, Reader};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;
 
-/// The first bytes of such a file.
-pub(super) const MAGIC: &[u8] = b"REDIS";
 const BUFFER_LEN_BYTES: usize = 1 << 20;
 
-/// Whether the file is a Redis dump file, from Redis or from `quorate snapshot save`.
+/// Whether the file is a Redis dump file, from Redis, Valkey or `quorate snapshot save`.
 pub(super) fn is_one(path: &Path) -> bool {
-    let mut begin = [0; MAGIC.len()];
-    File::open(path).and_then(|mut file| file.read_exact(&mut begin)).is_ok() && begin == MAGIC
+    let mut begin = [0; HEADER_LEN_BYTES];
+    File::open(path).and_then(|mut file| file.read_exact(&mut begin)).is_ok() && rdb::is_file(&begin)
 }
 
 /// Opens a Redis dump file.
@@ -34,34 +32,31 @@ pub(super) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError
     Failure::new(format!("{}: {error}", path.display()))
 }
 
-/// Whether Quorate has values of this kind.
-pub(super) fn is_taken(kind: Kind) -> bool {
-    kind != Kind::Module
-}
-
 /// Adds the content of a file to the data of a new keyspace.
 pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<KeyCounts, Failure> {
-    let (mut commands, mut key_counts, mut database) = (Commands::default(), KeyCounts::default(), 0);
+    let (mut commands, mut database) = (Commands::default(), 0);
+    let (mut supported, mut unsupported) = (KeyCounts::default(), KeyCounts::default());
     let mut put = |database: u64, args: &[&[u8]]| {
         data.execute(database, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
     };
     let mut reader = open(path)?;
     while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
-        match item {
-            Item::Key(key) => {
-                commands.end_key(0, |args| put(database, args));
-                database = key.database;
-                if is_taken(key.kind) {
-                    key_counts.add(key.kind);
-                    commands.begin(key);
-                }
-            }
-            Item::Part(part) => commands.add(part, |args| put(database, args)),
-            Item::Command(args) => put(database, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()),
+        if let Item::Key(key) = &item {
+            commands.end_key(|args| put(database, args));
+            database = key.database;
+            if key.kind.is_supported() { &mut supported } else { &mut unsupported }.add(key.kind);
         }
+        commands.add(item, |args| put(database, args));
     }
-    commands.end_key(0, |args| put(database, args));
-    Ok(key_counts)
+    commands.end_key(|args| put(database, args));
+    if unsupported.keys() > 0 {
+        return Err(Failure::new(format!(
+            "{}: Quorate does not have the types of {}. To leave them out, use `quorate snapshot load --skip-unsupported`",
+            path.display(),
+            unsupported.text()
+        )));
+    }
+    Ok(supported)
 }
 
 /// The number of keys of each kind.
@@ -90,29 +85,35 @@ impl KeyCounts {
     }
 
     /// The names of the kinds, with the number of keys of each.
-    pub(super) fn kinds(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.0.iter().map(|(kind, count)| (names(*kind).1, *count))
+    pub(super) fn kinds(&self) -> impl Iterator<Item = (String, u64)> {
+        self.0.iter().map(|(kind, count)| (kind_name(*kind, 2), *count))
     }
 
     /// `3 keys: 2 strings, 1 hash`.
     pub(super) fn text(&self) -> String {
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
-        let kind = |(kind, keys): (&Kind, &u64)| counted(count(*keys), names(*kind).0, names(*kind).1);
+        let kind = |(kind, keys): (&Kind, &u64)| format!("{keys} {}", kind_name(*kind, *keys));
         let kinds: Vec<String> = self.0.iter().map(kind).collect();
         let keys = counted(count(self.keys()), "key", "keys");
         if kinds.is_empty() { keys } else { format!("{keys}: {}", kinds.join(", ")) }
     }
 }
 
-/// Singular and plural.
-fn names(kind: Kind) -> (&'static str, &'static str) {
+/// What this number of values of a kind is called.
+pub(crate) fn kind_name(kind: Kind, count: u64) -> String {
+    let ending = if count == 1 { "" } else { "s" };
     match kind {
-        Kind::String => ("string", "strings"),
-        Kind::List => ("list", "lists"),
-        Kind::Set => ("set", "sets"),
-        Kind::Hash => ("hash", "hashes"),
-        Kind::SortedSet => ("sorted set", "sorted sets"),
-        Kind::Stream => ("stream", "streams"),
-        Kind::Module => ("module value", "module values"),
+        Kind::String => format!("string{ending}"),
+        Kind::List => format!("list{ending}"),
+        Kind::Set => format!("set{ending}"),
+        Kind::Hash => (if count == 1 { "hash" } else { "hashes" }).to_owned(),
+        Kind::SortedSet => format!("sorted set{ending}"),
+        Kind::Stream => format!("stream{ending}"),
+        Kind::Array => format!("array{ending}"),
+        Kind::Module(module) => match module.name() {
+            "ReJSON-RL" => format!("JSON document{ending}"),
+            "vectorset" => format!("vector set{ending}"),
+            name => format!("module value{ending} ({name})"),
+        },
     }
 }

@@ -1,16 +1,18 @@
 //! `DUMP` and `RESTORE`: values in the format of Redis.
 //!
-//! A value can come from any Redis since 2.6, and Redis since 4.0 reads those from here; streams need Redis 7.0.
+//! A value can come from Redis 2.6 to 8.8, or from Valkey up to 9.1.
+//! Redis since 4.0 reads those from here; streams need Redis 7.0.
 
 use crate::argument::{integer, is};
-use crate::commands::{leaderboard, sorted_set, stream};
+use crate::commands::{leaderboard, sorted_set};
 use crate::context::{Edit, View};
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::inspect::Held;
 use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
-use crate::spec::CommandResult;
+use crate::spec::{CommandResult, Run};
+use crate::table;
 use crate::value::{End, SortedSet, StringEncoding};
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
@@ -98,14 +100,11 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
         expires_at_ms = edit.view().peek(key).and_then(|entry| entry.expires_at_ms);
     }
     let items = read(edit, key)?;
-    let changes = match whole(key, &items)? {
-        Some(change) => vec![change],
-        None => stream_changes(edit, &items)?,
-    };
+    let changes = with_commands(edit, whole(key, &items)?, &items)?;
     if exists {
         edit.make(Change::Delete { key: key.clone() });
     }
-    if expires_at_ms.is_some_and(|at_ms| at_ms <= edit.now.0) {
+    if changes.is_empty() || expires_at_ms.is_some_and(|at_ms| at_ms <= edit.now.0) {
         return Ok(Reply::OK);
     }
     for change in changes {
@@ -147,11 +146,22 @@ fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Item>, Failure> {
     }
 }
 
-/// The change that creates the whole value. `None` if it is a stream, which is restored with commands.
+/// The change that creates the whole value. `None` if it is a stream, which has only commands.
 fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     let key = key.clone();
     let (mut elements, mut pairs, mut scores) = (Vec::new(), Vec::new(), BTreeMap::new());
     let Some((Item::Key(head), parts)) = items.split_first() else { return Err(BAD_DATA) };
+    match head.kind {
+        Kind::Stream => return Ok(None),
+        Kind::Array => return Err(Failure::fixed("ERR the value is an array, which Quorate does not have")),
+        Kind::Module(module) => {
+            let name = module.name();
+            return Err(Failure::made(format!(
+                "ERR the value has the module type {name}, which Quorate does not have"
+            )));
+        }
+        _ => {}
+    }
     for part in parts {
         match part {
             Item::Part(Part::String(value)) => {
@@ -163,7 +173,7 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
             Item::Part(Part::Scored(member, score)) => {
                 scores.insert(member.clone(), Score::new(*score).ok_or(BAD_DATA)?);
             }
-            Item::Command(_) => return Ok(None),
+            Item::Command(_) => {}
             Item::Key(_) => return Err(BAD_DATA),
         }
     }
@@ -194,24 +204,28 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     }))
 }
 
-/// The changes that create a stream, from the commands that would do so.
-fn stream_changes(edit: &Edit<'_>, items: &[Item]) -> Result<Vec<Change>, Failure> {
+/// The change `whole`, and those of the commands in `items`. Empty if nothing remains, because all fields have expired.
+fn with_commands(edit: &Edit<'_>, whole: Option<Change>, items: &[Item]) -> Result<Vec<Change>, Failure> {
+    if !items.iter().any(|item| matches!(item, Item::Command(_))) {
+        return Ok(whole.into_iter().collect());
+    }
     // If a command fails, nothing may remain.
     let mut dataset = Dataset::new(1);
     dataset.set_wall_clock_ahead(edit.dataset.ahead_ms());
     let mut effects = Vec::new();
+    let (dataset, arguments) = (&mut dataset, edit.arguments);
+    let mut trial =
+        Edit { dataset, database: 0, now: edit.now, seed: edit.seed, arguments, effects: &mut effects };
+    if let Some(change) = whole {
+        trial.make(change);
+    }
     for item in items {
         let Item::Command(args) = item else { continue };
-        let write: fn(&mut Edit<'_>) -> CommandResult = match &args[0][..] {
-            b"XADD" => stream::xadd,
-            b"XSETID" => stream::xsetid,
-            b"XGROUP" => stream::xgroup,
-            b"XCLAIM" => stream::xclaim,
-            _ => return Err(BAD_DATA),
-        };
-        let (dataset, effects) = (&mut dataset, &mut effects);
-        write(&mut Edit { dataset, database: 0, now: edit.now, seed: edit.seed, arguments: args, effects })
-            .map_err(|_| BAD_DATA)?;
+        let spec = table::find(&args[0]).filter(|spec| spec.takes(args.len()));
+        let Some(Run::Write(write)) = spec.map(|spec| spec.run) else { return Err(BAD_DATA) };
+        trial.arguments = args;
+        write(&mut trial).map_err(|_| BAD_DATA)?;
     }
-    Ok(effects.into_iter().map(|effect| effect.change).collect())
+    let exists = trial.view().exists(edit.argument(1));
+    Ok(if exists { effects.into_iter().map(|effect| effect.change).collect() } else { Vec::new() })
 }

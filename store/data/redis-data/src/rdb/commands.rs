@@ -1,6 +1,6 @@
 //! Turns the content of a Redis dump file into commands that write the same data.
 
-use super::{Key, Kind, Part};
+use super::{Item, Key, Kind, Part};
 use bytes::Bytes;
 
 /// Maximum number of arguments in a command.
@@ -19,16 +19,25 @@ pub struct Commands {
 }
 
 impl Commands {
-    /// Begins the next key, after [`Commands::end_key`].
-    pub fn begin(&mut self, key: Key) {
-        self.key = Some(key);
-    }
-
-    /// Adds a part of the key. `put` gets each complete command.
+    /// Adds the next item. `put` gets each complete command. A key of a kind that Quorate lacks has none.
     ///
     /// # Panics
-    /// If no key has begun.
-    pub fn add(&mut self, part: Part, mut put: impl FnMut(&[&[u8]])) {
+    /// If a part comes without its key.
+    pub fn add(&mut self, item: Item, mut put: impl FnMut(&[&[u8]])) {
+        match item {
+            Item::Key(key) => {
+                self.end_key(put);
+                self.key = Some(key).filter(|key| key.kind.is_supported());
+            }
+            Item::Part(part) => self.add_part(part, put),
+            Item::Command(args) => {
+                self.put_args(&mut put);
+                put(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
+            }
+        }
+    }
+
+    fn add_part(&mut self, part: Part, mut put: impl FnMut(&[&[u8]])) {
         let args = match part {
             Part::String(text) if text.len() > CHUNK_LEN_MAX_BYTES => {
                 let name = &self.key.as_ref().expect("a part follows its key").name;
@@ -51,11 +60,10 @@ impl Commands {
         }
     }
 
-    /// Ends the key. It expires `postponed_ms` later than the file says.
-    pub fn end_key(&mut self, postponed_ms: i64, mut put: impl FnMut(&[&[u8]])) {
+    /// Puts the remaining commands of the current key.
+    pub fn end_key(&mut self, mut put: impl FnMut(&[&[u8]])) {
         self.put_args(&mut put);
         if let Some(Key { name, expires_at_ms: Some(at_ms), .. }) = self.key.take() {
-            let at_ms = at_ms.saturating_add(postponed_ms);
             put(&[b"PEXPIREAT", &name, at_ms.to_string().as_bytes()]);
         }
     }
@@ -69,7 +77,7 @@ impl Commands {
             Kind::Set => b"SADD",
             Kind::Hash => b"HSET",
             Kind::SortedSet => b"ZADD",
-            Kind::Stream | Kind::Module => unreachable!("these have no parts"),
+            Kind::Stream | Kind::Array | Kind::Module(_) => unreachable!("these have no parts"),
         };
         let request: Vec<&[u8]> =
             [command, &key.name].into_iter().chain(self.args.iter().map(|arg| &arg[..])).collect();

@@ -6,13 +6,16 @@ pub enum ReadError {
     /// It is not a Redis dump file.
     #[error("this is not a Redis dump file (RDB)")]
     Foreign,
-    /// A newer Redis wrote it.
-    #[error("the file has version {found} of Redis' format, and no later one than {known} is known here")]
-    Version {
-        found: u32,
-        /// The newest supported version.
-        known: u32,
-    },
+    /// A newer server wrote it.
+    #[error(
+        "the file has version {found} of the format: Quorate reads those of Redis up to 8.8 and Valkey up to 9.1"
+    )]
+    Version { found: u32 },
+    /// It may have only some keys of the slots.
+    #[error(
+        "the server was receiving slots when it wrote the file: try again when their migration has ended"
+    )]
+    SlotsMoving,
     /// It is truncated.
     #[error("the file ends too early: it was cut short")]
     Truncated,

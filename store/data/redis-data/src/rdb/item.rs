@@ -14,14 +14,41 @@ pub enum Kind {
     List,
     /// A set: a [`Part::Element`] for each.
     Set,
-    /// A hash: a [`Part::Field`] for each.
+    /// A hash: a [`Part::Field`] for each. If some expire, an [`Item::Command`] says so after them.
     Hash,
     /// A sorted set: a [`Part::Scored`] for each, in any order.
     SortedSet,
     /// A stream: a [`Item::Command`] for each entry, and for everything else that it contains.
     Stream,
-    /// Data of a Redis module. It is skipped.
-    Module,
+    /// An array of Redis 8.8. Its content is skipped.
+    Array,
+    /// A value of a module. Its content is skipped.
+    Module(ModuleType),
+}
+
+impl Kind {
+    /// Whether Quorate has values of this kind.
+    #[must_use]
+    pub fn is_supported(self) -> bool {
+        !matches!(self, Kind::Array | Kind::Module(_))
+    }
+}
+
+/// The name that a module has given to one of its types, such as `ReJSON-RL`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ModuleType([u8; 9]);
+
+impl ModuleType {
+    /// The id has six bits for each character, and then ten for a version.
+    pub(super) fn of_id(id: u64) -> ModuleType {
+        let characters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        ModuleType(std::array::from_fn(|at| characters[(id >> (58 - 6 * at)) as usize % 64]))
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        str::from_utf8(&self.0).unwrap_or_default()
+    }
 }
 
 /// A key, before its parts.
@@ -54,7 +81,7 @@ pub enum Item {
     Key(Key),
     /// A part of the last key.
     Part(Part),
-    /// The arguments of a Redis command that restores a part of the last key, which is a stream, or loads a library of
-    /// functions.
+    /// The arguments of a Redis command that restores a part of the last key, or loads a library of functions. It must
+    /// be executed after the items before it.
     Command(Vec<Bytes>),
 }

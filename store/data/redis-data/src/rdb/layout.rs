@@ -1,17 +1,21 @@
 //! The numbers of the format.
 //!
 //! ```text
-//! file     "REDIS" | version, 4 digits | record … | END | checksum u64 of all before it, or 0
+//! file     "REDIS" and 4 digits, or "VALKEY" and 3 | record … | END | checksum u64 of all before it, or 0
 //! record   AUX string string | SELECT length | SIZES length length | FUNCTION string
-//!          key: [EXPIRY_MS i64 | EXPIRY_S i32] [IDLE length | FREQUENCY u8] | type u8 | name | value
+//!          key: [EXPIRY_MS i64 | EXPIRY_S i32] [IDLE length | FREQUENCY u8] [METADATA] | type u8 | name | value
 //! length   00xxxxxx | 01xxxxxx u8 | 0x80 u32 | 0x81 u64          the last three high byte first, all else low byte first
 //! string   length | bytes;  0xc0 i8, 0xc1 i16, 0xc2 i32 in digits;  0xc3 length, length after expansion | LZF
 //! ```
 
 /// The first bytes of a file.
 pub const MAGIC: &[u8; 5] = b"REDIS";
-/// The version that Redis 7.4 writes.
-pub const VERSION_KNOWN: u32 = 12;
+/// The version that Redis 8.8 writes.
+pub const VERSION_KNOWN: u32 = 14;
+/// The first bytes of a file of Valkey 9.
+pub const VALKEY_MAGIC: &[u8; 6] = b"VALKEY";
+/// The version that Valkey 9.0 and 9.1 write.
+pub const VALKEY_VERSION: u32 = 80;
 /// The written data needs only the version of Redis 4.0.
 pub const VERSION_WRITTEN: u32 = 8;
 /// From this version on, files end with a checksum.
@@ -19,6 +23,8 @@ pub const VERSION_WITH_SUM: u32 = 5;
 
 /// Records other than keys.
 pub mod record {
+    pub const METADATA: u8 = 0xf3;
+    pub const VALKEY_SLOT_IMPORT: u8 = 0xf3;
     pub const SLOT: u8 = 0xf4;
     pub const FUNCTION: u8 = 0xf5;
     pub const FUNCTION_EARLY: u8 = 0xf6;
@@ -55,7 +61,24 @@ pub mod value {
     pub const STREAM_2: u8 = 19;
     pub const SET_LISTPACK: u8 = 20;
     pub const STREAM_3: u8 = 21;
-    pub const HASH_WITH_EXPIRIES: std::ops::RangeInclusive<u8> = 22..=25;
+    /// From here on, a number has different meanings in Redis and Valkey.
+    pub const FIRST_UNSHARED: u8 = 22;
+    pub const VALKEY_EXPIRING_HASH: u8 = 22;
+    pub const EXPIRING_HASH_EARLY: u8 = 22;
+    pub const EXPIRING_HASH_LISTPACK_EARLY: u8 = 23;
+    pub const EXPIRING_HASH: u8 = 24;
+    pub const EXPIRING_HASH_LISTPACK: u8 = 25;
+    pub const STREAM_4: u8 = 26;
+    pub const STREAM_5: u8 = 27;
+    pub const ARRAY: u8 = 28;
+}
+
+/// The types of the elements of an array.
+pub mod array {
+    pub const STRING: u64 = 0;
+    pub const INTEGER: u64 = 1;
+    pub const DOUBLE: u64 = 2;
+    pub const SHORT_STRING: u64 = 3;
 }
 
 /// The types before each part of a module's data. They make it possible to skip the data of an unknown module.

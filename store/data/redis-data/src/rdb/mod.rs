@@ -6,23 +6,27 @@
 //! every Redis since 4.0 reads. **Invariant.** A damaged file causes an error: no panic, no endless loop, and no more
 //! memory than for the longest string or two million small elements. The data is known to be complete only when
 //! [`Reader::next`] has returned the end. `DUMP` and `RESTORE` use the same format for a single value. **Source.** The
-//! files that Redis 7.0 writes and reads; `layout` lists the numbers.
+//! files that Redis up to 8.8 and Valkey up to 9.1 write; `layout` lists the numbers.
 
 mod commands;
 mod error;
+mod expiring_hash;
+mod format;
 mod input;
 mod item;
 mod layout;
-mod module_data;
 mod pack;
 mod packed;
 mod read;
+mod skip;
 mod stream;
 mod write;
 
 pub use commands::Commands;
 pub use error::ReadError;
-pub use item::{Item, Key, Kind, Part};
+pub use format::{HEADER_LEN_BYTES, is_file};
+pub use item::{Item, Key, Kind, ModuleType, Part};
 pub use pack::Pack;
 pub use read::{Reader, functions};
+pub use stream::release;
 pub use write::Writer;

@@ -1,17 +1,20 @@
 //! Reads a file as a sequence of items.
 
 use crate::rdb::error::ReadError;
+use crate::rdb::expiring_hash::{FieldExpiries, Layout};
+use crate::rdb::format::Format;
 use crate::rdb::input::{Input, SUM};
-use crate::rdb::item::{Double, Item, Key, Kind, Part};
-use crate::rdb::layout::{MAGIC, VERSION_KNOWN, VERSION_WITH_SUM, record, value};
+use crate::rdb::item::{Double, Item, Key, Kind, ModuleType, Part};
+use crate::rdb::layout::{record, value};
 use crate::rdb::packed::{integers, listpack, ziplist};
-use crate::rdb::{module_data, stream};
+use crate::rdb::{skip, stream};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::Read;
 
 /// In lists of listpacks, marks a node with a single element.
 const PLAIN: u64 = 1;
+const UNKNOWN_TYPE: &str = "a value of a type that is not known here";
 
 /// The version and the checksum after a value of `DUMP`.
 const FOOTER_LEN_BYTES: usize = 2 + 8;
@@ -19,13 +22,16 @@ const FOOTER_LEN_BYTES: usize = 2 + 8;
 /// Reads a file from its start. The source should be buffered.
 pub struct Reader<R> {
     input: Input<R>,
-    version: u32,
+    format: Format,
     database: u64,
     /// The encoding of the current value, and the number of its remaining parts or packs.
     packing: u8,
     left: u64,
-    /// The name of a stream.
+    /// The name of a stream, or of a hash whose fields expire.
     key: Bytes,
+    /// The layout of the current value, if it is a large hash whose fields expire.
+    hash_layout: Option<Layout>,
+    expiries: FieldExpiries,
     /// Items from the same pack.
     parts: VecDeque<Item>,
     is_over: bool,
@@ -33,16 +39,13 @@ pub struct Reader<R> {
     is_value: bool,
 }
 
-/// Checks what `DUMP` or `FUNCTION DUMP` returned. Returns its content, and the version of the format.
-fn content(dumped: &[u8]) -> Result<(&[u8], u32), ReadError> {
+/// Checks what `DUMP` or `FUNCTION DUMP` returned. Returns its content, and its format.
+fn content(dumped: &[u8]) -> Result<(&[u8], Format), ReadError> {
     let at = dumped.len().checked_sub(FOOTER_LEN_BYTES).ok_or(ReadError::Truncated)?;
     let (content, footer) = dumped.split_at(at);
-    let found = u32::from(u16::from_le_bytes([footer[0], footer[1]]));
-    if found > VERSION_KNOWN {
-        return Err(ReadError::Version { found, known: VERSION_KNOWN });
-    }
+    let format = Format::of_version(u16::from_le_bytes([footer[0], footer[1]]).into())?;
     let sum = SUM.checksum(&dumped[..at + 2]).to_le_bytes();
-    if sum == footer[2..] { Ok((content, found)) } else { Err(ReadError::Foreign) }
+    if sum == footer[2..] { Ok((content, format)) } else { Err(ReadError::Foreign) }
 }
 
 /// The libraries of functions in what `FUNCTION DUMP` returned, if they are not longer than this.
@@ -73,10 +76,14 @@ impl<'a> Reader<&'a [u8]> {
         name: &Bytes,
         len_max_bytes: usize,
     ) -> Result<Reader<&'a [u8]>, ReadError> {
-        let (value, version) = content(dumped)?;
+        let (value, format) = content(dumped)?;
         let input = Input::with_limit(value, len_max_bytes);
-        let mut reader = Reader { is_value: true, ..Reader::at_start(input, version) };
-        let packing = reader.input.u8()?;
+        let mut reader = Reader { is_value: true, ..Reader::at_start(input, format) };
+        let mut packing = reader.input.u8()?;
+        if packing == record::METADATA && format != Format::Valkey {
+            skip::metadata(&mut reader.input)?;
+            packing = reader.input.u8()?;
+        }
         let kind = reader.begin(packing, name)?;
         let key = Key { database: 0, name: name.clone(), expires_at_ms: None, kind };
         reader.parts.push_front(Item::Key(key));
@@ -91,26 +98,23 @@ impl<R: Read> Reader<R> {
     /// [`ReadError`] if it is not a Redis dump file, or a newer Redis wrote it.
     pub fn new(source: R) -> Result<Reader<R>, ReadError> {
         let mut input = Input::new(source);
-        let begin: [u8; 9] = input.array().map_err(|error| match error {
+        let header = input.array().map_err(|error| match error {
             ReadError::Truncated => ReadError::Foreign,
             other => other,
         })?;
-        let digits = begin.strip_prefix(MAGIC).and_then(|digits| str::from_utf8(digits).ok());
-        let version = digits.and_then(|digits| digits.parse().ok()).ok_or(ReadError::Foreign)?;
-        if version > VERSION_KNOWN {
-            return Err(ReadError::Version { found: version, known: VERSION_KNOWN });
-        }
-        Ok(Reader::at_start(input, version))
+        Ok(Reader::at_start(input, Format::of_file(&header)?))
     }
 
-    fn at_start(input: Input<R>, version: u32) -> Reader<R> {
+    fn at_start(input: Input<R>, format: Format) -> Reader<R> {
         Reader {
             input,
-            version,
+            format,
             database: 0,
             packing: 0,
             left: 0,
             key: Bytes::new(),
+            hash_layout: None,
+            expiries: FieldExpiries::default(),
             parts: VecDeque::new(),
             is_over: false,
             is_value: false,
@@ -160,10 +164,14 @@ impl<R: Read> Reader<R> {
                 record::IDLE => self.input.pass_lengths(1)?,
                 record::FREQUENCY => drop(self.input.u8()?),
                 record::SLOT => self.input.pass_lengths(3)?,
+                record::VALKEY_SLOT_IMPORT if self.format == Format::Valkey => {
+                    return Err(ReadError::SlotsMoving);
+                }
+                record::METADATA => skip::metadata(&mut self.input)?,
                 record::MODULE => {
                     // The module, and when Redis loads this data.
                     self.input.pass_lengths(3)?;
-                    module_data::module(&mut self.input)?;
+                    skip::module(&mut self.input)?;
                 }
                 record::FUNCTION_EARLY => {
                     return Err(ReadError::Unsupported {
@@ -182,7 +190,7 @@ impl<R: Read> Reader<R> {
 
     fn end(&mut self) -> Result<(), ReadError> {
         let sum = self.input.sum();
-        if self.version >= VERSION_WITH_SUM {
+        if self.format.has_checksum() {
             let expected = u64::from_le_bytes(self.input.array()?);
             if expected != 0 && expected != sum {
                 return Err(self.input.damaged("its checksum is not that of its content"));
@@ -194,7 +202,21 @@ impl<R: Read> Reader<R> {
 
     /// Begins to read a value.
     fn begin(&mut self, packing: u8, name: &Bytes) -> Result<Kind, ReadError> {
+        self.hash_layout = None;
         let (kind, is_counted) = match packing {
+            value::VALKEY_EXPIRING_HASH if self.format == Format::Valkey => {
+                (self.key, self.hash_layout) = (name.clone(), Some(Layout::Valkey));
+                (Kind::Hash, true)
+            }
+            value::FIRST_UNSHARED.. if self.format == Format::Valkey => {
+                return Err(self.input.damaged(UNKNOWN_TYPE));
+            }
+            value::EXPIRING_HASH | value::EXPIRING_HASH_LISTPACK => {
+                let (first_ms, is_large) =
+                    (i64::from_le_bytes(self.input.array()?), packing == value::EXPIRING_HASH);
+                (self.key, self.hash_layout) = (name.clone(), is_large.then_some(Layout::Redis { first_ms }));
+                (Kind::Hash, is_large)
+            }
             value::TEXT => (Kind::String, false),
             value::LIST | value::LIST_ZIPLISTS | value::LIST_LISTPACKS => (Kind::List, true),
             value::LIST_ZIPLIST => (Kind::List, false),
@@ -204,26 +226,26 @@ impl<R: Read> Reader<R> {
             value::HASH_ZIPLIST | value::HASH_LISTPACK => (Kind::Hash, false),
             value::SORTED_SET | value::SORTED_SET_IN_DIGITS => (Kind::SortedSet, true),
             value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK => (Kind::SortedSet, false),
-            value::STREAM | value::STREAM_2 | value::STREAM_3 => {
+            value::STREAM | value::STREAM_2 | value::STREAM_3 | value::STREAM_4 | value::STREAM_5 => {
                 // The lists of entries, and everything else.
                 (self.left, self.packing) = (self.input.length()?.saturating_add(1), packing);
                 self.key = name.clone();
                 return Ok(Kind::Stream);
             }
             value::MODULE => {
-                self.input.length()?;
-                module_data::module(&mut self.input)?;
-                return Ok(Kind::Module);
+                let id = self.input.length()?;
+                return skip::module(&mut self.input).map(|()| Kind::Module(ModuleType::of_id(id)));
             }
+            value::ARRAY => return skip::array(&mut self.input).map(|()| Kind::Array),
             value::MODULE_EARLY => {
                 return Err(ReadError::Unsupported {
                     what: "a module's value as Redis 4.0 had them at first",
                 });
             }
-            expiring if value::HASH_WITH_EXPIRIES.contains(&expiring) => {
-                return Err(ReadError::Unsupported { what: "a hash whose fields expire one by one" });
+            value::EXPIRING_HASH_EARLY | value::EXPIRING_HASH_LISTPACK_EARLY => {
+                return Err(ReadError::Unsupported { what: "a hash as a preview of Redis 7.4 wrote it" });
             }
-            _ => return Err(self.input.damaged("a value of a type that is not known here")),
+            _ => return Err(self.input.damaged(UNKNOWN_TYPE)),
         };
         self.left = if is_counted { self.input.length()? } else { 1 };
         self.packing = packing;
@@ -233,6 +255,13 @@ impl<R: Read> Reader<R> {
     /// Reads the next part of the value, or the next pack of them.
     fn read_parts(&mut self) -> Result<(), ReadError> {
         let input = &mut self.input;
+        if let Some(layout) = self.hash_layout {
+            self.parts.push_back(self.expiries.read_field(input, layout)?);
+            if self.left == 0 || self.expiries.is_full() {
+                self.parts.extend(self.expiries.take_commands(&self.key));
+            }
+            return Ok(());
+        }
         let part = match self.packing {
             value::TEXT => Part::String(input.string()?),
             value::LIST | value::SET => Part::Element(input.string()?),
@@ -253,7 +282,11 @@ impl<R: Read> Reader<R> {
                 };
                 Part::Scored(member, score)
             }
-            value::STREAM | value::STREAM_2 | value::STREAM_3 => {
+            value::EXPIRING_HASH_LISTPACK => {
+                self.parts.extend(self.expiries.read_pack(input, &self.key)?);
+                return Ok(());
+            }
+            value::STREAM | value::STREAM_2 | value::STREAM_3 | value::STREAM_4 | value::STREAM_5 => {
                 let commands = if self.left > 0 {
                     stream::entries(input, &self.key)?
                 } else {

@@ -5,11 +5,13 @@
 //!
 //! ```text
 //! stream   count, (first id, 16 bytes | listpack)* | length | last id | [first id | last deleted id | added]
-//!          | count of groups, group*               []: since Redis 7.0
+//!          | count of groups, group* | [producers]               []: since Redis 7.0; producers: since 8.6
 //! listpack count | removed | names, name* | 0 | entry*
 //! group    name | last id | [read] | count, (id, 16 bytes | time | deliveries)* | count of consumers, consumer*
+//!          | [count, (id, 16 bytes)*]                           [count …]: entries without a consumer, since Redis 8.8
 //! consumer name | seen | [active] | count, (id, 16 bytes)*                         [active]: since Redis 7.2
 //! entry    flags | ms | number | [pairs] | (name | value)* or value* | elements          ms and number: above the first id
+//! producers  duration | size | count, (name | count, (message | id)*)* | added | duplicates
 //! ```
 
 use crate::rdb::error::ReadError;
@@ -23,6 +25,8 @@ use std::io::Read;
 const REMOVED: u64 = 1;
 /// The entry has the names that are in front of all entries.
 const SHARES_NAMES: u64 = 2;
+/// The time of delivery of an entry that a consumer has released: long ago, even if clocks differ.
+const RELEASED_AT_MS: &str = "1000000000000";
 
 /// A command, as its arguments.
 pub type Args = Vec<Bytes>;
@@ -99,7 +103,34 @@ pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<V
     for _ in 0..input.length()? {
         group(input, packing, key, &mut commands)?;
     }
+    if packing >= value::STREAM_4 {
+        skip_producers(input)?;
+    }
     Ok(commands)
+}
+
+/// Skips the messages that `XADD IDMP` remembers for a short time, and its settings.
+fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), ReadError> {
+    input.pass_lengths(2)?;
+    for _ in 0..input.length()? {
+        input.string()?;
+        for _ in 0..input.length()? {
+            input.string()?;
+            input.pass_lengths(2)?;
+        }
+    }
+    input.pass_lengths(2)
+}
+
+/// The command that does what `XNACK` of Redis does. Here, each pending entry has a consumer, so these entries get the
+/// one with the empty name. They have been idle for years, so any other consumer can claim them.
+#[must_use]
+pub fn release(key: &Bytes, group: &Bytes, ids: &[Bytes], deliveries: Option<Bytes>, creates: bool) -> Args {
+    let mut args = [&[arg("XCLAIM"), key.clone(), group.clone(), arg(""), arg("0")], ids].concat();
+    args.extend([arg("TIME"), arg(RELEASED_AT_MS), arg("JUSTID")]);
+    args.extend(deliveries.into_iter().flat_map(|count| [arg("RETRYCOUNT"), count]));
+    args.extend(creates.then(|| arg("FORCE")));
+    args
 }
 
 fn group<R: Read>(
@@ -120,6 +151,13 @@ fn group<R: Read>(
         let id: [u8; 16] = input.array()?;
         pending.insert(id, (i64::from_le_bytes(input.array()?), input.length()?));
     }
+    let mut next_pending = |input: &mut Input<R>| {
+        let id = input.array()?;
+        let (at_ms, deliveries) =
+            pending.remove(&id).ok_or_else(|| input.damaged("a pending entry of a stream"))?;
+        let id = u128::from_be_bytes(id);
+        Ok((shown(((id >> 64) as u64, id as u64)), at_ms, deliveries))
+    };
     for _ in 0..input.length()? {
         let consumer = input.string()?;
         let who = [key.clone(), name.clone(), consumer];
@@ -129,15 +167,17 @@ fn group<R: Read>(
             input.array::<8>()?;
         }
         for _ in 0..input.length()? {
-            let id = input.array()?;
-            let (at_ms, deliveries) =
-                pending.remove(&id).ok_or_else(|| input.damaged("a pending entry of a stream"))?;
-            let id = u128::from_be_bytes(id);
-            let id = shown(((id >> 64) as u64, id as u64));
+            let (id, at_ms, deliveries) = next_pending(input)?;
             let options =
                 [arg("TIME"), at_ms.to_string().into(), arg("RETRYCOUNT"), deliveries.to_string().into()];
             let end = [arg("FORCE"), arg("JUSTID")];
             commands.push([&[arg("XCLAIM")], &who[..], &[arg("0"), id], &options, &end].concat());
+        }
+    }
+    if packing >= value::STREAM_5 {
+        for _ in 0..input.length()? {
+            let (id, _, deliveries) = next_pending(input)?;
+            commands.push(release(key, &name, &[id], Some(deliveries.to_string().into()), true));
         }
     }
     Ok(())

@@ -64,7 +64,7 @@ impl<W: Write> Writer<W> {
             Kind::Set => value::SET,
             Kind::Hash => value::HASH,
             Kind::SortedSet => value::SORTED_SET,
-            Kind::Stream | Kind::Module => panic!("these are only read"),
+            Kind::Stream | Kind::Array | Kind::Module(_) => panic!("these are only read"),
         };
         self.begin(name, expires_at_ms, packing)?;
         self.left = parts;
@@ -120,7 +120,7 @@ impl<W: Write> Writer<W> {
         first_ms: i64,
         fields: u64,
     ) -> io::Result<()> {
-        self.begin(name, expires_at_ms, 24)?;
+        self.begin(name, expires_at_ms, value::EXPIRING_HASH)?;
         self.left = fields;
         self.put(&first_ms.to_le_bytes())?;
         self.length(fields)
