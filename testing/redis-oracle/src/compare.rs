@@ -143,10 +143,10 @@ fn send_request(responses: &Responses<'_>, args: &[&[u8]]) -> Reply {
     }
 }
 
-/// Whether the key's value no longer has its compact encoding.
+/// Whether the key's value no longer has its compact encoding, or is a hash that Redis orders by expiry.
 fn is_large(responses: &Responses<'_>) -> bool {
     let encoding = send_request(responses, &[b"OBJECT", b"ENCODING", &responses.args[1]]);
-    ["hashtable", "skiplist"].map(Reply::text).contains(&encoding)
+    ["hashtable", "skiplist", "listpackex"].map(Reply::text).contains(&encoding)
 }
 
 /// Whether the key holds `member`, as a member, a score, a field or a field's value.

@@ -100,6 +100,16 @@ GEORADIUS K Q E W|GEORADIUS K Q E km WITHDIST WITHCOORD ASC|GEORADIUS K Q E km S
 GEORADIUSBYMEMBER K M E W|GEORADIUSBYMEMBER K M E km STORE K|GEORADIUSBYMEMBER_RO K M E km DESC WITHDIST|GEORADIUS_RO K Q E km STORE K|ZRANGE K 0 -1 WITHSCORES
 PFADD K V*|PFADD K M* V*|PFADD K|PFCOUNT K K K|PFMERGE K K*|PFADD K N I C F V V V|PFCOUNT K K|OBJECT ENCODING K|COPY K K REPLACE|RENAME K K";
 
+/// Templates for hash fields that expire. Their times are absolute, so that replies do not depend on the clock.
+const FIELDS: &str = "\
+HSET K F V F V F V|HSET K F I F I|HSET K f 1 g 2 1 x|HSETNX K F V|HDEL K F*|HINCRBY K F I|HINCRBYFLOAT K F I|HLEN K|HGETALL K|HMGET K F*
+HEXPIREAT K T FIELDS 1 F|HEXPIREAT K T FIELDS 2 F F|HPEXPIREAT K T FIELDS 3 F F F|HEXPIREAT K T NX FIELDS 2 F F|HEXPIREAT K T XX FIELDS 2 F F
+HEXPIREAT K T GT FIELDS 2 F F|HEXPIREAT K T LT FIELDS 2 F F|HEXPIREAT K T FIELDS C F*|HEXPIRE K B FIELDS 1 F|HPEXPIRE K B FIELDS 2 F F
+HPERSIST K FIELDS 2 F F|HPERSIST K FIELDS C F*|HEXPIRETIME K FIELDS 3 F F F|HPEXPIRETIME K FIELDS 3 f g 1|HSCAN K 0 COUNT 1000 NOVALUES
+HGETDEL K FIELDS 2 F F|HGETDEL K FIELDS C F*|HGETEX K FIELDS 1 F|HGETEX K EXAT T FIELDS 2 F F|HGETEX K PERSIST FIELDS 2 F F|HGETEX K EX B FIELDS 1 F
+HSETEX K FIELDS 1 F V|HSETEX K EXAT T FIELDS 2 F V F V|HSETEX K FNX PXAT T FIELDS 1 F V|HSETEX K FXX KEEPTTL FIELDS 2 F V F V|HSETEX K FIELDS C F V
+COPY K K REPLACE|RENAME K K|DEL K|EXPIREAT K T|OBJECT ENCODING K|SET K V";
+
 /// Templates for `SORT`. Sorted sets are omitted, because `SORT` makes Redis convert them to the large encoding.
 /// Without sorting, a set has the order of a hash table.
 const SORTS: &str = "\
@@ -122,11 +132,12 @@ const SCRIPTS: [&str; 5] = [
 ];
 
 /// Commands that read the whole state at the end of a sequence.
-const FINAL_READS: [&str; 11] = [
+const FINAL_READS: [&str; 12] = [
     "TYPE K",
     "OBJECT ENCODING K",
     "GET K",
     "HGETALL K",
+    "HPEXPIRETIME K FIELDS 4 f g 1 2",
     "SMEMBERS K",
     "LRANGE K 0 -1",
     "ZRANGE K 0 -1 WITHSCORES",
@@ -147,12 +158,13 @@ struct Draw {
 pub fn sequence(seed: u64) -> Vec<Step> {
     let mut rng = Rng::new(seed);
     // Either mostly commands of one type, so that they meet values of this type, or a mix of all.
-    let commands = match rng.below(7) {
+    let commands = match rng.below(8) {
         0 | 1 => COMMANDS.to_owned(),
         2 => SORTED_SETS.to_owned(),
         3 => STREAMS.to_owned(),
         4 => OTHERS.to_owned(),
         5 => SORTS.to_owned(),
+        6 => FIELDS.to_owned(),
         _ => [COMMANDS, SORTED_SETS, STREAMS].join("\n"),
     };
     let mut draw = Draw { rng, commands };

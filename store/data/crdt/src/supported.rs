@@ -3,9 +3,10 @@
 //! Commands that only read are accepted, except scripts and `XREAD`. A command that can write is accepted if its result
 //! can be merged with whatever other replicas write at the same time.
 
-use quorate_redis_data::{Command, Group, declares_leaderboard};
-use quorate_resp::Reply;
+use quorate_redis_data::{Command, Group, declares_leaderboard, parse_score};
+use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
+use std::ops::Range;
 
 const FIRST: &str = "two nodes could both find that they are first: use a linearizable keyspace";
 const CHANGING: &str =
@@ -21,6 +22,8 @@ const SCRIPT: &str = "another node may be changing what the script reads: use a 
 const ADMIT: &str = "two nodes could admit too many requests: use a linearizable keyspace";
 const SCORES: &str =
     "another node may be changing the score: declare a leaderboard with MERGE max or min for that";
+const FIELD_EXPIRY: &str =
+    "times to live of fields cannot be merged: use a key for each field, or a linearizable keyspace";
 const POSITION: &str = "positions cannot be merged: use a linearizable keyspace";
 const LEADERBOARD: &str =
     "leaderboards with TIES time or SHARDS cannot be merged: leave that out, or use a linearizable keyspace";
@@ -28,18 +31,14 @@ const LEADERBOARD: &str =
 #[derive(Clone, Copy, Debug)]
 enum Support {
     Yes,
-    /// Yes, unless one of these options is among the arguments from position `from` on.
-    Without {
-        from: usize,
-        options: &'static [&'static str],
-        why: &'static str,
-    },
+    /// Yes, unless the command has one of the options in these groups. Each group has its reason.
+    Without(&'static [(&'static [&'static str], &'static str)]),
     No(&'static str),
 }
 
 use Support::{No, Without, Yes};
 
-const EXPIRE: Support = Without { from: 3, options: &["nx", "xx", "gt", "lt"], why: CHANGING };
+const EXPIRE: Support = Without(&[(&["nx", "xx", "gt", "lt"], CHANGING)]);
 
 /// All commands that can write, ordered by name.
 #[rustfmt::skip]
@@ -81,16 +80,24 @@ const WRITES: &[(&str, Support)] = &[
     ("getex", Yes),
     ("getset", No(FIRST)),
     ("hdel", Yes),
+    ("hexpire", No(FIELD_EXPIRY)),
+    ("hexpireat", No(FIELD_EXPIRY)),
+    ("hgetdel", No(FIRST)),
+    ("hgetex", Without(&[(&["ex", "px", "exat", "pxat", "persist"], FIELD_EXPIRY)])),
     ("hincrby", Yes),
     ("hincrbyfloat", Yes),
     ("hmset", Yes),
+    ("hpersist", No(FIELD_EXPIRY)),
+    ("hpexpire", No(FIELD_EXPIRY)),
+    ("hpexpireat", No(FIELD_EXPIRY)),
     ("hset", Yes),
+    ("hsetex", Without(&[(&["ex", "px", "exat", "pxat"], FIELD_EXPIRY), (&["nx", "xx", "fnx", "fxx"], FIRST)])),
     ("hsetnx", No(FIRST)),
     ("incr", Yes),
     ("incrby", Yes),
     ("incrbyfloat", Yes),
     ("lb.add", Yes),
-    ("lb.create", Without { from: 2, options: &["time", "shards"], why: LEADERBOARD }),
+    ("lb.create", Without(&[(&["time", "shards"], LEADERBOARD)])),
     ("lb.drop", Yes),
     ("lb.rem", Yes),
     ("linsert", No(LIST)),
@@ -104,7 +111,7 @@ const WRITES: &[(&str, Support)] = &[
     ("ltrim", No(LIST)),
     ("move", No(CHANGING)),
     ("mset", Yes),
-    ("msetex", No(FIRST)),
+    ("msetex", Without(&[(&["nx", "xx"], FIRST)])),
     ("msetnx", No(FIRST)),
     ("persist", Yes),
     ("pexpire", EXPIRE),
@@ -122,7 +129,7 @@ const WRITES: &[(&str, Support)] = &[
     ("sadd", Yes),
     ("script", No(SCRIPT)),
     ("sdiffstore", No(CHANGING)),
-    ("set", Without { from: 3, options: &["nx", "xx", "get", "ifeq", "ifne", "ifdeq", "ifdne"], why: FIRST }),
+    ("set", Without(&[(&["nx", "xx", "get", "ifeq", "ifne", "ifdeq", "ifdne"], FIRST)])),
     ("setbit", No(EDIT)),
     ("setex", Yes),
     ("setnx", No(FIRST)),
@@ -146,7 +153,7 @@ const WRITES: &[(&str, Support)] = &[
     ("xreadgroup", No(STREAM)),
     ("xsetid", No(STREAM)),
     ("xtrim", No(STREAM)),
-    ("zadd", Without { from: 2, options: &["nx", "xx", "gt", "lt"], why: SCORES }),
+    ("zadd", Without(&[(&["nx", "xx", "gt", "lt"], SCORES)])),
     ("zdiffstore", No(CHANGING)),
     ("zincrby", Yes),
     ("zinterstore", No(CHANGING)),
@@ -172,27 +179,50 @@ pub fn refusal(command: &Command, level: &str) -> Option<Reply> {
     let row = WRITES.binary_search_by_key(&spec.name, |(name, _)| name);
     let honored = row.map_or(No("it is not known here: use a linearizable keyspace"), |at| WRITES[at].1);
     let why = match honored {
+        No(why) => why,
         // Restoring a backup writes the rules in this way.
-        Yes if spec.group == Group::Hash && declares_leaderboard(spec.name, command.arguments()) => {
+        _ if spec.group == Group::Hash && declares_leaderboard(spec.name, command.arguments()) => {
             "LB.CREATE declares leaderboards"
         }
         Yes => return None,
-        No(why) => why,
-        Without { from, options, why } => {
-            let is_option =
-                |arg: &Bytes| options.iter().any(|name| arg.eq_ignore_ascii_case(name.as_bytes()));
-            options_of(command, from).any(is_option).then_some(why)?
+        Without(groups) => {
+            let has = |name: &&str| options_of(command).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+            groups.iter().find(|(options, _)| options.iter().any(has))?.1
         }
     };
     let name = spec.name.to_ascii_uppercase();
     Some(Reply::error(format!("ERR '{name}' was not done: this keyspace is declared {level}, and {why}")))
 }
 
-/// The arguments that can be options. The options of `ZADD` are before the first score: later arguments are members.
-fn options_of(command: &Command, from: usize) -> impl Iterator<Item = &Bytes> {
-    let ends_early = command.spec().name == "zadd";
-    let options = command.arguments()[from..].iter();
-    options.take_while(move |arg| !ends_early || quorate_redis_data::parse_score(arg).is_none())
+/// The arguments that can be options: all besides keys, fields, members and their values.
+fn options_of(command: &Command) -> impl Iterator<Item = &Bytes> {
+    let arguments = command.arguments();
+    let data = match command.spec().name {
+        "hgetex" => fields(arguments, 1),
+        "hsetex" => fields(arguments, 2),
+        "msetex" => counted(arguments, 1, 2),
+        "set" => 2..3,
+        "zadd" => {
+            let options = arguments[2..].iter().take_while(|arg| parse_score(arg).is_none());
+            2 + options.count()..arguments.len()
+        }
+        _ => 2..2,
+    };
+    arguments[2..data.start].iter().chain(&arguments[data.end..])
+}
+
+/// The positions of the arguments after `FIELDS` and their number, `width` for each field. Options can come before and
+/// after them.
+pub(crate) fn fields(arguments: &[Bytes], width: usize) -> Range<usize> {
+    let keyword = arguments[2..].iter().position(|arg| arg.eq_ignore_ascii_case(b"fields"));
+    keyword.map_or(2..2, |keyword| counted(arguments, 3 + keyword, width))
+}
+
+/// The positions of the arguments that the number at `at` announces, `width` for each. They end with the command.
+fn counted(arguments: &[Bytes], at: usize, width: usize) -> Range<usize> {
+    let count = arguments.get(at).and_then(|count| usize::try_from(parse_integer(count)?).ok());
+    let end = count.unwrap_or(0).saturating_mul(width).saturating_add(at + 1);
+    (at + 1).min(arguments.len())..end.min(arguments.len())
 }
 
 #[cfg(test)]
@@ -213,12 +243,16 @@ mod tests {
     fn the_page_lists_what_is_refused() {
         let mut refused = BTreeMap::<&str, Vec<String>>::new();
         for (name, honored) in WRITES {
-            let (command, why) = match honored {
-                Support::Yes => continue,
-                Support::No(why) => ((*name).to_owned(), why),
-                Support::Without { options, why, .. } => (format!("{name} ({})", options.join(" ")), why),
-            };
-            refused.entry(why).or_default().push(command);
+            let mut add = |why, command| refused.entry(why).or_default().push(command);
+            match honored {
+                Support::Yes => {}
+                Support::No(why) => add(*why, (*name).to_owned()),
+                Support::Without(groups) => {
+                    groups
+                        .iter()
+                        .for_each(|(options, why)| add(*why, format!("{name} ({})", options.join(" "))));
+                }
+            }
         }
         let row = |(why, commands): (_, Vec<String>)| format!("| {} | {why} |\n", commands.join(" "));
         let table = format!("|---|---|\n{}\n", refused.into_iter().map(row).collect::<String>());
@@ -247,6 +281,21 @@ mod tests {
         check("zadd a inf lt", None);
         check("expire a 10", None);
         check("expire a 10 LT", Some("may be changing what it depends on"));
+        check("httl a fields 1 f", None);
+        check("hexpire a 10 fields 1 f", Some("times to live of fields cannot be merged"));
+        check("hsetex ex keepttl fields 2 ex nx fields px", None);
+        check("hsetex a EX 10 fields 1 f v", Some("times to live of fields"));
+        check("hsetex a fields 1 fields 9 pxat 10", Some("times to live of fields"));
+        check("hsetex a fields 1 f v fnx", Some("they are first"));
+        check("hsetex a fields 9223372036854775807 f v", None);
+        check("hsetex a keepttl fields 2 f v leaderboard x", Some("LB.CREATE declares"));
+        check("hsetex a fields 1 f leaderboard", None);
+        check("hgetex a fields 2 ex 10", None);
+        check("hgetex a fields 1 f ex 10", Some("times to live of fields"));
+        check("hgetex a b c fields", None);
+        check("msetex 2 nx xx b nx ex 10", None);
+        check("msetex 1 a b NX", Some("they are first"));
+        check("set a b ifeq c", Some("they are first"));
         check("lpush a b", Some("use a sorted set"));
     }
 }

@@ -6,6 +6,7 @@
 
 use crate::delta::{Key, Kind, RegisterId};
 use crate::show;
+use crate::supported::fields;
 use crate::value::{Combine, Value};
 use quorate_redis_data::{Change, Command, Dataset, Effect, Expiry, UnixMs, parse_score, value};
 use quorate_resp::{Reply, parse_integer};
@@ -86,11 +87,8 @@ impl Writer<'_> {
             "flushall" => (0..self.dataset.databases()).for_each(|database| self.flush(database)),
             "sadd" => self.put(&key(1), Kind::Set, names().map(|name| (name, Value::Member))),
             "srem" => self.remove(&key(1), Kind::Set, names()),
-            "hset" | "hmset" => {
-                let pairs = arguments[2..].chunks_exact(2);
-                let pairs = pairs.map(|pair| (&pair[0][..], bytes(&pair[1])));
-                self.put(&key(1), Kind::Hash, pairs);
-            }
+            "hset" | "hmset" => self.put_fields(&key(1), &arguments[2..]),
+            "hsetex" => self.put_fields(&key(1), &arguments[fields(arguments, 2)]),
             "hdel" => self.remove(&key(1), Kind::Hash, names()),
             "lb.add" if arguments[2].eq_ignore_ascii_case(b"once") => {
                 // A repetition has no effects.
@@ -166,6 +164,10 @@ impl Writer<'_> {
         for (name, value) in elements {
             self.write(RegisterId::element(key.clone(), kind, name), value);
         }
+    }
+
+    fn put_fields(&mut self, key: &Key, pairs: &[Bytes]) {
+        self.put(key, Kind::Hash, pairs.chunks_exact(2).map(|pair| (&pair[0][..], bytes(&pair[1]))));
     }
 
     fn remove<'a>(&mut self, key: &Key, kind: Kind, names: impl Iterator<Item = &'a [u8]>) {

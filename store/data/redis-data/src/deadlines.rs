@@ -1,9 +1,10 @@
 //! Keys in the order in which something in them expires.
 //!
 //! Each bucket has its own index, so that it can move to another shard as a whole. **Invariant:** `firsts` has the
-//! earliest deadline of each bucket that has one.
+//! earliest deadline of each bucket that has one, and `counted` is up to date.
 
 use crate::entry::Position;
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::ops::Bound;
@@ -36,6 +37,8 @@ pub(crate) struct Deadlines {
     buckets: Vec<BTreeSet<Deadline>>,
     firsts: BTreeSet<(Deadline, u8)>,
     len: usize,
+    /// A time, and the number of deadlines before it.
+    counted: Cell<Option<(Deadline, usize)>>,
 }
 
 impl Deadlines {
@@ -62,8 +65,14 @@ impl Deadlines {
         }
         let bucket = &mut self.buckets[number];
         let first = bucket.first().copied();
-        self.len -= usize::from(old_ms.is_some_and(|at_ms| bucket.remove(&Deadline::new(at_ms, position))));
-        self.len += usize::from(new_ms.is_some_and(|at_ms| bucket.insert(Deadline::new(at_ms, position))));
+        let old = old_ms.map(|at_ms| Deadline::new(at_ms, position)).filter(|old| bucket.remove(old));
+        let new = new_ms.map(|at_ms| Deadline::new(at_ms, position)).filter(|new| bucket.insert(*new));
+        self.len = self.len + usize::from(new.is_some()) - usize::from(old.is_some());
+        if let Some((end, count)) = self.counted.get_mut() {
+            let counts =
+                |deadline: Option<Deadline>| usize::from(deadline.is_some_and(|deadline| deadline < *end));
+            *count = *count + counts(new) - counts(old);
+        }
         if bucket.first() != first.as_ref() {
             first.map(|first| self.firsts.remove(&(first, position.bucket)));
             self.firsts.extend(bucket.first().map(|first| (*first, position.bucket)));
@@ -77,6 +86,21 @@ impl Deadlines {
             let due = self.buckets[usize::from(bucket)].iter().take_while(move |one| one.at_ms() < now_ms);
             due.map(move |deadline| Position { bucket, index: deadline.index })
         })
+    }
+
+    /// The number of deadlines before `now_ms`, and how many it has visited: those between that time and the one of the
+    /// last call. Without a leader, expired keys stay for as long as a replica is away.
+    pub(crate) fn count_before(&self, now_ms: i64) -> (usize, usize) {
+        let start_of = |at_ms| Deadline::new(at_ms, Position { bucket: 0, index: 0 });
+        let (end, (last_end, count)) =
+            (start_of(now_ms), self.counted.get().unwrap_or((start_of(i64::MIN), 0)));
+        let between = end.min(last_end)..end.max(last_end);
+        let buckets = self.firsts.iter().take_while(|(first, _)| *first < between.end);
+        let visited =
+            buckets.flat_map(|(_, bucket)| self.buckets[usize::from(*bucket)].range(between.clone())).count();
+        let count = if end < last_end { count - visited } else { count + visited };
+        self.counted.set(Some((end, count)));
+        (count, visited)
     }
 
     /// All deadlines, the earliest first.
@@ -103,5 +127,26 @@ impl Deadlines {
         expected.sort_unstable();
         let found: Vec<_> = self.iter().map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
         assert_eq!((found, self.len), (expected.clone(), expected.len()), "deadlines are those of the keys");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Deadlines;
+    use crate::entry::Position;
+    use quorate_types::Rng;
+
+    #[test]
+    fn counting_visits_no_deadline_twice() {
+        let (mut deadlines, mut all, mut rng) = (Deadlines::default(), [None; 60], Rng::new(1));
+        for _ in 0..5_000 {
+            let (index, now_ms) = (rng.below(60) as usize, rng.below(50) as i64 - 10);
+            let at_ms = rng.chance(3, 4).then(|| rng.below(50) as i64 - 10);
+            let position = Position { bucket: index as u8 % 4, index: index as u32 / 4 };
+            deadlines.replace(position, std::mem::replace(&mut all[index], at_ms), at_ms);
+            let count = all.iter().flatten().filter(|at_ms| **at_ms < now_ms).count();
+            assert_eq!(deadlines.count_before(now_ms).0, count);
+            assert_eq!(deadlines.count_before(now_ms), (count, 0));
+        }
     }
 }

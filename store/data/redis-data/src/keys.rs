@@ -352,11 +352,10 @@ impl Keys {
         self.deadlines.first_ms().into_iter().chain(self.field_deadlines.first_ms()).min()
     }
 
-    /// For each key with an expiry or a field that is due, whether the key is gone at `now`.
-    pub(crate) fn are_gone(&self, now: UnixMs) -> impl Iterator<Item = bool> {
+    /// For each hash with a field that is due, whether it is gone at `now` only because all of its fields are.
+    pub(crate) fn are_emptied(&self, now: UnixMs) -> impl Iterator<Item = bool> {
         let hashes = self.field_deadlines.before(now.0).map(|position| self.at(position).entry());
-        let is_emptied = move |entry: Entry<'_>| !entry.is_due(now) && entry.is_expired(now);
-        self.deadlines.before(now.0).map(|_| true).chain(hashes.map(is_emptied))
+        hashes.map(move |entry| !entry.is_due(now) && entry.is_expired(now))
     }
 
     /// The incarnations of the database and of the values in it.

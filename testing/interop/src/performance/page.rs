@@ -1,6 +1,6 @@
 //! Fills `template.txt` with the facts, tables and charts of a run.
 
-use super::results::{GAP, PER_ITEM, Results, Summary, THROUGHPUT, readable};
+use super::results::{GAP, Results, Summary, THROUGHPUT, readable};
 use super::{chart, verdict};
 
 pub const PATH: &str = "docs/reference/performance.md";

@@ -120,7 +120,7 @@ fn fractional(command: &Command) -> Command {
 fn evaluate(dataset: &mut Dataset, command: &Command) {
     let now = UnixMs(0);
     let Outcome::Reply(reply) = dataset.evaluate(now, 0, command).outcome else { panic!("nothing waits") };
-    let removes = matches!(command.spec().name, "srem" | "hdel" | "zrem" | "getex")
+    let removes = matches!(command.spec().name, "srem" | "hdel" | "zrem" | "getex" | "hgetex")
         || Nature::of(command) == Nature::Range;
     if format!("{reply:?}").contains("WRONGTYPE") && !removes {
         let delete = vec!["del".into(), command.arguments()[1].clone()];

@@ -401,7 +401,18 @@ fn command(rng: &mut Rng, prefix: &str, keys_expire: bool) -> Command {
     let number = rng.below(100);
     let end_ms = if keys_expire { START_MS + rng.below(40) as i64 } else { START_MS + LONG_MS };
     let board = [("l", "max"), ("s", "sum")][rng.below(2) as usize];
-    let args = match rng.below(48) {
+    // Most of these are refused, or are errors.
+    let options = [0; 2].map(|_| match rng.below(16) {
+        0..8 => String::new(),
+        8 | 9 => format!("pxat {end_ms}"),
+        other => ["keepttl", "persist", "nx", "xx", "fnx", "fxx"][other as usize - 10].to_owned(),
+    });
+    let mut options = options.into_iter();
+    let mut option = || options.next().unwrap();
+    let args = match rng.below(51) {
+        50 => format!("msetex 1 {key} {number} {}", option()),
+        48 => format!("hsetex {key} {} fields 2 {name} {number} y ex {}", option(), option()),
+        49 => format!("hgetex {key} {} fields 1 {name}", option()),
         40 | 41 => format!("lb.create {} merge {}", board.0, board.1),
         42 | 43 => format!("lb.add {} {number}.5 {name} {} y", board.0, number / 2),
         44 | 45 => format!("zadd {} {number} {name}", board.0),
@@ -432,6 +443,6 @@ fn command(rng: &mut Rng, prefix: &str, keys_expire: bool) -> Command {
         38 => format!("getex {key} pxat {end_ms}"),
         _ => format!("persist {key}"),
     };
-    let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+    let args = args.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
     Command::parse(args, database).unwrap()
 }

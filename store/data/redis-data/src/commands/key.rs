@@ -139,9 +139,11 @@ pub(crate) fn randomkey(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn dbsize(view: &View<'_>) -> CommandResult {
     let database = view.keys();
-    let expired =
-        view.budget().metered(database.keys().are_gone(view.now), |_| 1).filter(|is_gone| *is_gone).count();
-    view.budget().check().map(|()| Reply::count(database.len() - expired))
+    let (expired, visited) = database.keys().deadlines().count_before(view.now.0);
+    view.budget().spend(visited)?;
+    let emptied =
+        view.budget().metered(database.keys().are_emptied(view.now), |_| 1).filter(|is| *is).count();
+    view.budget().check().map(|()| Reply::count(database.len() - expired - emptied))
 }
 
 /// Accepts the options `SYNC` and `ASYNC`, which make no difference here.

@@ -84,7 +84,8 @@ async fn crash(configs: &[NodeConfig], nodes: &mut Vec<Running>) -> (String, Ent
         }
     });
     until("a report", async || {
-        // A node names the entry when it opens the keyspace. That is after its start if it must replay the catalog first.
+        // A node names the entry when it opens the keyspace. That is after its start if it must first replay the
+        // catalog.
         report = nodes.iter().find_map(|node| node.crash_reports().pop());
         let failed = nodes.iter().position(|node| node.handle().failure().borrow().is_some());
         if let Some(at) = failed.filter(|_| report.is_none()) {

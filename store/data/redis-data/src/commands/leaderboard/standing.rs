@@ -61,6 +61,10 @@ pub fn declares_leaderboard(command: &str, arguments: &[Bytes]) -> bool {
     match command {
         "lb.create" => true,
         "hset" | "hmset" | "hsetnx" => arguments.iter().skip(2).step_by(2).any(|field| field == RULES_FIELD),
+        "hsetex" => {
+            let counted = arguments.iter().skip(2).skip_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
+            counted.skip(2).step_by(2).any(|field| field == RULES_FIELD)
+        }
         _ => false,
     }
 }
