@@ -31,8 +31,7 @@ pub enum Reply {
     Integer(i64),
     /// A floating-point number; a string in version 2.
     Double(Double),
-    /// A floating-point number with its own digits.
-    DoubleText(Bytes),
+
     Bulk(Bytes),
     /// A null in place of a string.
     Null,
@@ -105,11 +104,9 @@ impl Reply {
     fn size(&self, element_bytes: usize) -> usize {
         let size = |reply: &Reply| reply.size(element_bytes);
         let content = match self {
-            Reply::Status(text)
-            | Reply::Error(text)
-            | Reply::DoubleText(text)
-            | Reply::Bulk(text)
-            | Reply::BigNumber(text) => text.len(),
+            Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::BigNumber(text) => {
+                text.len()
+            }
             Reply::Verbatim { text, .. } => text.len(),
             Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => all.iter().map(size).sum(),
             Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
@@ -151,7 +148,6 @@ impl PartialEq for Reply {
             (Reply::Status(one), Reply::Status(other))
             | (Reply::Error(one), Reply::Error(other))
             | (Reply::Bulk(one), Reply::Bulk(other))
-            | (Reply::DoubleText(one), Reply::DoubleText(other))
             | (Reply::BigNumber(one), Reply::BigNumber(other)) => one == other,
             (Reply::Integer(one), Reply::Integer(other)) => one == other,
             (Reply::Double(one), Reply::Double(other)) => one == other,

@@ -49,8 +49,6 @@ impl Reply {
             Reply::Verbatim { text, .. } => put_bulk(out, text),
             Reply::Bool(flag) if is_3 => out.extend_from_slice(if *flag { b"#t\r\n" } else { b"#f\r\n" }),
             Reply::Bool(flag) => put_header(out, b':', i64::from(*flag)),
-            Reply::DoubleText(digits) if is_3 => put_line(out, b',', digits),
-            Reply::DoubleText(digits) => put_bulk(out, digits),
             Reply::BigNumber(digits) if is_3 => put_line(out, b'(', digits),
             Reply::BigNumber(digits) => put_bulk(out, digits),
             Reply::Memoized(memoized) => out.extend_from_slice(memoized.written(protocol)),

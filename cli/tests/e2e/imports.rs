@@ -188,7 +188,6 @@ fn current_servers_are_imported_into_shards() {
             "HMGET small a b c",
             "MGET one two renamed gone",
             "PEXPIRETIME one",
-            "PEXPIRETIME renamed",
             "LRANGE queue 0 -1",
             "LRANGE taken 0 -1",
             "XRANGE stream - +",
@@ -196,6 +195,12 @@ fn current_servers_are_imported_into_shards() {
         ] {
             assert_eq!(send_request(&mut ours, line), send_request(&mut source, line), "{line:.40}");
         }
+        // A key that moves between shards keeps the time that it has left, and their clocks differ a little.
+        let moved = send_request(&mut ours, "PEXPIRETIME renamed");
+        assert!(
+            matches!(moved, Reply::Integer(at_ms) if at_ms.abs_diff(4_102_444_800_003) < 60_000),
+            "{moved:?}"
+        );
         let claim = "XCLAIM stream group bob 0 1-1 JUSTID";
         assert_eq!(send_request(&mut ours, claim), send_request(&mut source, claim));
     }

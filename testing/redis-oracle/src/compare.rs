@@ -25,10 +25,12 @@ enum Freedom {
     Near(i64),
     /// Equal except for times, and for statistics of a tree that only Redis has.
     Times,
+    /// `raw` instead of `embstr`, for a string of more than 32 bytes.
+    Embedded,
 }
 
 /// The commands whose replies are not deterministic in Redis, with the reasons.
-const FREE: [(&str, Freedom, &str); 25] = [
+const FREE: [(&str, Freedom, &str); 26] = [
     ("keys", Freedom::Order, "Redis walks a hash table whose seed is random"),
     ("scan", Freedom::Order, "as `KEYS`"),
     ("sinter", Freedom::Order, "a table's order; of integers, the order in which Redis looks at the sets"),
@@ -46,6 +48,7 @@ const FREE: [(&str, Freedom, &str); 25] = [
     ("zrandmember", Freedom::Choice, "drawn by chance"),
     ("zscan", Freedom::OrderIfLarge, "as `HGETALL`"),
     ("randomkey", Freedom::AnyKey, "drawn by chance"),
+    ("object encoding", Freedom::Embedded, "Redis and Valkey have different limits, which include the key"),
     ("object refcount", Freedom::Number, "a queued command counts as a holder of its value"),
     ("dbsize", Freedom::More, "Redis counts keys whose time has come until it removes them"),
     ("ttl", Freedom::Near(CLOCK_SLACK_MS / 1000), "clocks are read one after the other"),
@@ -129,6 +132,11 @@ pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
             }
             _ => false,
         },
+        Freedom::Embedded => {
+            let len = send_request(responses, &[b"STRLEN", &responses.args[2]]);
+            (theirs, ours) == (Reply::text("raw"), Reply::text("embstr"))
+                && matches!(len, Reply::Integer(33..))
+        }
         Freedom::Times => timeless(&theirs) == timeless(&ours),
     };
     if is_same { Ok(()) } else { Err(format!("the replies differ more than permitted ({why})")) }
@@ -143,10 +151,10 @@ fn send_request(responses: &Responses<'_>, args: &[&[u8]]) -> Reply {
     }
 }
 
-/// Whether the key's value no longer has its compact encoding, or is a hash that Redis orders by expiry.
+/// Whether the key's value no longer has its compact encoding.
 fn is_large(responses: &Responses<'_>) -> bool {
     let encoding = send_request(responses, &[b"OBJECT", b"ENCODING", &responses.args[1]]);
-    ["hashtable", "skiplist", "listpackex"].map(Reply::text).contains(&encoding)
+    ["hashtable", "skiplist"].map(Reply::text).contains(&encoding)
 }
 
 /// Whether the key holds `member`, as a member, a score, a field or a field's value.

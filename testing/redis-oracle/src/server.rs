@@ -19,6 +19,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Server {
     process: Child,
     port: u16,
+    /// A server loads the dump file in its directory, so each has its own.
+    _directory: tempfile::TempDir,
 }
 
 impl Drop for Server {
@@ -67,20 +69,20 @@ impl Server {
 
     fn spawn(program: &Path, settings: &[&str]) -> Server {
         let port = quorate_processes::free_port().unwrap();
-        let directory = std::env::temp_dir();
+        let directory = tempfile::tempdir().unwrap();
         let mut process = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--appendonly", "no", "--save", ""])
             // As in Quorate. Otherwise, the replies of `SLOWLOG` would depend on how busy the machine is.
             .args(["--slowlog-log-slower-than", "-1"])
             .args(settings)
-            .current_dir(directory)
+            .current_dir(&directory)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let is_ready = lines.any(|line| line.unwrap().contains("Ready to accept connections"));
         assert!(is_ready, "redis-server ended before it was ready");
-        Server { process, port }
+        Server { process, port, _directory: directory }
     }
 
     /// Where it listens.

@@ -204,9 +204,7 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
         (Reply::Null | Reply::NullArray, _) => expected.is_null(),
         (Reply::Integer(number), _) => expected.as_i64() == Some(*number),
         (Reply::Double(number), _) => expected.as_str() == Some(&double_text(*number)),
-        (Reply::Status(bytes) | Reply::Bulk(bytes) | Reply::DoubleText(bytes), Ok(arg)) => {
-            arguments(vec![arg])[0] == *bytes
-        }
+        (Reply::Status(bytes) | Reply::Bulk(bytes), Ok(arg)) => arguments(vec![arg])[0] == *bytes,
         _ => false,
     }
 }
@@ -266,7 +264,6 @@ impl Serialize for Json<'_> {
             Reply::Double(number) => serializer.serialize_str(&double_text(*number)),
             Reply::Status(bytes)
             | Reply::Bulk(bytes)
-            | Reply::DoubleText(bytes)
             | Reply::BigNumber(bytes)
             | Reply::Verbatim { text: bytes, .. } => match str::from_utf8(bytes) {
                 Ok(text) => serializer.serialize_str(text),

@@ -72,7 +72,7 @@ fn changeable(state: &ConnectionState) -> &RuntimeSettings {
 }
 
 #[rustfmt::skip]
-static SETTINGS: [Setting; 35] = [
+static SETTINGS: [Setting; 37] = [
     setting("appendfsync", |_, info| synced(info).to_owned(), Change::Refused(LOG_IS_TRUTH)),
     setting("appendonly", |_, info| yes(info.synced != Synced::Never), Change::Refused(LOG_IS_TRUTH)),
     setting("bind", |state, _| state.port.address.ip().to_string(), Change::Never),
@@ -99,6 +99,8 @@ static SETTINGS: [Setting; 35] = [
     setting("proto-max-bulk-len", |state, _| state.port.config.limits.argument_len_max_bytes.to_string(), Change::Never),
     setting("save", |_, _| String::new(), Change::Refused(LOG_IS_TRUTH)),
     setting("set-max-intset-entries", fixed::<512>, Change::Layout),
+    setting("set-max-listpack-entries", fixed::<128>, Change::Layout),
+    setting("set-max-listpack-value", fixed::<64>, Change::Layout),
     setting("slowlog-log-slower-than", fixed::<-1>, Change::Refused("slow calls are in the node's log")),
     setting("slowlog-max-len", fixed::<0>, Change::Refused("slow calls are in the node's log")),
     setting("stream-node-max-bytes", fixed::<4096>, Change::Layout),

@@ -241,8 +241,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Ok(());
         }
         self.execute_batch().await?;
+        // As in Redis, a client gets the reply to `PUBLISH` before its own message.
+        self.collect_messages();
         if let Some(reply) = self.run(command, &request).await {
-            self.push_reply(&reply);
+            self.append_reply(&reply);
         }
         Ok(())
     }
@@ -487,10 +489,15 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.send_much().await
     }
 
-    /// Adds a reply to the output, if the client wants replies.
+    /// Adds a reply to the output, after the messages that have arrived.
     fn push_reply(&mut self, reply: &Reply) {
-        self.note_reply(reply);
         self.collect_messages();
+        self.append_reply(reply);
+    }
+
+    /// Adds a reply to the output, if the client wants replies.
+    fn append_reply(&mut self, reply: &Reply) {
+        self.note_reply(reply);
         match self.state.wanted {
             ReplyMode::All => reply.write(self.state.protocol, &mut self.wire.output),
             ReplyMode::AllButNext => self.state.wanted = ReplyMode::All,

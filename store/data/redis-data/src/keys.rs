@@ -7,7 +7,7 @@
 //! one. `hash` is equal to the hash of all rows, and `memory_bytes` to the sum over all keys.
 
 use crate::deadlines::{DEADLINE_BYTES, Deadlines};
-use crate::entry::{Entry, Position, Record, UnixMs};
+use crate::entry::{Position, Record, UnixMs};
 use crate::incarnation::Incarnation;
 use crate::name_table::{self, NameTable, Named};
 use crate::slot::{SLOTS, slot};
@@ -154,6 +154,11 @@ impl Keys {
         let found =
             self.table(bucket).map_or_else(|| Err(name_table::Absent::of(name)), |table| table.find(name));
         found.map(|index| Position { bucket, index: index as u32 }).map_err(|absent| Absent(bucket, absent))
+    }
+
+    /// What [`NameTable::read_ahead`] needs to find `name`.
+    pub(crate) fn table_of(&self, name: &[u8]) -> Option<(&NameTable<Record>, name_table::Absent)> {
+        Some((self.table(bucket_of(name))?, name_table::Absent::of(name)))
     }
 
     /// The key at `position`, which must exist.

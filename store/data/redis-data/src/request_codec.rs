@@ -218,7 +218,6 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
             text(5, bytes);
             out.extend_from_slice(kind);
         }
-        Reply::DoubleText(bytes) => text(17, bytes),
         Reply::Integer(number) => {
             out.put_u8(6);
             out.put_signed(*number);
@@ -266,7 +265,6 @@ fn reply(input: &mut Reader, depth: usize) -> Result<Reply, DecodeError> {
         14 => Reply::Map(pairs(input)?),
         15 => Reply::Pairs(pairs(input)?),
         16 => Reply::Table(pairs(input)?),
-        17 => Reply::DoubleText(input.bytes()?),
         _ => return Err(DecodeError::Invalid { field: "reply" }),
     })
 }

@@ -142,6 +142,9 @@ mod tests {
             "XADD s 3 a b",
             "XGROUP CREATE s g 1 ENTRIESREAD 1",
             "XGROUP CREATECONSUMER s g c",
+            // The consumer has been active before: nothing takes that back.
+            "XCLAIM s g c 0 1 FORCE",
+            "XACK s g 1",
         ] {
             dataset.evaluate(NOW, 0, &command(line));
         }

@@ -211,7 +211,9 @@ impl Spec {
         let counted = |at: usize, step: usize| {
             let number = arguments.get(at).and_then(|text| quorate_resp::parse_integer(text));
             let number = number.and_then(|number| usize::try_from(number).ok()).unwrap_or(0);
-            (at + 1, (at + 1).saturating_add(number.saturating_mul(step)).min(count), step)
+            let end = (at + 1).saturating_add(number.saturating_mul(step));
+            // With too few arguments, the command fails before it uses a key.
+            (at + 1, if end <= count { end } else { 0 }, step)
         };
         let (first, end, step) = match self.keys {
             Keys::None => (0, 0, 1),

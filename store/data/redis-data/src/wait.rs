@@ -223,6 +223,9 @@ impl Waiting {
                         Evaluated::without_effects(NODE_FULL.clone().into())
                     } else if queue_key.3.is_some() {
                         read_as_consumer(dataset, now, seeds.next_u64(), &only_for(command, &key))
+                    } else if !copies && command.keys().all(|key| dataset.state().is_free(key)) {
+                        // As in Redis, an earlier key of the command comes first, also with an error.
+                        dataset.evaluate(now, seeds.next_u64(), command)
                     } else {
                         dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key))
                     };

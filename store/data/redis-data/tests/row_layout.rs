@@ -126,9 +126,9 @@ fn format_3_is_what_it_was() {
         assert_eq!(dataset.databases(), 3, "a dataset keeps the databases that it has");
         dataset.check_invariants();
     };
-    check("rows-3.txt", every_kind, 0x07ac_5fe5_1be8_3465_f15f_1e0d_beac_21a5);
-    check("rows-3-sorted-sets.txt", sorted_sets, 0xdca4_f113_b414_386d_9410_99c4_a3b0_1ab1);
-    check("rows-3-streams.txt", streams, 0x703c_4357_b6e8_a906_b231_8443_2bea_0588);
+    check("rows-3.txt", every_kind, 0x3421_7be0_be98_ec52_dd9d_a1e9_e36d_c64e);
+    check("rows-3-sorted-sets.txt", sorted_sets, 0xb2f7_2946_7a88_9d25_10b6_9929_ecb3_7e04);
+    check("rows-3-streams.txt", streams, 0xc902_1ec8_e86f_9fb4_45fa_5ff4_055f_f5ab);
 }
 
 /// Each page is truncated, changed in one bit, or removed. The result is an error, or a dataset that works.

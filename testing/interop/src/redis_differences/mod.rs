@@ -32,6 +32,11 @@ impl Differences {
         }
     }
 
+    /// Whether a row of the table explains a difference.
+    pub fn is_known(&self, difference: &str) -> bool {
+        row(KNOWN, self.kind, difference).is_some()
+    }
+
     /// The tests and units in Redis' suite that would wait forever because of a documented difference.
     pub fn skipped_tests(&self) -> Vec<&'static str> {
         let signs = rows(KNOWN, self.kind).flat_map(|(_, signs)| signs.lines());

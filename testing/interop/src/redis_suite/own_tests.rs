@@ -6,6 +6,7 @@
 use crate::cluster::empty_dir;
 use crate::process::output;
 use crate::redis_cluster::Endpoint;
+use crate::redis_diff::start_redis;
 use crate::redis_differences::Differences;
 use quorate_processes::free_port;
 use quorate_redis_oracle::{Connection, Server};
@@ -18,7 +19,7 @@ use std::process::Command;
 use xtask::{conda, packages};
 
 /// The units that have tests for an external server.
-pub const UNITS: [&str; 33] = [
+pub const UNITS: [&str; 34] = [
     "unit/type/string",
     "unit/type/incr",
     "unit/type/list",
@@ -33,6 +34,7 @@ pub const UNITS: [&str; 33] = [
     "unit/scan",
     "unit/sort",
     "unit/expire",
+    "unit/hashexpire",
     "unit/multi",
     "unit/quit",
     "unit/scripting",
@@ -54,7 +56,7 @@ pub const UNITS: [&str; 33] = [
     "unit/tracking",
 ];
 /// Excludes the tests that an external server cannot run, and those that take minutes.
-const TAGS: &str = "-needs:debug -slow -cluster -needs:repl";
+const TAGS: &str = "-needs:debug -slow -cluster -needs:repl -ipv6";
 /// Valkey accepts the length that this test sends, and waits for the arguments.
 const WAITS_FOREVER: &str = "Out of range multibulk payload length";
 /// The units of the short form. They are fast, and do not depend on timing.
@@ -104,10 +106,11 @@ pub fn fetch(root: &Path) -> Result<PathBuf, String> {
 /// expressions after a slash.
 ///
 /// # Errors
-/// The tests that pass only with Valkey, unless that is documented.
+/// The tests that pass with Valkey and not with the endpoint, unless that is documented.
 pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint) -> Result<(), String> {
     packages::need(&["tcl"])?;
     let valkey = Server::valkey().ok_or("Valkey cannot be installed")?;
+    let redis = start_redis()?;
     let source =
         &source.canonicalize().map_err(|error| format!("cannot find {}: {error}", source.display()))?;
     println!("| unit | Valkey | Quorate |\n|---|---:|---:|");
@@ -117,20 +120,34 @@ pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint)
             endpoint.restart(number / UNITS_PER_RESTART)?;
         }
         let theirs = run_unit(source, unit, valkey.address(), skipped)?;
-        let ours = match differences.skipped_tests() {
-            known if known.contains(unit) => format!("[exception]: {unit} is skipped"),
-            known => run_unit(source, unit, endpoint.address(), &[skipped, &known].concat())?,
+        let skipped = [skipped, &differences.skipped_tests()].concat();
+        let ours = match skipped.contains(unit) {
+            true => format!("[exception]: {unit} is skipped"),
+            false => run_unit(source, unit, endpoint.address(), &skipped)?,
         };
         let counts = [passed(&theirs).count(), passed(&ours).count()];
         println!("| {unit} | {} | {} |", counts[0], counts[1]);
         all = [all[0] + counts[0], all[1] + counts[1]];
-        lost(&theirs, &ours).iter().for_each(|test| differences.note(test, &format!("{unit}: ")));
+        let mut unexplained = lost(&theirs, &ours);
+        if unexplained.iter().any(|test| !differences.is_known(test)) {
+            let of_redis = run_unit(source, unit, redis.address(), &skipped)?;
+            unexplained.iter_mut().for_each(|test| mark_if_failed(test, &of_redis));
+        }
+        unexplained.iter().for_each(|test| differences.note(test, &format!("{unit}: ")));
     }
     println!("| all | {} | {} |", all[0], all[1]);
     if all[0] == 0 {
         return Err(format!("no test passes with Valkey: is its source in {}?", source.display()));
     }
     endpoint.check_logs().and(differences.report())
+}
+
+/// Adds a line to a lost test if Redis has run it, and fails it too. `known.txt` looks for this line.
+fn mark_if_failed(test: &mut String, of_redis: &str) {
+    let start = format!("[err]: {} in tests/", test.lines().next().unwrap_or_default());
+    if of_redis.lines().any(|line| line.starts_with(&start)) {
+        test.push_str("\nRedis fails this test too");
+    }
 }
 
 /// Returns what the unit prints.
@@ -146,6 +163,8 @@ fn run_unit(source: &Path, unit: &str, server: SocketAddr, skipped: &[&str]) -> 
     command.args(["--baseport", &base_port.to_string()]);
     command.args(skipped.iter().chain([&WAITS_FOREVER]).flat_map(|name| ["--skiptest", name]));
     command.env("VALKEY_BIN_DIR", conda::install(&xtask::repository(), conda::VALKEY)?);
+    // It checks an encoding outside of a test, which would end it before it has sorted anything.
+    command.args((unit == "unit/sort").then_some("--ignore-encoding"));
     // One error would end the unit without `--durable`.
     command.args(["--singledb", "--durable", "--clients", "1", "--tags", TAGS]).current_dir(source);
     let output = command.output().map_err(|error| format!("cannot run {unit}: {error}"))?;

@@ -224,7 +224,7 @@ impl Caches {
         for group in env.keyspaces.shards(Keyspace::Redis) {
             let Some(oracle) = env.checks.group(*group) else { continue };
             let Some(data) = oracle.redis_dataset() else { continue };
-            self.keys.extend(data.keys(0, BEFORE_ALL).map(|key| (*group, key.clone())));
+            self.keys.extend(data.keys(0, BEFORE_ALL).map(|key| (*group, Bytes::copy_from_slice(key))));
             let heard = self.interest.tracked.heard(*group);
             for client in &mut self.clients {
                 let is_informed = client.mailbox.0.hold().is_empty();

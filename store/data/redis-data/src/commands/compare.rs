@@ -33,7 +33,7 @@ impl Comparison {
         let is_equal = if !self.uses_digest {
             text.bytes()[..] == *operand
         } else if operand.len() == DIGEST_LEN {
-            digest_of(view, &text.bytes()[..])?.as_bytes().eq_ignore_ascii_case(operand)
+            digest_of(view, text.bytes())?.as_bytes().eq_ignore_ascii_case(operand)
         } else {
             return Err(Failure::fixed("ERR must be exactly 16 hexadecimal characters"));
         };
@@ -48,7 +48,7 @@ fn digest_of(view: &View<'_>, value: &[u8]) -> Result<String, Failure> {
 
 pub(crate) fn digest(view: &View<'_>) -> CommandResult {
     let Some(text) = view.text(view.argument(1))? else { return Ok(Reply::Null) };
-    Ok(Reply::Bulk(digest_of(view, &text.bytes()[..])?.into()))
+    Ok(Reply::Bulk(digest_of(view, text.bytes())?.into()))
 }
 
 fn delete_if(edit: &mut Edit<'_>, comparison: Comparison, operand: &[u8]) -> CommandResult {

@@ -27,7 +27,12 @@ pub(crate) fn object(view: &View<'_>) -> CommandResult {
     let uses = view.dataset.state().uses();
     let counts_uses = uses.measure == Measure::Frequency;
     match name {
-        "encoding" => Ok(Reply::Bulk(Bytes::from_static(entry.value.encoding().as_bytes()))),
+        "encoding" => {
+            if let crate::value::Value::List(list) = entry.value {
+                view.budget().spend(list.len().min(crate::value::List::MEASURED_MAX))?;
+            }
+            Ok(Reply::Bulk(Bytes::from_static(entry.value.encoding().as_bytes())))
+        }
         "refcount" => Ok(Reply::Integer(1)),
         "idletime" if !counts_uses => Ok(Reply::count((uses.idle_s(&entry.record.usage)) as usize)),
         "idletime" => Err(Failure::fixed(

@@ -61,11 +61,6 @@ pub(crate) fn to_lua(lua: &Lua, reply: &Reply, protocol: Protocol, budget: &Budg
         Reply::Bool(flag) => Value::Integer(i64::from(*flag)),
         Reply::Double(number) if is_3 => field(lua, "double", Value::Number(*number))?,
         Reply::Double(number) => text(double_text(*number).as_bytes())?,
-        Reply::DoubleText(digits) if is_3 => {
-            let number = lua.coerce_number(text(digits)?)?.unwrap_or_default();
-            field(lua, "double", Value::Number(number))?
-        }
-        Reply::DoubleText(digits) => text(digits)?,
         Reply::BigNumber(digits) if is_3 => field(lua, "big_number", text(digits)?)?,
         Reply::BigNumber(digits) => text(digits)?,
         Reply::Verbatim { kind, text: content } if is_3 => {
@@ -233,7 +228,7 @@ pub(crate) fn failure_text(failure: &Table, name: &str) -> Vec<u8> {
         Ok(Value::Integer(number)) => Some(number.to_string().into_bytes()),
         _ => None,
     };
-    let mut message = text("err").unwrap_or_else(|| b"ERR the script raised a table without `err`".to_vec());
+    let mut message = text("err").unwrap_or_else(|| b"ERR unknown error".to_vec());
     if let (Some(source), Some(line)) = (text("source"), text("line")) {
         message.extend([format!(" script: {name}, on ").as_bytes(), &source, b":", &line, b"."].concat());
     }

@@ -82,9 +82,9 @@ impl Chunk {
             each(element, digest);
         };
         if end == End::Left {
-            gone.for_each(pop)
+            gone.for_each(pop);
         } else {
-            gone.reversed().take(count).for_each(pop)
+            gone.reversed().take(count).for_each(pop);
         }
         splice(&mut self.entries, range, &[]);
         self.len -= count;

@@ -117,6 +117,9 @@ impl<'a> List<'a> {
         all.take(len)
     }
 
+    /// The most elements that are read to find the encoding.
+    pub(crate) const MEASURED_MAX: usize = LISTPACK_LEN_MAX_BYTES / LISTPACK_FRAME_BYTES + 1;
+
     pub(super) fn encoding(self) -> &'static str {
         let mut sizes = self.iter().scan(0, |sum, element| {
             *sum += LISTPACK_FRAME_BYTES + element.len();

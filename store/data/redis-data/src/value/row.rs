@@ -34,7 +34,7 @@ impl Content<'_> {
             Content::Packed(_, content) => out.extend_from_slice(content),
             Content::Large(Large::String(text)) => out.extend_from_slice(text.view().bytes()),
             Content::Large(_) => {
-                out.put_varint(self.parts().expect("a large collection has parts").incarnation().0)
+                out.put_varint(self.parts().expect("a large collection has parts").incarnation().0);
             }
         }
     }

@@ -53,15 +53,8 @@ fn distance_reply(distance: Number) -> Reply {
     Reply::Bulk(format!("{distance:.4}").into())
 }
 
-/// A coordinate with up to 17 decimals.
-fn coordinate_reply(degrees: Number) -> Reply {
-    let text = format!("{degrees:.17}");
-    let text = text.trim_end_matches('0').trim_end_matches('.');
-    Reply::DoubleText(Bytes::copy_from_slice(text.as_bytes()))
-}
-
 fn position_reply(position: Position) -> Reply {
-    Reply::Array([position.longitude, position.latitude].map(coordinate_reply).to_vec())
+    Reply::Array([position.longitude, position.latitude].map(Reply::Double).to_vec())
 }
 
 pub(crate) fn geoadd(edit: &mut Edit<'_>) -> CommandResult {

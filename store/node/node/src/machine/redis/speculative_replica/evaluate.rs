@@ -903,9 +903,10 @@ mod tests {
         leader.send(now, Origin::Member(NodeId(2), 7), requests[0].body.clone());
         leader.send(now, Origin::Member(NodeId(3), 7), ShardRequest::Shrink(CacheShare(900_000)));
         for (now, limit) in [(now, 50_000), (Time::from_millis(9_000), 100_000)] {
-            leader.send_keys(now, 0..1_000);
+            leader.send_keys(now, 0..2_000);
             leader.work(now);
-            assert!((limit - 1_000..=limit).contains(&leader.replica.status().memory_bytes));
+            let used = leader.replica.status().memory_bytes;
+            assert!((limit - 1_000..=limit).contains(&used), "{used} of {limit}");
         }
     }
 

@@ -30,7 +30,7 @@ impl RequestQueue {
         self.requests.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> {
+    pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> + Clone {
         self.requests.iter()
     }
 
