@@ -15,6 +15,7 @@ mod pool;
 mod query;
 mod response;
 mod server;
+mod signature;
 mod web_page;
 
 pub use accept::{accept, stopped};
@@ -25,4 +26,5 @@ pub use pool::{HttpError, Pool};
 pub use query::Query;
 pub use response::{JSON, Request, Response, TEXT, json_error, json_response, response, text_response};
 pub use server::{IDLE_TIMEOUT, serve};
+pub use signature::{InvalidSigningKey, Signer};
 pub use web_page::{host_name, is_for_monitoring, is_from_own_page, is_from_web_page, may_be_rebound};

@@ -5,7 +5,8 @@
 
 use crate::counters::Method;
 use http::HeaderMap;
-use quorate_driver::{Handle, SpanValue, Tracer};
+use quorate_driver::Handle;
+use quorate_trace::{SpanKind, SpanValue, Tracer};
 use quorate_types::{SpanId, TraceContext};
 use std::time::Instant;
 use tonic::Code;
@@ -53,7 +54,7 @@ impl Drop for RequestTrace {
     fn drop(&mut self) {
         let (start, end) = (self.started, Instant::now());
         let mut span = self.tracer.span(self.context, self.parent, self.method.path(), start, end);
-        span.is_server_span = true;
+        span.kind = SpanKind::Server;
         span.attributes = vec![
             ("rpc.system", SpanValue::String("grpc".to_owned())),
             ("rpc.service", SpanValue::String(self.method.service().to_owned())),

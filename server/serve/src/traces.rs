@@ -2,8 +2,8 @@
 
 use crate::otlp::{ExportOptions, export};
 use quorate_command::failure::Failure;
-use quorate_driver::{SpanSender, Tracer};
 use quorate_tls::{Identity, TlsOptions};
+use quorate_trace::{SpanSender, Tracer};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;

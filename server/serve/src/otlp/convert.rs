@@ -1,9 +1,9 @@
 //! Converts spans to messages of the OpenTelemetry protocol.
 
 use prost::Message;
-use quorate_driver::{Span, SpanValue};
 use quorate_proto::traces::any_value::Value;
-use quorate_proto::traces::span::SpanKind;
+use quorate_trace::{Span, SpanValue};
+
 use quorate_proto::traces::status::StatusCode;
 use quorate_proto::traces::{
     self as otlp, AnyValue, ExportTraceServiceRequest, InstrumentationScope, KeyValue, Resource,
@@ -34,7 +34,6 @@ pub(crate) fn request(service_name: &str, spans: impl Iterator<Item = Span>) -> 
 }
 
 fn message(span: Span) -> otlp::Span {
-    let kind = if span.is_server_span { SpanKind::Server } else { SpanKind::Internal };
     let attributes = span.attributes.into_iter().map(|(key, value)| match value {
         SpanValue::Number(number) => number_of(key, number),
         SpanValue::String(value) => text(key, &value),
@@ -46,7 +45,7 @@ fn message(span: Span) -> otlp::Span {
         parent_span_id: parent.map(Into::into).unwrap_or_default(),
         flags: u32::from(span.context.flags),
         name: span.name.to_owned(),
-        kind: kind as i32,
+        kind: span.kind as i32,
         start_time_unix_nano: span.start_unix_ns,
         end_time_unix_nano: span.end_unix_ns,
         attributes: attributes.collect(),
@@ -70,8 +69,8 @@ fn with(key: &str, value: Value) -> KeyValue {
 mod tests {
     use super::{otlp, request};
     use prost::Message;
-    use quorate_driver::{SpanSender, SpanValue, Tracer};
     use quorate_proto::traces::any_value::Value;
+    use quorate_trace::{SpanSender, SpanValue, Tracer};
     use std::time::Instant;
 
     #[test]

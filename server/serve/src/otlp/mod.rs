@@ -12,9 +12,9 @@ mod convert;
 #[cfg(test)]
 mod tests;
 
-use quorate_driver::{Span, SpanSender, Spans};
 use quorate_proto::traces::trace_service_client::TraceServiceClient;
 use quorate_tls::{Connector, HTTP_2, SecureDial, TlsError, TlsOptions};
+use quorate_trace::{Span, SpanSender, Spans};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
@@ -87,7 +87,7 @@ struct Exporter {
     client: TraceServiceClient<Channel>,
     service_name: String,
     losses: Losses,
-    dropped: quorate_driver::DroppedSpans,
+    dropped: quorate_trace::DroppedSpans,
 }
 
 impl Exporter {

@@ -1,12 +1,12 @@
 //! The settings of a node.
 
 use crate::peer_auth::PeerSecret;
-use crate::tracer::Tracer;
 use quorate_membership::Member;
 use quorate_node::declaration::Declarations;
 use quorate_node::{EntryId, MaintenanceOptions};
 use quorate_redis_data::MemoryMeter;
 use quorate_tls::TlsOptions;
+use quorate_trace::Tracer;
 use quorate_types::{Bytes, ClusterId, NodeId, RowHash, StateHash};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -88,7 +88,6 @@ mod start;
 mod start_error;
 mod threads;
 mod traced;
-mod tracer;
 mod transport;
 mod usage;
 mod wait_times;
@@ -126,7 +125,6 @@ pub use redis::{Backup, RedisOptions, RedisShard};
 pub use shared::NodeFailure;
 pub use start::{Running, start, start_on};
 pub use start_error::StartError;
-pub use tracer::{DroppedSpans, Span, SpanSender, SpanValue, Spans, Tracer};
 #[doc(hidden)]
 pub use transport::fuzzing;
 pub use transport::{DIALER_LEN_BYTES, dialer};

@@ -9,7 +9,6 @@ use crate::meters::{Activity, Meters};
 use crate::monitoring::Monitoring;
 use crate::pubsub::PubSub;
 use crate::script_memory::ScriptMemory;
-use crate::tracer::Tracer;
 use crate::waiters::Waiters;
 use arc_swap::ArcSwap;
 use quorate_kv::watch::{StreamId, WatchMessage};
@@ -22,6 +21,7 @@ use quorate_node::{
 use quorate_redis_data::DatabaseSize;
 use quorate_storage::REPLACE_MEMBER;
 use quorate_table::{MemoryTables, Persist, Tables};
+use quorate_trace::Tracer;
 use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, Time};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

@@ -5,9 +5,9 @@
 //! missing.
 
 use crate::clock::Clock;
-use crate::tracer::{SpanValue, Tracer};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
 use quorate_kv::envelope;
+use quorate_trace::{SpanValue, Tracer};
 use quorate_types::{GroupId, LogIndex, SpanId, Time, TraceContext};
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -3,14 +3,13 @@
 use super::collector::{Collector, listen};
 use crate::otlp::{ExportOptions, export};
 use quorate_api::{ServerOptions, serve};
-use quorate_driver::{
-    Freshness, Member, NodeConfig, RequestOptions, Running, SpanSender, Tracer, node_id, start,
-};
+use quorate_driver::{Freshness, Member, NodeConfig, RequestOptions, Running, node_id, start};
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::traces::Span;
 use quorate_proto::traces::any_value::Value;
 use quorate_tls::TlsOptions;
+use quorate_trace::{SpanSender, Tracer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::oneshot;

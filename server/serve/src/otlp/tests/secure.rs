@@ -7,8 +7,8 @@ mod pki;
 use super::collector::{Collector, listen};
 use crate::otlp::{ExportOptions, export};
 use pki::{Authority, CertificateOptions};
-use quorate_driver::{SpanSender, Tracer};
 use quorate_tls::{Acceptor, HTTP_2, TlsOptions};
+use quorate_trace::{SpanSender, Tracer};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 

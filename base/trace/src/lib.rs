@@ -1,4 +1,4 @@
-//! Traces: they show how long each step of a request took on all members.
+//! Traces: they show how long each step of a request took, on all members and in all services.
 //!
 //! **Problem:** histograms show that something is slow, but not what a slow write waited for, and on which member.
 //!
@@ -9,6 +9,8 @@
 //! **Invariant:** a span goes to a queue with a limit, or is dropped and counted. Nothing ever waits for it. Without a
 //! tracer, each step costs a single branch.
 
+#![forbid(unsafe_code)]
+
 use quorate_types::{Lock, Rng, SpanId, TraceContext, TraceId};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +18,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
+/// The header with the [`TraceContext`].
+pub const TRACEPARENT: &str = "traceparent";
 /// Maximum number of finished spans that wait to be sent.
 const SPANS_LEN: usize = 16_384;
 /// The unit of the sampling rate.
@@ -25,6 +29,20 @@ const MILLION: u64 = 1_000_000;
 pub enum SpanValue {
     Number(u64),
     String(String),
+}
+
+/// The role of a span. The numbers are those of the OpenTelemetry protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SpanKind {
+    Internal = 1,
+    /// It responds to a request.
+    Server = 2,
+    /// It sends a request.
+    Client = 3,
+    /// It publishes a message.
+    Producer = 4,
+    /// It handles a message.
+    Consumer = 5,
 }
 
 /// A finished step.
@@ -37,8 +55,7 @@ pub struct Span {
     /// The parent span; `None` for the first one of a trace.
     pub parent: Option<SpanId>,
     pub name: &'static str,
-    /// Whether the span is the response to an external call.
-    pub is_server_span: bool,
+    pub kind: SpanKind,
     /// The start in nanoseconds since 1970, on the clock of the member.
     pub start_unix_ns: u64,
     pub end_unix_ns: u64,
@@ -124,6 +141,14 @@ impl Tracer {
         Some((TraceContext { trace: TraceId(trace), span, flags: TraceContext::SAMPLED }, None))
     }
 
+    /// Opens a span under `traceparent`. `None` as for [`Tracer::begin`]: the caller then passes `traceparent` on as it is.
+    #[must_use]
+    pub fn open(&self, name: &'static str, kind: SpanKind, traceparent: Option<&[u8]>) -> Option<OpenSpan> {
+        let (context, parent) = self.begin(traceparent)?;
+        let (tracer, start) = (self.clone(), Instant::now());
+        Some(OpenSpan { tracer, context, parent, name, kind, start, attributes: Vec::new(), error: None })
+    }
+
     /// The context of a new child span of `parent`.
     #[must_use]
     pub fn child(&self, parent: TraceContext) -> TraceContext {
@@ -153,7 +178,7 @@ impl Tracer {
             context,
             parent,
             name,
-            is_server_span: false,
+            kind: SpanKind::Internal,
             start_unix_ns: end_unix_ns.saturating_sub(lasted_ns),
             end_unix_ns,
             attributes: Vec::new(),
@@ -173,7 +198,51 @@ impl Tracer {
     }
 }
 
+/// A step in progress. It ends when it is dropped.
+#[derive(Debug)]
+pub struct OpenSpan {
+    tracer: Tracer,
+    context: TraceContext,
+    parent: Option<SpanId>,
+    name: &'static str,
+    kind: SpanKind,
+    start: Instant,
+    attributes: Vec<(&'static str, SpanValue)>,
+    error: Option<String>,
+}
+
+impl OpenSpan {
+    /// The `traceparent` for what this step causes.
+    #[must_use]
+    pub fn context(&self) -> TraceContext {
+        self.context
+    }
+
+    /// Adds an attribute. It must contain no secret.
+    pub fn set_text(&mut self, key: &'static str, value: impl Into<String>) {
+        self.attributes.push((key, SpanValue::String(value.into())));
+    }
+
+    pub fn set_number(&mut self, key: &'static str, value: u64) {
+        self.attributes.push((key, SpanValue::Number(value)));
+    }
+
+    /// Marks the step as failed.
+    pub fn fail(&mut self, why: impl Into<String>) {
+        self.error = Some(why.into());
+    }
+}
+
+impl Drop for OpenSpan {
+    fn drop(&mut self) {
+        let span = self.tracer.span(self.context, self.parent, self.name, self.start, Instant::now());
+        let (attributes, error) = (std::mem::take(&mut self.attributes), self.error.take());
+        self.tracer.end(Span { kind: self.kind, attributes, error, ..span });
+    }
+}
+
 /// A duration as an attribute.
+#[must_use]
 pub fn micros(duration: Duration) -> SpanValue {
     SpanValue::Number(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX))
 }
