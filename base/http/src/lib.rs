@@ -1,4 +1,4 @@
-//! HTTP: a small server, a client, and helpers for servers of any kind.
+//! HTTP: a small server, a client, and helpers for servers of any kind: routes, errors and their description.
 //!
 //! **Invariants.** Clients that never finish a request do not delay others. No web page can use a port that is for
 //! operators. An error of the client says whether the service may have executed the request, because callers retry
@@ -10,10 +10,15 @@ mod accept;
 mod client;
 mod connect;
 mod metrics;
+mod openapi;
+mod operation;
 mod parsed_size;
 mod pool;
+mod problem;
 mod query;
 mod response;
+mod routes;
+mod schema;
 mod server;
 mod signature;
 mod web_page;
@@ -21,10 +26,15 @@ mod web_page;
 pub use accept::{accept, stopped};
 pub use client::{HttpClient, retry_after};
 pub use metrics::MetricsText;
+pub use openapi::{OPENAPI, OPENAPI_PATH, openapi};
+pub use operation::{Body, Location, Operation, Parameter};
 pub use parsed_size::{parsed_document_len_bytes, parsed_len_bytes};
 pub use pool::{HttpError, Pool};
+pub use problem::{ErrorCode, PROBLEM_JSON, json_error, json_error_with};
 pub use query::Query;
-pub use response::{JSON, Request, Response, TEXT, json_error, json_response, response, text_response};
+pub use response::{JSON, Request, Response, TEXT, json_response, response, text_response};
+pub use routes::{Arguments, Routes, Section, Topic, method_not_allowed, path_not_found};
+pub use schema::json_schema;
 pub use server::{IDLE_TIMEOUT, serve};
 pub use signature::{InvalidSigningKey, Signer};
 pub use web_page::{host_name, is_for_monitoring, is_from_own_page, is_from_web_page, may_be_rebound};

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
-use serde_json::json;
 
 pub const JSON: &str = "application/json";
 pub const TEXT: &str = "text/plain; charset=utf-8";
@@ -33,9 +32,4 @@ pub fn json_response(status: StatusCode, value: &impl Serialize) -> Response {
     let mut body = serde_json::to_vec(value).expect("it is plain data");
     body.push(b'\n');
     response(status, JSON, body)
-}
-
-/// An error as `{"error": "…"}`.
-pub fn json_error(status: StatusCode, text: &str) -> Response {
-    json_response(status, &json!({ "error": text }))
 }

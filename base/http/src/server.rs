@@ -6,10 +6,10 @@
 //! finishes a request does not delay others. The total size of all request bodies is bounded.
 
 use crate::accept::accept;
-use crate::response::{Request, Response, json_error, text_response};
+use crate::problem::{ErrorCode, json_error};
+use crate::response::{Request, Response};
 use crate::web_page::{is_from_own_page, is_from_web_page};
 use bytes::{Bytes, BytesMut};
-use http::StatusCode;
 use http_body::Body;
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
@@ -45,7 +45,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For each connection with HTTP/2. Its client may not have read the responses.
 const STREAMS_MAX: u32 = 32;
 const REFUSAL: &str = "web pages may not use this server. Other clients must leave out the header Origin, and on the same \
-                       machine use localhost or an IP address\n";
+                       machine use localhost or an IP address";
 
 /// Serves clients until it is dropped, with HTTP/1 or HTTP/2. `handle` gets requests with a body of at most
 /// `body_len_max_bytes`. Requests of web pages that come from elsewhere are refused.
@@ -154,7 +154,7 @@ where
     ) -> http::Response<Either<Full<Bytes>, B>> {
         let is_foreign = is_from_web_page(client, &request) && !is_from_own_page(false, &request);
         let refusal = if is_foreign {
-            text_response(StatusCode::FORBIDDEN, REFUSAL)
+            json_error(ErrorCode::WebPageRefused, REFUSAL)
         } else {
             match self.receive(request).await {
                 Ok((request, _turn)) => {
@@ -183,7 +183,7 @@ where
             if turn.is_none() {
                 let limit = limit.min(self.body_len_max_bytes);
                 let received = others.run(self.part(&mut incoming, &mut body, limit, deadline)).await;
-                let given_up = || text_response(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n");
+                let given_up = || json_error(ErrorCode::Overloaded, "too many requests");
                 turn = received.ok_or_else(given_up)?.ok_or_else(|| self.unreceived())?;
             }
         }
@@ -215,7 +215,7 @@ where
 
     fn unreceived(&self) -> Response {
         let text = format!("the request is incomplete, or longer than {} bytes", self.body_len_max_bytes);
-        json_error(StatusCode::PAYLOAD_TOO_LARGE, &text)
+        json_error(ErrorCode::TooLarge, &text)
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) type Session = Arc<Mutex<HeaderValue>>;
 /// The error text of the node.
 #[derive(serde::Deserialize)]
 struct Refusal {
-    error: String,
+    detail: String,
 }
 
 /// Makes a call and parses its response.
@@ -81,7 +81,7 @@ async fn send(
         return Ok(Response::new(body));
     }
     let reason =
-        serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.error);
+        serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.detail);
     Err(match status.as_u16() {
         401 => Status::unauthenticated(reason),
         403 => Status::permission_denied(reason),

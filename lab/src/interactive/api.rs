@@ -10,7 +10,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
-use quorate_http::{Request, json_error, json_response, response};
+use quorate_http::{ErrorCode, Request, json_error, json_response, response};
 use quorate_types::Lock;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -57,11 +57,11 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
         (&Method::GET, "lab/stream") => return stream(&lab),
         (&Method::POST, "lab/actions") => match act(&lab, request.body()).await {
             Ok(()) => json_response(StatusCode::OK, &json!({})),
-            Err(error) => json_error(StatusCode::BAD_REQUEST, &error),
+            Err(error) => json_error(ErrorCode::InvalidRequest, &error),
         },
         (&Method::POST, "lab/requests") => match forward(&lab, request.body()).await {
             Ok(received) => json_response(StatusCode::OK, &received),
-            Err(error) => json_error(StatusCode::BAD_REQUEST, &error),
+            Err(error) => json_error(ErrorCode::InvalidRequest, &error),
         },
         (&Method::POST, path) if path.starts_with(shop::PATH) => shop::respond(path, request.body()),
         (&Method::GET, "lab/verdict") => {
@@ -76,14 +76,14 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
         (&Method::GET, path) if path.starts_with(PROOF) => {
             match lab.state.hold().proofs.get(&path[PROOF.len()..]) {
                 Some(page) => response(StatusCode::OK, "text/html; charset=utf-8", page.clone()),
-                None => json_error(StatusCode::NOT_FOUND, "nothing was checked yet"),
+                None => json_error(ErrorCode::PathNotFound, "nothing was checked yet"),
             }
         }
         (&Method::GET, path) => match quorate_api::console::page(if path.is_empty() { PAGE } else { path }) {
             Some(file) => response(StatusCode::OK, file.content_type, file.text),
-            None => json_error(StatusCode::NOT_FOUND, "there is no such page"),
+            None => json_error(ErrorCode::PathNotFound, "there is no such page"),
         },
-        _ => json_error(StatusCode::METHOD_NOT_ALLOWED, "there is no such action"),
+        _ => json_error(ErrorCode::MethodNotAllowed, "there is no such action"),
     };
     whole.map(|body| Full::new(body).boxed_unsync())
 }

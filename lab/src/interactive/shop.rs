@@ -1,7 +1,7 @@
 //! Three small services for the saga of the tour. They remember nothing, so a repeated request gets the same response.
 
 use http::StatusCode;
-use quorate_http::{Response, json_error, json_response};
+use quorate_http::{ErrorCode, Response, json_error, json_response};
 use serde_json::{Value, json};
 
 /// Paths of the services start with this.
@@ -16,7 +16,7 @@ pub(super) fn respond(path: &str, body: &[u8]) -> Response {
         "charge" if body["amount"].as_u64().is_some_and(|amount| amount <= BALANCE) => {
             json_response(StatusCode::OK, &json!({ "charged": body["amount"] }))
         }
-        "charge" => json_error(StatusCode::PAYMENT_REQUIRED, "not enough money"),
-        _ => json_error(StatusCode::NOT_FOUND, "there is no such service"),
+        "charge" => json_response(StatusCode::PAYMENT_REQUIRED, &json!({ "title": "not enough money" })),
+        _ => json_error(ErrorCode::PathNotFound, "there is no such service"),
     }
 }

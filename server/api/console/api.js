@@ -37,8 +37,8 @@ export async function send(path, options) {
     throw new Refused("sign in first");
   }
   if (response.ok) return JSON.parse(text);
-  const { message, error } = text.startsWith("{") ? JSON.parse(text) : { message: text, error: "" };
-  throw new Refused(message ?? error, response.status);
+  const { message, detail } = text.startsWith("{") ? JSON.parse(text) : { message: text, detail: "" };
+  throw new Refused(message ?? detail, response.status);
 }
 
 /** Sends JSON, and returns the JSON of the response.

@@ -26,7 +26,7 @@ let drawnDiagram = "";
 /** @param {object} action */
 async function act(action) {
   const response = await fetch("lab/actions", { method: "POST", body: JSON.stringify(action) });
-  if (!response.ok) find("verdict").textContent = (await response.json()).error;
+  if (!response.ok) find("verdict").textContent = (await response.json()).detail;
 }
 
 /**

@@ -48,7 +48,7 @@ export function signIn() {
     try {
       const response = await request("/v3/auth/authenticate", { method: "POST", body, signal: AbortSignal.timeout(30_000) });
       const parsed = await response.json();
-      if (!response.ok) throw new Error(parsed.message ?? parsed.error);
+      if (!response.ok) throw new Error(parsed.message ?? parsed.detail);
       sessionStorage.setItem(KEY, JSON.stringify({ name, token: parsed.token }));
       location.reload();
     } catch (error) {

@@ -128,7 +128,7 @@ async function send(request) {
   let parsed = text;
   try { parsed = JSON.parse(text); } catch { /* It is plain text. */ }
   for (const [name, field] of Object.entries(keep ?? {})) kept[name] = at(parsed, field, isEtcd);
-  const found = redis && parsed.result !== undefined ? parsed.result : status >= 200 && status < 300 && take ? at(parsed, take, isEtcd) : parsed.error ?? parsed.message ?? status;
+  const found = redis && parsed.result !== undefined ? parsed.result : status >= 200 && status < 300 && take ? at(parsed, take, isEtcd) : parsed.detail ?? parsed.message ?? status;
   const result = found === null ? "nothing" : typeof found === "object" ? JSON.stringify(found) : String(found);
   return { result: words?.[result] ?? result, took_ms };
 }

@@ -33,7 +33,7 @@ use std::time::SystemTime;
 use tonic::Status;
 
 pub(crate) const LOGIN_REQUIRED: &str =
-    "authentication is required: send a token, or a name and a password, in the header Authorization\n";
+    "authentication is required: send a token, or a name and a password, in the header Authorization";
 const TOKEN: &str = "token";
 const BEARER: &str = "Bearer ";
 const BASIC: &str = "Basic ";

@@ -11,8 +11,9 @@ use crate::admission::{LOGIN_REQUIRED, name_and_password};
 use crate::etcd::auth::draw_secret;
 use crate::passwords::{PASSWORD_LEN_MAX_BYTES, PASSWORD_TIMEOUT};
 use crate::server::Server;
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use quorate_driver::{Freshness, Keyspace, RequestOptions, without_client};
+use quorate_http::ErrorCode;
 use quorate_kv::{AuthCommand, Command, Envelope, ROOT};
 use quorate_types::Bytes;
 use std::fmt;
@@ -63,15 +64,14 @@ impl Gate {
     /// Returns when a request may be handled.
     ///
     /// # Errors
-    /// The status and the text for the client.
+    /// The code and the text for the client.
     pub(crate) async fn pass(
         &self,
         server: &Server,
         path: &str,
         headers: &HeaderMap,
-    ) -> Result<(), (StatusCode, &'static str)> {
-        let closed =
-            (StatusCode::SERVICE_UNAVAILABLE, "this node serves no client until access control is on\n");
+    ) -> Result<(), (ErrorCode, &'static str)> {
+        let closed = (ErrorCode::Unavailable, "this node serves no client until access control is on");
         let _permit = self.waiting.try_acquire().map_err(|_| closed)?;
         if STATUS_PAGES.contains(&path) {
             if self.is_root(server, headers).await {
@@ -79,7 +79,7 @@ impl Gate {
             }
             // A cluster that has started can have other users.
             if !server.handle.awaited_members().is_empty() {
-                return Err((StatusCode::UNAUTHORIZED, LOGIN_REQUIRED));
+                return Err((ErrorCode::Unauthenticated, LOGIN_REQUIRED));
             }
         }
         let (mut is_open, mut stopping) = (self.is_open.subscribe(), server.stopping());

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
-use quorate_http::text_response;
+use quorate_http::json_error;
 use quorate_redis_server::Threads;
 use quorate_tls::{ClientListener, Incomplete, NewConnection};
 use std::convert::Infallible;
@@ -240,8 +240,8 @@ async fn handle_later(server: Arc<Server>, gate: Arc<Gate>, request: Request<Inc
     let (is_grpc, (parts, body)) = (is_grpc(&request), request.into_parts());
     match gate.pass(&server, parts.uri.path(), &parts.headers).await {
         Ok(()) => handle(server, Request::from_parts(parts, body)).await,
-        Err((_, text)) if is_grpc => refuse(&Status::unavailable(text.trim_end())),
-        Err((status, text)) => text_response(status, text).map(|body| Body::Whole(Some(body))),
+        Err((_, text)) if is_grpc => refuse(&Status::unavailable(text)),
+        Err((code, text)) => json_error(code, text).map(|body| Body::Whole(Some(body))),
     }
 }
 

@@ -2,7 +2,7 @@
 //! cluster.
 
 use crate::serving::{self, StopSignals};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -10,7 +10,7 @@ use prost::Message;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_http::{Request, json_error};
+use quorate_http::{ErrorCode, Request, json_error};
 use quorate_idempotency::{Keys, api as idempotency};
 use quorate_limits::driver::{RecordStoreLimits, api as limits, envoy};
 use quorate_postgres::PostgresRecordStore;
@@ -150,7 +150,7 @@ impl<L: RecordStore> Blocks<L> {
             sagas::respond(&self.sagas, request).await
         } else {
             let text = "this sidecar serves /v1/sagas, /v1/limits and /v1/idempotency";
-            json_error(StatusCode::NOT_FOUND, text)
+            json_error(ErrorCode::PathNotFound, text)
         };
         response.map(|body| Full::new(body).boxed_unsync())
     }
@@ -207,7 +207,7 @@ mod tests {
             domain: domain.to_owned(),
             descriptors: vec![RateLimitDescriptor {
                 entries: vec![Entry { key: "user".to_owned(), value: "ann".to_owned() }],
-                hits_addend: None,
+                ..RateLimitDescriptor::default()
             }],
             hits_addend: 2,
         };

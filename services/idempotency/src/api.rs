@@ -3,7 +3,7 @@
 use crate::layer::{Problem, key_of};
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
 use http::{Method, StatusCode};
-use quorate_http::{Request, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
 use quorate_record_store::{RecordStore, RecordStoreError};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -47,21 +47,21 @@ pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read:
     let scope = scope.strip_prefix(PREFIX).unwrap_or_default();
     if scope.is_empty() || scope.contains('/') || scope.len() > KEY_LEN_MAX_BYTES {
         let text = "the path must be /v1/idempotency/SCOPE, with the name of your service";
-        return json_error(StatusCode::NOT_FOUND, text);
+        return json_error(ErrorCode::PathNotFound, text);
     }
-    let Some(key) = key_of(request.headers()) else { return problem(Problem::NoKey) };
+    let Some(key) = key_of(request.headers()) else { return Problem::NoKey.buffered() };
     let invalid =
-        |error: serde_json::Error| json_error(StatusCode::BAD_REQUEST, &format!("invalid body: {error}"));
+        |error: serde_json::Error| json_error(ErrorCode::InvalidRequest, &format!("invalid body: {error}"));
     match *request.method() {
         Method::POST => match serde_json::from_slice::<Begin>(body) {
             Ok(begin) if begin.fingerprint.len() > KEY_LEN_MAX_BYTES => {
                 let text = format!("a fingerprint has up to {KEY_LEN_MAX_BYTES} bytes: send a hash");
-                json_error(StatusCode::BAD_REQUEST, &text)
+                json_error(ErrorCode::InvalidRequest, &text)
             }
             Ok(begin) if !begin.times().is_valid() => {
                 let text =
                     "`timeout_s` can be up to 3840 (64 minutes), and `retention_s` up to 2764800 (32 days)";
-                json_error(StatusCode::BAD_REQUEST, text)
+                json_error(ErrorCode::InvalidRequest, text)
             }
             Ok(begin) => self::begin(keys, scope, &key, &begin, may_read).await,
             Err(error) => invalid(error),
@@ -70,10 +70,10 @@ pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read:
             Ok(finish) if finish.attempt.scope == scope && finish.attempt.key == key => {
                 self::finish(keys, finish).await
             }
-            Ok(_) => json_error(StatusCode::BAD_REQUEST, "the attempt belongs to another key"),
+            Ok(_) => json_error(ErrorCode::InvalidRequest, "the attempt belongs to another key"),
             Err(error) => invalid(error),
         },
-        _ => json_error(StatusCode::METHOD_NOT_ALLOWED, "this path supports POST and PUT"),
+        _ => json_error(ErrorCode::MethodNotAllowed, "this path supports POST and PUT"),
     }
 }
 
@@ -90,13 +90,13 @@ async fn begin(
         }
         Ok(_) if !may_read => {
             let text = "permission denied: this key was used before, and the user may not read its record";
-            json_error(StatusCode::FORBIDDEN, text)
+            json_error(ErrorCode::PermissionDenied, text)
         }
         Ok(Begun::Repeated(response)) => {
             json_response(StatusCode::OK, &json!({ "state": "done", "response": response.to_json() }))
         }
-        Ok(Begun::InProgress) => problem(Problem::InProgress),
-        Ok(Begun::Mismatch) => problem(Problem::Mismatch),
+        Ok(Begun::InProgress) => Problem::InProgress.buffered(),
+        Ok(Begun::Mismatch) => Problem::Mismatch.buffered(),
         Err(error) => failed(&error),
     }
 }
@@ -110,24 +110,30 @@ async fn finish(keys: &Keys<impl RecordStore>, finish: Finish) -> Response {
     };
     let response = match Saved::from_json(response) {
         Ok(response) => response,
-        Err(error) => return json_error(StatusCode::BAD_REQUEST, &format!("invalid response: {error}")),
+        Err(error) => return json_error(ErrorCode::InvalidRequest, &format!("invalid response: {error}")),
     };
     match keys.complete(&finish.attempt, response).await {
         Ok(Completed::Saved) => json_response(StatusCode::OK, &json!({ "state": "done" })),
         Ok(Completed::Superseded) => {
             let text = "another attempt has taken the place of this one; its response counts";
-            json_error(StatusCode::CONFLICT, text)
+            json_error(ErrorCode::Superseded, text)
         }
         Err(error) => failed(&error),
     }
 }
 
-fn problem(problem: Problem) -> Response {
-    json_error(problem.status(), &problem.to_string())
+/// The response if the record store failed.
+#[must_use]
+pub fn failed(error: &RecordStoreError) -> Response {
+    let advice = if matches!(error, RecordStoreError::Refused(_)) { "" } else { "; send the request again" };
+    json_error(code_of(error), &format!("{error}{advice}"))
 }
 
-/// The response if the record store failed.
-pub fn failed(error: &RecordStoreError) -> Response {
-    let (status, text) = error.response();
-    json_error(StatusCode::from_u16(status).expect("a status"), &text)
+#[must_use]
+pub fn code_of(error: &RecordStoreError) -> ErrorCode {
+    match error {
+        RecordStoreError::Refused(_) => ErrorCode::StoreRefused,
+        RecordStoreError::Unavailable(_) => ErrorCode::Unavailable,
+        RecordStoreError::Unknown(_) => ErrorCode::Interrupted,
+    }
 }

@@ -18,9 +18,10 @@ use crate::fingerprint;
 use crate::keys::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys};
 use crate::response::{Response as Saved, is_kept};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header, response};
 use http_body::Body;
 use http_body_util::{BodyExt, Either, Full, Limited};
+use quorate_http::{ErrorCode, json_error};
 use quorate_record_store::{RecordStore, RecordStoreError};
 use quorate_types::Bytes;
 use std::error::Error;
@@ -62,26 +63,24 @@ pub enum Problem {
 }
 
 impl Problem {
-    #[must_use]
-    pub fn status(self) -> StatusCode {
-        match self {
-            Problem::NoKey => StatusCode::BAD_REQUEST,
-            Problem::InProgress => StatusCode::CONFLICT,
-            Problem::Mismatch => StatusCode::UNPROCESSABLE_ENTITY,
-            Problem::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
-            Problem::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-            Problem::Failed => StatusCode::INTERNAL_SERVER_ERROR,
-        }
-    }
-
     /// A response with the reason in the format of RFC 9457.
     #[must_use]
     pub fn response(self) -> Response<Full<Bytes>> {
-        let body = serde_json::json!({ "title": self.to_string(), "status": self.status().as_u16() });
-        let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
-        *response.status_mut() = self.status();
-        let kind = HeaderValue::from_static("application/problem+json");
-        response.headers_mut().insert(header::CONTENT_TYPE, kind);
+        self.buffered().map(Full::new)
+    }
+
+    /// Like [`Problem::response`], with the body as bytes.
+    #[must_use]
+    pub fn buffered(self) -> Response<Bytes> {
+        let code = match self {
+            Problem::NoKey => ErrorCode::InvalidRequest,
+            Problem::InProgress => ErrorCode::InProgress,
+            Problem::Mismatch => ErrorCode::KeyReused,
+            Problem::TooLong => ErrorCode::TooLarge,
+            Problem::Unavailable => ErrorCode::Unavailable,
+            Problem::Failed => ErrorCode::Internal,
+        };
+        let mut response = json_error(code, &self.to_string());
         if self == Problem::InProgress {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }

@@ -73,19 +73,6 @@ pub enum RecordStoreError {
     Unknown(String),
 }
 
-impl RecordStoreError {
-    /// The HTTP status and the text for a client whose request has failed for this reason.
-    #[must_use]
-    pub fn response(&self) -> (u16, String) {
-        match self {
-            RecordStoreError::Refused(_) => (500, self.to_string()),
-            RecordStoreError::Unavailable(_) | RecordStoreError::Unknown(_) => {
-                (503, format!("{self}; send the request again"))
-            }
-        }
-    }
-}
-
 /// How fresh a read must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Freshness {

@@ -52,7 +52,7 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
             "POST redis/commands",
             "POST redis/alter",
         ],
-        "/console/*" => &["GET ", "GET ../../N"],
+        "/v1/*" | "/console/*" => &["GET ", "GET ../../N"],
         "/livez/*" | "/readyz/*" => &["GET ", "GET ?verbose&exclude=N"],
         _ if route.contains(['*', '{']) => panic!("list the extreme requests for {route} here"),
         _ => &["GET ", "GET ?verbose&exclude=N", "POST ", "PUT ", "DELETE "],

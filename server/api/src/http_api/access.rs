@@ -5,8 +5,8 @@
 //! of data with foreign host names on the same machine. With TLS, the certificate does that.
 
 use crate::options::ServerOptions;
-use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
-use quorate_http::{host_name, is_from_own_page, may_be_rebound};
+use http::{HeaderMap, HeaderValue, Request, header};
+use quorate_http::{ErrorCode, host_name, is_from_own_page, may_be_rebound};
 use std::net::IpAddr;
 
 const ALL: &str = "*";
@@ -17,12 +17,12 @@ const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, aut
 /// is the address of the client.
 ///
 /// # Errors
-/// The response for the client.
+/// The code and the text for the client.
 pub(super) fn check<B>(
     options: &ServerOptions,
     client: IpAddr,
     request: &Request<B>,
-) -> Result<(), (StatusCode, String)> {
+) -> Result<(), (ErrorCode, String)> {
     let host = host_name(request);
     let is_own = match &options.host_whitelist {
         Some(listed) => holds(listed, host),
@@ -31,16 +31,16 @@ pub(super) fn check<B>(
     if options.tls.is_none() && !is_own {
         let text = format!(
             "the host name {host:?} is not in this node's --host-whitelist. Add it there, or use TLS. The list prevents DNS \
-             rebinding attacks by web pages (CVE-2018-5702).\n"
+             rebinding attacks by web pages (CVE-2018-5702)."
         );
-        return Err((StatusCode::MISDIRECTED_REQUEST, text));
+        return Err((ErrorCode::UnknownHost, text));
     }
     if request.headers().contains_key(header::ORIGIN)
         && allowed_origin(options, request.headers()).is_none()
         && !is_from_own_page(options.tls.is_some(), request)
     {
-        let text = "web pages may not use this node: add the page's origin to --cors\n";
-        return Err((StatusCode::FORBIDDEN, text.to_owned()));
+        let text = "web pages may not use this node: add the page's origin to --cors";
+        return Err((ErrorCode::WebPageRefused, text.to_owned()));
     }
     Ok(())
 }

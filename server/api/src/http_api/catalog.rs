@@ -17,7 +17,7 @@ use http::{Method, StatusCode};
 use quorate_driver::{
     AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name, without_client,
 };
-use quorate_http::{Query, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Query, Response, json_error, json_response};
 use quorate_kv::{By, Need, Scope};
 use quorate_membership::Members;
 use quorate_node::declaration::{
@@ -178,7 +178,7 @@ fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
         "keyspace {name:?} was not created, because these still have rights for its name: {heirs}. Remove them with \
          `quorate user` and `quorate role`, or keep them with `quorate keyspace create --keep-rights`"
     );
-    Err(json_error(StatusCode::CONFLICT, &text))
+    Err(json_error(ErrorCode::Conflict, &text))
 }
 
 /// Handles a request whose path starts with [`keys::PREFIX`].
@@ -194,7 +194,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     let query = Query::of(&uri).only(if matches!(action, "" | "undrop") { &[] } else { &["id"] });
     let id = query.map_err(|text| invalid(&text))?.value("id").map(str::parse::<u32>).transpose();
     let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
-    let wrong_method = |text| Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, text)));
+    let wrong_method = |text| Err(Page(json_error(ErrorCode::MethodNotAllowed, text)));
     if action.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
         let list = fresh(&server).await?.seen_by(&server, &visitor);
         return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
@@ -243,10 +243,8 @@ async fn copy(
     }
     match without_client(copy::step(&server.handle, &from, &to, request)).await {
         Ok(response) => Ok(json_response(StatusCode::OK, &response)),
-        Err(CopyError::Failed(failure)) => {
-            Err(json_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string()))
-        }
-        Err(CopyError::Refused(text)) => Err(json_error(StatusCode::CONFLICT, &text)),
+        Err(CopyError::Failed(failure)) => Err(json_error(ErrorCode::Interrupted, &failure.to_string())),
+        Err(CopyError::Refused(text)) => Err(json_error(ErrorCode::Conflict, &text)),
     }
 }
 
@@ -364,7 +362,7 @@ async fn undrop(
 ) -> Result<KeyspaceInfo, Response> {
     if list.keyspaces.iter().any(|one| one.name == name) {
         let text = format!("keyspace {name:?} serves clients, so no dropped keyspace can get this name");
-        return Err(json_error(StatusCode::CONFLICT, &text));
+        return Err(json_error(ErrorCode::Conflict, &text));
     }
     described(server, server.handle.change_keyspace(|_| Ok(Change::Undrop { name: name.into() })).await)
 }
@@ -396,7 +394,7 @@ async fn swap(
 
 async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
     match admission::visitor(server, &parts.headers, &parts.extensions).await {
-        Visitor::Stranger => Err(json_error(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED.trim_end())),
+        Visitor::Stranger => Err(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED)),
         visitor => Ok(visitor),
     }
 }
@@ -407,7 +405,7 @@ async fn authorize(server: &Server, parts: &Parts) -> Result<KeyspaceList, Respo
     authenticate(server, parts).await?;
     if !admission::is_root(server, &parts.headers, &parts.extensions) {
         let text = "permission denied: only a user with the role root can change keyspaces";
-        return Err(json_error(StatusCode::FORBIDDEN, text));
+        return Err(json_error(ErrorCode::PermissionDenied, text));
     }
     KeyspaceList::of(&list)
 }
@@ -453,37 +451,37 @@ fn not_found(name: &str) -> ChangeRefusal {
 }
 
 fn invalid(text: &str) -> Response {
-    json_error(StatusCode::BAD_REQUEST, text)
+    json_error(ErrorCode::InvalidRequest, text)
 }
 
 fn unavailable(failure: RequestFailure) -> Response {
     let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
-    json_error(StatusCode::SERVICE_UNAVAILABLE, &text)
+    json_error(ErrorCode::Unavailable, &text)
 }
 
 fn refused(refusal: &ChangeRefusal) -> Response {
     use quorate_node::declaration::DeclarationError::{DeclaredTwice, SelectedTwice};
-    let status = match refusal {
+    let code = match refusal {
         ChangeRefusal::Invalid(DeclaredTwice { .. } | SelectedTwice { .. })
         | ChangeRefusal::Exists { .. }
         | ChangeRefusal::BeingCreated { .. }
         | ChangeRefusal::Overtaken
         | ChangeRefusal::Unconfirmed { .. }
-        | ChangeRefusal::Writable { .. } => StatusCode::CONFLICT,
-        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => StatusCode::NOT_FOUND,
-        ChangeRefusal::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::BAD_REQUEST,
+        | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
+        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
+        ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
+        _ => ErrorCode::InvalidRequest,
     };
-    json_error(status, &refusal.to_string())
+    json_error(code, &refusal.to_string())
 }
 
 fn failed(error: &ChangeError) -> Response {
-    let status = match error {
+    let code = match error {
         ChangeError::Refused(refusal) => return refused(refusal),
-        ChangeError::Failed(failure) if failure.may_be_done() => StatusCode::GATEWAY_TIMEOUT,
-        ChangeError::Failed(_) => StatusCode::SERVICE_UNAVAILABLE,
-        ChangeError::DiskIsLow => StatusCode::INSUFFICIENT_STORAGE,
-        _ => StatusCode::CONFLICT,
+        ChangeError::Failed(failure) if failure.may_be_done() => ErrorCode::OutcomeUnknown,
+        ChangeError::Failed(_) => ErrorCode::Unavailable,
+        ChangeError::DiskIsLow => ErrorCode::OutOfSpace,
+        _ => ErrorCode::Conflict,
     };
-    json_error(status, &error.to_string())
+    json_error(code, &error.to_string())
 }

@@ -5,13 +5,13 @@
 //! take effect together, and only if some reads return what the client expects. A digest can stand for a long
 //! result.
 
-use super::redis_command::{bounded_json, failed};
+use super::redis_command::{bounded_json, code_of, failed};
 use crate::redis::RedisSession;
 use crate::server::Server;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
-use quorate_http::{Response, json_error};
+use quorate_http::{ErrorCode, Response, json_error};
 use quorate_redis_data::Command;
 use quorate_resp::{Reply, double_text};
 use quorate_types::Bytes;
@@ -95,22 +95,18 @@ pub(super) async fn respond(
         }
         Ok(Body::Many(commands)) => commands,
         Ok(Body::One(args)) => {
-            let (status, result) = run(server, session, database, args).await;
-            return bounded_json(server, status, &result);
+            let result = run(server, session, database, args).await;
+            return result
+                .map_or_else(refused, |reply| bounded_json(server, StatusCode::OK, &Outcome(reply)));
         }
         Ok(Body::Digest(Digest { digest })) => {
-            return match run(server, session, database, digest).await {
-                (StatusCode::OK, Outcome(reply)) => bounded_json(
-                    server,
-                    StatusCode::OK,
-                    &json!({ "result": { "digest": digest_of(&reply) } }),
-                ),
-                (status, error) => bounded_json(server, status, &error),
-            };
+            let digested = |reply| json!({ "result": { "digest": digest_of(&reply) } });
+            let result = run(server, session, database, digest).await.map(digested);
+            return result.map_or_else(refused, |result| bounded_json(server, StatusCode::OK, &result));
         }
         Err(_) => {
             let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
-            return json_error(StatusCode::BAD_REQUEST, text);
+            return json_error(ErrorCode::InvalidRequest, text);
         }
     };
     let (mut results, mut reply_budget) =
@@ -118,7 +114,7 @@ pub(super) async fn respond(
     for args in commands {
         let mut result = match reply_budget.refusal() {
             Some(refusal) => refusal,
-            None => run(server, session, database, args).await.1.0,
+            None => run(server, session, database, args).await.unwrap_or_else(|(_, text)| Reply::Error(text)),
         };
         reply_budget.keep(&mut result);
         results.push(Outcome(result));
@@ -127,7 +123,7 @@ pub(super) async fn respond(
 }
 
 fn too_many() -> Response {
-    json_error(StatusCode::BAD_REQUEST, &format!("a request can have at most {COMMANDS_MAX} commands"))
+    json_error(ErrorCode::InvalidRequest, &format!("a request can have at most {COMMANDS_MAX} commands"))
 }
 
 /// Does what a Redis client does with `WATCH`, `MULTI` and `EXEC`. Unlike a script, this needs permissions only for the
@@ -146,20 +142,20 @@ async fn run_if(
     let (reads, expected): (Vec<_>, Vec<_>) =
         compare.into_iter().map(|Comparison { command, result }| (arguments(command), result)).unzip();
     if reads.iter().any(Vec::is_empty) || success.iter().any(Vec::is_empty) {
-        return Err(json_error(StatusCode::BAD_REQUEST, "a command needs a name"));
+        return Err(json_error(ErrorCode::InvalidRequest, "a command needs a name"));
     }
     let mut keys = Vec::new();
     for read in &reads {
         let read = Command::parse(read.clone(), database).map_err(refused)?;
         if !read.spec().only_reads() || read.keys().next().is_none() {
             let text = "a command in `compare` must name its keys, and only read them";
-            return Err(json_error(StatusCode::BAD_REQUEST, text));
+            return Err(json_error(ErrorCode::InvalidRequest, text));
         }
         keys.extend(read.keys().map(|key| (database, key.clone())));
     }
     let watched = session.watch(keys).await.map_err(refused)?;
     let text = "a comparison failed, or its key was changed at the same time; nothing was written";
-    let (changed, memory) = (|| json_error(StatusCode::PRECONDITION_FAILED, text), &server.options.memory);
+    let (changed, memory) = (|| json_error(ErrorCode::ComparisonFailed, text), &server.options.memory);
     for (read, expected) in reads.into_iter().zip(&expected) {
         if !is_same(&checked(session.run(memory, read, database).await)?, expected) {
             return Err(changed());
@@ -209,26 +205,33 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
     }
 }
 
+/// Why a command has failed: the code, and the text that a Redis client gets.
+type Failure = (ErrorCode, Bytes);
+
+fn refused((code, text): Failure) -> Response {
+    json_error(code, &String::from_utf8_lossy(&text))
+}
+
 async fn run(
     server: &Server,
     session: &mut RedisSession,
     database: u16,
     args: Vec<Arg>,
-) -> (StatusCode, Outcome) {
+) -> Result<Reply, Failure> {
     if args.is_empty() {
-        return (StatusCode::BAD_REQUEST, Outcome(Reply::error("a command needs a name")));
+        return Err((ErrorCode::InvalidRequest, "a command needs a name".into()));
     }
     let args = arguments(args);
     let reply = tokio::time::timeout(TIMEOUT, session.run(&server.options.memory, args, database)).await;
     match reply {
-        Ok(Reply::Error(text)) => (failed(&text).status(), Outcome(Reply::Error(text))),
-        Ok(reply) => (StatusCode::OK, Outcome(reply)),
+        Ok(Reply::Error(text)) => Err((code_of(&text), text)),
+        Ok(reply) => Ok(reply),
         Err(_) => {
             let text = format!(
                 "no response within {} s: use a Redis client for commands that wait",
                 TIMEOUT.as_secs()
             );
-            (StatusCode::GATEWAY_TIMEOUT, Outcome(Reply::error(text)))
+            Err((ErrorCode::OutcomeUnknown, text.into()))
         }
     }
 }

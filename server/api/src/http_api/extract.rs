@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::response::IntoResponse;
 use http::StatusCode;
 use http::request::Parts;
-use quorate_http::{Response, text_response};
+use quorate_http::{ErrorCode, Response, json_error, text_response};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl FromRequestParts<()> for Observer {
 pub(super) fn admit(visitor: &Visitor) -> Result<(), Page> {
     match visitor {
         Visitor::Operator => Ok(()),
-        Visitor::Stranger => Err(Page(text_response(StatusCode::UNAUTHORIZED, admission::LOGIN_REQUIRED))),
+        Visitor::Stranger => Err(Page(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED))),
         Visitor::Tenant(_) => Err(Page::not_for_tenants()),
     }
 }
@@ -63,10 +63,11 @@ pub(super) struct Page(pub(super) Response);
 
 impl Page {
     pub(super) fn not_for_tenants() -> Page {
-        let text = "permission denied: a user with a home keyspace can use only its own keyspaces\n";
-        Page(text_response(StatusCode::FORBIDDEN, text))
+        let text = "permission denied: a user with a home keyspace can use only its own keyspaces";
+        Page(json_error(ErrorCode::PermissionDenied, text))
     }
 
+    /// For paths outside `/v1`, as in etcd.
     pub(super) fn not_found() -> Page {
         Page(text_response(StatusCode::NOT_FOUND, "404 page not found\n"))
     }

@@ -10,7 +10,7 @@ use super::{body_of, commands, siblings, to_parse};
 use axum::extract::Request;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, json_error, parsed_len_bytes};
+use quorate_http::{ErrorCode, Query, json_error, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level};
 use quorate_redis_server::{CommandFailure, Quorum, Session};
 use quorate_resp::Reply;
@@ -37,37 +37,40 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         siblings.or_else(|| split("/keys/")).or(commands.map(|keyspace| (keyspace, "")))
     else {
         return Err(Page(json_error(
-            StatusCode::NOT_FOUND,
+            ErrorCode::PathNotFound,
             "this path does not exist: use /v1/keyspaces/NAME/keys/KEY or /v1/keyspaces/NAME/commands",
         )));
     };
-    let quorum = quorum(Query::of(&uri)).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
+    let quorum = quorum(Query::of(&uri)).map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
     match session.enter(keyspace).await {
         Ok(()) | Err(CommandFailure::Failed(RequestFailure::NoKeyspace)) => {}
         Err(CommandFailure::Failed(failure)) => {
-            return Err(Page(json_error(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string())));
+            return Err(Page(json_error(ErrorCode::Unavailable, &failure.to_string())));
         }
         Err(refusal) => return Err(Page(failed(refusal.to_string().as_bytes()))),
     }
     let declarations = server.handle.declarations();
     if session.is_tenant() && declarations.get(keyspace).is_none() {
-        return Err(Page(json_error(StatusCode::NOT_FOUND, &format!("there is no keyspace {keyspace:?}"))));
+        return Err(Page(json_error(
+            ErrorCode::KeyspaceNotFound,
+            &format!("there is no keyspace {keyspace:?}"),
+        )));
     }
     let (database, level) = database(&declarations, keyspace, Query::of(&uri).value("database"))
-        .map_err(|text| json_error(StatusCode::NOT_FOUND, &text))?;
+        .map_err(|text| json_error(ErrorCode::KeyspaceNotFound, &text))?;
     if quorum != Quorum::default() && level.has_leader() {
         let text = format!(
             "`reads` and `writes` are only for causal and eventual keyspaces; {keyspace:?} is {level}, and \
              its writes always have copies on a majority of nodes: leave them out"
         );
-        return Err(Page(json_error(StatusCode::BAD_REQUEST, &text)));
+        return Err(Page(json_error(ErrorCode::InvalidRequest, &text)));
     }
     let value = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     *session.quorum() = quorum;
     let key = decoded(key);
     let mut page = if commands.is_some() {
         if parts.method != Method::POST {
-            return Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, "use POST")));
+            return Err(Page(json_error(ErrorCode::MethodNotAllowed, "use POST")));
         }
         let body = to_parse(server, value.clone(), parsed_len_bytes(&value)).await?;
         commands::respond(server, &mut session, database, &body).await
@@ -78,11 +81,11 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
             Method::GET | Method::HEAD => vec![Bytes::from_static(b"get"), key],
             Method::PUT => vec![Bytes::from_static(b"set"), key, value],
             Method::DELETE => vec![Bytes::from_static(b"del"), key],
-            _ => return Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, "use GET, PUT or DELETE"))),
+            _ => return Err(Page(json_error(ErrorCode::MethodNotAllowed, "use GET, PUT or DELETE"))),
         };
         match session.run(&server.options.memory, args, database).await {
             Reply::Error(text) => failed(&text),
-            Reply::Null => json_error(StatusCode::NOT_FOUND, "no such key"),
+            Reply::Null => json_error(ErrorCode::KeyNotFound, "no such key"),
             reply => bounded_json(server, StatusCode::OK, &as_json(&reply)),
         }
     };

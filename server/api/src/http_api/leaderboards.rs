@@ -12,7 +12,7 @@ use axum::extract::Request;
 use http::{Method, StatusCode};
 use json::Shape;
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, Response, json_error, json_response, parsed_len_bytes};
+use quorate_http::{ErrorCode, Query, Response, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
 use quorate_redis_server::Session;
@@ -51,20 +51,19 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
     let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let query = Query::of(&parts.uri);
-    let key = optional_key_of(&parts.headers)
-        .map_err(|problem| json_error(problem.status(), &problem.to_string()))?;
+    let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let command = command_of(&parts.method, path, &query, key, &body).map_err(|bad| match bad {
-        BadRequest::Path => json_error(StatusCode::NOT_FOUND, "this path does not exist"),
+        BadRequest::Path => json_error(ErrorCode::PathNotFound, "this path does not exist"),
         BadRequest::Method => {
-            json_error(StatusCode::METHOD_NOT_ALLOWED, "this path does not support this method")
+            json_error(ErrorCode::MethodNotAllowed, "this path does not support this method")
         }
-        BadRequest::Request(text) => json_error(StatusCode::BAD_REQUEST, &text),
+        BadRequest::Request(text) => json_error(ErrorCode::InvalidRequest, &text),
     })?;
     let Ok(database) = query.value("database").map_or(Ok(session.first_database()), str::parse) else {
-        return Err(Page(json_error(StatusCode::BAD_REQUEST, "the number of the database is invalid")));
+        return Err(Page(json_error(ErrorCode::InvalidRequest, "the number of the database is invalid")));
     };
     if database >= server.redis.databases() {
-        return Err(Page(json_error(StatusCode::BAD_REQUEST, "this database does not exist")));
+        return Err(Page(json_error(ErrorCode::InvalidRequest, "this database does not exist")));
     }
     let reply = session.run(&server.options.memory, command.args, database).await;
     Ok(Page(with_token(written(reply, &command.shape), &mut session, &parts.headers).await))
@@ -154,11 +153,9 @@ fn scores(body: &[u8]) -> Result<(Vec<Bytes>, Vec<String>), BadRequest> {
 
 fn written(reply: Reply, shape: &Shape) -> Response {
     match reply {
-        Reply::Error(text) if text == OTHER_SCORES.as_bytes() => {
-            json_error(Problem::Mismatch.status(), &Problem::Mismatch.to_string())
-        }
+        Reply::Error(text) if text == OTHER_SCORES.as_bytes() => Problem::Mismatch.buffered(),
         Reply::Error(text) => failed(&text),
-        Reply::Null | Reply::NullArray => json_error(StatusCode::NOT_FOUND, "no such player"),
+        Reply::Null | Reply::NullArray => json_error(ErrorCode::PlayerNotFound, "no such player"),
         reply => json_response(StatusCode::OK, &shape.write(reply)),
     }
 }

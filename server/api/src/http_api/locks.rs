@@ -10,7 +10,7 @@ use crate::large_requests::MemoryWaiter;
 use crate::server::Server;
 use http::StatusCode;
 use http::request::Parts;
-use quorate_http::{Response, json_error, json_response};
+use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) ->
     let server = server.clone();
     Page(match memory_waiter.on_thread(LIST_LEN_BYTES, move || list(&server, &parts)).await {
         Ok((page, _)) => page,
-        Err(status) => json_error(StatusCode::SERVICE_UNAVAILABLE, status.message()),
+        Err(status) => json_error(ErrorCode::Overloaded, status.message()),
     })
 }
 
@@ -39,7 +39,7 @@ fn list(server: &Server, request: &Parts) -> Response {
     let (view, now_ns) = (keyspace.local_view(), keyspace.log_time_ns());
     let queues = match queue::all(&view) {
         Ok(queues) => queues,
-        Err(failed) => return json_error(StatusCode::INTERNAL_SERVER_ERROR, error::read(&failed).message()),
+        Err(failed) => return json_error(ErrorCode::Internal, error::read(&failed).message()),
     };
     let may_read = |name: &[u8]| {
         let range = KeyRange::prefix(&[name, b"/"].concat());

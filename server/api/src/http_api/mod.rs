@@ -36,7 +36,7 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use quorate_driver::{AuditEvent, AuditKind, audit_name, counted_if};
-use quorate_http::{json_error, text_response};
+use quorate_http::{ErrorCode, json_error};
 use quorate_node::RefusalCause;
 use quorate_types::Bytes;
 use std::sync::{Arc, LazyLock};
@@ -55,12 +55,12 @@ static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 /// Handles a request that is not gRPC.
 pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> Response<Body> {
     let request = RequestBody::of(request);
-    if let Err((status, refusal)) = access::check(&server.options, server.address, &request) {
-        return whole(text_response(status, refusal), false);
+    if let Err((code, refusal)) = access::check(&server.options, server.address, &request) {
+        return whole(json_error(code, &refusal), request.method() == Method::HEAD);
     }
     if !server.options.port.shows(request.uri().path()) {
-        let text = "this page is on another port of this node\n";
-        return whole(text_response(StatusCode::NOT_FOUND, text), request.method() == Method::HEAD);
+        let text = "this page is on another port of this node";
+        return whole(json_error(ErrorCode::PathNotFound, text), request.method() == Method::HEAD);
     }
     let allowed = access::allowed_origin(&server.options, request.headers());
     let is_load = !request.headers().contains_key(console::MARKER) && !is_health_check(request.uri().path());
@@ -98,7 +98,7 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
         };
         let Ok(permit) = tokio::time::timeout(CAPACITY_TIMEOUT, permit).await else {
             server.default_keyspace().keyspace.count_refusals(RefusalCause::Overloaded, 1);
-            return whole(text_response(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n"), is_head);
+            return whole(json_error(ErrorCode::Overloaded, "too many requests"), is_head);
         };
         permit
     };
@@ -120,7 +120,7 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
         let text = "the node has no memory for the response; the request may have taken effect: repeat it";
         match server.records.take_now(client, len_bytes) {
             Some(larger) => permit = larger,
-            None => page = json_error(StatusCode::SERVICE_UNAVAILABLE, text),
+            None => page = json_error(ErrorCode::Interrupted, text),
         }
     }
     whole(page, is_head).map(|body| match body {
@@ -141,7 +141,7 @@ async fn body_of(parts: &mut Parts, body: axum::body::Body, limit: usize) -> Res
     let body = tokio::time::timeout(BODY_TIMEOUT, Reservation::receive(parts, body, limit)).await;
     body.ok().flatten().ok_or_else(|| {
         let text = format!("the request is incomplete, or longer than {limit} bytes");
-        json_error(StatusCode::PAYLOAD_TOO_LARGE, &text)
+        json_error(ErrorCode::TooLarge, &text)
     })
 }
 
@@ -152,7 +152,7 @@ async fn body_of(parts: &mut Parts, body: axum::body::Body, limit: usize) -> Res
 async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Result<Bytes, Response<Bytes>> {
     if parsed_len_bytes > PARSED_LEN_MAX_BYTES {
         let text = "the request has too many objects and values, and nothing was changed: send fewer at once";
-        return Err(json_error(StatusCode::PAYLOAD_TOO_LARGE, text));
+        return Err(json_error(ErrorCode::TooLarge, text));
     }
     if parsed_len_bytes as u64 <= PAGE_LEN_BYTES {
         return Ok(body);
@@ -160,7 +160,7 @@ async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Resu
     let permit = MemoryWaiter { server, timeout: CAPACITY_TIMEOUT }
         .capacity(&server.decoded, parsed_len_bytes as u64)
         .await;
-    Ok(permit.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))
+    Ok(permit.map_err(|_| json_error(ErrorCode::Overloaded, "too many requests"))?.keep(body))
 }
 
 fn whole(response: Response<Bytes>, is_head: bool) -> Response<Body> {

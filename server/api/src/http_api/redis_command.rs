@@ -9,7 +9,7 @@ use crate::staleness;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use quorate_http::{JSON, Response, json_error, response};
+use quorate_http::{ErrorCode, JSON, Response, json_error, response};
 use quorate_redis_server::Session;
 use quorate_resp::Reply;
 use serde::Serialize;
@@ -54,7 +54,7 @@ pub(super) fn bounded_json(server: &Server, status: StatusCode, results: &impl S
     built.unwrap_or_else(|| {
         let text = "the request was executed, but its response needs too much memory as JSON: request less at a time, \
                     or use a Redis client";
-        json_error(StatusCode::INSUFFICIENT_STORAGE, text)
+        json_error(ErrorCode::ResponseTooLarge, text)
     })
 }
 
@@ -85,40 +85,42 @@ pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSessi
             // A JWT ends with any change of users or roles, such as a new password.
             let caller =
                 caller.filter(|caller| caller.bound_to.is_none_or(|old| old >= view.auth().revision()));
-            let refusal = || json_error(StatusCode::UNAUTHORIZED, error::invalid_token().message());
+            let refusal = || json_error(ErrorCode::Unauthenticated, error::invalid_token().message());
             Some(caller.ok_or_else(refusal)?.name)
         }
         _ => None,
     };
     if view.auth().is_enabled() && caller.as_ref().is_none_or(|name| view.auth().user(name).is_none()) {
         let text = "authentication is required: send a token in the header Authorization";
-        return Err(json_error(StatusCode::UNAUTHORIZED, text));
+        return Err(json_error(ErrorCode::Unauthenticated, text));
     }
     let mut session = server.redis.session_of(caller.as_deref(), server.address);
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
-        session.resume_from(&seen.map_err(|bad| json_error(StatusCode::BAD_REQUEST, &bad.to_string()))?);
+        session.resume_from(&seen.map_err(|bad| json_error(ErrorCode::InvalidRequest, &bad.to_string()))?);
     }
     *session.max_staleness() =
-        staleness::requested(headers).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
+        staleness::requested(headers).map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
     Ok(session)
 }
 
 /// The response for the text of an error reply.
 pub(super) fn failed(text: &[u8]) -> Response {
-    let text = String::from_utf8_lossy(text);
-    let (code, rest) = text.split_once(' ').unwrap_or((&text, ""));
-    let status = match code {
-        "ERR" if rest.starts_with("no such leaderboard") => StatusCode::NOT_FOUND,
-        "WRONGTYPE" => StatusCode::CONFLICT,
-        "NOPERM" => StatusCode::FORBIDDEN,
-        "CLUSTERDOWN" | "LOADING" | "TRYAGAIN" | "MISCONF" => StatusCode::SERVICE_UNAVAILABLE,
-        "UNKNOWN" => StatusCode::GATEWAY_TIMEOUT,
-        "QUOTA" => StatusCode::TOO_MANY_REQUESTS,
-        "OOM" => StatusCode::INSUFFICIENT_STORAGE,
-        _ => StatusCode::BAD_REQUEST,
-    };
-    json_error(status, if code == "ERR" { rest } else { &text })
+    json_error(code_of(text), &String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text)))
+}
+
+/// The code for the text of an error reply.
+pub(super) fn code_of(text: &[u8]) -> ErrorCode {
+    match text.split(|byte| *byte == b' ').next().unwrap_or_default() {
+        b"ERR" if text.starts_with(b"ERR no such leaderboard") => ErrorCode::LeaderboardNotFound,
+        b"WRONGTYPE" => ErrorCode::WrongType,
+        b"NOPERM" => ErrorCode::PermissionDenied,
+        b"CLUSTERDOWN" | b"LOADING" | b"TRYAGAIN" | b"MISCONF" => ErrorCode::Unavailable,
+        b"UNKNOWN" => ErrorCode::OutcomeUnknown,
+        b"QUOTA" => ErrorCode::QuotaExceeded,
+        b"OOM" => ErrorCode::OutOfSpace,
+        _ => ErrorCode::CommandFailed,
+    }
 }
 
 /// A reply as JSON. Values that are not text are encoded.

@@ -11,7 +11,7 @@ use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodRouter, any, get};
 use http::StatusCode;
-use quorate_http::{JSON, response, text_response};
+use quorate_http::{JSON, method_not_allowed, path_not_found, response};
 use quorate_types::Bytes;
 
 /// All routes. A path that ends with `*` is a prefix. The search for amplification reads this list, too.
@@ -36,6 +36,7 @@ pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
         ("/v1/overview", page(console::overview)),
         // `console::stream` takes the `GET` requests of authenticated clients before they get here.
         (console::STREAM, page(console::overview)),
+        ("/v1/*", any(async || Page(path_not_found()))),
         ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
         ("/health", page(health::health)),
         ("/livez", page(health::live)),
@@ -60,8 +61,7 @@ pub(super) fn router() -> Router {
 
 /// A route for `GET` and `HEAD`.
 fn page<T: 'static>(handler: impl Handler<T, ()>) -> MethodRouter {
-    get(handler)
-        .fallback(async || Page(text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n")))
+    get(handler).fallback(async || Page(method_not_allowed(&["GET", "HEAD"])))
 }
 
 fn json(text: impl Into<Bytes>) -> Page {

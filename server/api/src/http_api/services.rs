@@ -11,8 +11,8 @@ use crate::admission::{self, Visitor};
 use crate::sagas::NodeRecordStore;
 use crate::server::Server;
 use axum::extract::Request;
-use http::{Method, StatusCode};
-use quorate_http::{Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
+use http::Method;
+use quorate_http::{ErrorCode, Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
 use quorate_limits::driver::{KEYS as RULES, api as limits};
@@ -44,7 +44,7 @@ async fn authorized(
         let is_known =
             admission::visitor(server, &parts.headers, &parts.extensions).await != Visitor::Stranger;
         return Err(json_error(
-            if is_known { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED },
+            if is_known { ErrorCode::PermissionDenied } else { ErrorCode::Unauthenticated },
             &text,
         ));
     }
@@ -63,7 +63,7 @@ fn may_read(server: &Server, request: &quorate_http::Request, keys: &str) -> boo
 
 pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, Page> {
     let request = authorized(&server, request, SAGA_KEYS, sagas::BODY_LEN_MAX_BYTES).await?;
-    let none = || json_error(StatusCode::NOT_FOUND, "this node does not drive sagas");
+    let none = || json_error(ErrorCode::PathNotFound, "this node does not drive sagas");
     let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
     let user = admission::user(&server, request.headers(), request.extensions());
     Ok(Page(sagas::respond(&sagas.for_user(user, may_read(&server, &request, SAGA_KEYS)), &request).await))
@@ -93,7 +93,14 @@ pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, 
     let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;
     let checked = server
         .limits
-        .check(&mut session, &server.options.memory, &view, &domain, &rules, &entries, hits)
+        .check(
+            &mut session,
+            &server.options.memory,
+            &view,
+            &domain,
+            &rules,
+            &quorate_limits::Demand { entries, hits, rate: None },
+        )
         .await;
     Ok(Page(limits::counted(checked).map_err(|uncounted| failed(uncounted.reason.as_bytes()))?))
 }

@@ -19,7 +19,7 @@ use crate::session::Seen;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use quorate_http::{Response, json_error, json_response};
+use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_idempotency::{fingerprint, optional_key_of};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, ClusterId};
@@ -49,7 +49,7 @@ pub(super) async fn respond(
     let cluster = server.handle.cluster_id();
     let Some((seen, updates)) = decode(context, cluster) else {
         let text = format!("{HEADER}: this is not a context of this key: read the key first");
-        return json_error(StatusCode::BAD_REQUEST, &text);
+        return json_error(ErrorCode::InvalidRequest, &text);
     };
     session.resume_from(&updates);
     let token_of = |session: &RedisSession| token(&session.seen_updates(database), cluster);
@@ -62,7 +62,7 @@ pub(super) async fn respond(
         }
         Method::DELETE if seen.is_empty() => {
             let text = format!("{HEADER} is missing: read the key first, and delete what you have seen");
-            json_error(StatusCode::PRECONDITION_REQUIRED, &text)
+            json_error(ErrorCode::ContextRequired, &text)
         }
         Method::DELETE => {
             let args = [vec![arg(b"hdel"), key], seen].concat();
@@ -74,7 +74,7 @@ pub(super) async fn respond(
                 Reply::Integer(count) if count - seen.len() as i64 >= SIBLINGS_MAX => {
                     let text =
                         format!("the key has {count} siblings: read them, and write with their context");
-                    return json_error(StatusCode::CONFLICT, &text);
+                    return json_error(ErrorCode::Conflict, &text);
                 }
                 _ => {}
             }
@@ -82,10 +82,10 @@ pub(super) async fn respond(
                 // A repetition writes the same field.
                 Ok(Some(key)) => Some(field_of(&key, context, &value)),
                 Ok(None) => new_field(),
-                Err(problem) => return json_error(problem.status(), &problem.to_string()),
+                Err(problem) => return problem.buffered(),
             };
             let Some(field) = field else {
-                return json_error(StatusCode::INTERNAL_SERVER_ERROR, "the system has no random numbers");
+                return json_error(ErrorCode::Internal, "the system has no random numbers");
             };
             let add = vec![arg(b"hset"), key.clone(), field.clone(), value];
             let delete = (!seen.is_empty()).then(|| [vec![arg(b"hdel"), key], seen].concat());
@@ -94,7 +94,7 @@ pub(super) async fn respond(
             let reply = session.run_together(memory, Vec::new(), commands, database).await;
             written(&reply, &[field.to_vec(), token_of(session)].concat())
         }
-        _ => json_error(StatusCode::METHOD_NOT_ALLOWED, "use GET, PUT or DELETE"),
+        _ => json_error(ErrorCode::MethodNotAllowed, "use GET, PUT or DELETE"),
     }
 }
 
@@ -135,11 +135,11 @@ fn read(reply: &Reply, token: Vec<u8>) -> Response {
     let pairs = match reply {
         Reply::Error(text) => return failed(text),
         Reply::Map(pairs) if !pairs.is_empty() => pairs,
-        _ => return json_error(StatusCode::NOT_FOUND, "no such key"),
+        _ => return json_error(ErrorCode::KeyNotFound, "no such key"),
     };
     if !pairs.iter().all(|(field, _)| matches!(field, Reply::Bulk(field) if is_field(field))) {
         let text = "the key has a hash that was written with Redis commands: read it with these";
-        return json_error(StatusCode::CONFLICT, text);
+        return json_error(ErrorCode::WrongType, text);
     }
     let text = |reply: &Reply| if let Reply::Bulk(text) = reply { text.clone() } else { Bytes::new() };
     // Each node has the fields in an order of its own.

@@ -115,17 +115,21 @@ async fn commands_run_over_http() {
         r#"{"result":-1}]"#
     ))
     .await;
-    check(
-        r#"["HGET", "a", "b"]"#,
-        409,
-        r#"{"error":"WRONGTYPE Operation against a key holding the wrong kind of value"}"#,
-    )
-    .await;
     check("[[]]", 200, r#"[{"error":"a command needs a name"}]"#).await;
     check("[]", 200, "[]").await;
-    let malformed =
-        r#"{"error":"send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands"}"#;
-    check("GET a", 400, malformed).await;
+    let refused = async |body: &str, status: u16, code: &str, detail: &str| {
+        let response = send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
+        assert!(response.head.contains("content-type: application/problem+json"), "{}", response.head);
+        let error = response.json();
+        assert_eq!(
+            (response.status, &error["code"], &error["detail"]),
+            (status, &code.into(), &detail.into())
+        );
+    };
+    let wrong_type = "WRONGTYPE Operation against a key holding the wrong kind of value";
+    refused(r#"["HGET", "a", "b"]"#, 409, "wrong_type", wrong_type).await;
+    let malformed = r#"send a command as a JSON array, such as ["GET", "key"], or an array of commands"#;
+    refused("GET a", 400, "invalid_request", malformed).await;
     fixture.close().await;
 }
 

@@ -49,9 +49,16 @@ async fn a_leaderboard_is_kept_by_http() {
     let check = async |line: &str, body: &str, status: u16, expect: Value| {
         assert_eq!(request(fixture.front.address, line, body).await, (status, expect), "{line} {body}");
     };
-    let wrong = |text: &str| json!({ "error": text });
-    let missing = wrong("no such leaderboard: create it with LB.CREATE");
-    check("GET /v1/leaderboards/game/top", "", 404, missing).await;
+    let refused = async |line: &str, status: u16, code: &str, detail: &str| {
+        let (found, error) = request(fixture.front.address, line, "").await;
+        assert_eq!(
+            (found, &error["code"], &error["detail"]),
+            (status, &json!(code), &json!(detail)),
+            "{line}"
+        );
+    };
+    let missing = "no such leaderboard: create it with LB.CREATE";
+    refused("GET /v1/leaderboards/game/top", 404, "leaderboard_not_found", missing).await;
     check("PUT /v1/leaderboards/game", r#"{"merge": "max", "season": "week"}"#, 200, json!({"ok": true}))
         .await;
     check(
@@ -68,15 +75,23 @@ async fn a_leaderboard_is_kept_by_http() {
     check("GET /v1/leaderboards/game/players/ann/around", "", 200, json!([bob, ann])).await;
     let rank = json!({"rank": 1, "score": 7.5, "players": 2, "behind_percent": 50});
     check("GET /v1/leaderboards/game/players/bob", "", 200, rank).await;
-    check("GET /v1/leaderboards/game/players/eve", "", 404, wrong("no such player")).await;
-    check("GET /v1/leaderboards/game/players/bob?season=-1", "", 404, wrong("no such player")).await;
+    refused("GET /v1/leaderboards/game/players/eve", 404, "player_not_found", "no such player").await;
+    refused("GET /v1/leaderboards/game/players/bob?season=-1", 404, "player_not_found", "no such player")
+        .await;
     let estimate = json!({"rank": 2, "error": 0, "players": 2, "age_ms": 0});
     check("GET /v1/leaderboards/game/estimate?score=6", "", 200, estimate).await;
     check("DELETE /v1/leaderboards/game/players/bob", "", 200, json!({"removed": 1})).await;
     let (status, info) = request(fixture.front.address, "GET /v1/leaderboards/game", "").await;
     assert_eq!((status, &info["players"], &info["merge"]), (200, &json!(1), &json!("max")));
-    check("GET /v1/leaderboards/game?database=99", "", 400, wrong("this database does not exist")).await;
-    check("POST /v1/leaderboards/game", "", 405, wrong("this path does not support this method")).await;
+    refused("GET /v1/leaderboards/game?database=99", 400, "invalid_request", "this database does not exist")
+        .await;
+    refused(
+        "POST /v1/leaderboards/game",
+        405,
+        "method_not_allowed",
+        "this path does not support this method",
+    )
+    .await;
     check("DELETE /v1/leaderboards/game", "", 200, json!({"deleted": 1})).await;
     fixture.close().await;
 }
@@ -109,7 +124,7 @@ async fn a_full_node_refuses_scores_but_serves_reads() {
     let (status, _) = request(fixture.front.address, "PUT /v1/leaderboards/game", "{}").await;
     assert_eq!(status, 200);
     let (status, why) = request(full.address, "POST /v1/leaderboards/game/scores", r#"{"ann": 5}"#).await;
-    assert!(status == 507 && why["error"].as_str().is_some_and(|why| why.starts_with("OOM")), "{why}");
+    assert!(status == 507 && why["detail"].as_str().is_some_and(|why| why.starts_with("OOM")), "{why}");
     let top = request(full.address, "GET /v1/leaderboards/game/top", "").await;
     assert_eq!(top, (200, json!([])));
     fixture.close().await;

@@ -6,7 +6,9 @@ use crate::driver::limits::{KEYS, Uncounted, Verdict};
 use crate::{Entry, Rules};
 use http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
-use quorate_http::{JSON, Query, Request, Response, json_error, json_response, response};
+use quorate_http::{
+    ErrorCode, JSON, Query, Request, Response, json_error, json_error_with, json_response, response,
+};
 use quorate_idempotency::api::failed;
 use quorate_record_store::{Commit, RecordStore, Write};
 use quorate_types::Bytes;
@@ -17,8 +19,6 @@ use std::time::Duration;
 pub const PREFIX: &str = "/v1/limits/";
 const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 const STATE: HeaderName = HeaderName::from_static("ratelimit");
-/// The type of RFC 9457 for a refused request.
-const QUOTA_EXCEEDED: &str = "https://iana.org/assignments/http-problem-types#quota-exceeded";
 
 /// What a client wants.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ pub enum Target {
 pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
     let path = uri.path().strip_prefix(PREFIX).unwrap_or_default();
     if path.is_empty() {
-        return Err(json_error(StatusCode::NOT_FOUND, "the path must be /v1/limits/DOMAIN"));
+        return Err(json_error(ErrorCode::PathNotFound, "the path must be /v1/limits/DOMAIN"));
     }
     let Some((domain, entries)) = path.split_once('/') else {
         return Ok(Target::Rules { domain: path.to_owned() });
     };
     if *method != Method::POST {
-        return Err(json_error(StatusCode::METHOD_NOT_ALLOWED, "use POST to count a request"));
+        return Err(json_error(ErrorCode::MethodNotAllowed, "use POST to count a request"));
     }
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let entry = |segment: &str| {
@@ -51,11 +51,12 @@ pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
     };
     let Some(entries) = entries.split('/').map(entry).collect::<Option<Vec<Entry>>>() else {
         let text = "describe the request as in /v1/limits/api/user=ann";
-        return Err(json_error(StatusCode::BAD_REQUEST, text));
+        return Err(json_error(ErrorCode::InvalidRequest, text));
     };
-    let query = Query::of(uri).only(&["hits"]).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
+    let query =
+        Query::of(uri).only(&["hits"]).map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
     let Some(hits) = query.value("hits").unwrap_or("1").parse().ok().filter(|hits| *hits > 0) else {
-        return Err(json_error(StatusCode::BAD_REQUEST, "`hits` must be a number from 1 on"));
+        return Err(json_error(ErrorCode::InvalidRequest, "`hits` must be a number from 1 on"));
     };
     Ok(Target::Count { domain: domain.to_owned(), entries, hits })
 }
@@ -73,15 +74,15 @@ pub async fn rules(record_store: &impl RecordStore, domain: &str, request: &Requ
         }
         Method::PUT => match Rules::parse(&String::from_utf8_lossy(request.body())) {
             Ok(rules) if rules.domain.as_ref().is_some_and(|name| name != domain) => {
-                return json_error(StatusCode::BAD_REQUEST, "the rules name another domain than the path");
+                return json_error(ErrorCode::InvalidRequest, "the rules name another domain than the path");
             }
             Ok(rules) => Write::Put { key, value: Bytes::from(json!(rules).to_string()), lease: None },
-            Err(error) => return json_error(StatusCode::BAD_REQUEST, &error.to_string()),
+            Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
         },
         Method::DELETE => Write::Delete { key },
         _ => {
             let text = "use GET, PUT or DELETE for the rules of a domain";
-            return json_error(StatusCode::METHOD_NOT_ALLOWED, text);
+            return json_error(ErrorCode::MethodNotAllowed, text);
         }
     };
     match record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
@@ -93,7 +94,7 @@ pub async fn rules(record_store: &impl RecordStore, domain: &str, request: &Requ
 /// The response if a domain has no rules.
 #[must_use]
 pub fn no_rules() -> Response {
-    json_error(StatusCode::NOT_FOUND, "this domain has no rules")
+    json_error(ErrorCode::RulesNotFound, "this domain has no rules")
 }
 
 /// The response to a request that was counted, or that no rule limits.
@@ -123,18 +124,16 @@ fn verdict_response(verdict: &Verdict) -> Response {
         until_s.map_or_else(|| format!("\"{name}\";r={left}"), |t| format!("\"{name}\";r={left};t={t}"));
     let mut headers = vec![(POLICY, policy), (STATE, state)];
     let mut body = json!({ "admitted": is_admitted, "left": left, "reset_s": reset_s });
-    if !is_admitted {
+    let mut response = if *is_admitted {
+        json_response(StatusCode::OK, &body)
+    } else {
         let retry_s = retry.map(|retry| seconds(retry).max(1));
         headers.extend(retry_s.map(|retry_s| (header::RETRY_AFTER, retry_s.to_string())));
-        body["type"] = QUOTA_EXCEEDED.into();
-        body["title"] = "too many requests".into();
         body["violated-policies"] = json!([name]);
         body["retry_s"] = retry_s.into();
-    }
-    let status = if *is_admitted { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
-    let kind = if *is_admitted { JSON } else { "application/problem+json" };
+        json_error_with(ErrorCode::RateLimited, "too many requests", body)
+    };
     let header = |(name, value): (HeaderName, String)| Some((name, HeaderValue::from_str(&value).ok()?));
-    let mut response = response(status, kind, format!("{body}\n"));
     response.headers_mut().extend(headers.into_iter().filter_map(header));
     response
 }

@@ -4,9 +4,8 @@ use crate::driver::api::{self, Target};
 use crate::driver::counts::{Counts, uncounted};
 use crate::driver::envoy;
 use crate::driver::limits::{KEYS, Limits, Uncounted, Verdict};
-use crate::{Entry, Rules};
-use http::StatusCode;
-use quorate_http::{Request, Response, json_error};
+use crate::{Demand, Rules};
+use quorate_http::{ErrorCode, Request, Response, json_error};
 use quorate_idempotency::api::failed;
 use quorate_proto::ratelimit as pb;
 use quorate_record_store::{RecordStore, RecordStoreError};
@@ -48,14 +47,13 @@ impl<L: RecordStore> RecordStoreLimits<L> {
             Err(response) => return response,
         };
         let checked = match self.rules(&domain).await {
-            Ok(Some(rules)) => self.check(&domain, &rules, &entries, hits).await,
+            Ok(Some(rules)) => self.check(&domain, &rules, &Demand { entries, hits, rate: None }).await,
             Ok(None) => return api::no_rules(),
             Err(error) => return failed(&error),
         };
         api::counted(checked).unwrap_or_else(|Uncounted { reason, is_unavailable }| {
-            let status =
-                if is_unavailable { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::BAD_REQUEST };
-            json_error(status, &reason)
+            let code = if is_unavailable { ErrorCode::Unavailable } else { ErrorCode::InvalidRequest };
+            json_error(code, &reason)
         })
     }
 
@@ -72,9 +70,9 @@ impl<L: RecordStore> RecordStoreLimits<L> {
         let descriptors = envoy::descriptors(request).map_err(refused)?;
         let rules = self.rules(&domain).await.map_err(|error| uncounted(&error))?;
         let mut verdicts = Vec::with_capacity(descriptors.len());
-        for (entries, hits) in descriptors {
+        for demand in descriptors {
             verdicts.push(match &rules {
-                Some(rules) => self.check(&domain, rules, &entries, hits).await?,
+                Some(rules) => self.check(&domain, rules, &demand).await?,
                 None => None,
             });
         }
@@ -85,11 +83,10 @@ impl<L: RecordStore> RecordStoreLimits<L> {
         &self,
         domain: &str,
         rules: &Rules,
-        entries: &[Entry],
-        hits: u32,
+        demand: &Demand,
     ) -> Result<Option<Verdict>, Uncounted> {
         // Nobody knows how many other processes there are.
-        self.limits.check(&mut &self.counts, domain, rules, entries, hits, 1).await
+        self.limits.check(&mut &self.counts, domain, rules, demand, 1).await
     }
 
     /// The rules of a domain. While the record store does not respond, the last ones apply.

@@ -5,7 +5,7 @@ use crate::driver::sagas::{Page, SagaError, Sagas};
 use crate::{Definition, Filter, Moment, Order, Refusal, Saga, Signal, Status};
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, Request, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Query, Request, Response, json_error, json_response};
 use quorate_idempotency::{api, fingerprint, optional_key_of};
 use quorate_record_store::RecordStore;
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Resp
     };
     let query = match Query::of(request.uri()).only(&known) {
         Ok(query) => query,
-        Err(text) => return json_error(StatusCode::BAD_REQUEST, &text),
+        Err(text) => return json_error(ErrorCode::InvalidRequest, &text),
     };
     match (method.as_str(), segments.as_slice()) {
         (_, ["choreographies", path @ ..]) => {
@@ -62,7 +62,7 @@ pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Resp
         }
         // Filters would reveal what the records contain.
         ("POST", [""]) if !sagas.may_read => json_error(
-            StatusCode::FORBIDDEN,
+            ErrorCode::PermissionDenied,
             "permission denied: only users who may read sagas can select them",
         ),
         ("PUT", ["definitions", name]) => define(sagas, name, body).await,
@@ -85,23 +85,23 @@ pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Resp
             let id = match optional_key_of(request.headers()) {
                 // The id wins: it already says which saga is meant.
                 Ok(key) => query.value("id").map(str::to_owned).or(key.map(|key| id_of(definition, &key))),
-                Err(problem) => return json_error(problem.status(), &problem.to_string()),
+                Err(problem) => return problem.buffered(),
             };
             begin(sagas, definition, id, &query, body).await
         }
         ("GET", [id]) if !id.is_empty() => get(sagas, id).await,
-        _ => json_error(StatusCode::NOT_FOUND, "this path does not exist, or does not support this method"),
+        _ => json_error(ErrorCode::PathNotFound, "this path does not exist, or does not support this method"),
     }
 }
 
 async fn define(sagas: &Sagas<impl RecordStore>, name: &str, body: &[u8]) -> Response {
     let definition = match Definition::parse(&String::from_utf8_lossy(body)) {
         Ok(definition) => definition,
-        Err(error) => return json_error(StatusCode::BAD_REQUEST, &error.to_string()),
+        Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
     };
     if definition.name() != name {
         let text = format!("the definition has the name {:?}, but the path has {name:?}", definition.name());
-        return json_error(StatusCode::BAD_REQUEST, &text);
+        return json_error(ErrorCode::InvalidRequest, &text);
     }
     match sagas.define(&definition).await {
         Ok(version) => json_response(StatusCode::OK, &json!({ "name": name, "version": version })),
@@ -129,14 +129,14 @@ async fn begin(
         body => match serde_json::from_slice(body) {
             Ok(input) => input,
             Err(error) => {
-                return json_error(StatusCode::BAD_REQUEST, &format!("the input is not JSON: {error}"));
+                return json_error(ErrorCode::InvalidRequest, &format!("the input is not JSON: {error}"));
             }
         },
     };
     let wait = match query.value("wait").map(str::parse) {
         None => None,
         Some(Ok(seconds)) => Some(Duration::from_secs(seconds).min(WAIT_MAX)),
-        Some(Err(_)) => return json_error(StatusCode::BAD_REQUEST, "`wait` must be a number of seconds"),
+        Some(Err(_)) => return json_error(ErrorCode::InvalidRequest, "`wait` must be a number of seconds"),
     };
     match sagas.begin(definition, id, input, wait).await {
         Ok(started) => match &started.saga {
@@ -161,14 +161,14 @@ async fn get(sagas: &Sagas<impl RecordStore>, id: &str) -> Response {
             record["timeline"] = saga.timeline().into_iter().map(moment).collect();
             json_response(StatusCode::OK, &record)
         }
-        Ok(None) => json_error(StatusCode::NOT_FOUND, NO_SAGA),
+        Ok(None) => json_error(ErrorCode::SagaNotFound, NO_SAGA),
         Err(error) => failed(&error),
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 fn invalid(text: String) -> Response {
-    json_error(StatusCode::BAD_REQUEST, &text)
+    json_error(ErrorCode::InvalidRequest, &text)
 }
 
 /// The filter and the page that a query selects.
@@ -290,11 +290,11 @@ async fn carry_out(sagas: &Sagas<impl RecordStore>, id: &str, order: &Order) -> 
     match sagas.operate(id, &Filter::default(), order).await {
         Ok(true) if sagas.may_read => Ok(get(sagas, id).await),
         Ok(true) => Ok(json_response(StatusCode::OK, &json!({ "id": id }))),
-        Ok(false) => Err(json_error(StatusCode::NOT_FOUND, NO_SAGA)),
+        Ok(false) => Err(json_error(ErrorCode::SagaNotFound, NO_SAGA)),
         Err(error @ SagaError::Refused(_)) if !sagas.may_read => {
             let text =
                 "the request was refused and changed nothing; only users who may read sagas get the reason";
-            Err(json_error(failed(&error).status(), text))
+            Err(json_error(code_of(&error), text))
         }
         Err(error) => Err(failed(&error)),
     }
@@ -315,35 +315,42 @@ async fn operate_all(
     filter.is_active = true;
     let order = order(sagas, query.value("operation").unwrap_or_default(), body).await.map_err(invalid)?;
     let changed = sagas.operate_all(&filter, &page, &order).await.map_err(|error| failed(&error))?;
-    let refused = |(id, error): &(String, SagaError)| json!({ "id": id, "error": error.to_string() });
+    let refused = |(id, error): &(String, SagaError)| json!({ "id": id, "code": code_of(error).name(), "detail": error.to_string() });
     let refused: Vec<Value> = changed.refused.iter().map(refused).collect();
     let body = json!({ "changed": changed.count, "refused": refused, "next": changed.next });
     Ok(json_response(StatusCode::OK, &body))
 }
 
 fn failed(error: &SagaError) -> Response {
-    let status = match error {
-        SagaError::Refused(Refusal::UnknownDefinition) => StatusCode::NOT_FOUND,
+    match error {
+        SagaError::RecordStore(error) => api::failed(error),
+        _ => json_error(code_of(error), &error.to_string()),
+    }
+}
+
+fn code_of(error: &SagaError) -> ErrorCode {
+    match error {
+        SagaError::Refused(Refusal::UnknownDefinition) => ErrorCode::DefinitionNotFound,
         SagaError::Refused(Refusal::InvalidId | Refusal::NoLock | Refusal::NoValue(_))
-        | SagaError::UnknownPage => StatusCode::BAD_REQUEST,
+        | SagaError::UnknownPage => ErrorCode::InvalidRequest,
         SagaError::Refused(Refusal::TooLong { .. } | Refusal::TooLarge | Refusal::TooManyDefinitions) => {
-            StatusCode::PAYLOAD_TOO_LARGE
+            ErrorCode::TooLarge
         }
-        SagaError::Refused(Refusal::Store(_)) => StatusCode::INTERNAL_SERVER_ERROR,
-        SagaError::Refused(Refusal::Exists) => StatusCode::UNPROCESSABLE_ENTITY,
+        SagaError::Refused(Refusal::Store(_)) => ErrorCode::StoreRefused,
+        SagaError::Refused(Refusal::Exists) => ErrorCode::KeyReused,
+        SagaError::Refused(Refusal::Busy) => ErrorCode::SagaBusy,
+        SagaError::Refused(Refusal::Ended) => ErrorCode::SagaEnded,
+        SagaError::Refused(Refusal::Locked) => ErrorCode::SagaLocked,
         SagaError::Refused(
-            Refusal::Busy
-            | Refusal::Ended
-            | Refusal::PastPivot
+            Refusal::PastPivot
             | Refusal::OtherStep
             | Refusal::OtherSteps { .. }
             | Refusal::CannotCompensate(_)
-            | Refusal::NoSignal(_)
-            | Refusal::Locked,
-        ) => StatusCode::CONFLICT,
-        SagaError::Refused(Refusal::Overloaded) | SagaError::Contended => StatusCode::SERVICE_UNAVAILABLE,
-        SagaError::RecordStore(error) => return api::failed(error),
-        SagaError::Unknown => StatusCode::GATEWAY_TIMEOUT,
-    };
-    json_error(status, &error.to_string())
+            | Refusal::NoSignal(_),
+        ) => ErrorCode::Conflict,
+        SagaError::Refused(Refusal::Overloaded) => ErrorCode::Overloaded,
+        SagaError::Contended => ErrorCode::Unavailable,
+        SagaError::RecordStore(error) => api::code_of(error),
+        SagaError::Unknown => ErrorCode::OutcomeUnknown,
+    }
 }

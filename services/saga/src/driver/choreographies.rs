@@ -3,7 +3,7 @@
 
 use crate::{CHOREOGRAPHIES, Choreography, INSTANCES, Instance, Missing, ObservedEvent};
 use http::{HeaderMap, StatusCode};
-use quorate_http::{Request, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
 use quorate_idempotency::{Leases, api};
 use quorate_record_store::{
     Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
@@ -67,7 +67,7 @@ impl Choreographies {
             ("POST", [name]) => self.add(record_store, name, request.headers()).await,
             ("GET", [name]) => list(record_store, name, only_late).await,
             ("GET", [name, id]) => show(record_store, name, id).await,
-            _ => Ok(json_error(StatusCode::NOT_FOUND, "use /v1/sagas/choreographies/NAME or .../NAME/ID")),
+            _ => Ok(json_error(ErrorCode::PathNotFound, "use /v1/sagas/choreographies/NAME or .../NAME/ID")),
         };
         response.unwrap_or_else(|error| api::failed(&error))
     }
@@ -84,11 +84,11 @@ impl Choreographies {
             (header("ce-subject"), header("ce-type"), header("ce-id"))
         else {
             let text = "an event needs the headers ce-subject, ce-type and ce-id";
-            return Ok(json_error(StatusCode::BAD_REQUEST, text));
+            return Ok(json_error(ErrorCode::InvalidRequest, text));
         };
         if [name, subject, kind, id].iter().any(|text| text.is_empty() || text.len() > NAME_LEN_MAX_BYTES) {
             let text = format!("names and ids have up to {NAME_LEN_MAX_BYTES} bytes");
-            return Ok(json_error(StatusCode::BAD_REQUEST, &text));
+            return Ok(json_error(ErrorCode::InvalidRequest, &text));
         }
         let key = format!("{INSTANCES}{name}/{}", escaped(subject));
         let event = ObservedEvent { name: kind.to_owned(), id: id.to_owned(), at_ms: now_ms() };
@@ -122,7 +122,7 @@ async fn define(
 ) -> Result<Response, RecordStoreError> {
     let choreography = match Choreography::parse(&String::from_utf8_lossy(body)) {
         Ok(choreography) => choreography,
-        Err(error) => return Ok(json_error(StatusCode::BAD_REQUEST, &error.to_string())),
+        Err(error) => return Ok(json_error(ErrorCode::InvalidRequest, &error.to_string())),
     };
     let key = format!("{CHOREOGRAPHIES}{name}");
     let writes = vec![Write::Put { key, value: json_of(&choreography), lease: None }];
@@ -140,7 +140,7 @@ async fn choreography(
 
 async fn show(record_store: &impl RecordStore, name: &str, id: &str) -> Result<Response, RecordStoreError> {
     let Some(entry) = record_store.get(&format!("{INSTANCES}{name}/{}", escaped(id))).await? else {
-        return Ok(json_error(StatusCode::NOT_FOUND, "there was no event about this"));
+        return Ok(json_error(ErrorCode::InstanceNotFound, "there was no event about this"));
     };
     let (choreography, instance): (_, Instance) = (choreography(record_store, name).await?, read(&entry)?);
     let missing = choreography.map(|choreography| instance.missing(&choreography, now_ms()));
@@ -154,7 +154,7 @@ async fn list(
     only_late: bool,
 ) -> Result<Response, RecordStoreError> {
     let Some(choreography) = choreography(record_store, name).await? else {
-        return Ok(json_error(StatusCode::NOT_FOUND, "there is no such choreography"));
+        return Ok(json_error(ErrorCode::DefinitionNotFound, "there is no such choreography"));
     };
     let (prefix, now_ms) = (format!("{INSTANCES}{name}/"), now_ms());
     let (mut found, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);

@@ -145,7 +145,7 @@ fn error_in(response: &quorate_http::Response) -> String {
     let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let text =
         || format!("HTTP status {}: {}", response.status(), String::from_utf8_lossy(response.body()).trim());
-    json["error"].as_str().map_or_else(text, str::to_owned)
+    json["detail"].as_str().map_or_else(text, str::to_owned)
 }
 
 #[derive(clap::Args, Clone, Debug)]

@@ -89,7 +89,7 @@ impl Api {
         };
         let status = response.status().as_u16();
         let value: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let error = value["error"].as_str().map_or_else(|| format!("HTTP status {status}"), str::to_owned);
+        let error = value["detail"].as_str().map_or_else(|| format!("HTTP status {status}"), str::to_owned);
         match status {
             200..=299 => Ok(Ok(value)),
             503 | 504 => Ok(Err(error)),

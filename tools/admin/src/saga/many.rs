@@ -172,7 +172,7 @@ pub(super) async fn change(
         eprintln!(
             "{}: {}",
             saga["id"].as_str().unwrap_or_default(),
-            saga["error"].as_str().unwrap_or_default()
+            saga["detail"].as_str().unwrap_or_default()
         );
     }
     Err(Failure::new(format!("{} not changed", print::sagas(refused.len() as u64))))
