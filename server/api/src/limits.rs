@@ -5,7 +5,7 @@ use crate::redis::RedisSession;
 use quorate_http::parsed_document_len_bytes;
 use quorate_kv::{KeyRange, RangeRequest, View};
 use quorate_limits::driver::{Counter, KEYS, Limits, Uncounted, Verdict, counter_key};
-use quorate_limits::{Count, Entry, Limit, Rules};
+use quorate_limits::{Count, Demand, Entry, Limit, Rules};
 use quorate_redis_data::Command;
 use quorate_redis_server::{Memory, Session};
 use quorate_resp::Reply;
@@ -84,7 +84,7 @@ impl NodeLimits {
         parsed
     }
 
-    /// Counts a request that is described by `entries`, if a rule applies to it.
+    /// Counts a request, if a limit applies to it.
     pub(crate) async fn check(
         &self,
         session: &mut RedisSession,
@@ -92,11 +92,10 @@ impl NodeLimits {
         view: &View,
         domain: &str,
         rules: &Rules,
-        entries: &[Entry],
-        hits: u32,
+        demand: &Demand,
     ) -> Result<Option<Verdict>, Uncounted> {
         let nodes = u32::try_from(view.members().present.len()).unwrap_or(u32::MAX);
-        self.limits.check(&mut Leader { session, memory }, domain, rules, entries, hits, nodes).await
+        self.limits.check(&mut Leader { session, memory }, domain, rules, demand, nodes).await
     }
 }
 
@@ -111,7 +110,8 @@ impl Counter for Leader<'_> {
         let period_s = limit.unit.duration().as_secs();
         let numbers = [limit.burst() - 1, limit.requests_per_unit].map(u64::from);
         let mut args = vec![Bytes::from_static(b"cl.throttle"), Bytes::copy_from_slice(key.as_bytes())];
-        let numbers = [numbers[0], numbers[1], period_s, tokens.into()];
+        // The command counts in nanoseconds.
+        let numbers = [numbers[0], numbers[1].min(period_s * 1_000_000_000), period_s, tokens.into()];
         args.extend(numbers.map(|number| number.to_string().into()));
         let numbers = match self.session.run(self.memory, args, 0).await {
             Reply::Array(numbers) => numbers,

@@ -52,7 +52,8 @@ impl Limit {
             reset: Duration::from_nanos(queued_ns),
             retry: (!is_admitted && cost_ns <= tolerance_ns).then_some(Duration::from_nanos(early_ns)),
         };
-        (count, if is_admitted || is_too_far { Time(now.0.saturating_add(queued_ns)) } else { due })
+        let is_changed = (is_admitted && tokens > 0) || is_too_far;
+        (count, if is_changed { Time(now.0.saturating_add(queued_ns)) } else { due })
     }
 }
 

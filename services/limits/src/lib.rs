@@ -17,4 +17,4 @@ mod rules;
 
 pub use count::Count;
 pub use loans::{Decision, Loans};
-pub use rules::{Entry, Fallback, Limit, Rules, RulesError, Unit};
+pub use rules::{Demand, Entry, Fallback, Limit, Rules, RulesError, Unit};

@@ -58,7 +58,7 @@ impl Loans {
     /// Decides about a request that costs `hits` tokens.
     pub fn decide(&mut self, now: Time, key: &str, limit: &Limit, hits: u32) -> Decision {
         let exactly = Decision::RequestTokens { tokens: hits };
-        if !limit.fast || hits > limit.block() {
+        if !limit.fast || hits == 0 || hits > limit.block() {
             return exactly;
         }
         let Some(loan) = self.loan(now, key) else { return exactly };

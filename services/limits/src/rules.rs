@@ -14,12 +14,23 @@ const DEPTH_MAX: usize = 16;
 const PAIR_LEN_MAX_BYTES: usize = 1 << 10;
 /// A node borrows up to one fiftieth of the limit at a time.
 const BLOCKS: u32 = 50;
+const DAY_S: u64 = 24 * 60 * 60;
 
 /// A pair that describes a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     pub key: String,
     pub value: String,
+}
+
+/// A request to count.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Demand {
+    pub entries: Vec<Entry>,
+    /// How much it counts. With 0, it only asks whether anything is left.
+    pub hits: u32,
+    /// The requests per unit that the caller wants instead of those in the rules. 0 refuses all.
+    pub rate: Option<(u32, Unit)>,
 }
 
 /// The limits of a domain.
@@ -83,6 +94,9 @@ quorate_types::named! {
         Minute = "minute",
         Hour = "hour",
         Day = "day",
+        Week = "week",
+        Month = "month",
+        Year = "year",
     }
 }
 
@@ -104,7 +118,10 @@ impl Unit {
             Unit::Second => 1,
             Unit::Minute => 60,
             Unit::Hour => 60 * 60,
-            Unit::Day => 24 * 60 * 60,
+            Unit::Day => DAY_S,
+            Unit::Week => 7 * DAY_S,
+            Unit::Month => 30 * DAY_S,
+            Unit::Year => 365 * DAY_S,
         })
     }
 }
@@ -138,10 +155,19 @@ impl Rules {
         Ok(rules)
     }
 
-    /// The limit for a request, if there is one. An exact match of the value is preferred to the longest prefix, and
-    /// that to a rule for all values. A rule applies only to requests with exactly as many pairs.
+    /// The limit for a request, if there is one. A rate in the request applies even without a rule. It keeps only
+    /// `fast` and `fallback` of the rule.
     #[must_use]
-    pub fn find(&self, entries: &[Entry]) -> Option<&Limit> {
+    pub fn limit(&self, demand: &Demand) -> Option<Limit> {
+        let rule = self.find(&demand.entries).copied();
+        let Some((requests_per_unit, unit)) = demand.rate else { return rule };
+        let (fast, fallback) = rule.map_or((false, None), |rule| (rule.fast, rule.fallback));
+        Some(Limit { unit, requests_per_unit, burst: None, fast, shadow_mode: false, fallback })
+    }
+
+    /// The limit of the rule for these pairs. An exact match of the value is preferred to the longest prefix, and
+    /// that to a rule for all values. A rule applies only to requests with exactly as many pairs.
+    fn find(&self, entries: &[Entry]) -> Option<&Limit> {
         let (mut level, mut found) = (&self.descriptors, None);
         for Entry { key, value } in entries {
             let of = |wanted: Option<&str>| {

@@ -14,7 +14,10 @@ pub struct RateLimitRequest {
 pub struct RateLimitDescriptor {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<rate_limit_descriptor::Entry>,
-    /// How much the request counts for this descriptor.
+    /// Applies instead of the limit that the rules have for these entries.
+    #[prost(message, optional, tag = "2")]
+    pub limit: ::core::option::Option<rate_limit_response::RateLimit>,
+    /// How much the request counts for this descriptor. Here, 0 means 0.
     #[prost(message, optional, tag = "3")]
     pub hits_addend: ::core::option::Option<Count>,
 }
@@ -71,6 +74,9 @@ pub mod rate_limit_response {
             Minute = 2,
             Hour = 3,
             Day = 4,
+            Month = 5,
+            Year = 6,
+            Week = 7,
         }
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

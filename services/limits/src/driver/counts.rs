@@ -20,11 +20,12 @@ const KEYS_MAX: usize = 50_000;
 /// How often to count again if others change the same key.
 const ROUNDS_MAX: u32 = 32;
 /// A counter is deleted when it no longer matters, at the latest after the first of these times that is long enough.
-const LIFETIMES: [Duration; 4] = [
+const LIFETIMES: [Duration; 5] = [
     Duration::from_secs(60),
     Duration::from_secs(60 * 60),
     Duration::from_secs(24 * 60 * 60),
     Duration::from_secs(100 * 24 * 60 * 60),
+    Duration::from_secs(366 * 24 * 60 * 60),
 ];
 /// No key has this revision.
 const UNKNOWN: i64 = -1;
@@ -88,6 +89,10 @@ impl<L: RecordStore> Counts<L> {
         known: &mut CachedCounter,
         waiting: &[Waiting],
     ) -> Result<Vec<Count>, RecordStoreError> {
+        // Such a request saves nothing, so no conflict would show that others have counted.
+        if waiting.iter().any(|waiting| waiting.tokens == 0) {
+            *known = self.read(name).await?;
+        }
         for _ in 0..ROUNDS_MAX {
             let (now, mut due) = (now(), known.due);
             let count = |Waiting { limit, tokens, .. }: &Waiting| {

@@ -1,6 +1,6 @@
 //! How one process decides about a request.
 
-use crate::{Count, Decision, Entry, Limit, Loans, Rules};
+use crate::{Count, Decision, Demand, Entry, Limit, Loans, Rules};
 use quorate_types::{Lock, Time, bug};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ impl Limits {
         act(&mut self.loans.hold(), now)
     }
 
-    /// Counts a request that is described by `entries`, if a rule applies to it. While the counter does not respond,
+    /// Counts a request, if a limit applies to it. While the counter does not respond,
     /// each of `nodes` decides alone, if the rule has a fallback.
     ///
     /// # Errors
@@ -73,12 +73,18 @@ impl Limits {
         counter: &mut impl Counter,
         domain: &str,
         rules: &Rules,
-        entries: &[Entry],
-        hits: u32,
+        demand: &Demand,
         nodes: u32,
     ) -> Result<Option<Verdict>, Uncounted> {
-        let Some(limit) = rules.find(entries) else { return Ok(None) };
-        let key = counter_key(domain, entries);
+        let Some(limit) = &rules.limit(demand) else { return Ok(None) };
+        if limit.requests_per_unit == 0 {
+            return Ok(Some(Verdict { retry: None, ..alone(limit, false, 0) }));
+        }
+        let (mut key, hits) = (counter_key(domain, &demand.entries), demand.hits);
+        // A request under a limit per second would reset a shared counter that has counted a day.
+        if demand.rate.is_some() {
+            key = format!("{key}/{}", limit.unit.name());
+        }
         if key.len() > COUNTER_LEN_MAX_BYTES {
             let reason = "the description of the request is too long".to_owned();
             return Err(Uncounted { reason, is_unavailable: false });
@@ -132,7 +138,7 @@ impl Limits {
         let Count { is_admitted, left, reset, retry } = count?;
         let verdict = Verdict {
             limit: *limit,
-            is_admitted: is_admitted || limit.shadow_mode,
+            is_admitted: (is_admitted && (hits > 0 || left > 0)) || limit.shadow_mode,
             left: left.saturating_add(tokens - hits),
             reset: Some(reset),
             retry,
@@ -165,7 +171,7 @@ pub fn counter_key(domain: &str, entries: &[Entry]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Counter, Limits, Uncounted, counter_key};
-    use crate::{Count, Entry, Limit, Rules};
+    use crate::{Count, Demand, Entry, Limit, Rules};
 
     fn entry(key: &str, value: &str) -> Entry {
         Entry { key: key.to_owned(), value: value.to_owned() }
@@ -195,9 +201,10 @@ mod tests {
             let rules = format!(r#"{{"descriptors": [{{"key": "user", "rate_limit": {limit}}}]}}"#);
             let (rules, limits, mut away) =
                 (Rules::parse(&rules).expect("valid"), Limits::default(), Away(0));
-            let (mut admitted, mut failed, entries) = (0, 0, [entry("user", "ann")]);
+            let demand = Demand { entries: vec![entry("user", "ann")], hits: 1, rate: None };
+            let (mut admitted, mut failed) = (0, 0);
             for _ in 0..10 {
-                match limits.check(&mut away, "api", &rules, &entries, 1, 3).await {
+                match limits.check(&mut away, "api", &rules, &demand, 3).await {
                     Ok(verdict) => admitted += usize::from(verdict.expect("there is a rule").is_admitted),
                     Err(_) => failed += 1,
                 }

@@ -120,3 +120,57 @@ impl<L: RecordStore> RecordStoreLimits<L> {
         rules.map(Some).map_err(|error| RecordStoreError::Refused(error.to_string()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::RecordStoreLimits;
+    use http::Request;
+    use quorate_proto::ratelimit::rate_limit_descriptor::Entry;
+    use quorate_proto::ratelimit::rate_limit_response::rate_limit::Unit;
+    use quorate_proto::ratelimit::rate_limit_response::{Code, RateLimit};
+    use quorate_proto::ratelimit::{Count, RateLimitDescriptor, RateLimitRequest};
+    use quorate_record_store::MemoryRecordStore;
+    use quorate_types::Bytes;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn envoy_can_set_the_limit_and_the_hits_of_a_descriptor() {
+        let store = Arc::new(MemoryRecordStore::default());
+        let processes = [store.clone(), store].map(RecordStoreLimits::new);
+        let rules = "[[descriptors]]\nkey = 'user'\nrate_limit = { unit = 'day', requests_per_unit = 3 }";
+        let define = Request::put("/v1/limits/api").body(Bytes::from(rules)).expect("valid");
+        assert_eq!(processes[0].respond(&define).await.status(), 200);
+        // One character for each request: admitted, over the limit, or invalid.
+        let check = async |(key, value): (&str, &str),
+                           limit: Option<(u32, Unit)>,
+                           hits: Option<u64>,
+                           expect: &str| {
+            let limit =
+                limit.map(|(requests_per_unit, unit)| RateLimit { requests_per_unit, unit: unit.into() });
+            let entries = vec![Entry { key: key.to_owned(), value: value.to_owned() }];
+            let descriptor =
+                RateLimitDescriptor { entries, limit, hits_addend: hits.map(|value| Count { value }) };
+            let request =
+                RateLimitRequest { domain: "api".to_owned(), descriptors: vec![descriptor], hits_addend: 0 };
+            let mut found = String::new();
+            for process in processes.iter().cycle().take(expect.len()) {
+                let response = process.respond_to_envoy(request.clone()).await;
+                assert!(response.iter().all(|it| limit.is_none() || it.statuses[0].current_limit == limit));
+                found.push(response.map_or('!', |it| if it.overall_code() == Code::Ok { '+' } else { '-' }));
+            }
+            assert_eq!(found, expect, "{key}={value}, {limit:?}, {hits:?}");
+        };
+        let (ann, bob) = (("user", "ann"), ("user", "bob"));
+        check(ann, Some((2, Unit::Hour)), None, "++--").await;
+        check(ann, Some((5, Unit::Month)), None, "+++++-").await;
+        check(ann, Some((u32::MAX, Unit::Second)), None, "++").await;
+        check(ann, Some((2, Unit::Hour)), None, "-").await;
+        check(ann, None, None, "+++-").await;
+        check(("no rule", "x"), Some((1, Unit::Year)), None, "+-").await;
+        check(bob, Some((0, Unit::Day)), None, "--").await;
+        check(bob, Some((1, Unit::Unknown)), None, "!").await;
+        check(bob, None, Some(0), "+++++").await;
+        check(bob, None, Some(3), "+").await;
+        check(bob, None, Some(0), "--").await;
+    }
+}
