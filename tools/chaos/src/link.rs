@@ -192,6 +192,11 @@ impl Stage {
                 self.release(now, item);
                 return 0;
             }
+            (Kind::Noop {}, item) => {
+                self.act(arrived);
+                self.release(now, item);
+                return 0;
+            }
             // Time begins with the connection.
             (Kind::SlowOpen { delay }, item) => return self.delay(now, Time::default(), delay, item),
             (Kind::Latency { latency, jitter }, item) => {
@@ -370,6 +375,7 @@ mod tests {
             assert_eq!(all.trim_end(), expect, "{kind} {attributes}");
         };
         check("latency", json!({ "latency": 100 }), "100:abcd 110:ef 110:end");
+        check("noop", json!({}), "0:abcd 10:ef 20:end");
         check("slow_open", json!({ "delay": 15 }), "15:abcd 15:ef 20:end");
         check("slow_close", json!({ "delay": 50 }), "0:abcd 10:ef 70:end");
         check("slicer", json!({ "average_size": 3, "delay": 5000 }), "0:abc 5:d 10:ef 20:end");

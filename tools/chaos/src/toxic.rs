@@ -20,6 +20,8 @@ pub(crate) enum Stream {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "type", content = "attributes", rename_all = "snake_case")]
 pub(crate) enum Kind {
+    /// Changes nothing, and counts the data.
+    Noop {},
     /// Each chunk arrives later.
     Latency {
         #[serde(default)]
@@ -135,7 +137,8 @@ pub(crate) enum ToxicError {
 const VALUE_MAX: u64 = 1_000_000_000_000;
 /// The longest text that a toxic looks for.
 const TEXT_LEN_MAX_BYTES: usize = 1 << 10;
-const TYPES: [&str; 9] = [
+const TYPES: [&str; 10] = [
+    "noop",
     "latency",
     "bandwidth",
     "slow_open",
@@ -250,10 +253,8 @@ fn kind(name: &str, attributes: &Map<String, Value>) -> Result<Kind, ToxicError>
     let known = known["attributes"].as_object().into_iter().flat_map(Map::keys).map(String::as_str);
     let known: Vec<&str> = known.collect();
     if let Some(unknown) = attributes.keys().find(|name| !known.contains(&name.as_str())) {
-        return Err(ToxicError::Body(format!(
-            "{name} has no attribute {unknown}, only {}",
-            known.join(", ")
-        )));
+        let others = if known.is_empty() { String::new() } else { format!(", only {}", known.join(", ")) };
+        return Err(ToxicError::Body(format!("{name} has no attribute {unknown}{others}")));
     }
     Ok(kind)
 }
@@ -264,7 +265,7 @@ fn parts(toxicity: f64) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, Toxic};
+    use super::{Kind, TYPES, Toxic};
     use serde_json::json;
 
     #[test]
@@ -294,5 +295,15 @@ mod tests {
         let misspelled = json!({ "type": "latency", "attributes": { "latencyy": 5 } });
         check(misspelled, "latency has no attribute latencyy, only jitter, latency");
         check(json!([]), "bad request body");
+    }
+
+    #[test]
+    fn every_type_can_be_created_without_attributes_and_changed() {
+        assert!(TYPES.contains(&"noop"));
+        for name in TYPES {
+            let toxic = Toxic::parse(&json!({ "type": name })).expect(name);
+            let json = toxic.changed(&json!({ "toxicity": 0.5 })).expect(name).json();
+            assert!(json["type"] == name && json["attributes"].is_object(), "{json}");
+        }
     }
 }

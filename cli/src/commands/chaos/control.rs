@@ -101,6 +101,7 @@ Types and their attributes:
   reset_peer   timeout (ms)
   slicer       average_size, size_variation (bytes), delay (us)
   limit_data   bytes
+  noop         changes nothing, and counts connections and bytes
   corrupt      bytes: about one in this many has a wrong bit")]
     Add {
         proxy: String,
