@@ -4,6 +4,7 @@ use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_gateway::{Config, Control, Gateway};
 use quorate_serve::serving::{self, StopSignals};
+use quorate_serve::traces::TraceArgs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,6 +21,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
   quorate gateway 127.0.0.1:9000
   quorate gateway 10.0.0.1:9000 10.0.0.2:9000 --listen 0.0.0.0:80
   quorate gateway --config gateway.toml
+  quorate gateway 127.0.0.1:9000 --otlp-endpoint 127.0.0.1:4317
   curl 127.0.0.1:8081/v1/gateway
 
 An example of a file:
@@ -51,6 +53,8 @@ pub(super) struct Args {
     admin: SocketAddr,
     #[command(flatten)]
     log: LogArgs,
+    #[command(flatten)]
+    traces: TraceArgs,
 }
 
 impl Args {
@@ -72,18 +76,21 @@ impl Args {
             Some(path) => Failure::new(format!("{}: {error}", path.display())),
             None => Failure::Usage(error.to_string()),
         })?;
-        let gateway = Gateway::bind(&config).await.map_err(|error| Failure::new(error.to_string()))?;
+        let traces = self.traces.start()?;
+        let gateway = Gateway::bind(&config, traces.tracer("gateway")?).await;
+        let gateway = gateway.map_err(|error| Failure::new(error.to_string()))?;
         let (clients, admin) = gateway.addresses();
         let url = |address: Option<SocketAddr>| address.map(|address| format!("http://{address}"));
         println!("The gateway serves clients at {}.", url(clients).unwrap_or_default());
         if let Some(admin) = url(admin) {
             println!("The state of all policies: {admin}/v1/gateway  Metrics: {admin}/metrics");
         }
-        if let Some(path) = self.config {
-            tokio::spawn(reload(path, text, gateway.control()));
-        }
+        let reloading = self.config.map(|path| tokio::spawn(reload(path, text, gateway.control())));
         let mut stopped = Ok(());
         gateway.serve(async { stopped = stop.wait(&[]).await }).await;
+        // It holds the tracer, whose end the exporter waits for.
+        reloading.inspect(|reloading| reloading.abort());
+        traces.finish().await;
         stopped
     }
 }

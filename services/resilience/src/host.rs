@@ -123,13 +123,15 @@ impl Host {
         let has_failed = match outcome {
             Outcome::Succeeded => Some(false),
             // One bad request that is sent three times is one failure.
-            Outcome::Failed | Outcome::Unreached | Outcome::TimedOut => (!is_repeated).then_some(true),
+            Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::TimedOut => {
+                (!is_repeated).then_some(true)
+            }
             // A host that sheds some load still does the rest. The limit deals with that.
             Outcome::Rejected | Outcome::Canceled => None,
         };
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
-            Outcome::Failed | Outcome::Unreached | Outcome::Canceled => None,
+            Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => None,
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };

@@ -28,6 +28,8 @@ pub enum Outcome {
     Failed,
     /// There was no connection. The request had no effect, so it is safe to repeat it.
     Unreached,
+    /// The connection ended without a response. The request may have taken effect.
+    Disconnected,
     /// There was no response in time.
     TimedOut,
     /// The upstream, or something behind it, has too much to do, or refuses calls. A retry would add to it.

@@ -42,6 +42,8 @@ pub struct Counts {
     pub retries: u64,
     /// Attempts that were made because the first one was slow.
     pub hedges: u64,
+    /// Attempts that were made because another host could not be reached. They are no retries.
+    pub failovers: u64,
     pub succeeded: u64,
     pub failed: u64,
     pub unreached: u64,
@@ -160,7 +162,7 @@ impl Upstream {
     #[must_use]
     pub fn can_repeat(&self) -> bool {
         // Hedges need the budget of the retries.
-        self.policy.retry.is_some()
+        self.policy.retry.is_some() || self.hosts.len() > 1
     }
 
     /// Begins an attempt, if all policies allow it. After a failed one, `previous` is its host: another one is
@@ -175,50 +177,77 @@ impl Upstream {
         request: Request,
         previous: Option<&Arc<str>>,
     ) -> Result<Attempt, Refusal> {
+        let attempt = self.choose(now, deadline, request, previous, &[]).expect("there is a host")?;
+        self.counts.retries += u64::from(previous.is_some());
+        Ok(attempt)
+    }
+
+    /// Begins an attempt on another host, after the request could not be sent to those in `unreached`. No host has
+    /// worked for those attempts, so this needs no pause and no budget. Returns `None` if there is no other host.
+    pub fn fail_over(
+        &mut self,
+        now: Time,
+        deadline: Time,
+        request: Request,
+        unreached: &[Arc<str>],
+    ) -> Option<Result<Attempt, Refusal>> {
+        let attempt = self.choose(now, deadline, request, None, unreached)?;
+        self.counts.failovers += u64::from(attempt.is_ok());
+        Some(attempt)
+    }
+
+    /// Asks the hosts that are not `excluded` until one admits the request. Returns `None` if there is none to ask.
+    fn choose(
+        &mut self,
+        now: Time,
+        deadline: Time,
+        request: Request,
+        previous: Option<&Arc<str>>,
+        excluded: &[Arc<str>],
+    ) -> Option<Result<Attempt, Refusal>> {
         let left = deadline.since(now);
         if left.is_zero() {
             self.counts.refused_by_deadline += 1;
-            return Err(Refusal::DeadlineExceeded);
+            return Some(Err(Refusal::DeadlineExceeded));
         }
         let count = self.hosts.len();
         let down = self.hosts.iter().filter(|host| host.is_down).count();
-        let first = self.preferred(now, previous);
+        let first = self.preferred(now, previous, excluded);
         let mut refusal = None;
         // The preferred host, and then all others in their order.
         for position in (0..count).map(|step| (first + step) % count) {
             let host = &mut self.hosts[position];
-            if host.is_down && down * 2 <= count {
+            if (host.is_down && down * 2 <= count) || excluded.contains(&host.name) {
                 continue;
             }
             match host.admit(now, request) {
                 Ok(pass) => {
                     self.counts.attempts += 1;
-                    self.counts.retries += u64::from(previous.is_some());
-                    return Ok(Attempt {
+                    return Some(Ok(Attempt {
                         host_id: host.id,
                         started: now,
                         pass,
                         is_repeated: previous == Some(&host.name),
                         host: host.name.clone(),
                         timeout: left.min(Duration::from_millis(self.policy.attempt_timeout_ms)),
-                    });
+                    }));
                 }
                 // A host that is only busy says more than one that fails.
                 Err(Refusal::Overloaded) => refusal = Some(Refusal::Overloaded),
                 Err(other) => refusal = refusal.or(Some(other)),
             }
         }
-        let refusal = refusal.expect("there is a host");
+        let refusal = refusal?;
         match refusal {
             Refusal::BreakerOpen { .. } => self.counts.refused_by_breaker += 1,
             _ => self.counts.refused_by_limit += 1,
         }
-        Err(refusal)
+        Some(Err(refusal))
     }
 
     /// Of two random hosts, the one with fewer calls in flight. That is almost as good as the best of all, and callers
-    /// that decide at the same moment do not all choose the same. Hosts that are silent are avoided.
-    fn preferred(&mut self, now: Time, previous: Option<&Arc<str>>) -> usize {
+    /// that decide at the same moment do not all choose the same. If both should be avoided, it is the best of all.
+    fn preferred(&mut self, now: Time, previous: Option<&Arc<str>>, excluded: &[Arc<str>]) -> usize {
         let count = self.hosts.len();
         if count == 1 {
             return 0;
@@ -227,9 +256,14 @@ impl Upstream {
         let other = (one + 1 + self.rng.below(count as u64 - 1) as usize) % count;
         let cost = |position: usize| {
             let host = &self.hosts[position];
-            (host.is_down, host.silence.is_avoided(now), previous == Some(&host.name), host.in_flight)
+            let (is_silent, is_previous) = (host.silence.is_avoided(now), previous == Some(&host.name));
+            (excluded.contains(&host.name), host.is_down, is_silent, is_previous, host.in_flight)
         };
-        if cost(other) < cost(one) { other } else { one }
+        let better = if cost(other) < cost(one) { other } else { one };
+        if matches!(cost(better), (false, _, false, false, _)) {
+            return better;
+        }
+        (0..count).map(|step| (one + step) % count).min_by_key(|position| cost(*position)).unwrap_or(better)
     }
 
     /// Ends an attempt.
@@ -237,7 +271,7 @@ impl Upstream {
     pub fn on_end(&mut self, now: Time, attempt: Attempt, outcome: Outcome) {
         let count = match outcome {
             Outcome::Succeeded => &mut self.counts.succeeded,
-            Outcome::Failed => &mut self.counts.failed,
+            Outcome::Failed | Outcome::Disconnected => &mut self.counts.failed,
             Outcome::Unreached => &mut self.counts.unreached,
             Outcome::TimedOut => &mut self.counts.timed_out,
             Outcome::Rejected => &mut self.counts.rejected,
@@ -258,7 +292,8 @@ impl Upstream {
     }
 
     /// Whether to send a request again after `attempts` of them, and how long to wait before. Takes from the budget. An
-    /// operation that fails all the time leaves half of it to the others.
+    /// operation that fails all the time leaves half of it to the others. The first retry after a lost connection is
+    /// free while another host responds, so that the end of one host does not use up the budget.
     pub fn retry(
         &mut self,
         now: Time,
@@ -268,12 +303,17 @@ impl Upstream {
         operation: Option<Operation>,
     ) -> Option<Duration> {
         let retry = self.policy.retry.as_ref()?;
-        let is_failure = matches!(outcome, Outcome::Failed | Outcome::Unreached | Outcome::TimedOut);
+        let is_failure = !matches!(outcome, Outcome::Succeeded | Outcome::Rejected | Outcome::Canceled);
         let may_help = is_failure && attempts < retry.attempts;
         let (first, max) = (Duration::from_millis(retry.pause_ms), Duration::from_millis(retry.pause_max_ms));
         let pause = Backoff { first, max }.pause(attempts, &mut self.rng);
         if !may_help || now + pause >= deadline {
             return None;
+        }
+        let responds = |host: &Host| !host.is_down && host.silence.responds();
+        let has_other = self.hosts.len() > 1 && self.hosts.iter().any(responds);
+        if outcome == Outcome::Disconnected && attempts == 1 && has_other {
+            return Some(pause);
         }
         let mut hosts = self.hosts.iter_mut();
         let fails = operation.is_some_and(|it| hosts.all(|host| host.operations.is_failing(now, it)));

@@ -4,9 +4,9 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use quorate_resilience::driver::Upload;
-use quorate_types::Bytes;
+use quorate_types::{Bytes, Lock};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep, timeout};
@@ -21,6 +21,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) enum Body {
     Whole(Option<Bytes>),
     Streamed(Streamed),
+    /// A stream that the attempts of a request share. The first one that reads takes it, so one without a connection
+    /// leaves it to the next.
+    Shared(Arc<Mutex<Option<Streamed>>>),
 }
 
 pub(crate) struct Streamed {
@@ -29,7 +32,7 @@ pub(crate) struct Streamed {
     idle: Option<Pin<Box<Sleep>>>,
     /// Whether that timeout is running.
     is_waiting: bool,
-    /// The progress of a streamed request body; see [`Body::upload`].
+    /// The progress of a streamed request body; see [`Body::share`].
     upload: Option<Arc<Upload>>,
     /// The body ends after this many bytes, although its connection stays open.
     left_len_bytes: Option<u64>,
@@ -41,6 +44,8 @@ pub(crate) enum BodyError {
     Connection(#[from] hyper::Error),
     #[error("the body did not continue within {IDLE_TIMEOUT:?}")]
     Idle,
+    #[error("another attempt has sent the body")]
+    Taken,
     #[error(transparent)]
     Incomplete(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -79,12 +84,14 @@ impl Body {
         Ok(Body::Whole(Some(whole.map_err(|_| BodyError::Idle)?.map_err(BodyError::Incomplete)?.to_bytes())))
     }
 
-    /// The progress of the body, if it is streamed.
-    pub(crate) fn upload(&mut self) -> Option<Arc<Upload>> {
-        match self {
-            Body::Whole(_) => None,
-            Body::Streamed(body) => Some(body.upload.get_or_insert_default().clone()),
+    /// Prepares the body of a request for several attempts. Returns its progress, if it is streamed.
+    pub(crate) fn share(&mut self) -> Option<Arc<Upload>> {
+        let Body::Streamed(body) = self else { return None };
+        let upload = body.upload.insert(Arc::default()).clone();
+        if let Body::Streamed(body) = std::mem::replace(self, Body::Whole(None)) {
+            *self = Body::Shared(Arc::new(Mutex::new(Some(body))));
         }
+        Some(upload)
     }
 
     /// Ends the body after this length. Its connection is not used again.
@@ -94,10 +101,11 @@ impl Body {
         }
     }
 
-    /// A copy for another attempt, if the body was read.
+    /// A copy for another attempt, if the body was read or is shared.
     pub(crate) fn copy(&self) -> Option<Body> {
         match self {
             Body::Whole(bytes) => Some(Body::Whole(bytes.clone())),
+            Body::Shared(shared) => Some(Body::Shared(shared.clone())),
             Body::Streamed(_) => None,
         }
     }
@@ -137,13 +145,24 @@ impl HttpBody for Body {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        match self.get_mut() {
+        let this = self.get_mut();
+        match this {
+            Body::Shared(shared) => {
+                let Some(body) = shared.hold().take() else {
+                    return Poll::Ready(Some(Err(BodyError::Taken)));
+                };
+                *this = Body::Streamed(body);
+                Pin::new(this).poll_frame(context)
+            }
             Body::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Body::Streamed(body) => {
                 let frame = body.poll_in_time(context);
                 match (&frame, &body.upload) {
                     (Poll::Pending | Poll::Ready(Some(Err(_))), Some(upload)) => upload.on_owed(),
-                    (Poll::Ready(_), Some(upload)) => upload.on_chunk(),
+                    (Poll::Ready(Some(Ok(frame))), Some(upload)) => {
+                        upload.on_chunk(frame.data_ref().map_or(0, Bytes::len));
+                    }
+                    (Poll::Ready(None), Some(upload)) => upload.on_chunk(0),
                     (_, None) => {}
                 }
                 frame
@@ -154,6 +173,7 @@ impl HttpBody for Body {
     fn is_end_stream(&self) -> bool {
         match self {
             Body::Whole(bytes) => bytes.is_none(),
+            Body::Shared(_) => false,
             Body::Streamed(body) => body.left_len_bytes == Some(0) || body.incoming.is_end_stream(),
         }
     }
@@ -161,6 +181,9 @@ impl HttpBody for Body {
     fn size_hint(&self) -> SizeHint {
         match self {
             Body::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Body::Shared(shared) => {
+                shared.hold().as_ref().map(|body| body.incoming.size_hint()).unwrap_or_default()
+            }
             Body::Streamed(body) => {
                 body.left_len_bytes.map_or_else(|| body.incoming.size_hint(), SizeHint::with_exact)
             }

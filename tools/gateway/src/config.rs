@@ -116,8 +116,8 @@ pub struct StoreConfig {
     #[serde(default, deserialize_with = "switch")]
     pub tls: Option<ClientTlsConfig>,
     pub user: Option<String>,
-    #[serde(default)]
-    pub password: String,
+    /// Contains the password of `user`. Errors quote the configuration, so it must contain no secret.
+    pub password_file: Option<PathBuf>,
 }
 
 /// A service behind the gateway.
@@ -251,6 +251,10 @@ pub enum ConfigError {
     Policy { upstream: String, source: InvalidPolicy },
     #[error("the route for `{0}` needs a `[store]`, for its rate limit or its idempotency keys")]
     NoStore(String),
+    #[error("`[store]`: set both `user` and `password_file`, or neither")]
+    Login,
+    #[error("`[store]`: `password_file`: {path}: {source}", path = path.display())]
+    PasswordFile { path: PathBuf, source: std::io::Error },
     #[error("`[store]`: {0}")]
     Store(#[from] quorate_client::Error),
     #[error("upstream `{upstream}`: {source}")]

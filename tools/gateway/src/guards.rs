@@ -6,13 +6,14 @@ use crate::client::Client;
 use crate::headers::{self, Origin, Present, is_grpc};
 use crate::proxy::{Proxy, refused};
 use crate::routes::Route;
-use crate::store;
+use crate::{store, trace};
 use http::header::UPGRADE;
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Either, Full};
 use quorate_idempotency::key_of;
+use quorate_trace::OpenSpan;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -31,19 +32,23 @@ const CLOSED_RETRY: Duration = Duration::from_secs(29);
 const NOT_SHARED: [&str; 6] =
     ["traceparent", "tracestate", "x-request-id", "x-forwarded-for", "request-timeout-ms", "grpc-timeout"];
 
-/// Handles a request from `client`. Errors are responses, too. Also returns the entry in the access log, which is
-/// written at the end of the response.
+/// Handles a request from `client`. Errors are responses, too. Also returns the entry in the access log and the span,
+/// which end with the response.
 pub(crate) async fn respond(
     client: &Client,
-    request: Box<Request<Body>>,
-) -> (Response<Body>, Option<Box<Entry>>) {
+    mut request: Box<Request<Body>>,
+) -> (Response<Body>, Option<Box<Entry>>, Option<Box<OpenSpan>>) {
+    let mut span = client.proxy.tracer.as_ref().and_then(|tracer| trace::open_request(tracer, &mut request));
     let log = client.proxy.access_log();
     let mut entry = log.map(|log| Box::new(Entry::new(log, &*request, &client.origin)));
-    let response = choose(client, request, entry.as_deref_mut()).await;
+    let response = choose(client, request, entry.as_deref_mut(), span.as_deref_mut()).await;
     if let Some(entry) = &mut entry {
         entry.status = response.status();
     }
-    (response, entry)
+    if let Some(span) = &mut span {
+        trace::set_status(span, response.status());
+    }
+    (response, entry, span)
 }
 
 /// Finds the route, and follows it.
@@ -51,6 +56,7 @@ async fn choose(
     client: &Client,
     mut request: Box<Request<Body>>,
     entry: Option<&mut Entry>,
+    span: Option<&mut OpenSpan>,
 ) -> Response<Body> {
     let started = Instant::now();
     if !headers::has_host(&request) {
@@ -63,6 +69,9 @@ async fn choose(
         let text = "no route for this request (a path with the segment `.` or `..` has none)";
         return refused(is_grpc, StatusCode::NOT_FOUND, text, None);
     };
+    if let Some(span) = span {
+        span.set_text("http.route", &route.config.path);
+    }
     let mut response = receive(client, &route, request).await;
     route.response_headers.apply(response.headers_mut());
     route.record(response.status(), started, entry);
@@ -179,6 +188,8 @@ impl Guarded {
         let copy = || {
             let mut copy = Box::new(Request::new(Body::Whole(None)));
             (*copy.uri_mut(), *copy.headers_mut()) = (parts.uri.clone(), parts.headers.clone());
+            // The attempts belong to the trace of the request that makes them.
+            copy.extensions_mut().clone_from(&parts.extensions);
             copy
         };
         let mut too_long = None;

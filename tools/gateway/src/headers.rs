@@ -247,17 +247,28 @@ impl Coding {
     }
 }
 
-/// Makes sure that everybody sees the same end of a response with `Transfer-Encoding`. Returns whether it is clear.
-pub(crate) fn end(response: &mut Response<Body>) -> bool {
-    let headers = response.headers();
-    let mut codings = headers.get_all(TRANSFER_ENCODING).iter().map(|value| Coding::parse(value.as_bytes()));
-    let (Some(Some(coding)), None) = (codings.next(), codings.next()) else { return false };
-    let lengths = headers.get_all(CONTENT_LENGTH).iter().map(|value| content_length(value.as_bytes()));
-    let lengths: Vec<Option<u64>> = lengths.collect();
-    if lengths.iter().any(|length| length.is_none() || *length != lengths[0]) {
-        return false;
+/// Makes sure that everybody sees the same end of a response. Returns whether it is clear. Equal lengths become one
+/// (RFC 9110, section 8.6).
+pub(crate) fn end(response: &mut Response<Body>, present: Present) -> bool {
+    let (mut length, mut count) = (None, 0);
+    let values = response.headers().get_all(CONTENT_LENGTH).iter();
+    for part in values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')) {
+        let Some(part) = content_length(part.trim_ascii()) else { return false };
+        if *length.get_or_insert(part) != part {
+            return false;
+        }
+        count += 1;
     }
-    match (coding, lengths.first().copied().flatten()) {
+    if let (Some(length), 2..) = (length, count) {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    if !present.has(KnownHeader::TransferEncoding) {
+        return true;
+    }
+    let codings = response.headers().get_all(TRANSFER_ENCODING);
+    let mut codings = codings.iter().map(|value| Coding::parse(value.as_bytes()));
+    let (Some(Some(coding)), None) = (codings.next(), codings.next()) else { return false };
+    match (coding, length) {
         (Coding::Chunked, _) => drop(response.headers_mut().remove(CONTENT_LENGTH)),
         // The library would wait until the service closes the connection.
         (Coding::Identity, Some(length)) => response.body_mut().truncate(length),

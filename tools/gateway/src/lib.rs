@@ -22,6 +22,7 @@ mod routes;
 mod server;
 mod slots;
 mod store;
+mod trace;
 mod tunnel;
 mod upstream;
 

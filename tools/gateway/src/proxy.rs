@@ -5,6 +5,7 @@ use crate::body::Body;
 use crate::config::{Config, ConfigError};
 use crate::headers::{self, GRPC_STATUS, KnownHeader, Origin, PRIORITY, Present};
 use crate::routes::{Route, Table};
+use crate::trace::{self, AttemptSpan};
 use crate::tunnel::Tunnel;
 use arc_swap::ArcSwap;
 use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, TRAILER, UPGRADE};
@@ -12,6 +13,8 @@ use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use quorate_http::HttpError;
 use quorate_resilience::driver::{NoResponse, Options, Repeat};
 use quorate_resilience::{Outcome, Refusal};
+use quorate_trace::{TRACEPARENT, Tracer};
+use quorate_types::TraceContext;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,11 +26,12 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 pub(crate) struct Proxy {
     table: ArcSwap<Table>,
+    pub(crate) tracer: Option<Tracer>,
 }
 
 impl Proxy {
-    pub(crate) fn new(config: &Config) -> Result<Proxy, ConfigError> {
-        Ok(Proxy { table: ArcSwap::from_pointee(Table::new(config, None)?) })
+    pub(crate) fn new(config: &Config, tracer: Option<Tracer>) -> Result<Proxy, ConfigError> {
+        Ok(Proxy { table: ArcSwap::from_pointee(Table::new(config, None)?), tracer })
     }
 
     /// Uses another configuration for new requests.
@@ -60,21 +64,25 @@ impl Proxy {
     ) -> Response<Body> {
         let present = Present::of(request.headers());
         let is_grpc = present.has(KnownHeader::ContentType) && headers::is_grpc(request.headers());
-        let upload = request.body_mut().upload();
+        let upload = request.body_mut().share();
         let options = Options { upload, ..options(&request, present, route) };
         let upgrade = present.has(KnownHeader::Upgrade) && request.version() == Version::HTTP_11;
         // With another protocol, such as h2c, a client could send requests past the routes and their limits.
         let is_websocket = |protocol: &&HeaderValue| protocol.as_bytes().eq_ignore_ascii_case(b"websocket");
         let upgrade = upgrade.then(|| request.headers().get(UPGRADE).filter(is_websocket).cloned()).flatten();
         let client_side = upgrade.is_some().then(|| hyper::upgrade::on(&mut *request));
+        let context = request.extensions().get::<TraceContext>().copied();
         request.extensions_mut().clear();
         headers::forward(&mut request, present, client);
+        if let Some(context) = context {
+            request.headers_mut().insert(TRACEPARENT, trace::header(context));
+        }
         route.request_headers.apply(request.headers_mut());
         if let Some(upgrade) = upgrade {
             request.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
             request.headers_mut().insert(UPGRADE, upgrade);
         }
-        let mut response = match self.send(route, options, request, is_grpc).await {
+        let mut response = match self.send(route, options, request, is_grpc, context).await {
             Ok(response) => response,
             Err((status, text, retry_after)) => return refused(is_grpc, status, &text, retry_after),
         };
@@ -97,6 +105,7 @@ impl Proxy {
         options: Options,
         request: Box<Request<Body>>,
         is_grpc: bool,
+        context: Option<TraceContext>,
     ) -> Result<Response<Body>, Explanation> {
         let (mut request, is_upload) = (Some(request), options.upload.is_some());
         let reply = route.upstream.caller.call(options, |attempt| {
@@ -106,10 +115,16 @@ impl Proxy {
             if !is_upload {
                 headers::set_time_left(request.headers_mut(), attempt.time_left, is_grpc);
             }
+            let span = self.tracer.as_ref().zip(context).and_then(|(tracer, context)| {
+                AttemptSpan::open(tracer, context, route, &attempt, request.headers_mut())
+            });
             let response = route.upstream.request(&attempt.host, *request);
             async move {
                 let mut response = response.await;
                 let outcome = receive(&mut response);
+                if let Some(mut span) = span {
+                    span.set_result(&response, outcome);
+                }
                 (response, outcome)
             }
         });
@@ -117,7 +132,7 @@ impl Proxy {
     }
 }
 
-/// A copy for another attempt, if the body was read.
+/// A copy for another attempt.
 fn copy(request: &Request<Body>) -> Option<Box<Request<Body>>> {
     let mut copy = Box::new(Request::new(request.body().copy()?));
     *copy.method_mut() = request.method().clone();
@@ -131,9 +146,8 @@ fn options(request: &Request<Body>, present: Present, route: &Route) -> Options 
         || request.method().is_idempotent()
         || present.has(KnownHeader::IdempotencyKey);
     let repeat = match request.body() {
-        Body::Streamed(_) => Repeat::Never,
         Body::Whole(_) if is_safe => Repeat::Always,
-        Body::Whole(_) => Repeat::IfUnreached,
+        _ => Repeat::IfUnreached,
     };
     let time_left =
         present.has(KnownHeader::Timeout).then(|| headers::time_left(request.headers())).flatten();
@@ -156,7 +170,7 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
             // With the version of an HTTP/1.0 upstream, the client would get no chunks, and miss a truncated body.
             *response.version_mut() = Version::HTTP_11;
             let present = Present::of(response.headers());
-            if present.has(KnownHeader::TransferEncoding) && !headers::end(response) {
+            if !headers::end(response, present) {
                 let text = "the service sent an invalid response";
                 *response = refused(false, StatusCode::BAD_GATEWAY, text, None);
                 return Outcome::Failed;
@@ -176,7 +190,8 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
             outcome
         }
         Err(HttpError::Unreached(_)) => Outcome::Unreached,
-        Err(HttpError::Lost(_) | HttpError::NotHttp) => Outcome::Failed,
+        Err(HttpError::Lost(_)) => Outcome::Disconnected,
+        Err(HttpError::NotHttp) => Outcome::Failed,
     }
 }
 

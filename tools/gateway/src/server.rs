@@ -19,6 +19,7 @@ use hyper_util::server::conn::auto::Builder;
 use quorate_http::{IDLE_TIMEOUT, accept, serve as serve_pages, stopped};
 use quorate_resilience::driver::{Deadline, Timers};
 use quorate_tls::{Acceptor, HTTP, Identity, TlsError, TlsOptions};
+use quorate_trace::Tracer;
 use std::convert::Infallible;
 use std::future::ready;
 use std::io;
@@ -76,12 +77,12 @@ impl Control {
 }
 
 impl Gateway {
-    /// Listens on the configured addresses.
+    /// Listens on the configured addresses. With a `tracer`, requests get spans.
     ///
     /// # Errors
     /// [`GatewayError`].
-    pub async fn bind(config: &Config) -> Result<Gateway, GatewayError> {
-        let control = Control(Arc::new(Proxy::new(config)?));
+    pub async fn bind(config: &Config, tracer: Option<Tracer>) -> Result<Gateway, GatewayError> {
+        let control = Control(Arc::new(Proxy::new(config, tracer)?));
         let listen = async |address: SocketAddr| {
             TcpListener::bind(address).await.map_err(|source| GatewayError::Listen { address, source })
         };
@@ -173,13 +174,13 @@ where
         // Boxed, because it is moved from function to function.
         let (client, request) = (sender.clone(), Box::new(request.map(Body::streamed)));
         async move {
-            let (mut response, entry) = guards::respond(&client, request).await;
+            let (mut response, entry, span) = guards::respond(&client, request).await;
             if let Some(tunnel) = response.extensions_mut().remove() {
                 // A connection changes its protocol only once.
                 drop(client.tunnel.set(tunnel));
             }
             let slot = client.slot.clone();
-            Ok::<_, Infallible>(response.map(|body| SlotBody { body, slot, entry }))
+            Ok::<_, Infallible>(response.map(|body| SlotBody { body, slot, entry, _span: span }))
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());
@@ -270,7 +271,7 @@ mod tests {
     /// A connection to a gateway without a route for any request, and its task.
     fn connect() -> (TokioIo<DuplexStream>, JoinHandle<()>) {
         let text = "listen = \"127.0.0.1:0\"\nupstream.a.hosts = [\"127.0.0.1:1\"]\n[[route]]\nupstream = \"a\"\nhost = \"a\"";
-        let proxy = Proxy::new(&Config::parse(text).expect("valid")).expect("valid");
+        let proxy = Proxy::new(&Config::parse(text).expect("valid"), None).expect("valid");
         let slot = Arc::new(ConnectionSlot::new(Arc::new(Semaphore::new(1))));
         let address = HeaderValue::from_static("10.0.0.1");
         let origin = Origin { address, has_tls: false, is_proxy: false };

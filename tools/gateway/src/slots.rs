@@ -9,6 +9,7 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Buf;
 use quorate_http::IDLE_TIMEOUT;
 use quorate_tls::Incomplete;
+use quorate_trace::OpenSpan;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -78,6 +79,8 @@ pub(crate) struct SlotBody<B> {
     pub(crate) slot: Arc<ConnectionSlot>,
     /// The request in the access log.
     pub(crate) entry: Option<Box<Entry>>,
+    /// The span of the request, which ends with this body.
+    pub(crate) _span: Option<Box<OpenSpan>>,
 }
 
 impl<B: Body + Unpin> Body for SlotBody<B> {

@@ -3,7 +3,9 @@
 use crate::config::{ConfigError, RateLimitConfig, StoreConfig};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_client::{Client, Config, Counted, User};
-use std::time::Duration;
+use quorate_types::Lock;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 /// Longer than any healthy cluster needs. Clients wait for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -11,11 +13,23 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 /// Stands for a header that the request does not have, so that leaving it out evades no limit.
 const MISSING: &str = "-";
+/// How often the log says that requests are not counted.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// When it last said so.
+static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Connects with the first request.
 pub(crate) fn connect(config: &StoreConfig) -> Result<Client, ConfigError> {
-    let user =
-        config.user.as_ref().map(|name| User { name: name.clone(), password: config.password.clone() });
+    let user = match (&config.user, &config.password_file) {
+        (Some(name), Some(path)) => {
+            let text = std::fs::read_to_string(path);
+            let text = text.map_err(|source| ConfigError::PasswordFile { path: path.clone(), source })?;
+            Some(User { name: name.clone(), password: text.trim_end_matches(['\r', '\n']).to_owned() })
+        }
+        (None, None) => None,
+        _ => return Err(ConfigError::Login),
+    };
     let config = Config {
         timeout: TIMEOUT,
         tls: config.tls.as_ref().map(crate::config::ClientTlsConfig::options),
@@ -46,7 +60,12 @@ pub(crate) async fn count(
     match store.count(&limit.domain, &entries).await {
         Ok(counted) => Some(counted),
         Err(error) => {
-            tracing::debug!(%error, domain = limit.domain, "a request was not counted");
+            let mut warned_at = WARNED_AT.hold();
+            if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                *warned_at = Some(Instant::now());
+                let effect = if limit.strict { "refused" } else { "not limited" };
+                tracing::warn!(%error, domain = limit.domain, "cannot count requests; they are {effect}");
+            }
             let refused = Counted { admitted: false, left: None, reset_s: None, retry_s: Some(1) };
             limit.strict.then_some(refused)
         }

@@ -8,6 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use quorate_gateway::{Config, Control, Gateway};
 use quorate_tls::{Acceptor, HTTP, TlsOptions};
+use quorate_trace::{SpanKind, SpanSender, SpanValue, Tracer};
 use quorate_types::Bytes;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -53,7 +54,11 @@ fn config(upstream: &str) -> Config {
 }
 
 async fn start(config: &Config) -> (SocketAddr, SocketAddr, Control) {
-    let gateway = Gateway::bind(config).await.expect("free ports");
+    start_with(config, None).await
+}
+
+async fn start_with(config: &Config, tracer: Option<Tracer>) -> (SocketAddr, SocketAddr, Control) {
+    let gateway = Gateway::bind(config, tracer).await.expect("free ports");
     let (Some(clients), Some(admin)) = gateway.addresses() else { panic!("it listens") };
     let control = gateway.control();
     tokio::spawn(gateway.serve(std::future::pending()));
@@ -90,19 +95,41 @@ async fn requests_reach_their_upstream_without_the_connection_headers() {
 }
 
 #[tokio::test]
-async fn a_dead_host_costs_no_request_and_a_reload_keeps_what_was_learned() {
-    let (good, dead) = (echo().await, nobody());
-    let policy =
-        "policy.retry = { budget_percent = 100, pause_ms = 1 }\npolicy.breaker = { open_ms = 30000 }";
-    let (clients, admin, control) =
-        start(&config(&format!("hosts = [\"{good}\", \"{dead}\"]\n{policy}"))).await;
-    for _ in 0..120 {
-        // Nothing was sent to the dead host, so this is safe for a POST, too.
-        assert!(send(clients, "POST /a", "x").await.starts_with("HTTP/1.1 200"));
+async fn dead_hosts_cost_no_request() {
+    let large = "x".repeat(100 << 10);
+    for http2 in [false, true] {
+        let hosts = [echo().await, nobody(), nobody(), nobody(), nobody()].map(|host| host.to_string());
+        // Nothing was sent to a dead host, so this is safe for a POST, and for a body that is streamed.
+        for body in ["x", &large] {
+            let (clients, admin, _) = start(&config(&format!("hosts = {hosts:?}\nhttp2 = {http2}"))).await;
+            let mut requests = tokio::task::JoinSet::new();
+            for _ in 0..30 {
+                let body = body.to_owned();
+                requests.spawn(async move { send(clients, "POST /a", &body).await });
+            }
+            for response in requests.join_all().await {
+                let head = response.lines().next().unwrap_or_default();
+                assert!(head == "HTTP/1.1 200 OK" && response.matches('x').count() >= body.len(), "{head}");
+            }
+            let state = send(admin, "GET /v1/gateway", "").await;
+            assert!(state.contains("\"retries\": 0") && state.contains("\"2xx\": 30"), "{state}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reload_keeps_what_was_learned() {
+    let dead = nobody();
+    let policy = "policy.retry = false\npolicy.breaker = { open_ms = 30000 }";
+    let (clients, admin, control) = start(&config(&format!("hosts = [\"{dead}\"]\n{policy}"))).await;
+    for _ in 0..20 {
+        assert!(send(clients, "GET /a", "").await.starts_with("HTTP/1.1 502"));
     }
     let state = send(admin, "GET /v1/gateway", "").await;
-    assert!(state.contains("\"breaker\": \"open\"") && state.contains("\"2xx\": 120"), "{state}");
-    control.reload(&config(&format!("hosts = [\"{dead}\"]\n{policy}"))).expect("valid");
+    assert!(state.contains("\"breaker\": \"open\""), "{state}");
+    control
+        .reload(&config(&format!("hosts = [\"{dead}\"]\n{policy}\npolicy.limit.max = 500")))
+        .expect("valid");
     let refused = send(clients, "GET /a", "").await;
     assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("retry-after: "), "{refused}");
     let metrics = send(admin, "GET /metrics", "").await;
@@ -289,6 +316,7 @@ async fn a_host_that_fails_its_health_check_gets_no_requests() {
     for _ in 0..20 {
         assert!(send(clients, "GET /a", "").await.starts_with("HTTP/1.1 200"));
     }
+    assert!(send(admin, "GET /v1/gateway", "").await.contains("\"unreached\": 0"));
 }
 
 #[tokio::test]
@@ -549,5 +577,98 @@ async fn a_message_with_an_unclear_end_is_not_passed_on() {
         };
         let ((), response) = tokio::join!(server, send(clients, "POST /a", ""));
         assert!(response.starts_with("HTTP/1.1 502"), "{headers}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn equal_lengths_become_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]\npolicy.retry = false"))).await;
+    for (method, body) in [("HEAD", ""), ("GET", "hi")] {
+        for (lengths, is_valid) in [
+            ("2\r\ncontent-length: 2", true),
+            ("2, 2", true),
+            ("2\r\ncontent-length: 3", false),
+            ("2, x", false),
+        ] {
+            let server = async {
+                let (mut socket, _) = listener.accept().await.expect("the gateway connects");
+                head(&mut socket).await;
+                let reply = format!(
+                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {lengths}\r\n\r\n{body}"
+                );
+                socket.write_all(reply.as_bytes()).await.expect("open");
+            };
+            let request = format!("{method} /a");
+            let ((), response) = tokio::join!(server, send(clients, &request, ""));
+            let found: Vec<&str> =
+                response.lines().filter(|line| line.starts_with("content-length")).collect();
+            let is_passed = response.starts_with("HTTP/1.1 200") && found == ["content-length: 2"];
+            assert!(
+                if is_valid { is_passed } else { response.starts_with("HTTP/1.1 502") },
+                "{lengths}: {response}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_service_may_read_an_upload_slowly() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    let upstream = format!("hosts = [\"{address}\"]\npolicy.attempt_timeout_ms = 400");
+    let (clients, ..) = start(&config(&upstream)).await;
+    let body = "x".repeat(2 << 20);
+    let server = async {
+        let (mut socket, _) = listener.accept().await.expect("the gateway connects");
+        head(&mut socket).await;
+        for _ in 0..32 {
+            socket.read_exact(&mut vec![0; 64 << 10]).await.expect("open");
+            tokio::time::sleep(Duration::from_millis(25)).await;
+        }
+        socket.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("open");
+    };
+    let ((), response) = tokio::join!(server, send(clients, "POST /a", &body));
+    assert!(response.starts_with("HTTP/1.1 204"), "{response}");
+}
+
+#[tokio::test]
+async fn a_request_and_each_attempt_have_a_span() {
+    const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7";
+    let request = |flags: &str| format!("GET /a?secret HTTP/1.1\r\ntraceparent: {PARENT}-{flags}\r\nx-rest:");
+    let (sender, mut spans) = SpanSender::channel();
+    let tracer = Tracer::new("gateway", 0, 1, sender);
+    let echo = config(&format!("hosts = [\"{}\"]", echo().await));
+    for (tracer, flags) in [(None, "01"), (Some(tracer.clone()), "00")] {
+        let response = send(start_with(&echo, tracer).await.0, &request(flags), "").await;
+        assert!(response.contains(&format!("{PARENT}-{flags}")) && spans.is_empty(), "{response}");
+    }
+
+    let response = send(start_with(&echo, Some(tracer.clone())).await.0, &request("01"), "").await;
+    let (attempt, served) = (spans.recv().await.expect("a span"), spans.recv().await.expect("a span"));
+    assert_eq!((served.kind, served.parent.map(|id| id.0)), (SpanKind::Server, Some(0x00f0_67aa_0ba9_02b7)));
+    assert_eq!((attempt.kind, attempt.parent), (SpanKind::Client, Some(served.context.span)));
+    assert!(
+        response.contains(&attempt.context.to_string()) && response.contains(&PARENT[..35]),
+        "{response}"
+    );
+    assert!(served.attributes.contains(&("http.route", SpanValue::String("/a".to_owned()))), "{served:?}");
+    assert!(served.error.is_none() && !format!("{served:?}{attempt:?}").contains("secret"));
+
+    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    for (host, expect) in
+        [(nobody(), "cannot connect"), (silent.local_addr().expect("it listens"), "in time")]
+    {
+        let timeout_ms = if expect == "in time" { 20 } else { 5_000 };
+        let policy = format!("policy = {{ attempt_timeout_ms = {timeout_ms}, retry.pause_ms = 1 }}");
+        let failing = config(&format!("hosts = [\"{host}\"]\n{policy}"));
+        send(start_with(&failing, Some(tracer.clone())).await.0, &request("01"), "").await;
+        for resent in 0..3 {
+            let span = spans.recv().await.expect("a span");
+            assert!(span.attributes.contains(&("http.request.resend_count", SpanValue::Number(resent))));
+            assert!(span.error.as_ref().is_some_and(|error| error.contains(expect)), "{span:?}");
+        }
+        assert!(spans.recv().await.is_some_and(|span| span.kind == SpanKind::Server && span.error.is_some()));
     }
 }

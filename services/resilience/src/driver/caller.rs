@@ -35,6 +35,12 @@ pub struct Options {
     pub upload: Option<Arc<Upload>>,
 }
 
+impl Options {
+    fn request(&self) -> Request {
+        Request { priority: self.priority, operation: self.operation, is_upload: self.upload.is_some() }
+    }
+}
+
 /// Whether a request may be sent again.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Repeat {
@@ -109,20 +115,33 @@ impl Caller {
             let deadline = upstream.on_request(self.time(now), callers);
             let may_repeat = options.repeat != Repeat::Never && upstream.can_repeat();
             let is_callers_deadline = callers == Some(deadline);
-            Attempts { deadline, is_callers_deadline, options: &options, may_repeat, attempts: 0 }
+            let (attempts, counted, unreached) = (0, 0, Vec::new());
+            Attempts {
+                deadline,
+                is_callers_deadline,
+                options: &options,
+                may_repeat,
+                attempts,
+                counted,
+                unreached,
+            }
         };
-        let mut sent = self.send(&mut attempt, now, None, &mut call)?;
+        let first = self.admit(now, None, &mut call)?;
+        let mut sent = self.send(&mut attempt, now, first, &mut call);
         loop {
             let slow = match options.repeat {
                 Repeat::Always if call.may_repeat => self.upstream().hedge_after(),
                 _ => None,
             };
-            // The next attempt prefers another host.
-            let host = if call.may_repeat { sent.host() } else { None };
-            let (response, outcome) = match slow {
+            let Ended { response, outcome, host } = match slow {
                 None => sent.end().await,
                 Some(slow) => {
-                    let second = || self.send(&mut attempt, Instant::now(), host.as_ref(), &mut call);
+                    let host = sent.host();
+                    let second = || {
+                        let now = Instant::now();
+                        let admitted = self.admit(now, Some(&host), &mut call)?;
+                        Ok(self.send(&mut attempt, now, admitted, &mut call))
+                    };
                     // Boxed, so that the future of a call without hedges is small.
                     Box::pin(self.hedged(sent, slow, second)).await
                 }
@@ -132,42 +151,64 @@ impl Caller {
                 Repeat::IfUnreached => outcome == Outcome::Unreached,
                 Repeat::Always | Repeat::Never => true,
             };
-            let pause = may_help
-                .then(|| {
-                    let (now, operation) = (self.now(), options.operation);
-                    self.upstream().retry(now, call.deadline, call.attempts, outcome, operation)
-                })
-                .flatten();
+            if !may_help {
+                return response;
+            }
+            if outcome == Outcome::Unreached {
+                call.unreached.push(host.clone());
+                let (now, request) = (Instant::now(), options.request());
+                let other =
+                    self.upstream().fail_over(self.time(now), call.deadline, request, &call.unreached);
+                if let Some(admitted) = other {
+                    sent = self.send(&mut attempt, now, admitted?, &mut call);
+                    continue;
+                }
+            }
+            let pause =
+                self.upstream().retry(self.now(), call.deadline, call.counted, outcome, options.operation);
             let Some(pause) = pause else { return response };
             sleep(pause).await;
-            sent = match self.send(&mut attempt, Instant::now(), host.as_ref(), &mut call) {
-                Ok(sent) => sent,
-                // The reason why the first attempts failed says more.
-                Err(_) => return response,
-            };
+            let now = Instant::now();
+            // If it is refused, the reason why the first attempts failed says more.
+            let Ok(admitted) = self.admit(now, Some(&host), &mut call) else { return response };
+            sent = self.send(&mut attempt, now, admitted, &mut call);
         }
     }
 
-    /// Begins an attempt, if the policies allow it. `previous` is the host of the one that failed.
+    /// Asks the policies for an attempt. `previous` is the host of the one that failed.
+    fn admit(
+        &self,
+        now: Instant,
+        previous: Option<&Arc<str>>,
+        call: &mut Attempts<'_>,
+    ) -> Result<Attempt, Refusal> {
+        let admitted =
+            self.upstream().admit(self.time(now), call.deadline, call.options.request(), previous)?;
+        call.counted += 1;
+        Ok(admitted)
+    }
+
+    /// Begins an attempt.
     fn send<F>(
         &self,
         attempt: &mut impl FnMut(Try) -> F,
         now: Instant,
-        previous: Option<&Arc<str>>,
+        admitted: Attempt,
         call: &mut Attempts<'_>,
-    ) -> Result<Sent<'_, F>, Refusal> {
-        let Options { deadline: latest, priority, operation, upload, .. } = call.options;
-        let request = Request { priority: *priority, operation: *operation, is_upload: upload.is_some() };
-        let admitted = self.upstream().admit(self.time(now), call.deadline, request, previous)?;
+    ) -> Sent<'_, F> {
+        let Options { deadline: latest, upload, .. } = call.options;
         call.attempts += 1;
         let (host, time_left) = (admitted.host.clone(), admitted.timeout);
         let deadline = now + time_left;
         let in_flight = InFlight { caller: self, attempt: Some(admitted) };
+        if let Some(upload) = upload {
+            upload.on_start(time_left);
+        }
         let (number, may_repeat) = (call.attempts, call.may_repeat);
         let response = attempt(Try { host, number, deadline, time_left, may_repeat });
         let is_cut_short = call.is_callers_deadline && self.time(deadline) >= call.deadline;
         let upload = upload.clone().map(|upload| (upload, *latest));
-        Ok(Sent { deadline, time_left, is_cut_short, upload, in_flight, response })
+        Sent { deadline, is_cut_short, upload, in_flight, response }
     }
 
     /// Waits for an attempt. If that takes longer than `slow`, makes a second one, and returns the first success.
@@ -176,7 +217,7 @@ impl Caller {
         first: Sent<'a, F>,
         slow: Duration,
         second: impl FnOnce() -> Result<Sent<'a, F>, Refusal>,
-    ) -> (Result<T, NoResponse>, Outcome) {
+    ) -> Ended<T> {
         let mut first = pin!(first.end());
         let is_slow_at = Instant::now() + slow;
         if let Some(ended) = self.hedge_timers.wait_until(is_slow_at, first.as_mut()).await {
@@ -189,23 +230,22 @@ impl Caller {
         let mut second = pin!(second.end());
         // When this returns, the other attempt is canceled.
         tokio::select! {
-            ended = first.as_mut() => if ended.1 == Outcome::Succeeded { ended } else { second.await },
-            ended = second.as_mut() => if ended.1 == Outcome::Succeeded { ended } else { first.await },
+            ended = first.as_mut() => if ended.outcome == Outcome::Succeeded { ended } else { second.await },
+            ended = second.as_mut() => if ended.outcome == Outcome::Succeeded { ended } else { first.await },
         }
     }
 
-    /// Waits for the response to a request while its body is sent. Returns `None` if nothing has moved for `timeout`,
-    /// or at the `latest` time.
+    /// Waits for the response to a request while its body is sent. Returns `None` if the upload is stuck, or at the
+    /// `latest` time.
     async fn response_to<T>(
         &self,
         upload: &Upload,
-        timeout: Duration,
         latest: Option<Instant>,
         response: impl Future<Output = T>,
     ) -> Option<T> {
         let mut response = pin!(response);
         loop {
-            let deadline = upload.deadline(timeout);
+            let deadline = upload.deadline();
             let deadline = latest.map_or(deadline, |latest| deadline.min(latest));
             if deadline <= Instant::now() {
                 return None;
@@ -233,12 +273,22 @@ struct Attempts<'a> {
     options: &'a Options,
     may_repeat: bool,
     attempts: u32,
+    /// The attempts without the failovers. The retry policy limits these.
+    counted: u32,
+    /// The hosts to which there was no connection.
+    unreached: Vec<Arc<str>>,
+}
+
+/// The result of an attempt.
+struct Ended<T> {
+    response: Result<T, NoResponse>,
+    outcome: Outcome,
+    host: Arc<str>,
 }
 
 /// An attempt that was begun.
 struct Sent<'a, F> {
     deadline: Instant,
-    time_left: Duration,
     /// It has less time than the policy gives, because the caller does not wait longer.
     is_cut_short: bool,
     /// The rest of the request, and how long the caller waits in any case.
@@ -248,18 +298,19 @@ struct Sent<'a, F> {
 }
 
 impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
-    fn host(&self) -> Option<Arc<str>> {
-        self.in_flight.attempt.as_ref().map(|attempt| attempt.host.clone())
+    fn host(&self) -> Arc<str> {
+        self.in_flight.attempt.as_ref().expect("it has not ended").host.clone()
     }
 
-    async fn end(self) -> (Result<T, NoResponse>, Outcome) {
-        let Sent { deadline, time_left, mut is_cut_short, upload, mut in_flight, response } = self;
+    async fn end(self) -> Ended<T> {
+        let host = self.host();
+        let Sent { deadline, mut is_cut_short, upload, mut in_flight, response } = self;
         let (caller, upload) = (in_flight.caller, upload.as_ref());
         let response = match upload {
             None => caller.timers.wait_until(deadline, response).await,
             Some((upload, latest)) => {
                 // Boxed, so that the future of a call without an upload is small.
-                let response = Box::pin(caller.response_to(upload, time_left, *latest, response)).await;
+                let response = Box::pin(caller.response_to(upload, *latest, response)).await;
                 is_cut_short = latest.is_some_and(|latest| Instant::now() >= latest);
                 in_flight.attempt.as_mut().expect("it has not ended").on_sent(caller.time(upload.moved_at()));
                 response
@@ -276,7 +327,7 @@ impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
             _ => outcome,
         };
         in_flight.end(outcome);
-        (response, outcome)
+        Ended { response, outcome, host }
     }
 }
 
@@ -307,7 +358,7 @@ impl Drop for InFlight<'_> {
 #[cfg(test)]
 mod tests {
     use super::{Caller, NoResponse, Options, Repeat, Upload};
-    use crate::{HedgePolicy, Outcome, Policy};
+    use crate::{HedgePolicy, LimitPolicy, Outcome, Policy, Refusal};
     use std::sync::Arc;
     use std::time::Duration;
     use tokio::time::{Instant, sleep};
@@ -407,7 +458,7 @@ mod tests {
                 sleep(second * 20).await;
                 for _ in 0..20 {
                     sleep(second * 2).await;
-                    upload.on_chunk();
+                    upload.on_chunk(0);
                 }
                 sleep(second * responses_after_s).await;
                 ((), Outcome::Succeeded)
@@ -457,5 +508,80 @@ mod tests {
         assert!(tokio::time::timeout(Duration::from_millis(10), call).await.is_err());
         assert_eq!(caller.upstream().hosts()[0].in_flight, 0);
         assert_eq!(caller.upstream().counts().canceled, 1);
+    }
+
+    /// Only the host `0` works.
+    async fn call_hosts(caller: &Caller, repeat: Repeat, others: Outcome) -> Result<bool, NoResponse> {
+        let response = caller.call(Options { repeat, ..Options::default() }, async |attempt| {
+            if &*attempt.host == "0" { (true, Outcome::Succeeded) } else { (false, others) }
+        });
+        response.await
+    }
+
+    fn with_hosts(count: u32, policy: Policy) -> Caller {
+        let hosts: Vec<Arc<str>> = (0..count).map(|number| number.to_string().into()).collect();
+        Caller::new(policy, &hosts, 1).expect("valid")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dead_hosts_cost_no_request_at_any_rate() {
+        let without_retries = Policy { retry: None, ..Policy::default() };
+        for (hosts, policy, repeat, others) in [
+            (2, Policy::default(), Repeat::IfUnreached, Outcome::Unreached),
+            (9, Policy::default(), Repeat::IfUnreached, Outcome::Unreached),
+            (9, without_retries, Repeat::Always, Outcome::Unreached),
+            (2, Policy::default(), Repeat::Always, Outcome::Disconnected),
+        ] {
+            for pause_ms in [0, 100, 60_000] {
+                let caller = with_hosts(hosts, policy.clone());
+                for _ in 0..150 {
+                    let response = call_hosts(&caller, repeat, others).await;
+                    assert_eq!(response, Ok(true), "{hosts} hosts, {others:?}, every {pause_ms} ms");
+                    sleep(Duration::from_millis(pause_ms)).await;
+                }
+                let counts = caller.upstream().counts();
+                assert_eq!((counts.succeeded, counts.refused_by_budget), (150, 0));
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_budget_holds_if_all_hosts_are_dead() {
+        for (outcome, expect_max) in [(Outcome::Unreached, 300 + 20), (Outcome::Disconnected, 100 + 21)] {
+            let caller = with_hosts(3, Policy { breaker: None, ..Policy::default() });
+            for _ in 0..100 {
+                assert_eq!(caller.call(Options::default(), async |_| ((), outcome)).await, Ok(()));
+            }
+            let counts = caller.upstream().counts();
+            assert!(counts.attempts <= expect_max && counts.refused_by_budget > 0, "{counts:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_refused_if_the_only_live_host_is_busy() {
+        let limit = Some(LimitPolicy { start: 2, ..LimitPolicy::default() });
+        let caller = with_hosts(2, Policy { limit, ..Policy::default() });
+        let request = Options::default().request();
+        let (now, dead) = (caller.now(), ["1".into()]);
+        let deadline = now + Duration::from_secs(1);
+        while let Some(Ok(busy)) = caller.upstream().fail_over(now, deadline, request, &dead) {
+            drop(busy);
+        }
+        let response = call_hosts(&caller, Repeat::Always, Outcome::Unreached).await;
+        assert_eq!(response, Err(Refusal::Overloaded.into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upstream_has_time_to_read_what_waits_in_buffers() {
+        for (len_bytes, expect_s) in [(0, 5), (128 << 10, 15), (1 << 30, 65)] {
+            let (caller, start, upload) = (caller(), Instant::now(), Arc::new(Upload::default()));
+            let options =
+                Options { repeat: Repeat::Never, upload: Some(upload.clone()), ..Options::default() };
+            let response = caller.call(options, async |_| {
+                upload.on_chunk(len_bytes);
+                std::future::pending::<((), Outcome)>().await
+            });
+            assert_eq!((response.await, start.elapsed().as_secs()), (Err(NoResponse::TimedOut), expect_s));
+        }
     }
 }
