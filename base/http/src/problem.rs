@@ -58,6 +58,7 @@ codes! {
     SagaBusy = CONFLICT "saga_busy" "The saga is changing at this moment; try again",
     SagaEnded = CONFLICT "saga_ended" "The saga has ended",
     SagaLocked = CONFLICT "saga_locked" "Another saga has the same lock; try again",
+    ResponseLost = GONE "response_lost" "An earlier request with this key may have taken effect; its response is lost",
     ComparisonFailed = PRECONDITION_FAILED "comparison_failed" "A comparison has failed; nothing was written",
     TooLarge = PAYLOAD_TOO_LARGE "too_large" "The request is too large or incomplete",
     UnknownHost = MISDIRECTED_REQUEST "unknown_host" "The node does not accept this host name",

@@ -3,6 +3,7 @@
 use crate::access::{Tokens, rights};
 use crate::budget::{Budget, Inbox, Outbox, Requests};
 use crate::client::{Client, Clients};
+use crate::command_keys::CommandKeys;
 use crate::connections::Connection;
 use crate::counters::{Counters, Method};
 use crate::flag::Flag;
@@ -69,6 +70,7 @@ pub(crate) struct Server {
     /// A permit for each call that may wait for its turn.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) idempotency: Arc<quorate_idempotency::Keys<NodeRecordStore>>,
+    pub(crate) command_keys: Arc<CommandKeys>,
     pub(crate) limits: Arc<NodeLimits>,
     pub(crate) overviews: Arc<Overviews>,
     /// The keyspaces with Redis data.
@@ -132,6 +134,7 @@ impl Server {
         let tokens = Arc::new(Tokens::new(&options.auth));
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
         let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(&handle))));
+        let command_keys = Arc::new(CommandKeys::new(&handle));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
         tasks.spawn(redis.clone().measure_for_caches(options.memory.clone()));
         Arc::new(Server {
@@ -155,6 +158,7 @@ impl Server {
             snapshots,
             waiting,
             idempotency,
+            command_keys,
             overviews: Arc::default(),
             limits: Arc::default(),
             redis,

@@ -1,12 +1,17 @@
 //! Idempotency keys as JSON: `/v1/idempotency/SCOPE`, as described in `docs/using/idempotency.md`.
 
+mod routes;
+
+pub use routes::{Action, OPTIONAL_KEY, ROUTES, STORE_ERRORS};
+
 use crate::layer::{Problem, key_of};
+use crate::response::Fields;
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
 use quorate_record_store::{RecordStore, RecordStoreError};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::time::Duration;
 
 /// Paths of the API start with this.
@@ -37,23 +42,35 @@ impl Begin {
 struct Finish {
     attempt: Attempt,
     /// Without it, the key is released.
-    response: Option<Value>,
+    response: Option<Fields>,
+}
+
+/// The reply for a request that was carried out before.
+#[derive(Serialize)]
+struct Repeated {
+    state: &'static str,
+    response: Fields,
 }
 
 /// Handles a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
 /// that may not read the records learns only whether it may run the request.
 pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read: bool) -> Response {
-    let (scope, body) = (request.uri().path(), request.body());
-    let scope = scope.strip_prefix(PREFIX).unwrap_or_default();
-    if scope.is_empty() || scope.contains('/') || scope.len() > KEY_LEN_MAX_BYTES {
-        let text = "the path must be /v1/idempotency/SCOPE, with the name of your service";
-        return json_error(ErrorCode::PathNotFound, text);
+    let (action, arguments) = match ROUTES.find(request.method(), request.uri()) {
+        Ok(found) => found,
+        Err(refusal) => return refusal,
+    };
+    let (scope, body) = (&*arguments.text("scope"), request.body());
+    if scope.len() > KEY_LEN_MAX_BYTES {
+        return json_error(
+            ErrorCode::InvalidRequest,
+            &format!("a scope has up to {KEY_LEN_MAX_BYTES} bytes"),
+        );
     }
     let Some(key) = key_of(request.headers()) else { return Problem::NoKey.buffered() };
     let invalid =
         |error: serde_json::Error| json_error(ErrorCode::InvalidRequest, &format!("invalid body: {error}"));
-    match *request.method() {
-        Method::POST => match serde_json::from_slice::<Begin>(body) {
+    match action {
+        Action::BeginAttempt => match serde_json::from_slice::<Begin>(body) {
             Ok(begin) if begin.fingerprint.len() > KEY_LEN_MAX_BYTES => {
                 let text = format!("a fingerprint has up to {KEY_LEN_MAX_BYTES} bytes: send a hash");
                 json_error(ErrorCode::InvalidRequest, &text)
@@ -66,14 +83,13 @@ pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read:
             Ok(begin) => self::begin(keys, scope, &key, &begin, may_read).await,
             Err(error) => invalid(error),
         },
-        Method::PUT => match serde_json::from_slice::<Finish>(body) {
+        Action::FinishAttempt => match serde_json::from_slice::<Finish>(body) {
             Ok(finish) if finish.attempt.scope == scope && finish.attempt.key == key => {
                 self::finish(keys, finish).await
             }
             Ok(_) => json_error(ErrorCode::InvalidRequest, "the attempt belongs to another key"),
             Err(error) => invalid(error),
         },
-        _ => json_error(ErrorCode::MethodNotAllowed, "this path supports POST and PUT"),
     }
 }
 
@@ -93,7 +109,7 @@ async fn begin(
             json_error(ErrorCode::PermissionDenied, text)
         }
         Ok(Begun::Repeated(response)) => {
-            json_response(StatusCode::OK, &json!({ "state": "done", "response": response.to_json() }))
+            json_response(StatusCode::OK, &Repeated { state: "done", response: response.to_json() })
         }
         Ok(Begun::InProgress) => Problem::InProgress.buffered(),
         Ok(Begun::Mismatch) => Problem::Mismatch.buffered(),
@@ -114,6 +130,7 @@ async fn finish(keys: &Keys<impl RecordStore>, finish: Finish) -> Response {
     };
     match keys.complete(&finish.attempt, response).await {
         Ok(Completed::Saved) => json_response(StatusCode::OK, &json!({ "state": "done" })),
+        Ok(Completed::Released) => json_response(StatusCode::OK, &json!({ "state": "released" })),
         Ok(Completed::Superseded) => {
             let text = "another attempt has taken the place of this one; its response counts";
             json_error(ErrorCode::Superseded, text)

@@ -8,7 +8,7 @@
 use crate::group::Group;
 use crate::leases::Leases;
 use crate::periods::Periods;
-use crate::response::Response;
+use crate::response::{Response, is_kept};
 use quorate_record_store::{Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write};
 use quorate_types::{Bytes, bug};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// The longest key, and the longest scope.
 pub const KEY_LEN_MAX_BYTES: usize = 255;
+/// The keys of the records start with this, unless [`Keys::with_prefix`] changes it.
+const PREFIX: &str = "idempotency/keys/";
 /// The shortest timeout of an attempt. A few leases serve all keys, so each longer time is twice the one before, up to
 /// 64 minutes.
 const ATTEMPT_MIN: Duration = Duration::from_secs(30);
@@ -31,6 +33,7 @@ const ROUNDS_MAX: u32 = 16;
 pub struct Keys<L> {
     record_store: Arc<L>,
     commits: Group<L>,
+    prefix: &'static str,
     times: Times,
     periods: [Periods; ATTEMPTS],
     retention: [Leases; RETENTIONS],
@@ -96,6 +99,8 @@ pub struct Attempt {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Completed {
     Saved,
+    /// The response is a temporary failure. It was not saved, and the next request with this key is carried out.
+    Released,
     /// The attempt took too long, and another one has taken its place. Its response counts.
     Superseded,
 }
@@ -112,8 +117,8 @@ struct Record {
     response: Option<Response>,
 }
 
-fn record_key(scope: &str, key: &str) -> String {
-    format!("idempotency/keys/{}/{key}", escaped(scope))
+fn record_key(prefix: &str, scope: &str, key: &str) -> String {
+    format!("{prefix}{}/{key}", escaped(scope))
 }
 
 /// Without slashes: otherwise, one caller could choose its scope and key so that they name the record of another one.
@@ -132,7 +137,7 @@ impl<L: RecordStore> Keys<L> {
         let commits = Group::new(record_store.clone());
         let periods = std::array::from_fn(|place| Periods::new(ATTEMPT_MIN * (1 << place)));
         let retention = std::array::from_fn(|place| Leases::new(RETENTION_MIN * (1 << place)));
-        Keys { record_store, commits, times: Times::default(), periods, retention }
+        Keys { record_store, commits, prefix: PREFIX, times: Times::default(), periods, retention }
     }
 
     /// Changes the times for [`Keys::begin`].
@@ -143,6 +148,12 @@ impl<L: RecordStore> Keys<L> {
     pub fn with_times(self, times: Times) -> Keys<L> {
         assert!(times.is_valid(), "{times:?} is too long");
         Keys { times, ..self }
+    }
+
+    /// Keeps the records under another prefix, so that other permissions apply to them.
+    #[must_use]
+    pub fn with_prefix(self, prefix: &'static str) -> Keys<L> {
+        Keys { prefix, ..self }
     }
 
     fn retention(&self, time: Duration) -> &Leases {
@@ -186,7 +197,7 @@ impl<L: RecordStore> Keys<L> {
                     retention_s,
                 }));
             }
-            let Some(entry) = self.record_store.get(&record_key(scope, key)).await? else {
+            let Some(entry) = self.record_store.get(&record_key(self.prefix, scope, key)).await? else {
                 (revision, is_recovering) = (0, false);
                 continue;
             };
@@ -217,7 +228,7 @@ impl<L: RecordStore> Keys<L> {
         fingerprint: &str,
         attempt: u64,
     ) -> Result<Option<i64>, RecordStoreError> {
-        let record_key = record_key(scope, key);
+        let record_key = record_key(self.prefix, scope, key);
         let periods = &self.periods[place(ATTEMPT_MIN, times.attempt).min(ATTEMPTS - 1)];
         let retention = self.retention(times.retention).take(&*self.record_store).await?;
         let period = periods.take(&*self.record_store).await?;
@@ -250,7 +261,7 @@ impl<L: RecordStore> Keys<L> {
         }
     }
 
-    /// Saves the response of an attempt.
+    /// Saves the response of an attempt, if it is final: see [`is_kept`].
     ///
     /// # Errors
     /// If the record store does not respond. Then call this again.
@@ -259,15 +270,21 @@ impl<L: RecordStore> Keys<L> {
         attempt: &Attempt,
         response: Response,
     ) -> Result<Completed, RecordStoreError> {
+        if !is_kept(response.status) {
+            // After 500 or 504, nobody knows how far the attempt got. 503 says that it did nothing.
+            let was_interrupted = response.status >= 500 && response.status != 503;
+            self.free(attempt, attempt.is_recovering || was_interrupted).await?;
+            return Ok(Completed::Released);
+        }
         let Attempt { scope, key, fingerprint, retention_s, .. } = attempt;
         let record = Record { response: Some(response), ..Record::ended(fingerprint) };
         let lease = Some(self.retention(Duration::from_secs(*retention_s)).take(&*self.record_store).await?);
-        let save = Write::Put { key: record_key(scope, key), value: json(&record), lease };
+        let save = Write::Put { key: record_key(self.prefix, scope, key), value: json(&record), lease };
         if self.finish(attempt, save).await? {
             return Ok(Completed::Saved);
         }
         // If this was called before without a response, it may have succeeded then.
-        let saved = self.record_store.get(&record_key(scope, key)).await?;
+        let saved = self.record_store.get(&record_key(self.prefix, scope, key)).await?;
         let is_own = saved.is_some_and(|entry| read(&entry).is_ok_and(|found| found == record));
         Ok(if is_own { Completed::Saved } else { Completed::Superseded })
     }
@@ -277,7 +294,7 @@ impl<L: RecordStore> Keys<L> {
     /// # Errors
     /// If the record store does not respond.
     pub async fn saved(&self, scope: &str, key: &str) -> Result<Option<Response>, RecordStoreError> {
-        let entry = self.record_store.get(&record_key(scope, key)).await?;
+        let entry = self.record_store.get(&record_key(self.prefix, scope, key)).await?;
         Ok(entry.map(|entry| read(&entry)).transpose()?.and_then(|record| record.response))
     }
 
@@ -287,8 +304,13 @@ impl<L: RecordStore> Keys<L> {
     /// # Errors
     /// If the record store does not respond. The key is released when the attempt's time is over.
     pub async fn release(&self, attempt: &Attempt) -> Result<(), RecordStoreError> {
-        let key = record_key(&attempt.scope, &attempt.key);
-        let write = if attempt.is_recovering {
+        self.free(attempt, attempt.is_recovering).await
+    }
+
+    /// Ends an attempt without a response.
+    async fn free(&self, attempt: &Attempt, next_recovers: bool) -> Result<(), RecordStoreError> {
+        let key = record_key(self.prefix, &attempt.scope, &attempt.key);
+        let write = if next_recovers {
             let retention = self.retention(Duration::from_secs(attempt.retention_s));
             let lease = Some(retention.take(&*self.record_store).await?);
             Write::Put { key, value: json(&Record::ended(&attempt.fingerprint)), lease }
@@ -314,7 +336,7 @@ impl<L: RecordStore> Keys<L> {
     /// Ends an attempt, unless another one has taken its place.
     async fn finish(&self, attempt: &Attempt, write: Write) -> Result<bool, RecordStoreError> {
         let Attempt { scope, key, epoch, .. } = attempt;
-        let mut conditions = vec![Condition { key: record_key(scope, key), revision: *epoch }];
+        let mut conditions = vec![Condition { key: record_key(self.prefix, scope, key), revision: *epoch }];
         bug!(LateResponseSaved, conditions.clear());
         Ok(matches!(self.commit(Commit { conditions, writes: vec![write] }).await?, Committed::At(_)))
     }
@@ -338,7 +360,7 @@ impl Keys<quorate_record_store::MemoryRecordStore> {
 /// Ends the period of an attempt.
 #[cfg(test)]
 pub(crate) fn expire(record_store: &quorate_record_store::MemoryRecordStore, scope: &str, key: &str) {
-    let Some(entry) = record_store.entry(&record_key(scope, key)) else { return };
+    let Some(entry) = record_store.entry(&record_key(PREFIX, scope, key)) else { return };
     let period = read(&entry).expect("a record").period;
     record_store.lease_of(&period).into_iter().for_each(|lease| record_store.expire(lease));
 }
@@ -423,7 +445,7 @@ mod tests {
     async fn a_key_is_kept_for_as_long_as_its_service_wants() {
         let keys = keys();
         let week = Times { retention: Duration::from_secs(7 * 86_400), ..Times::default() };
-        let lease = |key: &str| keys.record_store.lease_of(&super::record_key("shop", key));
+        let lease = |key: &str| keys.record_store.lease_of(&super::record_key(super::PREFIX, "shop", key));
         let Ok(Begun::Run(attempt)) = keys.begin_with(week, "shop", "k", "f").await else {
             panic!("it is new")
         };
@@ -431,6 +453,22 @@ mod tests {
         assert_eq!(keys.complete(&attempt, response("a")).await, Ok(Completed::Saved));
         run(&keys, "other").await;
         assert!(lease("k") == begun && lease("other") != begun);
+    }
+
+    #[tokio::test]
+    async fn a_temporary_failure_is_not_saved() {
+        let keys = keys();
+        let did_nothing = [401, 403, 408, 425, 429, 503].map(|status| (status, false));
+        for (status, next_recovers) in did_nothing.into_iter().chain([(500, true), (502, true), (504, true)])
+        {
+            let (key, failure) = (status.to_string(), Response::text(status, "later"));
+            let first = run(&keys, &key).await;
+            assert_eq!(keys.complete(&first, failure.clone()).await, Ok(Completed::Released));
+            let second = run(&keys, &key).await;
+            assert_eq!(second.is_recovering, next_recovers, "{status}");
+            assert_eq!(keys.complete(&first, failure).await, Ok(Completed::Released), "a late repetition");
+            assert_eq!(keys.complete(&second, response("good")).await, Ok(Completed::Saved));
+        }
     }
 
     #[tokio::test]

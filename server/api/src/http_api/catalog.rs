@@ -5,24 +5,29 @@
 //! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
 //! change that needs all of them.
 
+mod routes;
+
+pub(super) use routes::ROUTES;
+
 use super::extract::{Node, Page};
-use super::{body_of, keys};
+use super::{body_of, keys, routed};
 use crate::admission::{self, Visitor};
 use crate::audit;
 use crate::copy::{self, CopyError, CopyMode, CopyRequest};
 use crate::server::Server;
 use axum::extract::Request;
+use http::StatusCode;
 use http::request::Parts;
-use http::{Method, StatusCode};
 use quorate_driver::{
     AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name, without_client,
 };
-use quorate_http::{ErrorCode, Query, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_kv::{By, Need, Scope};
 use quorate_membership::Members;
 use quorate_node::declaration::{
     Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
 };
+use routes::Action;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -135,31 +140,29 @@ impl KeyspaceList {
     }
 }
 
-/// `GET /v1/keyspaces`. It needs a majority only with `?fresh`.
-pub(super) async fn list(Node(server): Node, parts: Parts) -> Result<Page, Page> {
-    let visitor = authenticate(&server, &parts).await?;
-    let query = Query::of(&parts.uri).only(&["fresh"]).map_err(|text| invalid(&text))?;
-    let list = if query.has("fresh") {
-        fresh(&server).await?
+/// It needs a majority only if it must be fresh.
+async fn list(server: &Server, visitor: &Visitor, is_fresh: bool) -> Result<Page, Page> {
+    let list = if is_fresh {
+        fresh(server).await?
     } else {
         KeyspaceList::of(server.handle.default_keyspace().local_view().members())?
     };
-    Ok(Page(json_response(StatusCode::OK, &list.seen_by(&server, &visitor))))
+    Ok(Page(json_response(StatusCode::OK, &list.seen_by(server, visitor))))
 }
 
-/// `POST /v1/keyspaces`. With `?keep_rights`, homes and permissions may name the keyspace already.
-pub(super) async fn create(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let (mut parts, body) = request.into_parts();
-    authenticate(&server, &parts).await?;
-    let list = authorize(&server, &parts).await?;
-    let keeps_rights =
-        Query::of(&parts.uri).only(&["keep_rights"]).map_err(|text| invalid(&text))?.has("keep_rights");
-    let keyspace: Keyspace = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
+/// With `keeps_rights`, homes and permissions may name the keyspace already.
+async fn create(
+    server: &Server,
+    parts: &Parts,
+    list: &KeyspaceList,
+    keyspace: Keyspace,
+    keeps_rights: bool,
+) -> Result<Page, Page> {
     if !keeps_rights && list.keyspaces.iter().all(|one| one.name != keyspace.name) {
-        check_no_heirs(&server, &keyspace.name)?;
+        check_no_heirs(server, &keyspace.name)?;
     }
-    let audited = begin_audit(&server, &parts, "create", &keyspace.name, vec![keyspace.line()]);
-    report(audited, described(&server, server.handle.create_keyspace(&keyspace).await))
+    let audited = begin_audit(server, parts, "create", &keyspace.name, vec![keyspace.line()]);
+    report(audited, described(server, server.handle.create_keyspace(&keyspace).await))
 }
 
 /// Rights name their keyspace, so those of a dropped one would open the next one with this name.
@@ -181,43 +184,45 @@ fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
     Err(json_error(ErrorCode::Conflict, &text))
 }
 
-/// Handles a request whose path starts with [`keys::PREFIX`].
+/// Handles a request whose path starts with `/v1/keyspaces`.
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
     let uri = request.uri().clone();
-    let path = uri.path().strip_prefix(keys::PREFIX).unwrap_or_default();
-    let (name, action) = path.split_once('/').unwrap_or((path, ""));
-    if name.is_empty() || !["", "alter", "drop", "undrop", "swap", "copy"].contains(&action) {
+    let found = ROUTES.find(routed(request.method()), &uri);
+    if found.as_ref().is_err_and(|refusal| refusal.status() == StatusCode::NOT_FOUND) {
         return keys::respond(Node(server), request).await;
     }
-    let (mut parts, body) = request.into_parts();
-    let visitor = authenticate(&server, &parts).await?;
-    let query = Query::of(&uri).only(if matches!(action, "" | "undrop") { &[] } else { &["id"] });
-    let id = query.map_err(|text| invalid(&text))?.value("id").map(str::parse::<u32>).transpose();
+    let (server, (mut parts, body)) = (&*server, request.into_parts());
+    let visitor = authenticate(server, &parts).await?;
+    let (action, arguments) = found?;
+    let (name, query) = (&*arguments.text("keyspace"), &arguments.query);
+    let id = query.value("id").map(str::parse::<u32>).transpose();
     let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
-    let wrong_method = |text| Err(Page(json_error(ErrorCode::MethodNotAllowed, text)));
-    if action.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
-        let list = fresh(&server).await?.seen_by(&server, &visitor);
+    if action == Action::ListKeyspaces {
+        return list(server, &visitor, query.has("fresh")).await;
+    } else if action == Action::GetKeyspace {
+        let list = fresh(server).await?.seen_by(server, &visitor);
         return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
-    } else if action.is_empty() {
-        return wrong_method("use GET, or POST to /v1/keyspaces/NAME/alter, drop, undrop, swap or copy");
-    } else if parts.method != Method::POST {
-        return wrong_method("use POST");
     }
-    let list = authorize(&server, &parts).await?;
-    let body =
-        body_of(&mut parts, body, if action == "copy" { COPY_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES })
-            .await?;
-    if action == "copy" {
-        return Ok(Page(copy(&server, &parts, target, &parse(&body)?).await?));
+    let list = authorize(server, &parts).await?;
+    let limit = if action == Action::CopyKeyspace { COPY_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES };
+    let body = body_of(&mut parts, body, limit).await?;
+    if action == Action::CreateKeyspace {
+        return create(server, &parts, &list, parse(&body)?, query.has("keep_rights")).await;
+    } else if action == Action::CopyKeyspace {
+        return Ok(Page(copy(server, &parts, target, &parse(&body)?).await?));
     }
     let settings =
         parse::<Map<String, Value>>(&body)?.into_iter().map(|(name, value)| format!("{name}={value}"));
-    let audited = begin_audit(&server, &parts, action, name, settings.collect());
+    let verb = uri.path().rsplit('/').next().unwrap_or_default();
+    let audited = begin_audit(server, &parts, verb, name, settings.collect());
     let info = match action {
-        "alter" => alter(&server, target, &parse(&body)?).await,
-        "drop" => drop_keyspace(&server, &list, target, parse(&body)?).await,
-        "undrop" => undrop(&server, &list, name, parse(&body)?).await,
-        _ => swap(&server, target, parse(&body)?).await,
+        Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
+        Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
+        Action::UndropKeyspace => undrop(server, &list, name, parse(&body)?).await,
+        Action::SwapKeyspace => swap(server, target, parse(&body)?).await,
+        Action::ListKeyspaces | Action::GetKeyspace | Action::CreateKeyspace | Action::CopyKeyspace => {
+            unreachable!("they have their response")
+        }
     };
     report(audited, info)
 }

@@ -3,22 +3,29 @@
 //! The body is a command as a JSON array, such as `["GET", "greeting"]`, or an array of commands. They run one after
 //! the other, with the permissions of the token's user. The body can also be a conditional transaction: its commands
 //! take effect together, and only if some reads return what the client expects. A digest can stand for a long
-//! result.
+//! result. With an `Idempotency-Key`, a repeated request does not run again.
 
-use super::redis_command::{bounded_json, code_of, failed};
+use super::redis_command::{bounded_json, code_of, failed, with_token};
+use crate::command_keys::{Keyed, RECORDS};
 use crate::redis::RedisSession;
 use crate::server::Server;
+use crate::{admission, session};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::StatusCode;
+use http::request::Parts;
+use http::{HeaderMap, StatusCode};
 use quorate_http::{ErrorCode, Response, json_error};
+use quorate_idempotency::{Problem, fingerprint, optional_key_of};
+use quorate_kv::{KeyRange, Need};
 use quorate_redis_data::Command;
+use quorate_redis_server::Session;
 use quorate_resp::{Reply, double_text};
 use quorate_types::Bytes;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 const COMMANDS_MAX: usize = 1_000;
@@ -55,7 +62,7 @@ struct Comparison {
     result: Value,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(untagged)]
 enum Arg {
     Text(String),
@@ -79,94 +86,198 @@ fn arguments(args: Vec<Arg>) -> Vec<Bytes> {
     args.into_iter().map(bytes).collect()
 }
 
+impl Body {
+    fn may_write(&self, database: u16) -> bool {
+        let commands = match self {
+            Body::One(command) | Body::Digest(Digest { digest: command }) => std::slice::from_ref(command),
+            Body::Many(commands) | Body::Conditional(Conditional { success: commands, .. }) => commands,
+        };
+        let parsed = commands.iter().filter(|args| !args.is_empty());
+        parsed.flat_map(|args| Command::parse(arguments(args.clone()), database)).any(|one| !one.only_reads())
+    }
+}
+
 /// Runs the commands in `body` in a keyspace's database.
 pub(super) async fn respond(
-    server: &Server,
-    session: &mut RedisSession,
+    server: Arc<Server>,
+    session: RedisSession,
+    parts: Parts,
+    keyspace: &str,
     database: u16,
-    body: &[u8],
-) -> Response {
-    let commands = match serde_json::from_slice(body) {
-        Ok(Body::Many(commands)) if commands.len() > COMMANDS_MAX => return too_many(),
-        Ok(Body::Conditional(conditional)) => {
-            let done = tokio::time::timeout(TIMEOUT, run_if(server, session, database, conditional)).await;
-            let unknown = || failed(b"UNKNOWN no response in time: the transaction may have taken effect");
-            return done.map_or_else(|_| unknown(), |done| done.unwrap_or_else(|refusal| refusal));
-        }
-        Ok(Body::Many(commands)) => commands,
-        Ok(Body::One(args)) => {
-            let result = run(server, session, database, args).await;
-            return result
-                .map_or_else(refused, |reply| bounded_json(server, StatusCode::OK, &Outcome(reply)));
-        }
-        Ok(Body::Digest(Digest { digest })) => {
-            let digested = |reply| json!({ "result": { "digest": digest_of(&reply) } });
-            let result = run(server, session, database, digest).await.map(digested);
-            return result.map_or_else(refused, |result| bounded_json(server, StatusCode::OK, &result));
-        }
-        Err(_) => {
-            let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
-            return json_error(ErrorCode::InvalidRequest, text);
-        }
+    body: Bytes,
+) -> Result<Response, Response> {
+    let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
+    let key = key.map(|key| (key, fingerprint(&[&database.to_string()], &body)));
+    let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
+    let commands: Body =
+        serde_json::from_slice(&body).map_err(|_| json_error(ErrorCode::InvalidRequest, text))?;
+    let mut runner = Runner { server: server.clone(), session, database, may_have_written: false };
+    let Some((key, fingerprint)) = key.filter(|_| commands.may_write(database)) else {
+        let response = runner.run_all(commands).await;
+        return Ok(with_token(response, &mut runner.session, &parts.headers).await);
     };
-    let (mut results, mut reply_budget) =
-        (Vec::with_capacity(commands.len()), server.default_keyspace().keyspace.reply_budget());
-    for args in commands {
-        let mut result = match reply_budget.refusal() {
-            Some(refusal) => refusal,
-            None => run(server, session, database, args).await.unwrap_or_else(|(_, text)| Reply::Error(text)),
-        };
-        reply_budget.keep(&mut result);
-        results.push(Outcome(result));
+    let records = KeyRange::prefix(RECORDS.as_bytes());
+    let request = Keyed {
+        user: admission::user(&server, &parts.headers, &parts.extensions).unwrap_or_default(),
+        has_quota: !admission::may(&server, &parts.headers, &parts.extensions, &[Need::Write(&records)]),
+        keyspace: keyspace.to_owned(),
+        key,
+        fingerprint,
+    };
+    let permit =
+        server.command_keys.permit().ok_or_else(|| json_error(ErrorCode::Overloaded, "too many requests"))?;
+    // In a task of its own, it saves its response even if the client has given up. That client will repeat it.
+    let task = tokio::spawn(async move {
+        let response = runner.run_once(&request, commands, &parts.headers).await;
+        // The body holds the memory for the parsed commands.
+        drop((permit, body));
+        response
+    });
+    task.await.map_err(|_| json_error(ErrorCode::OutcomeUnknown, "the node is stopping"))
+}
+
+/// Runs the commands of one request.
+struct Runner {
+    server: Arc<Server>,
+    session: RedisSession,
+    database: u16,
+    /// False as long as each command was refused before it ran.
+    may_have_written: bool,
+}
+
+/// Why a command has failed: the code, and the text that a Redis client gets.
+type Failure = (ErrorCode, Bytes);
+
+impl Runner {
+    /// Runs the commands, unless an earlier request with this idempotency key has done so.
+    async fn run_once(&mut self, request: &Keyed, commands: Body, headers: &HeaderMap) -> Response {
+        let keys = self.server.command_keys.clone();
+        match keys.begin(request).await {
+            Ok(attempt) => {
+                let response = self.run_all(commands).await;
+                let response = with_token(response, &mut self.session, headers).await;
+                keys.end(request, &attempt, self.may_have_written.then_some(&response)).await;
+                response
+            }
+            Err(response) => {
+                // The client sees the first request's write now, and may have seen more since.
+                if let Some(token) = response.headers().get(session::HEADER) {
+                    drop(self.session.resume(token.as_bytes()));
+                }
+                with_token(response, &mut self.session, headers).await
+            }
+        }
     }
-    bounded_json(server, StatusCode::OK, &results)
+
+    async fn run_all(&mut self, commands: Body) -> Response {
+        let refused = |(code, text): Failure| json_error(code, &String::from_utf8_lossy(&text));
+        match commands {
+            Body::One(args) => match self.run(args).await {
+                Ok(reply) => self.json(&Outcome(reply)),
+                Err(failure) => refused(failure),
+            },
+            Body::Digest(Digest { digest }) => match self.run(digest).await {
+                Ok(reply) => self.json(&json!({ "result": { "digest": digest_of(&reply) } })),
+                Err(failure) => refused(failure),
+            },
+            Body::Conditional(conditional) => {
+                let done = tokio::time::timeout(TIMEOUT, self.run_if(conditional)).await;
+                let unknown =
+                    || failed(b"UNKNOWN no response in time: the transaction may have taken effect");
+                done.map_or_else(|_| unknown(), |done| done.unwrap_or_else(|refusal| refusal))
+            }
+            Body::Many(commands) if commands.len() > COMMANDS_MAX => too_many(),
+            Body::Many(commands) => {
+                let mut results = Vec::with_capacity(commands.len());
+                let mut reply_budget = self.server.default_keyspace().keyspace.reply_budget();
+                for args in commands {
+                    let mut result = match reply_budget.refusal() {
+                        Some(refusal) => refusal,
+                        None => self.run(args).await.unwrap_or_else(|(_, text)| Reply::Error(text)),
+                    };
+                    reply_budget.keep(&mut result);
+                    results.push(Outcome(result));
+                }
+                self.json(&results)
+            }
+        }
+    }
+
+    async fn run(&mut self, args: Vec<Arg>) -> Result<Reply, Failure> {
+        if args.is_empty() {
+            return Err((ErrorCode::InvalidRequest, "a command needs a name".into()));
+        }
+        let reply = self.session.run(&self.server.options.memory, arguments(args), self.database);
+        let reply = tokio::time::timeout(TIMEOUT, reply).await;
+        self.may_have_written |= !reply.as_ref().is_ok_and(is_refusal);
+        match reply {
+            Ok(Reply::Error(text)) => Err((code_of(&text), text)),
+            Ok(reply) => Ok(reply),
+            Err(_) => {
+                let text = format!(
+                    "no response within {} s: use a Redis client for commands that wait",
+                    TIMEOUT.as_secs()
+                );
+                Err((ErrorCode::OutcomeUnknown, text.into()))
+            }
+        }
+    }
+
+    /// Does what a Redis client does with `WATCH`, `MULTI` and `EXEC`. Unlike a script, this needs permissions only
+    /// for the keys that it names.
+    async fn run_if(&mut self, Conditional { compare, success }: Conditional) -> Result<Response, Response> {
+        let (session, database, memory) = (&mut self.session, self.database, &self.server.options.memory);
+        if compare.len() + success.len() > COMMANDS_MAX {
+            return Err(too_many());
+        }
+        let checked = |reply| if let Reply::Error(text) = reply { Err(failed(&text)) } else { Ok(reply) };
+        let refused = |reply| checked(reply).expect_err("it is an error");
+        let (reads, expected): (Vec<_>, Vec<_>) =
+            compare.into_iter().map(|Comparison { command, result }| (arguments(command), result)).unzip();
+        if reads.iter().any(Vec::is_empty) || success.iter().any(Vec::is_empty) {
+            return Err(json_error(ErrorCode::InvalidRequest, "a command needs a name"));
+        }
+        let mut keys = Vec::new();
+        for read in &reads {
+            let read = Command::parse(read.clone(), database).map_err(refused)?;
+            if !read.spec().only_reads() || read.keys().next().is_none() {
+                let text = "a command in `compare` must name its keys, and only read them";
+                return Err(json_error(ErrorCode::InvalidRequest, text));
+            }
+            keys.extend(read.keys().map(|key| (database, key.clone())));
+        }
+        let watched = session.watch(keys).await.map_err(refused)?;
+        let text = "a comparison failed, or its key was changed at the same time; nothing was written";
+        let changed = || json_error(ErrorCode::ComparisonFailed, text);
+        for (read, expected) in reads.into_iter().zip(&expected) {
+            if !is_same(&checked(session.run(memory, read, database).await)?, expected) {
+                return Err(changed());
+            }
+        }
+        let commands = success.into_iter().map(arguments).collect();
+        // If the time runs out, it stays true.
+        self.may_have_written = true;
+        let reply = session.run_together(memory, watched, commands, database).await;
+        self.may_have_written = !is_refusal(&reply) && !matches!(reply, Reply::Null | Reply::NullArray);
+        let Reply::Array(replies) = checked(reply)? else { return Err(changed()) };
+        Ok(self.json(&replies.into_iter().map(Outcome).collect::<Vec<_>>()))
+    }
+
+    fn json(&self, results: &impl Serialize) -> Response {
+        bounded_json(&self.server, StatusCode::OK, results)
+    }
+}
+
+/// Whether a reply says that its command or transaction did not run.
+fn is_refusal(reply: &Reply) -> bool {
+    use ErrorCode::{OutOfSpace, PermissionDenied, QuotaExceeded, Unavailable};
+    let Reply::Error(text) = reply else { return false };
+    text.starts_with(b"EXECABORT")
+        || [PermissionDenied, QuotaExceeded, Unavailable, OutOfSpace].contains(&code_of(text))
 }
 
 fn too_many() -> Response {
     json_error(ErrorCode::InvalidRequest, &format!("a request can have at most {COMMANDS_MAX} commands"))
-}
-
-/// Does what a Redis client does with `WATCH`, `MULTI` and `EXEC`. Unlike a script, this needs permissions only for the
-/// keys that it names.
-async fn run_if(
-    server: &Server,
-    session: &mut RedisSession,
-    database: u16,
-    Conditional { compare, success }: Conditional,
-) -> Result<Response, Response> {
-    if compare.len() + success.len() > COMMANDS_MAX {
-        return Err(too_many());
-    }
-    let checked = |reply| if let Reply::Error(text) = reply { Err(failed(&text)) } else { Ok(reply) };
-    let refused = |reply| checked(reply).expect_err("it is an error");
-    let (reads, expected): (Vec<_>, Vec<_>) =
-        compare.into_iter().map(|Comparison { command, result }| (arguments(command), result)).unzip();
-    if reads.iter().any(Vec::is_empty) || success.iter().any(Vec::is_empty) {
-        return Err(json_error(ErrorCode::InvalidRequest, "a command needs a name"));
-    }
-    let mut keys = Vec::new();
-    for read in &reads {
-        let read = Command::parse(read.clone(), database).map_err(refused)?;
-        if !read.spec().only_reads() || read.keys().next().is_none() {
-            let text = "a command in `compare` must name its keys, and only read them";
-            return Err(json_error(ErrorCode::InvalidRequest, text));
-        }
-        keys.extend(read.keys().map(|key| (database, key.clone())));
-    }
-    let watched = session.watch(keys).await.map_err(refused)?;
-    let text = "a comparison failed, or its key was changed at the same time; nothing was written";
-    let (changed, memory) = (|| json_error(ErrorCode::ComparisonFailed, text), &server.options.memory);
-    for (read, expected) in reads.into_iter().zip(&expected) {
-        if !is_same(&checked(session.run(memory, read, database).await)?, expected) {
-            return Err(changed());
-        }
-    }
-    let commands = success.into_iter().map(arguments).collect();
-    let Reply::Array(replies) = checked(session.run_together(memory, watched, commands, database).await)?
-    else {
-        return Err(changed());
-    };
-    Ok(bounded_json(server, StatusCode::OK, &replies.into_iter().map(Outcome).collect::<Vec<_>>()))
 }
 
 /// Hashes what is written.
@@ -202,37 +313,6 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
         (Reply::Double(number), _) => expected.as_str() == Some(&double_text(*number)),
         (Reply::Status(bytes) | Reply::Bulk(bytes), Ok(arg)) => arguments(vec![arg])[0] == *bytes,
         _ => false,
-    }
-}
-
-/// Why a command has failed: the code, and the text that a Redis client gets.
-type Failure = (ErrorCode, Bytes);
-
-fn refused((code, text): Failure) -> Response {
-    json_error(code, &String::from_utf8_lossy(&text))
-}
-
-async fn run(
-    server: &Server,
-    session: &mut RedisSession,
-    database: u16,
-    args: Vec<Arg>,
-) -> Result<Reply, Failure> {
-    if args.is_empty() {
-        return Err((ErrorCode::InvalidRequest, "a command needs a name".into()));
-    }
-    let args = arguments(args);
-    let reply = tokio::time::timeout(TIMEOUT, session.run(&server.options.memory, args, database)).await;
-    match reply {
-        Ok(Reply::Error(text)) => Err((code_of(&text), text)),
-        Ok(reply) => Ok(reply),
-        Err(_) => {
-            let text = format!(
-                "no response within {} s: use a Redis client for commands that wait",
-                TIMEOUT.as_secs()
-            );
-            Err((ErrorCode::OutcomeUnknown, text.into()))
-        }
     }
 }
 

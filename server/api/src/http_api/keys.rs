@@ -4,44 +4,36 @@
 //! the guarantees that the keyspace declares for Redis clients. With the header `quorate-session`, they hold for the
 //! client's session on all nodes.
 
+mod routes;
+
+pub(super) use routes::ROUTES;
+
 use super::extract::{Node, Page};
 use super::redis_command::{self, as_json, bounded_json, failed, with_token};
-use super::{body_of, commands, siblings, to_parse};
+use super::{body_of, commands, routed, siblings, to_parse};
+use crate::redis::RedisSession;
 use axum::extract::Request;
 use http::{Method, StatusCode};
-use percent_encoding::percent_decode_str;
 use quorate_http::{ErrorCode, Query, json_error, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level};
 use quorate_redis_server::{CommandFailure, Quorum, Session};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure};
+use routes::Action;
 use std::time::Duration;
-
-pub(super) const PREFIX: &str = "/v1/keyspaces/";
 
 /// How many nodes have what the request wrote. A causal keyspace accepts writes even if that is only one.
 const COPIES_HEADER: &str = "quorate-copies";
 
-/// Handles a request whose path starts with [`PREFIX`].
+/// Handles a request below `/v1/keyspaces` that is not for the catalog.
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let (server, (mut parts, body)) = (&*server, request.into_parts());
+    let (mut parts, body) = request.into_parts();
     // This comes first, because the other errors describe keyspaces.
-    let mut session = redis_command::session(server, &parts.headers)?;
-    let decoded = |text| percent_decode_str(text).collect::<Bytes>();
+    let mut session = redis_command::session(&server, &parts.headers)?;
     let uri = parts.uri.clone();
-    let path = uri.path().strip_prefix(PREFIX).unwrap_or_default();
-    let split = |kind: &str| path.split_once(kind).filter(|(_, key)| !key.is_empty());
-    let siblings = split("/siblings/").filter(|(keyspace, _)| !keyspace.contains('/'));
-    let commands = path.strip_suffix("/commands").filter(|keyspace| !keyspace.contains('/'));
-    let Some((keyspace, key)) =
-        siblings.or_else(|| split("/keys/")).or(commands.map(|keyspace| (keyspace, "")))
-    else {
-        return Err(Page(json_error(
-            ErrorCode::PathNotFound,
-            "this path does not exist: use /v1/keyspaces/NAME/keys/KEY or /v1/keyspaces/NAME/commands",
-        )));
-    };
-    let quorum = quorum(Query::of(&uri)).map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
+    let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
+    let (keyspace, key) = (&*arguments.text("keyspace"), arguments.bytes("key"));
+    let quorum = quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
     match session.enter(keyspace).await {
         Ok(()) | Err(CommandFailure::Failed(RequestFailure::NoKeyspace)) => {}
         Err(CommandFailure::Failed(failure)) => {
@@ -56,7 +48,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
             &format!("there is no keyspace {keyspace:?}"),
         )));
     }
-    let (database, level) = database(&declarations, keyspace, Query::of(&uri).value("database"))
+    let (database, level) = database(&declarations, keyspace, arguments.query.value("database"))
         .map_err(|text| json_error(ErrorCode::KeyspaceNotFound, &text))?;
     if quorum != Quorum::default() && level.has_leader() {
         let text = format!(
@@ -67,26 +59,28 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     }
     let value = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     *session.quorum() = quorum;
-    let key = decoded(key);
-    let mut page = if commands.is_some() {
-        if parts.method != Method::POST {
-            return Err(Page(json_error(ErrorCode::MethodNotAllowed, "use POST")));
+    let arg = Bytes::from_static;
+    let run = async |session: &mut RedisSession, args| match session
+        .run(&server.options.memory, args, database)
+        .await
+    {
+        Reply::Error(text) => failed(&text),
+        Reply::Null => json_error(ErrorCode::KeyNotFound, "no such key"),
+        reply => bounded_json(&server, StatusCode::OK, &as_json(&reply)),
+    };
+    let mut page = match action {
+        Action::GetKey => run(&mut session, vec![arg(b"get"), key]).await,
+        Action::PutKey => run(&mut session, vec![arg(b"set"), key, value]).await,
+        Action::DeleteKey => run(&mut session, vec![arg(b"del"), key]).await,
+        Action::RunCommands => {
+            let body = to_parse(&server, value.clone(), parsed_len_bytes(&value)).await?;
+            return Ok(Page(
+                commands::respond(server.clone(), session, parts, keyspace, database, body).await?,
+            ));
         }
-        let body = to_parse(server, value.clone(), parsed_len_bytes(&value)).await?;
-        commands::respond(server, &mut session, database, &body).await
-    } else if siblings.is_some() {
-        siblings::respond(server, &mut session, &parts.method, &parts.headers, database, key, value).await
-    } else {
-        let args = match parts.method {
-            Method::GET | Method::HEAD => vec![Bytes::from_static(b"get"), key],
-            Method::PUT => vec![Bytes::from_static(b"set"), key, value],
-            Method::DELETE => vec![Bytes::from_static(b"del"), key],
-            _ => return Err(Page(json_error(ErrorCode::MethodNotAllowed, "use GET, PUT or DELETE"))),
-        };
-        match session.run(&server.options.memory, args, database).await {
-            Reply::Error(text) => failed(&text),
-            Reply::Null => json_error(ErrorCode::KeyNotFound, "no such key"),
-            reply => bounded_json(server, StatusCode::OK, &as_json(&reply)),
+        Action::PutSibling | Action::GetSiblings | Action::DeleteSiblings => {
+            siblings::respond(&server, &mut session, &parts.method, &parts.headers, database, key, value)
+                .await
         }
     };
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
@@ -114,8 +108,7 @@ fn no_such_keyspace(declarations: &Declarations, keyspace: &str) -> String {
 ///
 /// # Errors
 /// A description of the invalid query.
-fn quorum(query: Query) -> Result<Quorum, String> {
-    let query = query.only(&["database", "reads", "writes"])?;
+fn quorum(query: &Query) -> Result<Quorum, &'static str> {
     let nodes = |name| match query.value(name).map(str::parse) {
         None => Ok(None),
         Some(Ok(nodes)) if nodes > 0 => Ok(Some(nodes)),
@@ -174,10 +167,10 @@ mod tests {
 
     #[test]
     fn a_request_demands_numbers_of_nodes() {
-        assert_eq!(quorum(Query::parse("")), Ok(Quorum::default()));
-        assert_eq!(quorum(Query::parse("writes=3&reads=1")), Ok(Quorum { reads: Some(1), writes: Some(3) }));
-        for invalid in ["writes=0", "writes", "reads=x", "reads=300", "write=3"] {
-            assert!(quorum(Query::parse(invalid)).is_err(), "{invalid}");
+        assert_eq!(quorum(&Query::parse("")), Ok(Quorum::default()));
+        assert_eq!(quorum(&Query::parse("writes=3&reads=1")), Ok(Quorum { reads: Some(1), writes: Some(3) }));
+        for invalid in ["writes=0", "writes", "reads=x", "reads=300"] {
+            assert!(quorum(&Query::parse(invalid)).is_err(), "{invalid}");
         }
     }
 }

@@ -4,24 +4,26 @@
 //! the token's user.
 
 mod json;
+mod routes;
+
+pub(super) use routes::ROUTES;
 
 use super::extract::{Node, Page};
 use super::redis_command::{self, failed, with_token};
-use super::{body_of, to_parse};
+use super::{body_of, routed, to_parse};
 use axum::extract::Request;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use json::Shape;
-use percent_encoding::percent_decode_str;
-use quorate_http::{ErrorCode, Query, Response, json_error, json_response, parsed_len_bytes};
+use quorate_http::{Arguments, ErrorCode, Response, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
 use quorate_redis_server::Session;
 use quorate_redis_server::Store;
 use quorate_resp::Reply;
 use quorate_types::Bytes;
+use routes::Action;
 use serde_json::{Map, Value};
 
-const PREFIX: &str = "/v1/leaderboards/";
 const TOP_DEFAULT: &str = "10";
 const AROUND_DEFAULT: &str = "5";
 /// Options with the same names in the URL and in the command.
@@ -33,33 +35,18 @@ struct LeaderboardCommand {
     shape: Shape,
 }
 
-/// Why a request is invalid.
-enum BadRequest {
-    /// The path does not exist.
-    Path,
-    /// The path does not support this method.
-    Method,
-    /// A description of the problem.
-    Request(String),
-}
-
-/// Handles a request whose path starts with [`PREFIX`].
+/// Handles a request whose path starts with `/v1/leaderboards/`.
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
     let (server, (mut parts, body)) = (&*server, request.into_parts());
     let mut session = redis_command::session(server, &parts.headers)?;
     let body = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
-    let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
-    let query = Query::of(&parts.uri);
+    let (action, arguments) = ROUTES.find(routed(&parts.method), &parts.uri)?;
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
-    let command = command_of(&parts.method, path, &query, key, &body).map_err(|bad| match bad {
-        BadRequest::Path => json_error(ErrorCode::PathNotFound, "this path does not exist"),
-        BadRequest::Method => {
-            json_error(ErrorCode::MethodNotAllowed, "this path does not support this method")
-        }
-        BadRequest::Request(text) => json_error(ErrorCode::InvalidRequest, &text),
-    })?;
-    let Ok(database) = query.value("database").map_or(Ok(session.first_database()), str::parse) else {
+    let command = command_of(action, &arguments, key, &body)
+        .map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
+    let Ok(database) = arguments.query.value("database").map_or(Ok(session.first_database()), str::parse)
+    else {
         return Err(Page(json_error(ErrorCode::InvalidRequest, "the number of the database is invalid")));
     };
     if database >= server.redis.databases() {
@@ -70,57 +57,47 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
 }
 
 /// Converts a request to a command.
+///
+/// # Errors
+/// What is wrong with the body.
 fn command_of(
-    method: &Method,
-    path: &str,
-    query: &Query,
+    action: Action,
+    arguments: &Arguments<'_>,
     key: Option<String>,
     body: &[u8],
-) -> Result<LeaderboardCommand, BadRequest> {
-    let decoded = |text| percent_decode_str(text).collect::<Bytes>();
-    let segments: Vec<Bytes> = path.split('/').map(decoded).collect();
-    let name = segments[0].clone();
-    if name.is_empty() {
-        return Err(BadRequest::Path);
-    }
-    let below: Vec<&[u8]> = segments[1..].iter().map(|segment| &segment[..]).collect();
+) -> Result<LeaderboardCommand, String> {
+    let (query, player) = (&arguments.query, arguments.bytes("player"));
     let parameter = |name, default| Bytes::from(query.value(name).unwrap_or(default).to_owned());
-    let (command, rest, shape) = match (method.as_str(), &below[..]) {
-        ("GET", []) => ("lb.info", Vec::new(), Shape::AsItIs),
-        ("PUT", []) => ("lb.create", rules(body)?, Shape::Done),
-        ("DELETE", []) => ("lb.drop", Vec::new(), Shape::Count("deleted")),
-        ("POST", [b"scores"]) => {
+    let (command, rest, shape) = match action {
+        Action::GetLeaderboard => ("lb.info", Vec::new(), Shape::AsItIs),
+        Action::CreateLeaderboard => ("lb.create", rules(body)?, Shape::Done),
+        Action::DropLeaderboard => ("lb.drop", Vec::new(), Shape::Count("deleted")),
+        Action::AddScores => {
             let (pairs, players) = scores(body)?;
             let once = key.into_iter().flat_map(|key| [Bytes::from_static(b"once"), key.into()]);
             ("lb.add", once.chain(pairs).collect(), Shape::Scores(players))
         }
-        ("GET", [b"top"]) => ("lb.top", vec![parameter("count", TOP_DEFAULT)], Shape::Rows),
-        ("GET", [b"estimate"]) => ("lb.estimate", vec![parameter("score", "")], Shape::Estimate),
-        ("GET", [b"players", _]) => ("lb.rank", vec![segments[2].clone()], Shape::Rank),
-        ("DELETE", [b"players", _]) => ("lb.rem", vec![segments[2].clone()], Shape::Count("removed")),
-        ("GET", [b"players", _, b"around"]) => {
-            ("lb.around", vec![segments[2].clone(), parameter("count", AROUND_DEFAULT)], Shape::Rows)
-        }
-        (_, [] | [b"scores" | b"top" | b"estimate"] | [b"players", _] | [b"players", _, b"around"]) => {
-            return Err(BadRequest::Method);
-        }
-        _ => return Err(BadRequest::Path),
+        Action::ListTopPlayers => ("lb.top", vec![parameter("count", TOP_DEFAULT)], Shape::Rows),
+        Action::EstimateRank => ("lb.estimate", vec![parameter("score", "")], Shape::Estimate),
+        Action::GetRank => ("lb.rank", vec![player], Shape::Rank),
+        Action::RemovePlayer => ("lb.rem", vec![player], Shape::Count("removed")),
+        Action::ListNeighbors => ("lb.around", vec![player, parameter("count", AROUND_DEFAULT)], Shape::Rows),
     };
-    let mut args = vec![Bytes::from_static(command.as_bytes()), name];
+    let mut args = vec![Bytes::from_static(command.as_bytes()), arguments.bytes("leaderboard")];
     args.extend(rest);
-    for option in OPTIONS.into_iter().filter(|option| method == Method::GET && query.has(option)) {
+    for option in OPTIONS.into_iter().filter(|option| query.has(option)) {
         args.extend([Bytes::from_static(option.as_bytes()), parameter(option, "")]);
     }
     Ok(LeaderboardCommand { args, shape })
 }
 
-fn object(body: &[u8], example: &str) -> Result<Map<String, Value>, BadRequest> {
+fn object(body: &[u8], example: &str) -> Result<Map<String, Value>, String> {
     let object = if body.is_empty() { Some(Map::new()) } else { serde_json::from_slice(body).ok() };
-    object.ok_or_else(|| BadRequest::Request(format!("the body must be JSON such as {example}")))
+    object.ok_or_else(|| format!("the body must be JSON such as {example}"))
 }
 
 /// Converts rules to options of `LB.CREATE`.
-fn rules(body: &[u8]) -> Result<Vec<Bytes>, BadRequest> {
+fn rules(body: &[u8]) -> Result<Vec<Bytes>, String> {
     let mut options = Vec::new();
     for (name, value) in object(body, r#"{"merge": "max", "season": "week"}"#)? {
         let value = match value {
@@ -133,20 +110,18 @@ fn rules(body: &[u8]) -> Result<Vec<Bytes>, BadRequest> {
 }
 
 /// Scores followed by their players, and the list of players.
-fn scores(body: &[u8]) -> Result<(Vec<Bytes>, Vec<String>), BadRequest> {
+fn scores(body: &[u8]) -> Result<(Vec<Bytes>, Vec<String>), String> {
     let example = r#"{"ann": 1200, "bob": 900.5}"#;
     let (mut pairs, mut players) = (Vec::new(), Vec::new());
     for (player, score) in object(body, example)? {
         let Value::Number(score) = score else {
-            return Err(BadRequest::Request(format!(
-                "the score of {player:?} must be a number, as in {example}"
-            )));
+            return Err(format!("the score of {player:?} must be a number, as in {example}"));
         };
         pairs.extend([Bytes::from(score.to_string()), player.clone().into()]);
         players.push(player);
     }
     if players.is_empty() {
-        return Err(BadRequest::Request(format!("the body contains no players, unlike {example}")));
+        return Err(format!("the body contains no players, unlike {example}"));
     }
     Ok((pairs, players))
 }
@@ -162,19 +137,18 @@ fn written(reply: Reply, shape: &Shape) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::{BadRequest, Method, Query, command_of};
+    use super::{ROUTES, command_of};
 
     fn args(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
-        let method = Method::from_bytes(method.as_bytes()).expect("a method");
-        match command_of(&method, path, &Query::parse(query), None, body.as_bytes()) {
-            Ok(command) => {
-                let args = command.args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned());
-                Ok(args.collect::<Vec<_>>().join(" "))
-            }
-            Err(BadRequest::Path) => Err("path"),
-            Err(BadRequest::Method) => Err("method"),
-            Err(BadRequest::Request(_)) => Err("request"),
-        }
+        let uri = format!("/v1/leaderboards/{path}?{query}").parse().expect("a URL");
+        let found = ROUTES.find(&method.parse().expect("a method"), &uri);
+        let (action, arguments) = found.map_err(|refusal| match refusal.status().as_u16() {
+            404 => "path",
+            405 => "method",
+            _ => "request",
+        })?;
+        let command = command_of(action, &arguments, None, body.as_bytes()).map_err(|_| "request")?;
+        Ok(command.args.iter().map(|arg| String::from_utf8_lossy(arg)).collect::<Vec<_>>().join(" "))
     }
 
     #[test]
@@ -195,7 +169,8 @@ mod tests {
         check("GET", "game/players/a%2Fb", "", "", Ok("lb.rank game a/b"));
         check("GET", "game/players/ann/around", "count=2", "", Ok("lb.around game ann 2"));
         check("GET", "game/estimate", "score=1e%2B3", "", Ok("lb.estimate game 1e+3"));
-        check("DELETE", "game/players/ann", "season=-1", "", Ok("lb.rem game ann"));
+        check("DELETE", "game/players/ann", "", "", Ok("lb.rem game ann"));
+        check("DELETE", "game/players/ann", "season=-1", "", Err("request"));
         check("GET", "", "", "", Err("path"));
         check("GET", "game/bottom", "", "", Err("path"));
         check("POST", "game/top", "", "", Err("method"));

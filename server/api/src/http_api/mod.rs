@@ -23,6 +23,7 @@ mod vars;
 
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use metrics::METRICS;
+pub use routes::api_sections;
 
 use crate::admission::{self, Visitor};
 use crate::grpc::Body;
@@ -127,6 +128,11 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
         Body::Whole(Some(bytes)) => Body::Whole(Some(permit.hold(bytes, &server.connection))),
         other => other,
     })
+}
+
+/// The method of the route for a request. `HEAD` is like `GET`, and [`whole`] removes the body.
+fn routed(method: &Method) -> &Method {
+    if method == Method::HEAD { &Method::GET } else { method }
 }
 
 fn is_health_check(path: &str) -> bool {

@@ -9,7 +9,7 @@ use crate::staleness;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use quorate_http::{ErrorCode, JSON, Response, json_error, response};
+use quorate_http::{ErrorCode, JSON, Parameter, Response, json_error, response};
 use quorate_redis_server::Session;
 use quorate_resp::Reply;
 use serde::Serialize;
@@ -21,6 +21,23 @@ use std::time::SystemTime;
 const SHORT_LEN_BYTES: usize = 256 << 10;
 /// A longer body is never built.
 const BODY_LEN_MAX_BYTES: usize = 256 << 20;
+
+pub(super) const DATABASE: Parameter =
+    Parameter::query("database", "0..65535", "The number of the Redis database; by default the lowest one");
+pub(super) const SESSION: Parameter =
+    Parameter::header(session::HEADER, "string", "Empty at first, then this header of the last response");
+pub(super) const STALENESS: Parameter =
+    Parameter::header(staleness::HEADER, "0..", "How stale a read may be");
+/// The errors that any command can have.
+pub(super) const ERRORS: &[ErrorCode] = &[
+    ErrorCode::CommandFailed,
+    ErrorCode::KeyspaceNotFound,
+    ErrorCode::WrongType,
+    ErrorCode::QuotaExceeded,
+    ErrorCode::OutcomeUnknown,
+    ErrorCode::OutOfSpace,
+    ErrorCode::ResponseTooLarge,
+];
 
 /// Counts what is written, up to [`BODY_LEN_MAX_BYTES`].
 struct Counter(usize);

@@ -56,10 +56,6 @@ pub(super) async fn respond(
     let arg = Bytes::from_static;
     let memory = &server.options.memory;
     match *method {
-        Method::GET | Method::HEAD => {
-            let reply = session.run(memory, vec![arg(b"hgetall"), key], database).await;
-            read(&reply, token_of(session))
-        }
         Method::DELETE if seen.is_empty() => {
             let text = format!("{HEADER} is missing: read the key first, and delete what you have seen");
             json_error(ErrorCode::ContextRequired, &text)
@@ -94,7 +90,10 @@ pub(super) async fn respond(
             let reply = session.run_together(memory, Vec::new(), commands, database).await;
             written(&reply, &[field.to_vec(), token_of(session)].concat())
         }
-        _ => json_error(ErrorCode::MethodNotAllowed, "use GET, PUT or DELETE"),
+        _ => {
+            let reply = session.run(memory, vec![arg(b"hgetall"), key], database).await;
+            read(&reply, token_of(session))
+        }
     }
 }
 

@@ -46,7 +46,7 @@ fn mask(value: &mut Value) {
 }
 
 /// Sends a request with the old HTTP version, so that the response ends with its connection.
-async fn open(address: SocketAddr, line: &str, headers: &str, body: &str) -> TcpStream {
+pub(super) async fn open(address: SocketAddr, line: &str, headers: &str, body: &str) -> TcpStream {
     let mut socket = TcpStream::connect(address).await.unwrap();
     let request = format!(
         "{line} HTTP/1.0\r\nHost: localhost:1\r\n{headers}Content-Length: {}\r\n\r\n{body}",

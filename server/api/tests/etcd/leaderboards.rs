@@ -89,7 +89,7 @@ async fn a_leaderboard_is_kept_by_http() {
         "POST /v1/leaderboards/game",
         405,
         "method_not_allowed",
-        "this path does not support this method",
+        "this path supports only DELETE, GET, PUT",
     )
     .await;
     check("DELETE /v1/leaderboards/game", "", 200, json!({"deleted": 1})).await;

@@ -20,6 +20,7 @@ mod lock;
 mod maintenance;
 mod metrics;
 mod numbered;
+mod openapi;
 mod outside;
 #[path = "../../../../base/tls/tests/pki/mod.rs"]
 mod pki;

@@ -2,12 +2,17 @@
 
 #![expect(clippy::result_large_err, reason = "an error is the response for the client")]
 
+mod routes;
+
+pub use routes::{Action, ROUTES};
+
 use crate::driver::limits::{KEYS, Uncounted, Verdict};
 use crate::{Entry, Rules};
 use http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
 use quorate_http::{
-    ErrorCode, JSON, Query, Request, Response, json_error, json_error_with, json_response, response,
+    ErrorCode, JSON, Request, Response, json_error, json_error_with, json_response, method_not_allowed,
+    response,
 };
 use quorate_idempotency::api::failed;
 use quorate_record_store::{Commit, RecordStore, Write};
@@ -34,31 +39,26 @@ pub enum Target {
 /// # Errors
 /// The response, if they are invalid.
 pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
-    let path = uri.path().strip_prefix(PREFIX).unwrap_or_default();
-    if path.is_empty() {
-        return Err(json_error(ErrorCode::PathNotFound, "the path must be /v1/limits/DOMAIN"));
-    }
-    let Some((domain, entries)) = path.split_once('/') else {
-        return Ok(Target::Rules { domain: path.to_owned() });
-    };
-    if *method != Method::POST {
-        return Err(json_error(ErrorCode::MethodNotAllowed, "use POST to count a request"));
+    let (action, arguments) = ROUTES.find(method, uri)?;
+    let domain = arguments.text("domain");
+    if !matches!(action, Action::CountRequest) {
+        return Ok(Target::Rules { domain });
     }
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let entry = |segment: &str| {
-        let (key, value) = segment.split_once('=')?;
+        // Generated clients encode the whole parameter.
+        let (key, value) = ["=", "%3D", "%3d"].iter().find_map(|sign| segment.split_once(sign))?;
         Some(Entry { key: decoded(key), value: decoded(value) })
     };
-    let Some(entries) = entries.split('/').map(entry).collect::<Option<Vec<Entry>>>() else {
+    let Some(entries) = arguments.raw("entries").split('/').map(entry).collect::<Option<Vec<Entry>>>() else {
         let text = "describe the request as in /v1/limits/api/user=ann";
         return Err(json_error(ErrorCode::InvalidRequest, text));
     };
-    let query =
-        Query::of(uri).only(&["hits"]).map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
-    let Some(hits) = query.value("hits").unwrap_or("1").parse().ok().filter(|hits| *hits > 0) else {
+    let Some(hits) = arguments.query.value("hits").unwrap_or("1").parse().ok().filter(|hits| *hits > 0)
+    else {
         return Err(json_error(ErrorCode::InvalidRequest, "`hits` must be a number from 1 on"));
     };
-    Ok(Target::Count { domain: domain.to_owned(), entries, hits })
+    Ok(Target::Count { domain, entries, hits })
 }
 
 /// Reads or changes the rules of a domain. The caller has checked that the client may do so.
@@ -80,10 +80,7 @@ pub async fn rules(record_store: &impl RecordStore, domain: &str, request: &Requ
             Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
         },
         Method::DELETE => Write::Delete { key },
-        _ => {
-            let text = "use GET, PUT or DELETE for the rules of a domain";
-            return json_error(ErrorCode::MethodNotAllowed, text);
-        }
+        _ => return method_not_allowed(&["DELETE", "GET", "PUT"]),
     };
     match record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
         Ok(_) => json_response(StatusCode::OK, &json!({})),
@@ -153,6 +150,15 @@ mod tests {
             Verdict { limit, is_admitted: false, left: 100, reset: Some(Duration::ZERO), retry: None };
         let response = verdict_response(&verdict);
         assert_eq!(response.headers()["ratelimit"], "\"minute\";r=100;t=0");
+    }
+
+    #[test]
+    fn the_path_is_decoded() {
+        for path in ["/v1/limits/my-api/user=a%3Db", "/v1/limits/my%2Dapi/user%3Da%3Db"] {
+            let parsed = parse(&Method::POST, &path.parse().expect("a URL"));
+            let Ok(Target::Count { domain, entries, .. }) = parsed else { panic!("{path}: {parsed:?}") };
+            assert_eq!((&*domain, &*entries[0].key, &*entries[0].value), ("my-api", "user", "a=b"));
+        }
     }
 
     #[test]

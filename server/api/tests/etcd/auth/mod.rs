@@ -4,6 +4,7 @@ mod calls;
 mod members;
 mod redis;
 mod refusals;
+mod repeated_commands;
 mod tokens;
 
 use super::{Front, check, get, put, serve_with, with};

@@ -1,0 +1,228 @@
+//! The OpenAPI description is true, and the manual shows it. `cargo xtask openapi` tries many more requests.
+
+use super::json_api::send;
+use super::{Fixture, serve_with};
+use quorate_api::{ServerOptions, api_sections, start_sagas};
+use quorate_http::{ErrorCode, Location, Operation, Parameter, Section};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::Path;
+
+const UPDATE: &str = "UPDATE=1 cargo test -p quorate-api --test etcd openapi";
+const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
+/// The examples that do not fit the state that the earlier ones leave, with their errors.
+const REFUSED: &[(&str, &str)] =
+    &[("SwapKeyspace", "keyspace_not_found"), ("MarkStepDone", "conflict"), ("MarkStepNotDone", "conflict")];
+
+/// Whether `value` has this type. Unlike in JSON Schema, an object with listed fields must have no others. So a new
+/// field fails this test until it is described.
+fn conforms(description: &Value, schema: &Value, value: &Value) -> bool {
+    let of = |schema, value| conforms(description, schema, value);
+    if let Some(name) = schema["$ref"].as_str() {
+        return of(description.pointer(&name[1..]).unwrap(), value);
+    } else if let Some(alternatives) = schema["anyOf"].as_array() {
+        return alternatives.iter().any(|one| of(one, value));
+    } else if let Some(strings) = schema["enum"].as_array() {
+        return strings.contains(value);
+    } else if let Some(string) = schema.get("const") {
+        return string == value;
+    }
+    match (schema["type"].as_str(), value) {
+        (Some("object"), Value::Object(fields)) if schema.get("properties").is_some() => {
+            let schema_of = |name| schema["properties"].get(name).or(schema.get("additionalProperties"));
+            let mut required = schema["required"].as_array().into_iter().flatten();
+            required.all(|name| fields.contains_key(name.as_str().unwrap()))
+                && fields.iter().all(|(name, field)| schema_of(name).is_some_and(|schema| of(schema, field)))
+        }
+        (Some("array"), Value::Array(items)) => items.iter().all(|item| of(&schema["items"], item)),
+        (Some("integer"), Value::Number(number)) => !number.is_f64(),
+        (None, _)
+        | (Some("object"), Value::Object(_))
+        | (Some("string"), Value::String(_))
+        | (Some("number"), Value::Number(_))
+        | (Some("boolean"), Value::Bool(_))
+        | (Some("null"), Value::Null) => true,
+        _ => false,
+    }
+}
+
+/// The request line and the headers of an operation's example.
+fn example(operation: &Operation) -> (String, String) {
+    let (mut url, mut query, mut headers) = (operation.template(), String::new(), String::new());
+    for Parameter { location, name, required, .. } in operation.parameters {
+        let Some(value) = required else { continue };
+        match location {
+            Location::Path => {
+                assert!(url.contains(&format!("{{{name}}}")), "{url} has no {name}");
+                url = url.replace(&format!("{{{name}}}"), value);
+            }
+            Location::Query => write!(query, "&{name}={value}").unwrap(),
+            Location::Header => write!(headers, "{name}: {value}\r\n").unwrap(),
+        }
+    }
+    assert!(!url.contains('{'), "a parameter of {url} is not described");
+    (format!("{} {url}?{query}", operation.method), headers)
+}
+
+#[tokio::test]
+async fn each_example_gets_a_described_response() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let sagas = Some(start_sagas(fixture.node.handle(), Vec::new(), None).unwrap());
+    let options = ServerOptions { sagas, ..ServerOptions::default() };
+    let front = serve_with(fixture.node.handle().clone(), options).await;
+    let description = send(front.address, "GET /v1/openapi.json", "", "").await.json();
+    for reference in description.to_string().split("\"$ref\":\"#").skip(1) {
+        let (name, _) = reference.split_once('"').unwrap();
+        assert!(description.pointer(name).is_some(), "the type {name} is missing");
+    }
+    let (mut ids, mut wrong) = (BTreeSet::new(), Vec::new());
+    for (id, operation) in api_sections().into_iter().flat_map(|section| section.operations) {
+        let described = &description["paths"][operation.template()][operation.method.to_lowercase()];
+        assert!(described["operationId"] == id && ids.insert(id.clone()), "{id} is not unique");
+        if operation.responses == [(200, "events")] {
+            continue;
+        }
+        let ((line, headers), body) = (example(&operation), operation.body.map_or("", |body| body.example));
+        if let Some(schema) = described.pointer("/requestBody/content/application~1json/schema") {
+            assert!(conforms(&description, schema, &body.parse().unwrap()), "the example of {id}");
+        }
+        // The other examples name this saga.
+        let line = if id == "StartSaga" { format!("{line}id=order-7") } else { line };
+        let response = send(front.address, &line, &headers, body).await;
+        let kind = response.head.lines().find_map(|line| line.strip_prefix("content-type: ")).unwrap();
+        let schema = described["responses"][response.status.to_string()]["content"][kind].get("schema");
+        let value: Value = response.body.parse().unwrap();
+        let code = REFUSED.iter().find(|(refused, _)| *refused == id).map(|(_, code)| *code);
+        if value["code"].as_str() != code
+            || !schema.is_some_and(|schema| conforms(&description, schema, &value))
+        {
+            wrong.push(format!("{id}: {} {value}", response.status));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    front.close().await;
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn requests_without_a_route_get_an_error_with_a_code() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    for (line, headers, code) in [
+        ("GET /v1/nothing", "", "path_not_found"),
+        ("GET /v1/keyspaces/redis/nothing", "", "path_not_found"),
+        ("GET /v1/keyspaces/redis/keys/a", "", "key_not_found"),
+        ("GET /v1/keyspaces/typo/keys/a", "", "keyspace_not_found"),
+        ("GET /v1/keyspaces/redis/keys/a?write=3", "", "invalid_request"),
+        ("POST /v1/health", "", "method_not_allowed"),
+        ("DELETE /v1/keyspaces", "", "method_not_allowed"),
+        ("GET /v1/health", "Origin: http://other.example\r\n", "web_page_refused"),
+    ] {
+        let response = send(fixture.front.address, line, headers, "").await;
+        assert!(
+            response.head.contains("content-type: application/problem+json"),
+            "{line}: {}",
+            response.head
+        );
+        assert_eq!(response.json()["code"], code, "{line}");
+        assert_eq!(response.head.contains("allow: "), code == "method_not_allowed", "{line}");
+    }
+    fixture.close().await;
+}
+
+const INTRODUCTION: &str = "\
+These are all requests below `/v1`. [HTTP API](../using/http.md) explains logins, consistency and errors. A node serves the same
+description in the format of OpenAPI 3.1 at `/v1/openapi.json`. So does `quorate sidecar`, for its part of the API.
+
+Bodies are JSON. Their types are written like this:
+
+| notation | meaning |
+|---|---|
+| `'done'` | this string |
+| `1..`, `1..9` | an integer in this range, which includes its ends |
+| `[T]` | an array |
+| `{a: T, b?: T}` | an object; `b` can be missing. Later releases can add fields to responses |
+| `{*: T}` | an object whose other fields have any names |
+| `flag` | a parameter that counts whatever its value is |
+| `bytes` | any content, not JSON |
+| `events` | a stream of server-sent events |
+
+## Error codes
+
+Each [error](../using/http.md#errors) has one of these codes. Later releases can add codes, so treat an unknown one by its status.
+
+| status | code | meaning |
+|---|---|---|
+";
+
+fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+fn write_operation(page: &mut String, operation: &Operation) -> std::fmt::Result {
+    writeln!(
+        page,
+        "\n### {} {}\n\n{}.\n",
+        operation.method,
+        quoted([&*operation.template()].into_iter()),
+        operation.summary
+    )?;
+    for (label, is_required) in [("Required parameters", true), ("Parameters", false)] {
+        let outside_path = operation.parameters.iter().filter(|one| one.location != Location::Path);
+        let names =
+            quoted(outside_path.filter(|one| one.required.is_some() == is_required).map(|one| one.name));
+        if !names.is_empty() {
+            writeln!(page, "- {label}: {names}")?;
+        }
+    }
+    if let Some(body) = operation.body {
+        writeln!(page, "- {}: `{}`", if body.is_required { "Body" } else { "Optional body" }, body.schema)?;
+    }
+    for (status, schema) in operation.responses {
+        writeln!(page, "- Status {status}: `{schema}`")?;
+    }
+    if !operation.errors.is_empty() {
+        writeln!(page, "- Specific errors: {}", quoted(operation.errors.iter().map(|code| code.name())))?;
+    }
+    Ok(())
+}
+
+fn write_section(page: &mut String, Section { topic, operations }: &Section) -> std::fmt::Result {
+    writeln!(page, "\n## {}\n\n[The guide](../{}) explains these requests.", topic.name, topic.page)?;
+    let mut rows = Vec::new();
+    for one in operations.iter().flat_map(|(_, operation)| operation.parameters) {
+        let (location, schema) =
+            (format!("{:?}", one.location).to_lowercase(), one.schema.replace('|', "\\|"));
+        let row = format!("| `{}` | {location} | `{schema}` | {} |", one.name, one.meaning);
+        if !rows.contains(&row) {
+            rows.push(row);
+        }
+    }
+    if !rows.is_empty() {
+        writeln!(page, "\n| parameter | in | type | meaning |\n|---|---|---|---|\n{}", rows.join("\n"))?;
+    }
+    writeln!(page, "\n| type | definition |\n|---|---|")?;
+    for (name, schema) in topic.schemas {
+        writeln!(page, "| `{name}` | `{}` |", schema.replace('|', "\\|"))?;
+    }
+    operations.iter().try_for_each(|(_, operation)| write_operation(page, operation))
+}
+
+#[test]
+fn the_manual_shows_the_routes() {
+    let mut page = format!(
+        "# HTTP requests\n\n<!-- Generated from the code. To update it: {UPDATE} -->\n\n{INTRODUCTION}"
+    );
+    for code in ErrorCode::ALL {
+        writeln!(page, "| {} | `{}` | {} |", code.status().as_u16(), code.name(), code.title()).unwrap();
+    }
+    api_sections().iter().try_for_each(|section| write_section(&mut page, section)).unwrap();
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/http.md");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(&path, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(path).unwrap() == page,
+        "docs/reference/http.md is out of date; run: {UPDATE}"
+    );
+}
