@@ -206,3 +206,31 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
         assert_eq!(send_request(&mut new, line), send_request(&mut old, line), "{line}");
     }
 }
+
+#[test]
+fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let (_old, clients, address) = start_carts(dir.path(), "old", "'linearizable'");
+    let mut old = open(&address);
+    for line in ["SET a 1", "RPUSH l 1", "RPUSH m 1", "XADD s * f v", "HSETEX h EX 999 FIELDS 2 a 1 b 2"] {
+        send_request(&mut old, line);
+    }
+    let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
+    assert!(
+        run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]).status.success()
+    );
+    let (_new, _, address) = start_carts(dir.path(), "new", "'causal'");
+    let refused = said(&run(&["snapshot", "load", &file, "--to", &address]));
+    let parts =
+        ["nothing was written", "2 lists, such as", "1 stream, such as s", "1 hash with fields that expire"];
+    assert!(parts.iter().all(|part| refused.contains(part)), "{refused}");
+    let mut new = open(&address);
+    assert_eq!(send_request(&mut new, "DBSIZE"), Reply::Integer(0));
+    send_request(&mut new, "SET passing 1 PX 1");
+    let until = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    while !format!("{:?}", send_request(&mut new, "INFO stats")).contains("expired_keys:1") {
+        assert!(std::time::Instant::now() < until, "the expired key is not counted");
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+}

@@ -269,6 +269,9 @@ impl MergedData {
         let mut update = self.begin(tables, dot, unix_ms);
         for _ in 0..limit {
             let Some(key) = self.registers.expired(before_ms.min(unix_ms)) else { break };
+            if self.dataset().get(key.database, &key.name).is_some() {
+                self.dataset().count_expired();
+            }
             let change = Change::Expire { key: Bytes::copy_from_slice(&key.name) };
             self.registers.dataset_mut().notify(None, &[Effect { database: key.database, change }]);
             update.write(&mut self.registers, Write::Expire { key })?;

@@ -73,6 +73,11 @@ impl Dataset {
         self.state().uses().lookups()
     }
 
+    /// Counts a key that has expired, and that is removed in another way than by [`Change::Expire`](crate::Change::Expire).
+    pub fn count_expired(&self) {
+        self.state().uses().count_expired();
+    }
+
     /// About how much memory the data needs. This is cheap.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {

@@ -92,11 +92,11 @@ fn files_of_current_servers_are_read() {
                 "XSETID stream 2-1 ENTRIESADDED 2 MAXDELETEDID 0-0",
                 "XGROUP CREATE stream group 0-0 ENTRIESREAD -1",
                 "XGROUP CREATECONSUMER stream group ann",
-                "XCLAIM stream group ann 0 1-1 TIME 1700000000000 RETRYCOUNT 3 FORCE JUSTID",
+                "XCLAIM stream group ann 0 1-1 TIME 1700000000000 RETRYCOUNT 3 FORCE JUSTID KEEPREF",
                 if server == "redis-8.8" {
-                    "XCLAIM stream group  0 2-1 TIME 1000000000000 JUSTID RETRYCOUNT 3 FORCE"
+                    "XCLAIM stream group  0 2-1 TIME 1000000000000 JUSTID RETRYCOUNT 3 FORCE KEEPREF"
                 } else {
-                    "XCLAIM stream group ann 0 2-1 TIME 1700000000000 RETRYCOUNT 3 FORCE JUSTID"
+                    "XCLAIM stream group ann 0 2-1 TIME 1700000000000 RETRYCOUNT 3 FORCE JUSTID KEEPREF"
                 },
             ],
         );
@@ -252,4 +252,33 @@ proptest! {
         let _ = read(&[b"REDIS0014", &bytes[..]].concat());
         let _ = read(&[b"VALKEY080", &bytes[..]].concat());
     }
+}
+
+#[test]
+fn pending_entries_outlive_their_messages_in_a_dump() {
+    let mut dataset = Dataset::new(1);
+    let mut run = |line: &str, last: Option<bytes::Bytes>| {
+        let args = line.split(' ').map(|word| word.to_owned().into()).chain(last).collect();
+        let Outcome::Reply(reply) = dataset.evaluate(UnixMs(9), 0, &Command::parse(args, 0).unwrap()).outcome
+        else {
+            panic!("nothing blocks")
+        };
+        dataset.check_invariants();
+        reply
+    };
+    (1..=4).for_each(|id| drop(run(&format!("XADD s {id} f v"), None)));
+    for line in [
+        "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XDEL s 3",
+        "XTRIM s MAXLEN 2",
+        "XTRIM s MAXLEN 0",
+    ] {
+        run(line, None);
+        let Reply::Bulk(dump) = run("DUMP s", None) else { panic!("it exists") };
+        run("DEL t", None);
+        assert_eq!(run("RESTORE t 0", Some(dump)), Reply::OK);
+        assert_eq!(run("XPENDING t g - + 9", None), run("XPENDING s g - + 9", None), "{line}");
+    }
+    assert_eq!(run("XACK t g 1 3", None), Reply::Integer(2));
 }

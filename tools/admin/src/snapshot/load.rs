@@ -1,6 +1,6 @@
 //! `quorate snapshot load`: loads Redis dump files into a running cluster.
 
-use super::redis_file::{self, KeyCounts, unreadable};
+use super::redis_file::{self, KeyCounts, kind_name, unreadable};
 use crate::import::deadlines;
 use bytes::Bytes;
 use quorate_command::args::tcp_address;
@@ -9,10 +9,10 @@ use quorate_command::connection::{ConnectionArgs, block_on, login};
 use quorate_command::failure::Failure;
 use quorate_command::output::{progress_line, text};
 use quorate_redis_client::RedisLink;
-use quorate_redis_data::rdb::{Commands, Item, Part};
+use quorate_redis_data::rdb::{Commands, Item, Kind, Part};
 use quorate_redis_server::VALUE_LEN_MAX_BYTES;
 use quorate_resp::Reply;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
@@ -71,6 +71,37 @@ pub(crate) struct Survey {
     /// The databases that get keys.
     pub databases: BTreeSet<u64>,
     pub has_expiring_fields: bool,
+    /// For each database, what only a keyspace with a leader can hold: how many keys, and the first of them.
+    needing_leader: BTreeMap<(u64, Feature), (u64, Bytes)>,
+}
+
+/// What not every keyspace has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Feature {
+    List,
+    Stream,
+    ExpiringFields,
+}
+
+impl Feature {
+    /// A command that needs it and changes nothing, without its key.
+    fn probe(self) -> &'static [&'static str] {
+        match self {
+            Feature::List => &["LPOP", "0"],
+            Feature::Stream => &["XDEL", "0-0"],
+            Feature::ExpiringFields => &["HPEXPIREAT", "1", "XX", "FIELDS", "1", "quorate:no such field"],
+        }
+    }
+
+    fn text(self, keys: u64) -> String {
+        match self {
+            Feature::List => format!("{keys} {}", kind_name(Kind::List, keys)),
+            Feature::Stream => format!("{keys} {}", kind_name(Kind::Stream, keys)),
+            Feature::ExpiringFields => {
+                format!("{keys} {} with fields that expire", kind_name(Kind::Hash, keys))
+            }
+        }
+    }
 }
 
 impl Args {
@@ -124,9 +155,16 @@ impl Args {
     }
 
     fn survey(&self, check_key: impl Fn(usize, &[u8]) -> Result<(), Failure>) -> Result<Survey, Failure> {
-        let (mut survey, mut name) = (Survey::default(), Bytes::new());
+        let (mut survey, mut name, mut database, mut is_counted) =
+            (Survey::default(), Bytes::new(), 0, false);
         for item in self.items() {
             let (file, item) = item?;
+            let feature = match &item {
+                Item::Key(key) if key.kind == Kind::List => Some(Feature::List),
+                Item::Key(key) if key.kind == Kind::Stream => Some(Feature::Stream),
+                Item::Command(args) if deadlines::is_for_fields(&args[0]) => Some(Feature::ExpiringFields),
+                _ => None,
+            };
             let longest = match item {
                 Item::Key(key) if !key.kind.is_supported() => {
                     survey.unsupported.add(key.kind);
@@ -136,7 +174,7 @@ impl Args {
                     check_key(file, &key.name)?;
                     survey.supported.add(key.kind);
                     survey.databases.insert(key.database);
-                    name = key.name;
+                    (name, database, is_counted) = (key.name, key.database, false);
                     name.len()
                 }
                 Item::Part(Part::String(part) | Part::Element(part) | Part::Scored(part, _)) => part.len(),
@@ -146,6 +184,10 @@ impl Args {
                     args.iter().map(Bytes::len).max().unwrap_or(0)
                 }
             };
+            if let Some(feature) = feature.filter(|_| !is_counted) {
+                is_counted = true;
+                survey.needing_leader.entry((database, feature)).or_insert_with(|| (0, name.clone())).0 += 1;
+            }
             if longest > VALUE_LEN_MAX_BYTES {
                 let key = text(&name[..name.len().min(100)]).into_owned();
                 return Err(Failure::new(format!(
@@ -180,6 +222,7 @@ impl Args {
         for database in &survey.databases {
             loading.enter(*database).await?;
         }
+        self.check_features(survey, &mut loading).await?;
         if self.options.replace {
             // Delete all keys first, because the scores of a leaderboard have keys of their own.
             self.remove_present(&mut loading).await?;
@@ -202,6 +245,32 @@ impl Args {
         drop(progress);
         println!("loaded {} into {}", survey.supported.text(), self.to);
         Ok(())
+    }
+
+    /// Fails unless each database can hold its keys.
+    async fn check_features(&self, survey: &Survey, loading: &mut Loading<'_>) -> Result<(), Failure> {
+        let mut refused = Vec::new();
+        for ((database, feature), (keys, key)) in &survey.needing_leader {
+            loading.enter(*database).await?;
+            let mut probe: Vec<&[u8]> = feature.probe().iter().map(|word| word.as_bytes()).collect();
+            probe.insert(1, key);
+            let reply = loading.link.send_request(&probe).await.map_err(|error| self.unreachable(&error))?;
+            if let Reply::Error(why) = reply
+                && !why.starts_with(b"WRONGTYPE")
+            {
+                let key = text(&key[..key.len().min(100)]);
+                refused.push(format!(
+                    "\n  database {database} cannot hold {}, such as {key}: {}",
+                    feature.text(*keys),
+                    text(&why)
+                ));
+            }
+        }
+        if refused.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::new(format!("nothing was written:{}", refused.concat())))
+        }
     }
 
     /// Deletes the existing keys that are also in the files.

@@ -28,6 +28,9 @@ const SHARES_NAMES: u64 = 2;
 /// The time of delivery of an entry that a consumer has released: long ago, even if clocks differ.
 const RELEASED_AT_MS: &str = "1000000000000";
 
+/// Without this option, `XCLAIM` would drop the pending entries whose messages were trimmed or deleted.
+const KEEPS_DELETED: &str = "KEEPREF";
+
 /// A command, as its arguments.
 pub type Args = Vec<Bytes>;
 
@@ -170,14 +173,15 @@ fn group<R: Read>(
             let (id, at_ms, deliveries) = next_pending(input)?;
             let options =
                 [arg("TIME"), at_ms.to_string().into(), arg("RETRYCOUNT"), deliveries.to_string().into()];
-            let end = [arg("FORCE"), arg("JUSTID")];
+            let end = [arg("FORCE"), arg("JUSTID"), arg(KEEPS_DELETED)];
             commands.push([&[arg("XCLAIM")], &who[..], &[arg("0"), id], &options, &end].concat());
         }
     }
     if packing >= value::STREAM_5 {
         for _ in 0..input.length()? {
             let (id, _, deliveries) = next_pending(input)?;
-            commands.push(release(key, &name, &[id], Some(deliveries.to_string().into()), true));
+            let released = release(key, &name, &[id], Some(deliveries.to_string().into()), true);
+            commands.push([released, vec![arg(KEEPS_DELETED)]].concat());
         }
     }
     Ok(())

@@ -40,8 +40,10 @@ impl<'a> Claims<'a> {
 
     /// Claims an entry. `deliveries` is how often it was delivered before, or is to count as delivered.
     fn claim(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> Result<(), Failure> {
-        let entry = self.stream.get(id).expect("only existing entries are claimed");
-        self.replies.push(if self.only_ids { shown_id(id) } else { shown(self.budget, entry)? });
+        self.replies.push(match self.stream.get(id).filter(|_| !self.only_ids) {
+            Some(entry) => shown(self.budget, entry)?,
+            None => shown_id(id),
+        });
         self.entries.push((id, delivered_ms, deliveries));
         Ok(())
     }
@@ -86,6 +88,8 @@ struct Options {
     deliveries: Option<u64>,
     last: StreamId,
     creates: bool,
+    /// An entry stays pending although it was deleted. Only Quorate has this option, to load dumps.
+    keeps_deleted: bool,
     only_ids: bool,
 }
 
@@ -96,6 +100,7 @@ impl Options {
             deliveries: None,
             last: StreamId::MIN,
             creates: false,
+            keeps_deleted: false,
             only_ids: false,
         };
         let number = |text: &Bytes, option: &str| {
@@ -107,6 +112,7 @@ impl Options {
             at += 1;
             match args.get(at) {
                 _ if is(arg, "force") => options.creates = true,
+                _ if is(arg, "keepref") => options.keeps_deleted = true,
                 _ if is(arg, "justid") => options.only_ids = true,
                 Some(value) if is(arg, "idle") => {
                     options.delivered_ms = Some(now_ms.wrapping_sub(number(value, "IDLE")?));
@@ -162,7 +168,7 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
             .get(&id)
             .copied()
             .or_else(|| group.pending(id).map(|entry| (entry.delivered_ms, entry.deliveries)));
-        if stream.get(id).is_none() {
+        if stream.get(id).is_none() && !(options.keeps_deleted && id <= stream.counters().last) {
             claims.gone.extend(known.map(|_| id));
             continue;
         }

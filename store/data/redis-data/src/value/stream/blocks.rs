@@ -201,7 +201,7 @@ impl<B: Block> Blocks<B> {
             let mut input = Reader::new(row.clone());
             let block = B::read(first, &mut input)?;
             input.finish()?;
-            self.all.insert(at, NameTable::new(first, block));
+            self.insert(at, NameTable::new(first, block));
         }
         Ok(())
     }
