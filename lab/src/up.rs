@@ -12,6 +12,7 @@ use quorate_command::output::counted;
 use quorate_driver::{ChangeError, Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
 use quorate_node::declaration::{Change, DEFAULT_KEYSPACE, Declarations};
 use quorate_redis_server::Memory;
+use quorate_saga::driver::HostPattern;
 use quorate_serve::maintenance::MaintenanceArgs;
 use quorate_serve::open_files::OpenFiles;
 use quorate_serve::redis_port::{Followers, RedisPort};
@@ -81,6 +82,9 @@ pub struct Args {
     /// clients of each consistency level get. --port is the port of the page [default: 2370, or the next free one]
     #[arg(long, conflicts_with_all = ["nodes", "redis_port", "redis_followers", "data", "ephemeral", "processes", "config", "regions"])]
     lab: bool,
+    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see docs/using/sagas.md
+    #[arg(long, value_name = "FILE")]
+    saga_credentials: Option<PathBuf>,
     #[command(flatten)]
     maintenance: MaintenanceArgs,
     #[command(flatten)]
@@ -203,7 +207,8 @@ impl Args {
         let fronts = handles.iter().cloned().zip(clients);
         let connections = files.connections();
         let front = |(handle, listener)| {
-            let sagas = start_sagas(&handle, vec!["*".to_owned()]).map_err(serving::no_threads)?;
+            let sagas = start_sagas(&handle, vec![HostPattern::ALL], self.saga_credentials.clone())
+                .map_err(serving::no_sagas)?;
             let connections = connections.clone();
             let (sagas, memory) = (Some(sagas), memory.clone());
             Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))

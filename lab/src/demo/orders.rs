@@ -1,5 +1,6 @@
 //! `quorate demo orders`: orders over several services, of which some fail, while a node of the cluster is killed.
 
+mod mails;
 mod page;
 mod services;
 mod shop;
@@ -13,6 +14,7 @@ use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
 use quorate_saga::{Saga, Status};
+use quorate_serve::redis_port::Followers;
 use quorate_serve::serving::{self, StopSignals};
 use serde_json::json;
 use shop::{Fault, Shop};
@@ -35,8 +37,8 @@ const FAULTS: [(u32, Fault); 5] = [
 /// Take orders over several services, and lose none halfway
 ///
 /// Starts a temporary cluster and five small HTTP services. Each order reserves goods and books a courier at the same
-/// time, waits until the customer approves, charges a card and is confirmed. A timer sends a mail two seconds later; in
-/// a real shop, it would wait for days. Meanwhile, the payment service becomes slow and loses responses, the inventory
+/// time, waits until the customer approves, charges a card and is confirmed. Two seconds later, the saga publishes a request
+/// for a mail to a stream, and an event answers it. Meanwhile, the payment service becomes slow and loses responses, the inventory
 /// is down for a while, and a node that drives orders is killed. An operator repairs orders that are stuck. At the end,
 /// the demo compares every order with the books of the services: it is either confirmed or completely undone.
 #[derive(clap::Args, Debug)]
@@ -95,12 +97,13 @@ impl Args {
         let mut config = ChildrenConfig::temporary(dir.path(), &leaderboard::NODES)?;
         config.members.truncate(self.nodes.into());
         config.redis.truncate(self.nodes.into());
+        config.redis_followers = Followers::Forward;
         let names: Vec<&str> = config.members.iter().map(|member| member.name.as_str()).collect();
         eprintln!("starting five services, and in processes of their own: {} …", names.join(", "));
         let children = Children::start(&config).await?;
         if let Some(in_flight) = self.in_flight {
             let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
-            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), true).await?;
+            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), None).await?;
             let outcome =
                 throughput::measure(&shop, &children.pids, in_flight.into(), self.duration, self.json).await;
             children.stop().await;
@@ -109,7 +112,7 @@ impl Args {
         let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
         let lateness = Lateness::start();
         let outcome = tokio::select! {
-            outcome = self.play(urls.collect(), &children) => outcome,
+            outcome = self.play(urls.collect(), format!("redis://{}", config.redis.join(",")), &children) => outcome,
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
         let busy = lateness.warning();
@@ -117,8 +120,8 @@ impl Args {
         self.report(&outcome?, busy.as_deref())
     }
 
-    async fn play(&self, nodes: Vec<String>, children: &Children) -> Result<Ended, Failure> {
-        let mut shop = Shop::open(nodes, self.postgres.as_ref(), false).await?;
+    async fn play(&self, nodes: Vec<String>, redis: String, children: &Children) -> Result<Ended, Failure> {
+        let mut shop = Shop::open(nodes, self.postgres.as_ref(), Some(&redis)).await?;
         let started = Instant::now();
         let mut orders = tokio::time::interval(Duration::from_secs(60) / self.rate);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
@@ -171,7 +174,7 @@ impl Args {
         }
         let confirmed = sagas.values().filter(|saga| saga.status == Status::Completed).count();
         let undone = sagas.len() - confirmed;
-        let taken_over = sagas.values().filter(|saga| saga.drivers.len() > 1).count();
+        let taken_over = sagas.values().filter(|saga| saga.was_taken_over()).count();
         let waited = percentiles(placed.iter().map(|time| time.as_millis() as u64));
         let total = percentiles(sagas.values().map(took_ms));
         let services = [
@@ -214,11 +217,9 @@ impl Args {
         );
         println!("Nobody was charged twice, or without a reservation.");
         println!("  {} orders were taken over from the killed node", grouped(taken_over as u64));
-        let timers = sagas.values().filter(|saga| is_timer_taken_over(saga)).count();
         println!(
-            "  each confirmed order got one mail {} s later; {} of these timers had started on the killed node",
-            shop::MAIL_AFTER.as_secs(),
-            grouped(timers as u64)
+            "  each confirmed order got one mail {} s later, through a stream",
+            shop::MAIL_AFTER.as_secs()
         );
         println!(
             "  {} orders were stuck, until an operator said that the card was not charged",
@@ -229,15 +230,6 @@ impl Args {
         busy.iter().for_each(|busy| println!("{busy}"));
         Ok(())
     }
-}
-
-/// Whether another node continued while the order waited for its mail.
-fn is_timer_taken_over(saga: &Saga) -> bool {
-    let waiting = saga.steps.iter().find(|step| step.name == "deliver");
-    let Some((started, ended)) = waiting.and_then(|step| step.started_at_ms.zip(step.ended_at_ms)) else {
-        return false;
-    };
-    saga.drivers.iter().skip(1).any(|driver| (started..=ended).contains(&driver.since_ms))
 }
 
 /// How long it took until the order was confirmed or undone. The mail comes later.

@@ -10,20 +10,31 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_record_store::{
     self as record_store, Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write,
 };
+use quorate_saga::driver::{HostPattern, Options};
 use quorate_types::{Bytes, LeaseId, RequestFailure, Revision};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The sagas of a node.
 pub type Sagas = quorate_saga::driver::Sagas<NodeRecordStore>;
 
-/// Starts the thread that drives a node's sagas. `hosts` are the names of the hosts that sagas may call; `*` means all.
+/// Starts the thread that drives a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
 ///
 /// # Errors
-/// If the operating system has no more threads or files.
-pub fn start_sagas(handle: &Handle, hosts: Vec<String>) -> io::Result<Sagas> {
-    Sagas::start(handle.name().to_owned(), Arc::new(NodeRecordStore::new(handle)), hosts, handle.data_dir())
+/// If that file is invalid, or the operating system has no more threads or files.
+pub fn start_sagas(
+    handle: &Handle,
+    hosts: Vec<HostPattern>,
+    credentials: Option<PathBuf>,
+) -> io::Result<Sagas> {
+    let (dir, tracer) = (handle.data_dir().map(PathBuf::from), handle.tracer().cloned());
+    Sagas::start(
+        handle.name().to_owned(),
+        Arc::new(NodeRecordStore::new(handle)),
+        Options { hosts, credentials, dir, tracer },
+    )
 }
 
 /// The same limit as that of clients by default.

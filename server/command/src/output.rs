@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::Value;
 
 /// Bytes as readable text. Bytes that are not text are escaped.
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
@@ -67,7 +66,7 @@ pub fn end_with_reader() {
     }));
 }
 
-pub fn print_json(value: &Value) -> io::Result<()> {
+pub fn print_json(value: &impl std::fmt::Display) -> io::Result<()> {
     writeln!(io::stdout().lock(), "{value}")
 }
 

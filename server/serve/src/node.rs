@@ -17,6 +17,7 @@ use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_driver::{EntryId, Handle, Member, NodeConfig, Timing, is_exposed, node_id, start};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, is_name};
+use quorate_saga::driver::HostPattern;
 use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -151,10 +152,13 @@ struct Options {
     /// all; on the same machine, data is shown only for localhost]
     #[arg(long, value_name = "HOST,…")]
     host_whitelist: Option<String>,
-    /// Host names that sagas may call, comma-separated; `*` stands for all [default: all if only this machine can reach
-    /// the client ports, otherwise none]
-    #[arg(long, value_name = "HOST,…")]
+    /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports; `*` stands for all hosts
+    /// [default: all if only this machine can reach the client ports, otherwise none]
+    #[arg(long, value_name = "HOST:PORT,…")]
     saga_hosts: Option<String>,
+    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see docs/using/sagas.md
+    #[arg(long, value_name = "FILE")]
+    saga_credentials: Option<PathBuf>,
     #[command(flatten)]
     #[serde(flatten)]
     maintenance: MaintenanceArgs,
@@ -187,11 +191,13 @@ struct Settings {
 
 /// The hosts that sagas may call. Any client can define a saga, so a node that other machines can reach calls only
 /// listed hosts.
-fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Vec<String> {
+fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Result<Vec<HostPattern>, Failure> {
+    let parse =
+        |host: &String| host.parse().map_err(|error| Failure::Usage(format!("--saga-hosts: {error}")));
     match listed {
-        Some(hosts) => list(&hosts),
-        None if endpoints.of_clients().any(is_exposed) => Vec::new(),
-        None => vec!["*".to_owned()],
+        Some(hosts) => list(&hosts).iter().map(parse).collect(),
+        None if endpoints.of_clients().any(is_exposed) => Ok(Vec::new()),
+        None => Ok(vec![HostPattern::ALL]),
     }
 }
 
@@ -215,7 +221,8 @@ impl Args {
             tracing::warn!(variable, "ignoring an unknown variable: `quorate serve --help` lists all names");
         }
         let traces = self.options.traces.start()?;
-        let saga_hosts = self.options.saga_hosts.take();
+        let (saga_hosts, saga_credentials) =
+            (self.options.saga_hosts.take(), self.options.saga_credentials.take());
         let mut stop = StopSignals::listen()?;
         let socket_mode = self.options.listen.socket_mode()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
@@ -246,8 +253,8 @@ impl Args {
         config.memory_meter = Some(Arc::new(serving.memory.clone()));
         let running = start(&config).map_err(|error| Failure::new(error.to_string()))?;
         let handle = running.handle().clone();
-        let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints));
-        serving.sagas = Some(sagas.map_err(serving::no_threads)?);
+        let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints)?, saga_credentials);
+        serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
         let fronts = ports.fronts(tls.as_ref(), &serving);
         let fronts = fronts.map(|(sockets, options)| (handle.clone(), sockets, options));
         let (open, is_open) = watch::channel(false);

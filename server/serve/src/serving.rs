@@ -33,6 +33,13 @@ pub fn no_threads(error: io::Error) -> Failure {
     Failure::new(format!("cannot start threads: {error}"))
 }
 
+/// The failure if the driver of sagas does not start.
+#[must_use]
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+pub fn no_sagas(error: io::Error) -> Failure {
+    Failure::new(format!("cannot drive sagas: {error}"))
+}
+
 /// Running front ends.
 pub struct Served {
     stop: watch::Sender<bool>,

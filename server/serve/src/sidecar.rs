@@ -2,7 +2,8 @@
 //! cluster.
 
 use crate::serving::{self, StopSignals};
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use crate::traces::TraceArgs;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -10,18 +11,22 @@ use prost::Message;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_http::{ErrorCode, Request, json_error};
+use quorate_http::{
+    ErrorCode, JSON, OPENAPI, OPENAPI_PATH, Request, Section, Topic, json_error, method_not_allowed, openapi,
+    path_not_found, response,
+};
 use quorate_idempotency::{Keys, api as idempotency};
 use quorate_limits::driver::{RecordStoreLimits, api as limits, envoy};
 use quorate_postgres::PostgresRecordStore;
 use quorate_proto::ratelimit::RateLimitRequest;
 use quorate_record_store::RecordStore;
-use quorate_saga::driver::{Sagas, api as sagas};
+use quorate_saga::driver::{HostPattern, Options, Sagas, api as sagas};
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::future::ready;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
 use tokio::net::TcpListener;
 
 /// The longest body of a request.
@@ -30,6 +35,18 @@ const BODY_LEN_MAX_BYTES: usize = idempotency::BODY_LEN_MAX_BYTES;
 const GRPC_LEN_MAX_BYTES: usize = 64 << 10;
 const GRPC_INVALID_ARGUMENT: u16 = 3;
 const GRPC_UNAVAILABLE: u16 = 14;
+
+static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
+    use ErrorCode::{
+        InvalidRequest, MethodNotAllowed, Overloaded, PathNotFound, TooLarge, Unavailable, WebPageRefused,
+    };
+    let errors =
+        [InvalidRequest, WebPageRefused, PathNotFound, MethodNotAllowed, TooLarge, Unavailable, Overloaded];
+    let topic = Topic { name: "Description", page: "using/http.md", schemas: &[], errors: &[] };
+    let own = Section { topic, operations: vec![("GetDescription".to_owned(), OPENAPI)] };
+    let sections = [sagas::ROUTES.section(), idempotency::ROUTES.section(), limits::ROUTES.section(), own];
+    openapi("Quorate sidecar", &errors, &sections).to_string().into()
+});
 
 type Page = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -50,13 +67,18 @@ pub struct Args {
     /// Address for clients. Anybody who reaches it can start sagas and change limits
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:2390")]
     listen: SocketAddr,
-    /// Hosts that sagas may call, comma-separated
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', default_value = "*")]
-    hosts: Vec<String>,
+    /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "*")]
+    saga_hosts: Vec<HostPattern>,
+    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see docs/using/sagas.md
+    #[arg(long, value_name = "FILE")]
+    saga_credentials: Option<PathBuf>,
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
     logs: LogArgs,
+    #[command(flatten)]
+    traces: TraceArgs,
 }
 
 /// The services that clients can use.
@@ -90,10 +112,12 @@ impl Args {
         // Two processes must not have the same name.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
         let record_store = Arc::new(record_store);
-        let sagas =
-            Sagas::start(format!("sidecar-{random:016x}"), record_store.clone(), self.hosts.clone(), None);
+        let (name, traces) = (format!("sidecar-{random:016x}"), self.traces.start()?);
+        let (hosts, credentials) = (self.saga_hosts.clone(), self.saga_credentials.clone());
+        let options = Options { hosts, credentials, dir: None, tracer: traces.tracer(&name)? };
+        let sagas = Sagas::start(name, record_store.clone(), options);
         let blocks = Arc::new(Blocks {
-            sagas: sagas.map_err(serving::no_threads)?,
+            sagas: sagas.map_err(serving::no_sagas)?,
             limits: RecordStoreLimits::new(record_store.clone()),
             keys: Keys::new(record_store),
         });
@@ -142,6 +166,13 @@ impl<L: RecordStore> Blocks<L> {
         let path = request.uri().path();
         let response = if path == envoy::PATH {
             return self.respond_to_envoy(request).await;
+        } else if path == OPENAPI_PATH && request.method() == Method::GET {
+            response(StatusCode::OK, JSON, DESCRIPTION.clone())
+        } else if path == OPENAPI_PATH {
+            method_not_allowed(&["GET"])
+        } else if request.uri().path_and_query().is_some_and(|url| url.as_str().contains("%00")) {
+            // PostgreSQL cannot store it in a key.
+            json_error(ErrorCode::InvalidRequest, "a name cannot contain a zero byte")
         } else if path.starts_with(limits::PREFIX) {
             self.limits.respond(request).await
         } else if path.starts_with(idempotency::PREFIX) {
@@ -149,8 +180,7 @@ impl<L: RecordStore> Blocks<L> {
         } else if path.starts_with(sagas::PATH) {
             sagas::respond(&self.sagas, request).await
         } else {
-            let text = "this sidecar serves /v1/sagas, /v1/limits and /v1/idempotency";
-            json_error(ErrorCode::PathNotFound, text)
+            path_not_found()
         };
         response.map(|body| Full::new(body).boxed_unsync())
     }
@@ -176,7 +206,7 @@ mod tests {
     use quorate_proto::ratelimit::rate_limit_service_client::RateLimitServiceClient;
     use quorate_proto::ratelimit::{RateLimitDescriptor, RateLimitRequest};
     use quorate_record_store::MemoryRecordStore;
-    use quorate_saga::driver::Sagas;
+    use quorate_saga::driver::{Options, Sagas};
     use quorate_types::Bytes;
     use std::sync::Arc;
     use tokio::net::TcpListener;
@@ -184,11 +214,18 @@ mod tests {
     const RULES: &str =
         r#"{"descriptors": [{"key": "user", "rate_limit": {"unit": "day", "requests_per_unit": 3}}]}"#;
 
+    #[test]
+    fn the_description_has_only_the_services() {
+        let text = String::from_utf8_lossy(&super::DESCRIPTION);
+        let paths = ["/v1/sagas/{name}", "/v1/limits/{domain}", "/v1/idempotency/{scope}", "/v1/keyspaces"];
+        assert_eq!(paths.map(|path| text.contains(&format!("\"{path}\""))), [true, true, true, false]);
+    }
+
     #[tokio::test]
     async fn envoy_finds_its_service() {
         let record_store = Arc::new(MemoryRecordStore::default());
         let blocks = Arc::new(Blocks {
-            sagas: Sagas::start("n1".to_owned(), record_store.clone(), Vec::new(), None).expect("a thread"),
+            sagas: Sagas::start("n1".to_owned(), record_store.clone(), Options::default()).expect("a thread"),
             limits: RecordStoreLimits::new(record_store.clone()),
             keys: Keys::new(record_store),
         });

@@ -32,6 +32,7 @@ mod group;
 mod keys;
 mod layer;
 mod leases;
+mod operation;
 mod periods;
 mod response;
 #[cfg(test)]
@@ -41,5 +42,6 @@ pub use fingerprint::fingerprint;
 pub use keys::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Times};
 pub use layer::{IdempotencyLayer, Idempotent, Problem, key_of, optional_key_of};
 pub use leases::Leases;
+pub use operation::Operation;
 pub use quorate_record_store::RecordStoreError;
 pub use response::{Response, is_kept};

@@ -39,6 +39,10 @@ def once(saga, step, operation, effect):
             effect = lambda: (200, {})
         if claim(operation):
             status, response = effect()
+            if status in (408, 425, 429) or status >= 500:
+                # The saga repeats the request, and must not get this failure again.
+                DB.execute("ROLLBACK")
+                return status, response
             DB.execute(
                 "UPDATE saga_operation SET status = ?, response = ? WHERE saga = ? AND step = ? AND operation = ?",
                 (status, json.dumps(response), saga, step, operation),

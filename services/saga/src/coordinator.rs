@@ -2,7 +2,8 @@
 //! unknown.
 //!
 //! Every saga has one thing in progress at a time: a change that is being saved, a call, or a pause. All changes that
-//! become ready during a commit are saved together by the next one.
+//! become ready during a commit are saved together by the next one. A saga that waits for a time or a signal is only in
+//! the store.
 
 mod focus;
 mod live;
@@ -16,17 +17,20 @@ mod siblings;
 #[cfg(test)]
 mod tests;
 mod versions;
+mod waits;
 
+use crate::definition::Definition;
+use crate::json::Json;
 use crate::keys::{ended_key, is_valid_id, lock_key, running_key};
-use crate::record::{Driver, Saga, Status};
+use crate::record::{Driver, Origin, Saga, Status};
 use crate::response::{CallResult, ResponseKind, Unknown};
+use crate::signal::NoSignal;
 use crate::step::Operation;
 use focus::CurrentSaga;
 use live::{ActiveSaga, Phase, unix_ms};
 use memory::Memory;
 use quorate_types::{Rng, Time, bug};
 use saves::Saves;
-use serde_json::Value;
 use services::{Services, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,11 +40,16 @@ use versions::Versions;
 pub(crate) use focus::SagaRecorder;
 pub use memory::SAGAS_MAX;
 pub use messages::{Effect, Input, Order, Refusal, ServiceCall};
+pub use versions::StoredDefinition;
 
 /// How long to wait after the store has refused a record.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// A saga is late if a call is overdue for this long.
-const LATE_AFTER: Duration = Duration::from_secs(8);
+pub(crate) const LATE_AFTER: Duration = Duration::from_secs(8);
+/// A node takes no further sagas from the store while it drives this many. The rest of its capacity is for clients.
+const TAKEN_MAX: usize = SAGAS_MAX / 4 * 3;
+/// Nor while this many changes wait for a commit. Other nodes would take the same sagas meanwhile.
+const QUEUED_MAX: usize = 128;
 
 /// The pure state machine that drives the sagas of one node.
 pub struct Coordinator {
@@ -109,15 +118,25 @@ impl Coordinator {
         (live.revision == revision && live.phase != Phase::Saving).then_some(&live.saga)
     }
 
-    #[must_use]
-    pub fn knows(&self, definition: &str, version: u32) -> bool {
-        self.definitions.contains(definition, version)
+    /// Whether it drives this saga.
+    pub(crate) fn drives(&self, id: &str) -> bool {
+        self.sagas.contains_key(id)
+    }
+
+    /// Whether it should get a further [`Input::Orphan`].
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.sagas.len() < TAKEN_MAX && self.saves.queued() < QUEUED_MAX
     }
 
     /// How long the records of ended sagas are kept, for all definitions.
     #[must_use]
     pub fn retention(&self) -> BTreeSet<Duration> {
-        self.definitions.retention()
+        self.definitions.all().map(Definition::retention).collect()
+    }
+
+    /// The topics and streams with replies, for all definitions.
+    pub(crate) fn replies(&self) -> BTreeSet<String> {
+        self.definitions.all().flat_map(Definition::replies).cloned().collect()
     }
 
     /// When to call [`Coordinator::step`] at the latest.
@@ -130,14 +149,15 @@ impl Coordinator {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Tick => {}
-            Input::Definition { definition, version } => self.definitions.add(definition, version),
+            Input::Definition(stored) => self.definitions.add(stored),
+            Input::DefinitionRemoved { key } => self.definitions.remove(&key),
             Input::Retention { time, lease } => drop(self.retention.insert(time, lease)),
-            Input::Start { request, id, definition, input, user } => {
-                self.on_start(now, request, id, user, &definition, input, out);
+            Input::Start { request, id, definition, input, origin } => {
+                self.on_start(now, request, id, origin, &definition, input, out);
             }
             Input::Operate { request, saga, revision, order } => {
                 let id = saga.id.clone();
-                let refusal = self.on_order(now, request, &order, saga, revision, out).err();
+                let refusal = self.on_order(now, request, order, saga, revision, out).err();
                 out.extend(refusal.map(|refusal| Effect::Saved { request, id, refusal: Some(refusal) }));
             }
             Input::Orphan { saga, revision } => self.on_orphan(now, saga, revision, out),
@@ -165,7 +185,7 @@ impl Coordinator {
     }
 
     fn driver(&self, now: Time) -> Driver {
-        Driver { node: self.node.clone(), epoch: self.epoch, since_ms: unix_ms(now) }
+        Driver { node: self.node.clone(), epoch: self.epoch, since_ms: unix_ms(now), after_wait: false }
     }
 
     fn on_start(
@@ -173,15 +193,15 @@ impl Coordinator {
         now: Time,
         request: u64,
         id: Option<String>,
-        user: Option<String>,
+        origin: Origin,
         definition: &str,
-        input: Value,
+        input: Json,
         out: &mut Vec<Effect>,
     ) {
         let id = id.unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
         let is_same = |live: &&mut ActiveSaga| {
             live.is_new()
-                && live.saga.user() == user.as_deref()
+                && live.saga.user() == origin.user.as_deref()
                 && live.saga.is_started_by(definition, &input)
         };
         if let Some(live) = self.sagas.get_mut(&id).filter(is_same) {
@@ -192,9 +212,9 @@ impl Coordinator {
             None => Refusal::UnknownDefinition,
             _ if !is_valid_id(&id) => Refusal::InvalidId,
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
-            Some((version, definition)) => {
-                let saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
-                let begun = ActiveSaga::begin(saga.with_user(user), definition, request);
+            Some(stored) => {
+                let saga = Saga::new(id.clone(), &stored.definition, stored.version, input, self.driver(now));
+                let begun = ActiveSaga::begin(saga.with_origin(origin), stored, request);
                 match begun.and_then(|live| self.memory.add(live, &mut self.sagas, true)) {
                     Ok(()) => return self.save(now, &id, out),
                     Err(refusal) => refusal,
@@ -209,22 +229,30 @@ impl Coordinator {
         &mut self,
         now: Time,
         request: u64,
-        order: &Order,
+        order: Order,
         mut saga: Saga,
         revision: i64,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         self.focus.set(&saga.id);
+        let missing = if saga.has_ended() { Refusal::Ended } else { Refusal::UnknownDefinition };
+        let definition = self.definitions.of(&saga).ok_or(missing)?;
+        let order = &match order {
+            Order::Reply(reply) => {
+                let (step, signal) = definition.signal_of(&reply).ok_or(NoSignal::Unknown)?;
+                Order::Signal { step, signal }
+            }
+            order => order,
+        };
+        if order.has_come_before(&saga, &definition, unix_ms(now)) {
+            out.push(Effect::Saved { request, id: saga.id, refusal: None });
+            return Ok(());
+        }
         match self.sagas.get(&saga.id) {
             _ if saga.has_ended() => return Err(Refusal::Ended),
             // The service may be working on it at this moment.
             Some(live) if live.is_busy_for(order) => return Err(Refusal::Busy),
             _ => {}
-        }
-        let definition = self.definitions.of(&saga).ok_or(Refusal::UnknownDefinition)?;
-        if order.has_come_before(&saga, &definition, unix_ms(now)) {
-            out.push(Effect::Saved { request, id: saga.id, refusal: None });
-            return Ok(());
         }
         let own = self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
         let mut may_have_arrived = true;
@@ -237,14 +265,12 @@ impl Coordinator {
             // Soon, a call fails or the saga ends, and its record is exact again.
             return Err(Refusal::Busy);
         }
-        if saga.driver().is_none_or(|driver| driver.epoch != self.epoch) {
-            saga.take_over(self.driver(now));
-        }
         let id = saga.id.clone();
-        let mut live = ActiveSaga { may_have_arrived, ..ActiveSaga::new(saga, revision, definition) };
-        if *order == Order::Upgrade {
-            let newest = self.definitions.newest(&live.saga.definition);
-            newest.map_or(Ok(()), |(version, definition)| live.upgrade(version, definition))?;
+        let mut live = ActiveSaga { may_have_arrived, ..self.take(now, saga, revision, definition, false) };
+        if let Some(newest) =
+            self.definitions.newest(&live.saga.definition).filter(|_| *order == Order::Upgrade)
+        {
+            live.upgrade(newest)?;
         }
         live.on_order(order, now)?;
         live.requests.push(request);
@@ -253,17 +279,31 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Takes over a saga, unless it is unknown how to continue it, or there are too many.
-    fn on_orphan(&mut self, now: Time, mut saga: Saga, revision: i64, out: &mut Vec<Effect>) {
-        let Some(definition) = self.definitions.of(&saga) else {
-            return;
-        };
+    /// Makes this node the driver of a stored saga. `is_lost`: it has a driver that no longer works on it.
+    fn take(
+        &self,
+        now: Time,
+        saga: Saga,
+        revision: i64,
+        definition: Arc<Definition>,
+        is_lost: bool,
+    ) -> ActiveSaga {
+        let mut live = ActiveSaga::new(saga, revision, definition);
+        if is_lost || live.saga.driver().is_none_or(|driver| driver.epoch != self.epoch) {
+            live.saga.take_over(self.driver(now));
+        }
+        live
+    }
+
+    /// Takes a saga, unless it is unknown how to continue it, or there are too many. Then the index still lists it.
+    fn on_orphan(&mut self, now: Time, saga: Saga, revision: i64, out: &mut Vec<Effect>) {
+        let Some(definition) = self.definitions.of(&saga) else { return };
         if saga.has_ended() || self.sagas.contains_key(&saga.id) {
             return;
         }
         self.focus.set(&saga.id);
-        saga.take_over(self.driver(now));
-        let (id, live) = (saga.id.clone(), ActiveSaga::new(saga, revision, definition));
+        let (id, is_lost) = (saga.id.clone(), saga.waiting.is_none());
+        let live = self.take(now, saga, revision, definition, is_lost);
         if self.memory.add(live, &mut self.sagas, false).is_ok() {
             self.save(now, &id, out);
         }
@@ -283,6 +323,9 @@ impl Coordinator {
             return live.siblings.on_response(call, response);
         }
         let (at, operation) = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
+        if live.on_accepted(at, operation, &response, now) {
+            return self.save(now, id, out);
+        }
         let at_ms = unix_ms(now);
         let runs_ahead =
             operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
@@ -315,10 +358,12 @@ impl Coordinator {
     fn on_committed(&mut self, now: Time, revision: i64, out: &mut Vec<Effect>) {
         for id in self.saves.end() {
             let Some(live) = self.sagas.get_mut(&id) else { continue };
-            live.revision = revision;
+            (live.revision, live.listed, live.definition_exists) = (revision, live.saga.index_entry(), None);
             live.respond(None, out);
             if live.saga.has_ended() {
                 out.extend(self.sagas.remove(&id).map(|live| Effect::Ended(live.saga)));
+            } else if live.saga.waiting.is_some() {
+                self.release(&id, out);
             } else {
                 self.proceed(now, &id, out);
             }
@@ -361,10 +406,16 @@ impl Coordinator {
     fn on_conflict(&mut self, keys: &[String], out: &mut Vec<Effect>) {
         for id in self.saves.end() {
             let Some(live) = self.sagas.get_mut(&id) else { continue };
-            if keys.contains(&running_key(&id)) || keys.contains(&ended_key(&id)) {
+            let is_deleted = live.definition_exists.as_ref().is_some_and(|exists| keys.contains(&exists.key));
+            let is_locked = live.saga.locks.iter().any(|lock| keys.contains(&lock_key(lock)));
+            if keys.contains(&running_key(&id))
+                || keys.contains(&ended_key(&id))
+                || (is_deleted && !live.is_new())
+            {
                 self.load(id, out);
-            } else if live.is_new() && live.saga.locks.iter().any(|lock| keys.contains(&lock_key(lock))) {
-                let refusal = if live.may_be_saved { Refusal::Busy } else { Refusal::Locked };
+            } else if live.is_new() && (is_deleted || is_locked) {
+                let refusal = if is_deleted { Refusal::UnknownDefinition } else { Refusal::Locked };
+                let refusal = if live.may_be_saved { Refusal::Busy } else { refusal };
                 live.respond(Some(&refusal), out);
                 self.sagas.remove(&id);
             } else {
@@ -373,7 +424,7 @@ impl Coordinator {
         }
     }
 
-    /// Another node drives this saga, or it is a different one with the same id.
+    /// This saga waits in the store, another node drives it, or it is a different one with the same id.
     fn release(&mut self, id: &str, out: &mut Vec<Effect>) {
         let Some(mut live) = self.sagas.remove(id) else { return };
         if live.is_new() {
@@ -406,7 +457,13 @@ impl Coordinator {
                     self.sagas.remove(id);
                     return out.push(Effect::Ended(saga));
                 }
-                let (definition, refused) = (live.definition.clone(), live.refused.take());
+                let refused = live.refused.take();
+                // If a commit that continues it takes effect late, the index lists it with this driver.
+                let is_driven = saga.waiting.is_none() || refused.is_some();
+                let Some(definition) = self.definitions.of(&saga).filter(|_| is_driven) else {
+                    self.sagas.remove(id);
+                    return out.push(Effect::Released { id: id.to_owned() });
+                };
                 *live = ActiveSaga::new(saga, revision, definition);
                 if let Some(why) = &refused {
                     live.on_refused_record(why, now + REFUSED_PAUSE);
@@ -508,10 +565,11 @@ impl Coordinator {
     /// Saves a changed record with the next commit.
     fn save(&mut self, now: Time, id: &str, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
+        live.plan_wait(now);
         live.phase = Phase::Saving;
         self.saves.add(id.to_owned());
         bug!(CallBeforeRecord, {
-            if now >= live.not_before && !live.saga.has_ended() {
+            if now >= live.not_before && !live.saga.has_ended() && live.saga.waiting.is_none() {
                 out.extend(live.call(0).ok().map(Effect::Call));
             }
         });

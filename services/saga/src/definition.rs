@@ -1,8 +1,17 @@
 //! Definitions of sagas. They are data, and checked before any saga uses them.
 
-use crate::template::{self, Unclosed};
+mod requests;
+mod waits;
+
+pub use requests::Method;
+pub(crate) use requests::{hosts_of, is_broker};
+pub use waits::Seconds;
+
+use crate::json::Json;
+use crate::template::{self, SECRET, Unclosed};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of steps.
@@ -102,16 +111,24 @@ pub struct Step {
     pub name: String,
     #[serde(default)]
     pub kind: Kind,
-    /// Gets a POST request. Empty if the step waits.
+    /// Gets a request, or an event. Empty if the step only waits.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub call: String,
-    /// Gets a POST request if the step has to be undone.
+    /// Gets one if the step has to be undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<String>,
+    /// The methods for `call` and `undo`; POST by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<Method>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo_method: Option<Method>,
+    /// Further headers of both requests. They can contain `{secret.NAME}`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// The body of both requests; without it, the saga's input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<Value>,
-    /// Responses by which the service refuses: HTTP statuses, or types of problems (RFC 9457).
+    /// Responses by which the service refuses: HTTP statuses, types of problems (RFC 9457), or types of events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<String>,
     /// How long to wait for a response before the next attempt.
@@ -120,12 +137,21 @@ pub struct Step {
     /// Whether it runs at the same time as the step before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub parallel: bool,
-    /// Whether the step waits for a signal.
+    /// Whether a signal ends the step. A step with a call waits for it after the call.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signal: bool,
-    /// How long the step waits. If no signal has come then, the saga is undone.
+    /// The topic or stream whose events are such signals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wait_s: Option<u64>,
+    pub replies: Option<String>,
+    /// The types of the events that end the step successfully; without it, all that are no refusals.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reply_types: Vec<String>,
+    /// How long the step waits. If no signal has come then, its call is repeated, or else the saga is undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_s: Option<Seconds>,
+    /// A placeholder for the time until which it waits instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_until: Option<String>,
 }
 
 fn timeout_default_ms() -> u64 {
@@ -152,7 +178,7 @@ pub enum DefinitionError {
 /// Why a step is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StepProblem {
-    #[error("two steps have this name, or it is \"{INPUT}\"")]
+    #[error("two steps have this name, or it is \"{INPUT}\" or \"{SECRET}\"")]
     NameTaken,
     #[error(
         "it needs `undo`, because a later step can still fail; if it changes nothing, use kind = \"read-only\""
@@ -170,6 +196,21 @@ pub enum StepProblem {
     RefusalAfterPivot,
     #[error("{0:?} is not a URL with a fixed host, such as http://inventory:8080/reservations")]
     Url(String),
+    #[error(
+        "{0:?} is not a topic or a stream without placeholders, such as kafka://HOST:9092/TOPIC or redis://HOST:6379?stream=KEY"
+    )]
+    Broker(String),
+    #[error(
+        "the header {0:?} is not possible: its name or value is invalid, the saga sets it itself, or there are too many"
+    )]
+    Header(String),
+    #[error(
+        "the header {0:?} would show a secret to all who read this definition: use \"Bearer {{secret.token}}\", and put the \
+         value into the file of --saga-credentials"
+    )]
+    PlainSecret(String),
+    #[error("a method is only possible with an HTTP URL, and a secret only in the headers of such a step")]
+    NotHttp,
     #[error("a placeholder has no closing brace")]
     Unclosed,
     #[error("{{{0}}} is neither the input nor an earlier step")]
@@ -177,8 +218,9 @@ pub enum StepProblem {
     #[error("`timeout_ms` must be from 1 to {TIMEOUT_MAX_MS}")]
     Timeout,
     #[error(
-        "a step with kind = \"wait\" has only `signal = true`, or `wait_s` with up to {WAIT_MAX_S} seconds, or both; \
-             other steps have neither"
+        "a step with kind = \"wait\" calls nobody, and has `signal = true`, `replies` or a time. The time is either `wait_s` \
+         with 1 to {WAIT_MAX_S} seconds or a placeholder, or `wait_until` with a placeholder. A step with a call can have \
+         `wait_s` only together with `signal` or `replies`. `reply_types` needs `replies`"
     )]
     Wait,
     #[error(
@@ -241,7 +283,7 @@ impl Definition {
     ///
     /// # Errors
     /// The first placeholder without a value, and the step that needs it.
-    pub(crate) fn check_value(&self, first: usize, root: &str, value: &Value) -> Result<(), String> {
+    pub(crate) fn check_value(&self, first: usize, root: &str, value: &Json) -> Result<(), String> {
         let scope = template::SingleRoot { root, value };
         self.steps[first..].iter().try_for_each(|step| {
             let urls = std::iter::once(&step.call).chain(&step.undo);
@@ -251,6 +293,8 @@ impl Definition {
                 Some(body) => template::value(body, &scope).map(drop),
                 None => Ok(()),
             });
+            let checked = checked.and_then(|()| step.filled_headers(&scope).map(drop));
+            let checked = checked.and_then(|()| step.check_time(root, &scope));
             checked.map_err(|why| format!("{why}, and the step {} needs it", step.name))
         })
     }
@@ -267,7 +311,7 @@ impl Definition {
     pub(crate) fn can_run_ahead(&self, at: usize) -> bool {
         let is_short = |step: &Step| step.timeout_ms <= TIMEOUT_DEFAULT_MS;
         // Another node must know since when a step has waited, and which ones were called at the same time.
-        if self.steps.iter().any(|step| step.kind == Kind::Wait || step.parallel) {
+        if self.steps.iter().any(|step| step.waits() || step.parallel) {
             return false;
         }
         at >= self.pivot() || (self.deadline().is_none() && self.steps[..self.pivot()].iter().all(is_short))
@@ -280,7 +324,8 @@ impl Definition {
 
     /// Whether sagas can continue with this version instead of the other one.
     pub(crate) fn has_steps_of(&self, other: &Definition) -> bool {
-        let shape = |step: &Step| (step.name.clone(), step.kind, step.undo.is_some(), step.parallel);
+        let shape =
+            |step: &Step| (step.name.clone(), step.kind, step.undo.is_some(), step.parallel, step.waits());
         self.steps.iter().map(shape).eq(other.steps.iter().map(shape))
     }
 
@@ -319,7 +364,9 @@ impl Definition {
 
     fn check_step(&self, position: usize) -> Result<(), StepProblem> {
         let (step, earlier) = (&self.steps[position], &self.steps[..position]);
-        if step.name == INPUT || earlier.iter().any(|other| other.name == step.name) {
+        if [INPUT, SECRET].contains(&step.name.as_str())
+            || earlier.iter().any(|other| other.name == step.name)
+        {
             return Err(StepProblem::NameTaken);
         }
         let pivot = self.pivot();
@@ -329,7 +376,7 @@ impl Definition {
             }
             Kind::Pivot if position > pivot => return Err(StepProblem::SecondPivot),
             Kind::Compensatable if step.undo.is_none() => return Err(StepProblem::NoUndo),
-            Kind::Wait => return self.check_wait(position),
+
             Kind::Pivot | Kind::Retriable | Kind::ReadOnly if step.undo.is_some() => {
                 return Err(StepProblem::UselessUndo);
             }
@@ -338,13 +385,13 @@ impl Definition {
         if !step.refusals.is_empty() && (position > pivot || step.kind == Kind::Retriable) {
             return Err(StepProblem::RefusalAfterPivot);
         }
-        if step.signal || step.wait_s.is_some() {
-            return Err(StepProblem::Wait);
-        }
+        self.check_wait(position)?;
         if step.timeout_ms == 0 || step.timeout_ms > TIMEOUT_MAX_MS {
             return Err(StepProblem::Timeout);
         }
-        if step.parallel && (position == 0 || position >= pivot || earlier[position - 1].kind == Kind::Wait) {
+        if step.parallel
+            && (position == 0 || position >= pivot || earlier[position - 1].waits() || step.waits())
+        {
             return Err(StepProblem::Parallel);
         }
         // The results of steps that run at the same time are unknown.
@@ -353,28 +400,13 @@ impl Definition {
             let root = template::root_of(path);
             root == INPUT || earlier.iter().any(|other| other.name == root) || self.is_saga_id(path)
         };
-        check_url(&step.call)?;
+        step.check_requests(known)?;
+        check_paths(step.time_path().as_slice(), known)?;
         check_paths(&template::paths(&step.call)?, known)?;
         let body = step.body.as_ref().map(template::paths_of_value).transpose()?;
         check_paths(&body.unwrap_or_default(), known)?;
         if let Some(undo) = &step.undo {
-            check_url(undo)?;
             check_paths(&template::paths(undo)?, |path| known(path) || template::root_of(path) == step.name)?;
-        }
-        Ok(())
-    }
-}
-
-impl Definition {
-    fn check_wait(&self, position: usize) -> Result<(), StepProblem> {
-        let step = &self.steps[position];
-        let is_call = !step.call.is_empty() || step.undo.is_some() || step.body.is_some() || step.parallel;
-        let is_limited = step.wait_s.is_some_and(|wait_s| (1..=WAIT_MAX_S).contains(&wait_s));
-        if is_call || !step.refusals.is_empty() || !(is_limited || (step.signal && step.wait_s.is_none())) {
-            return Err(StepProblem::Wait);
-        }
-        if step.signal && is_limited && position > self.pivot() {
-            return Err(StepProblem::WaitAfterPivot);
         }
         Ok(())
     }
@@ -390,18 +422,6 @@ fn check_name(name: &str) -> Result<(), DefinitionError> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     let is_valid = !name.is_empty() && name.len() <= NAME_LEN_MAX_BYTES && name.bytes().all(is_plain);
     if is_valid { Ok(()) } else { Err(DefinitionError::Name(name.to_owned())) }
-}
-
-/// The host is fixed, so that the input of a saga cannot send requests anywhere else.
-fn check_url(url: &str) -> Result<(), StepProblem> {
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    let host = rest.map(|rest| rest.split(['/', '?']).next().unwrap_or_default()).unwrap_or_default();
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-    let has_spaces = url.bytes().any(|byte| byte <= b' ' || byte == b'#' || !byte.is_ascii());
-    if host.is_empty() || !host.bytes().all(is_plain) || has_spaces {
-        return Err(StepProblem::Url(url.to_owned()));
-    }
-    Ok(())
 }
 
 fn check_paths(paths: &[&str], known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
@@ -472,6 +492,14 @@ mod tests {
         check(&wait("signal = true\ncall = \"http://a/\""), pivot, Some(StepProblem::Wait));
         check(&format!("{pivot}\nwait_s = 60"), pivot, Some(StepProblem::Wait));
         check(pivot, &wait("signal = true\nwait_s = 60"), Some(StepProblem::WaitAfterPivot));
+        check(pivot, &wait("signal = true\nwait_until = '{input.at}'"), Some(StepProblem::WaitAfterPivot));
+        check(pivot, &wait("wait_s = '{a.delay}'"), None);
+        check(pivot, &wait("wait_s = '60'"), Some(StepProblem::Wait));
+        check(pivot, &wait("wait_s = 1\nwait_until = '{input.at}'"), Some(StepProblem::Wait));
+        check(&wait("wait_until = '{b.at}'"), pivot, Some(StepProblem::UnknownPlaceholder("b".to_owned())));
+        check(&format!("{pivot}\nsignal = true\nwait_s = 60"), &wait("replies = 'kafka://k/t'"), None);
+        check(&wait("signal = true\nreply_types = ['Paid']"), pivot, Some(StepProblem::Wait));
+        check(&wait("signal = true\nrefusals = ['No']"), pivot, Some(StepProblem::Wait));
     }
 
     #[test]
@@ -488,20 +516,6 @@ mod tests {
         check("kind = \"pivot\"\nbody = [\"{b.id}\"]", unknown("b"));
         check("undo = \"http://a/{c}\"", unknown("c"));
         check("undo = \"http://a/{c\"", Some(StepProblem::Unclosed));
-    }
-
-    #[test]
-    fn the_host_is_fixed() {
-        let check = |url: &str, expect: bool| assert_eq!(super::check_url(url).is_ok(), expect, "{url}");
-        check("http://a", true);
-        check("https://a.example:8080/x?y={input.z}", true);
-        check("http://[::1]:80/", true);
-        check("http://{input.host}/x", false);
-        check("http://user@a/x", false);
-        check("ftp://a/x", false);
-        check("http:///x", false);
-        check("http://a/x y", false);
-        check("http://a/x#y", false);
     }
 
     #[test]

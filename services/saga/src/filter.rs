@@ -1,9 +1,9 @@
 //! Selects sagas for lists, and for operations on many of them at once.
 
+use crate::json::Json;
 use crate::keys::{ENDED, RUNNING};
 use crate::record::{Saga, Status};
 use serde::Serialize;
-use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -89,13 +89,13 @@ fn general(saga: &Saga, why: &str) -> String {
     own.fold(text.to_owned(), |text, value| without(&text, value)) + status
 }
 
-fn add_texts(value: &Value, texts: &mut Vec<String>) {
+fn add_texts(value: &Json, texts: &mut Vec<String>) {
     match value {
-        Value::String(text) => texts.push(text.clone()),
-        Value::Number(number) => texts.push(number.to_string()),
-        Value::Array(values) => values.iter().for_each(|value| add_texts(value, texts)),
-        Value::Object(fields) => fields.values().for_each(|value| add_texts(value, texts)),
-        Value::Null | Value::Bool(_) => {}
+        Json::String(text) => texts.push(text.clone()),
+        Json::Number(number) => texts.push(number.to_string()),
+        Json::Array(values) => values.iter().for_each(|value| add_texts(value, texts)),
+        Json::Object(fields) => fields.values().for_each(|value| add_texts(value, texts)),
+        Json::Null | Json::Bool(_) => {}
     }
 }
 
@@ -113,13 +113,13 @@ fn without(text: &str, value: &str) -> String {
 }
 
 /// Whether a value in the input contains this text.
-fn contains(input: &Value, text: &str) -> bool {
+fn contains(input: &Json, text: &str) -> bool {
     match input {
-        Value::String(value) => value.contains(text),
-        Value::Number(value) => value.to_string() == text,
-        Value::Array(values) => values.iter().any(|value| contains(value, text)),
-        Value::Object(fields) => fields.values().any(|value| contains(value, text)),
-        Value::Null | Value::Bool(_) => false,
+        Json::String(value) => value.contains(text),
+        Json::Number(digits) => **digits == *text,
+        Json::Array(values) => values.iter().any(|value| contains(value, text)),
+        Json::Object(fields) => fields.values().any(|value| contains(value, text)),
+        Json::Null | Json::Bool(_) => false,
     }
 }
 

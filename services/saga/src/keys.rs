@@ -3,28 +3,39 @@
 //! ```text
 //! sagas/definitions/order/00001   a definition: its name and version
 //! sagas/running/ID                a saga that has not ended
+//! sagas/driven/ID                 the epoch of its driver, unless it waits
+//! sagas/due/TIME/ID               empty; it waits until this Unix time in milliseconds
 //! sagas/ended/ID                  one that has; deleted after a day
 //! sagas/locks/account/7           something that only one saga may change; contains its id
 //! sagas/choreographies/order      the events that should follow each other
 //! sagas/instances/order/7         the events about the order 7; deleted a month after the last one
 //! sagas/drivers/n1                a node that drives sagas; deleted when it stops renewing its lease
+//! sagas/positions/URL/PARTITION   how far the replies in a topic or stream are read
 //! ```
 
 pub const DEFINITIONS: &str = "sagas/definitions/";
 pub const RUNNING: &str = "sagas/running/";
 pub const ENDED: &str = "sagas/ended/";
+pub const DRIVEN: &str = "sagas/driven/";
+pub const DUE: &str = "sagas/due/";
+pub const POSITIONS: &str = "sagas/positions/";
 pub const DRIVERS: &str = "sagas/drivers/";
 pub const LOCKS: &str = "sagas/locks/";
 pub const CHOREOGRAPHIES: &str = "sagas/choreographies/";
 pub const INSTANCES: &str = "sagas/instances/";
 
+/// Keys have five digits for the version.
+pub(crate) const VERSION_MAX: u32 = 99_999;
 const ID_LEN_MAX_BYTES: usize = 128;
 
 /// Whether a client may choose this id for a saga.
 #[must_use]
 pub fn is_valid_id(id: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
-    !id.is_empty() && id.len() <= ID_LEN_MAX_BYTES && id.bytes().all(is_plain)
+    // The API has other paths with these names.
+    !["", "definitions", "choreographies", ".", ".."].contains(&id)
+        && id.len() <= ID_LEN_MAX_BYTES
+        && id.bytes().all(is_plain)
 }
 
 #[must_use]

@@ -23,6 +23,8 @@ mod coordinator;
 mod definition;
 pub mod driver;
 mod filter;
+mod index;
+mod json;
 mod keys;
 mod record;
 mod response;
@@ -35,15 +37,17 @@ mod timeline;
 mod world;
 
 pub use choreography::{Choreography, ChoreographyError, Instance, Missing, ObservedEvent};
-pub use coordinator::{Coordinator, Effect, Input, Order, Refusal, SAGAS_MAX, ServiceCall};
-pub use definition::{Definition, DefinitionError, Kind, Step, StepProblem};
+pub use coordinator::{Coordinator, Effect, Input, Order, Refusal, SAGAS_MAX, ServiceCall, StoredDefinition};
+pub use definition::{Definition, DefinitionError, Kind, Method, Seconds, Step, StepProblem};
 pub use filter::{Filter, Group, Summary};
+pub use json::Json;
 pub use keys::{
-    CHOREOGRAPHIES, DEFINITIONS, DRIVERS, ENDED, INSTANCES, RUNNING, definition_key, driver_key, ended_key,
-    is_valid_id, running_key,
+    CHOREOGRAPHIES, DEFINITIONS, DRIVEN, DRIVERS, DUE, ENDED, INSTANCES, RUNNING, definition_key, driver_key,
+    ended_key, is_valid_id, running_key,
 };
-pub use record::{Driver, Note, Saga, Status};
+pub use record::{Driver, Note, Origin, Saga, Status, Waiting};
 pub use response::CallResult;
-pub use signal::{NoSignal, Signal};
+pub use signal::{NoSignal, Reply, Signal};
 pub use step::{CannotCompensate, Operation, StepRecord, StepState};
+pub use template::HeaderPart;
 pub use timeline::Moment;

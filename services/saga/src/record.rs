@@ -4,17 +4,18 @@
 //! service is called.
 
 mod driver;
+mod signals;
 
 pub use driver::Driver;
 
-use crate::definition::{Definition, INPUT, Kind, Step};
-use crate::signal::{NoSignal, Signal};
+use crate::definition::{Definition, INPUT, Kind};
+use crate::json::Json;
+use crate::signal::Signal;
 use crate::sizes::memory_len_bytes;
 use crate::step::{CannotCompensate, Operation, StepRecord, StepState, undone_by_hand};
 use crate::template::{SAGA_ID, Scope, root_of, walk};
-use quorate_types::bug;
+use quorate_types::{TraceContext, bug};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// How many drivers a record lists. Beyond that, it lacks some between the first and the last one.
@@ -47,16 +48,22 @@ pub struct Saga {
     /// It is paused because a node has crashed at it. No node drives it until an operator changes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     parked: bool,
+    /// It waits in the store, without a driver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<Waiting>,
     /// The user who started it, if access control was enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
+    /// The trace that its calls belong to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<String>,
     pub created_at_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
     /// What operators did, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
-    /// The nodes that drove it; the last one still does.
+    /// The nodes that drove it; the last one still does, unless it waits.
     pub drivers: Vec<Driver>,
     /// What services get as `Saga-Epoch`: each driver has a larger one than all earlier drivers.
     #[serde(default)]
@@ -68,10 +75,10 @@ pub struct Saga {
     /// Signals that came before their steps.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     signals: BTreeMap<String, Signal>,
-    pub input: Value,
+    pub input: Json,
     /// The input that it was started with, if an operator has changed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_input: Option<Value>,
+    pub first_input: Option<Json>,
 }
 
 quorate_types::named! {
@@ -88,6 +95,20 @@ quorate_types::named! {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Waiting {
+    /// When it continues at the latest. Without it, only a signal or an operator continues it.
+    pub until_ms: Option<u64>,
+}
+
+/// Who starts a saga.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Origin {
+    /// The user, if access control is enabled.
+    pub user: Option<String>,
+    pub trace: Option<TraceContext>,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Note {
     pub at_ms: u64,
@@ -97,18 +118,18 @@ pub struct Note {
 /// What the placeholders of a saga stand for.
 pub(crate) struct Values<'a> {
     saga: &'a Saga,
-    id: Value,
+    id: Json,
 }
 
 impl Scope for Values<'_> {
-    fn root(&self, name: &str) -> Option<&Value> {
+    fn root(&self, name: &str) -> Option<&Json> {
         if name == INPUT {
             return Some(&self.saga.input);
         }
         self.saga.steps.iter().find(|step| step.name == name).map(|step| &step.result)
     }
 
-    fn find(&self, path: &str) -> Option<&Value> {
+    fn find(&self, path: &str) -> Option<&Json> {
         let root = self.root(root_of(path));
         if path == SAGA_ID && root.is_none() { Some(&self.id) } else { walk(root?, path) }
     }
@@ -120,7 +141,7 @@ impl Saga {
         id: String,
         definition: &Definition,
         version: u32,
-        input: Value,
+        input: Json,
         driver: Driver,
     ) -> Saga {
         let step = |name: &String| StepRecord {
@@ -129,9 +150,11 @@ impl Saga {
             attempts: 0,
             undo_attempts: 0,
             started_at_ms: None,
+            sent_at_ms: None,
+            unanswered: 0,
             ended_at_ms: None,
             undone_at_ms: None,
-            result: Value::Null,
+            result: Json::Null,
         };
         let created_at_ms = driver.since_ms;
         let mut saga = Saga {
@@ -145,7 +168,9 @@ impl Saga {
             needs_operator: None,
             paused: false,
             parked: false,
+            waiting: None,
             user: None,
+            traceparent: None,
             created_at_ms,
             ended_at_ms: None,
             notes: Vec::new(),
@@ -163,15 +188,15 @@ impl Saga {
 
     /// Whether a start with this definition and input is the one that created this saga, or a repetition of it.
     #[must_use]
-    pub fn is_started_by(&self, definition: &str, input: &Value) -> bool {
+    pub fn is_started_by(&self, definition: &str, input: &Json) -> bool {
         self.definition == definition && self.started_with() == input
     }
 
     pub(crate) fn values(&self) -> Values<'_> {
-        Values { saga: self, id: Value::from(self.id.as_str()) }
+        Values { saga: self, id: Json::from(self.id.as_str()) }
     }
 
-    pub(crate) fn started_with(&self) -> &Value {
+    pub(crate) fn started_with(&self) -> &Json {
         self.first_input.as_ref().unwrap_or(&self.input)
     }
 
@@ -202,13 +227,10 @@ impl Saga {
         self.drivers.last()
     }
 
-    /// Whether it needs another driver. `drivers` are the epochs of all drivers, and `own` is that of the caller.
-    ///
-    /// If the commit that creates a saga takes effect late, its driver may have forgotten it. So a driver rechecks the
-    /// sagas that it has driven for long. Sagas that it still knows are not orphans.
+    /// Whether a node has taken it from another one that was driving it.
     #[must_use]
-    pub fn may_be_orphan(&self, drivers: &[i64], own: i64, now_ms: u64) -> bool {
-        self.driver().is_none_or(|driver| driver.may_be_gone(drivers, own, now_ms))
+    pub fn was_taken_over(&self) -> bool {
+        self.drivers.iter().skip(1).any(|driver| !driver.after_wait)
     }
 
     /// About how much memory its inputs, results and notes need.
@@ -225,8 +247,8 @@ impl Saga {
         self.user.as_deref()
     }
 
-    pub(crate) fn with_user(self, user: Option<String>) -> Saga {
-        Saga { user, ..self }
+    pub(crate) fn with_origin(self, Origin { user, trace }: Origin) -> Saga {
+        Saga { user, traceparent: trace.map(|trace| trace.to_string()), ..self }
     }
 
     pub(crate) fn is_parked(&self) -> bool {
@@ -234,7 +256,7 @@ impl Saga {
     }
 
     pub(crate) fn park(&mut self, why: String) {
-        (self.paused, self.parked, self.needs_operator) = (true, true, Some(why));
+        (self.paused, self.parked, self.waiting, self.needs_operator) = (true, true, None, Some(why));
     }
 
     /// After an operator's order, it is no longer parked.
@@ -249,7 +271,7 @@ impl Saga {
         if self.drivers.len() == DRIVERS_MAX {
             self.drivers.remove(1);
         }
-        self.drivers.push(driver);
+        self.drivers.push(Driver { after_wait: self.waiting.is_some(), ..driver });
     }
 
     pub(crate) fn add_note(&mut self, at_ms: u64, text: String) {
@@ -284,7 +306,7 @@ impl Saga {
         definition: &Definition,
         at: usize,
         operation: Operation,
-        result: Value,
+        result: Json,
         at_ms: u64,
     ) {
         let step = &mut self.steps[at];
@@ -330,51 +352,6 @@ impl Saga {
         }
         self.fail_step(definition, at, format!("{} did not happen: {why}", self.steps[at].name), at_ms);
         Ok(())
-    }
-
-    /// A signal has come for a step that waits, or will wait for it.
-    ///
-    /// # Errors
-    /// If no step does. Nothing was changed.
-    pub(crate) fn on_signal(
-        &mut self,
-        definition: &Definition,
-        name: &str,
-        signal: Signal,
-        at_ms: u64,
-    ) -> Result<(), NoSignal> {
-        let is_meant = |step: &Step| step.name == name && step.signal;
-        let at = definition.steps.iter().position(is_meant).ok_or(NoSignal::Unknown)?;
-        let step = &self.steps[at];
-        match (step.state, &signal) {
-            (StepState::Started | StepState::Planned, Signal::Refused(_)) if at > definition.pivot() => {
-                return Err(NoSignal::PastPivot);
-            }
-            (StepState::Started, _) => self.end_wait(definition, at, signal, at_ms),
-            (StepState::Planned, _) if self.status == Status::Running => {
-                self.signals.entry(name.to_owned()).or_insert(signal);
-            }
-            // The sender did not get the response to the first one.
-            (StepState::Done, Signal::Done(result)) if *result == step.result => {}
-            _ => return Err(NoSignal::TooLate),
-        }
-        Ok(())
-    }
-
-    /// The time of a waiting step is over.
-    pub(crate) fn on_time(&mut self, definition: &Definition, at: usize, at_ms: u64) {
-        let signal = match definition.steps[at].signal {
-            true => Signal::Refused("no signal came in time".to_owned()),
-            false => Signal::Done(Value::Null),
-        };
-        self.end_wait(definition, at, signal, at_ms);
-    }
-
-    fn end_wait(&mut self, definition: &Definition, at: usize, signal: Signal, at_ms: u64) {
-        match signal {
-            Signal::Done(result) => self.on_done(definition, at, Operation::Action, result, at_ms),
-            Signal::Refused(why) => self.on_refused(definition, at, &why, at_ms),
-        }
     }
 
     fn fail_step(&mut self, definition: &Definition, at: usize, why: String, at_ms: u64) {
@@ -448,8 +425,8 @@ impl Saga {
                         let later = self.steps.iter_mut().filter(|step| step.state == StepState::Planned);
                         later.for_each(|step| step.state = StepState::Ready);
                     }
-                    if let Some(signal) = self.signals.remove(&definition.steps[at].name) {
-                        self.end_wait(definition, at, signal, at_ms);
+                    if definition.steps[at].kind == Kind::Wait {
+                        self.take_early_signal(definition, at, at_ms);
                     }
                 }
                 Some(_) => {}
@@ -490,7 +467,7 @@ impl Saga {
 mod tests {
     use super::{Driver, Operation, Saga, Status, StepState};
     use crate::definition::Definition;
-    use serde_json::{Value, json};
+    use crate::json::{Json, json};
 
     const ORDER: &str = r#"
         [saga]
@@ -517,14 +494,14 @@ mod tests {
 
     fn order() -> (Definition, Saga) {
         let definition = Definition::parse(ORDER).expect("valid");
-        let driver = Driver { node: "n1".to_owned(), epoch: 1, since_ms: 5 };
+        let driver = Driver { node: "n1".to_owned(), epoch: 1, since_ms: 5, after_wait: false };
         let saga = Saga::new("1".to_owned(), &definition, 1, json!({}), driver);
         (definition, saga)
     }
 
     fn act(definition: &Definition, saga: &mut Saga, expect: (usize, Operation)) {
         assert_eq!(saga.next(definition), Some(expect));
-        saga.on_done(definition, expect.0, expect.1, Value::Null, 7);
+        saga.on_done(definition, expect.0, expect.1, Json::Null, 7);
     }
 
     #[test]
@@ -585,14 +562,5 @@ mod tests {
             "{text}"
         );
         assert_eq!(serde_json::from_str::<Saga>(&text).expect("the same"), saga);
-    }
-
-    /// Otherwise, a repeated start would seem to have another input, and a service would get another amount.
-    #[test]
-    fn numbers_keep_all_their_digits() {
-        for number in (1..500).map(|n| f64::from(n).sqrt() * 1e-3) {
-            let text = json!(number).to_string();
-            assert_eq!(serde_json::from_str::<Value>(&text).expect("valid"), json!(number));
-        }
     }
 }

@@ -9,10 +9,10 @@
 //! | 408, 425, 429, 5xx, no response | unknown: retry |
 //! | anything else | a bug in the service or the definition: report it to an operator, and meanwhile retry |
 
+use crate::json::Json;
 use crate::sizes::{is_longer, shortened};
 use quorate_resilience::Outcome;
 use quorate_types::bug;
-use serde_json::Value;
 use std::time::Duration;
 
 /// How a call ended.
@@ -23,7 +23,7 @@ pub enum CallResult {
         /// From the header `Retry-After`.
         retry_after: Option<Duration>,
         /// Null if it is not JSON.
-        body: Value,
+        body: Json,
     },
     /// The service certainly did not get the request. The text says why.
     Unreached(String),
@@ -56,7 +56,7 @@ pub(crate) fn failure(response: &CallResult) -> Option<String> {
 
 #[derive(PartialEq, Debug)]
 pub(crate) enum ResponseKind {
-    Done(Value),
+    Done(Json),
     Refused(String),
     /// The outcome is unknown: call again.
     Unknown(Unknown),
@@ -120,12 +120,12 @@ pub(crate) fn meaning(
     }
 }
 
-fn is_refusal(status: u16, body: &Value, refusals: &[String]) -> bool {
-    let problem = body.get("type").and_then(Value::as_str);
+fn is_refusal(status: u16, body: &Json, refusals: &[String]) -> bool {
+    let problem = body.get("type").and_then(Json::as_str);
     refusals.iter().any(|refusal| *refusal == status.to_string() || Some(refusal.as_str()) == problem)
 }
 
-fn describe(status: u16, body: &Value) -> String {
+fn describe(status: u16, body: &Json) -> String {
     let text = ["detail", "title", "error"].iter().find_map(|field| body.get(field)?.as_str());
     match text.map(shortened) {
         Some(text) => format!("{text} (HTTP status {status})"),
@@ -136,12 +136,12 @@ fn describe(status: u16, body: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::{CallResult, ResponseKind, meaning};
-    use serde_json::{Value, json};
+    use crate::json::{Json, json};
 
     #[test]
     fn responses_have_one_meaning_each() {
         let refusals = ["402".to_owned(), "out-of-stock".to_owned()];
-        let check = |status: u16, body: Value, expect: &str| {
+        let check = |status: u16, body: Json, expect: &str| {
             let response = CallResult::Response { status, retry_after: None, body };
             let found = match meaning(response, &refusals, 99) {
                 ResponseKind::Done(_) => "done",
@@ -152,15 +152,15 @@ mod tests {
             assert_eq!(found, expect, "{status}");
         };
         check(200, json!(1), "done");
-        check(202, Value::Null, "unknown");
+        check(202, Json::Null, "unknown");
         check(200, json!("x".repeat(98)), "bug");
-        check(204, Value::Null, "done");
-        check(301, Value::Null, "bug");
-        check(402, Value::Null, "refused");
-        check(404, Value::Null, "bug");
+        check(204, Json::Null, "done");
+        check(301, Json::Null, "bug");
+        check(402, Json::Null, "refused");
+        check(404, Json::Null, "bug");
         check(409, json!({"type": "out-of-stock"}), "refused");
         check(409, json!({"type": "in-progress"}), "unknown");
-        check(429, Value::Null, "unknown");
+        check(429, Json::Null, "unknown");
         check(503, json!({"type": "out-of-stock"}), "unknown");
     }
 
@@ -172,6 +172,6 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(refused(json!({"title": "card declined"})), "card declined (HTTP status 402)");
-        assert_eq!(refused(Value::Null), "HTTP status 402");
+        assert_eq!(refused(Json::Null), "HTTP status 402");
     }
 }

@@ -1,17 +1,29 @@
-//! Signals: what a step that calls nobody waits for.
+//! Signals: what a step waits for.
 
+use crate::json::Json;
 use crate::sizes::memory_len_bytes;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// What a step waits for.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Signal {
     /// The step is done, with this result.
-    Done(Value),
+    Done(Json),
     /// The saga is undone, for this reason.
     Refused(String),
+}
+
+/// An event with the id of a saga. The definition says whether it is a signal.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Reply {
+    /// The topic or stream, as the definition names it.
+    pub url: String,
+    /// The step that it answers, if it names one.
+    pub step: Option<String>,
+    /// Its type; can be empty.
+    pub kind: String,
+    pub payload: Json,
 }
 
 /// Why a signal was refused.
@@ -19,9 +31,9 @@ pub enum Signal {
 pub enum NoSignal {
     #[error("this saga has no step with this name that waits for a signal")]
     Unknown,
-    #[error("the step has ended before, with another result")]
+    #[error("the step has ended before, or has got another signal")]
     TooLate,
-    #[error("a step that cannot be undone comes before this one, so a signal cannot refuse it")]
+    #[error("at this step, the saga only goes forward, so a signal cannot refuse it")]
     PastPivot,
 }
 

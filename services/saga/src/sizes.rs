@@ -1,6 +1,6 @@
 //! Limits for everything that others put into a record, so that every store accepts it: etcd allows 1.5 MiB.
 
-use serde_json::Value;
+use crate::json::Json;
 use std::io::{self, Write};
 
 /// The longest input, as JSON.
@@ -28,21 +28,21 @@ impl Write for Limited {
     }
 }
 
-/// Whether the value is longer than this as JSON. That can be several times as long as what a client has sent: `1e15`
-/// becomes `1000000000000000.0`.
-pub(crate) fn is_longer(value: &Value, len_max_bytes: usize) -> bool {
+/// Whether the value is longer than this as JSON.
+pub(crate) fn is_longer(value: &Json, len_max_bytes: usize) -> bool {
     serde_json::to_writer(Limited(len_max_bytes), value).is_err()
 }
 
 /// About how much memory a value needs. That can be a hundred times its length as JSON.
-pub(crate) fn memory_len_bytes(value: &Value) -> usize {
-    let field = |(name, value): (&String, &Value)| ITEM_LEN_BYTES + name.len() + memory_len_bytes(value);
+pub(crate) fn memory_len_bytes(value: &Json) -> usize {
+    let field = |(name, value): (&String, &Json)| ITEM_LEN_BYTES + name.len() + memory_len_bytes(value);
     ITEM_LEN_BYTES
         + match value {
-            Value::String(text) => text.len(),
-            Value::Array(items) => items.iter().map(memory_len_bytes).sum(),
-            Value::Object(fields) => OBJECT_LEN_BYTES + fields.iter().map(field).sum::<usize>(),
-            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+            Json::String(text) => text.len(),
+            Json::Array(items) => items.iter().map(memory_len_bytes).sum(),
+            Json::Object(fields) => OBJECT_LEN_BYTES + fields.iter().map(field).sum::<usize>(),
+            Json::Number(digits) => digits.len(),
+            Json::Null | Json::Bool(_) => 0,
         }
 }
 
@@ -55,12 +55,10 @@ pub(crate) fn shortened(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::{TEXT_LEN_MAX_BYTES, is_longer, shortened};
-    use serde_json::{Value, json};
+    use crate::json::json;
 
     #[test]
-    fn numbers_can_grow() {
-        let value: Value = serde_json::from_str("[1e15,1e15]").expect("valid");
-        assert!(is_longer(&value, 11) && !is_longer(&value, 39));
+    fn the_quotes_of_a_text_count() {
         assert!(!is_longer(&json!("four"), 6) && is_longer(&json!("four"), 5));
     }
 

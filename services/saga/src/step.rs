@@ -1,8 +1,9 @@
 //! The record of a step.
 
 use crate::definition::Definition;
+use crate::json::Json;
+pub use quorate_idempotency::Operation;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct StepRecord {
@@ -16,14 +17,20 @@ pub struct StepRecord {
     pub undo_attempts: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at_ms: Option<u64>,
+    /// Since when it waits for the reply to its call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_at_ms: Option<u64>,
+    /// How often the reply did not come in time.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unanswered: u32,
     /// When its outcome was known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undone_at_ms: Option<u64>,
     /// What the service responded.
-    #[serde(default, skip_serializing_if = "Value::is_null")]
-    pub result: Value,
+    #[serde(default, skip_serializing_if = "Json::is_null")]
+    pub result: Json,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,23 +46,6 @@ pub enum StepState {
     /// The service refused. There is nothing to undo.
     Refused,
     Undone,
-}
-
-/// The operation that a service is called for.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Operation {
-    Action,
-    Compensation,
-}
-
-impl Operation {
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Operation::Action => "action",
-            Operation::Compensation => "compensation",
-        }
-    }
 }
 
 fn is_zero(number: &u32) -> bool {

@@ -1,17 +1,21 @@
 //! Placeholders in URLs and request bodies: `{input.order}`, or `{reserve.id}` for the result of an earlier step.
 
+use crate::json::Json;
 use crate::sizes::{VALUE_LEN_MAX_BYTES, memory_len_bytes};
 use serde_json::Value;
 use std::fmt::Write;
 
 /// The placeholder for the id of the saga.
 pub(crate) const SAGA_ID: &str = "saga.id";
+/// The first segment of the placeholders for secrets.
+pub(crate) const SECRET: &str = "secret";
+const HEADER_LEN_MAX_BYTES: usize = 4096;
 
 /// The values for placeholders, by the first segment of their path.
 pub(crate) trait Scope {
-    fn root(&self, name: &str) -> Option<&Value>;
+    fn root(&self, name: &str) -> Option<&Json>;
 
-    fn find(&self, path: &str) -> Option<&Value> {
+    fn find(&self, path: &str) -> Option<&Json> {
         walk(self.root(root_of(path))?, path)
     }
 }
@@ -22,9 +26,9 @@ pub(crate) fn root_of(path: &str) -> &str {
 }
 
 /// The value at a path, from its root on.
-pub(crate) fn walk<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
+pub(crate) fn walk<'a>(root: &'a Json, path: &str) -> Option<&'a Json> {
     path.split('.').skip(1).try_fold(root, |value, word| match value {
-        Value::Array(items) => items.get(word.parse::<usize>().ok()?),
+        Json::Array(items) => items.get(word.parse::<usize>().ok()?),
         value => value.get(word),
     })
 }
@@ -32,16 +36,16 @@ pub(crate) fn walk<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
 /// Checks one root before the others have values: their placeholders count as filled.
 pub(crate) struct SingleRoot<'a> {
     pub(crate) root: &'a str,
-    pub(crate) value: &'a Value,
+    pub(crate) value: &'a Json,
 }
 
 impl Scope for SingleRoot<'_> {
-    fn root(&self, name: &str) -> Option<&Value> {
+    fn root(&self, name: &str) -> Option<&Json> {
         (name == self.root).then_some(self.value)
     }
 
-    fn find(&self, path: &str) -> Option<&Value> {
-        static FILLED: Value = Value::Bool(true);
+    fn find(&self, path: &str) -> Option<&Json> {
+        static FILLED: Json = Json::Bool(true);
         self.root(root_of(path)).map_or(Some(&FILLED), |root| walk(root, path))
     }
 }
@@ -88,6 +92,11 @@ pub(crate) fn paths_of_value(value: &Value) -> Result<Vec<&str>, Unclosed> {
 fn collect<'a>(values: impl Iterator<Item = &'a Value>) -> Result<Vec<&'a str>, Unclosed> {
     let all: Vec<Vec<&str>> = values.map(paths_of_value).collect::<Result<_, _>>()?;
     Ok(all.concat())
+}
+
+/// The path, if a text is only a placeholder.
+pub(crate) fn lone_path(text: &str) -> Option<&str> {
+    if let [Part::Path(path)] = parts(text).ok()?[..] { Some(path) } else { None }
 }
 
 /// The memory of the values for `paths`. Those without a value do not count. `None` if it is too much.
@@ -146,34 +155,73 @@ fn filled_text(text: &str, scope: &impl Scope) -> Result<String, String> {
 ///
 /// # Errors
 /// What has no value, or that the values are too large.
-pub(crate) fn value(template: &Value, scope: &impl Scope) -> Result<Value, String> {
+pub(crate) fn value(template: &Value, scope: &impl Scope) -> Result<Json, String> {
     check_len(paths_of_value(template), scope)?;
     filled(template, scope)
 }
 
-fn filled(template: &Value, scope: &impl Scope) -> Result<Value, String> {
+fn filled(template: &Value, scope: &impl Scope) -> Result<Json, String> {
     Ok(match template {
-        Value::String(text) => match parts(text).unwrap_or_default().as_slice() {
-            [Part::Path(path)] => found(path, scope)?.clone(),
-            _ => Value::String(filled_text(text, scope)?),
+        Value::String(text) => match lone_path(text) {
+            Some(path) => found(path, scope)?.clone(),
+            None => Json::String(filled_text(text, scope)?),
         },
-        Value::Array(items) => items.iter().map(|item| filled(item, scope)).collect::<Result<_, _>>()?,
+        Value::Array(items) => {
+            Json::Array(items.iter().map(|item| filled(item, scope)).collect::<Result<_, _>>()?)
+        }
         Value::Object(fields) => {
             let field = |(name, field)| Ok((String::clone(name), filled(field, scope)?));
-            Value::Object(fields.iter().map(field).collect::<Result<_, String>>()?)
+            Json::Object(fields.iter().map(field).collect::<Result<_, String>>()?)
         }
-        other => other.clone(),
+        other => other.clone().into(),
     })
 }
 
-fn found<'a>(path: &str, scope: &'a impl Scope) -> Result<&'a Value, String> {
+/// A piece of the value of a header.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum HeaderPart {
+    Text(String),
+    /// The name of a secret. Only the code that sends the request knows its value.
+    Secret(String),
+}
+
+/// The name of the secret that a path stands for.
+pub(crate) fn secret_of(path: &str) -> Option<&str> {
+    path.strip_prefix(SECRET)?.strip_prefix('.')
+}
+
+/// Replaces the placeholders in a header, except those of secrets. So no input can name a secret.
+///
+/// # Errors
+/// What has no value, or one that a header cannot contain.
+pub(crate) fn header(text: &str, scope: &impl Scope) -> Result<Vec<HeaderPart>, String> {
+    check_len(paths(text), scope)?;
+    let part = |part: Part<'_>| {
+        match part {
+        Part::Text(text) => Ok(HeaderPart::Text(text.to_owned())),
+        Part::Path(path) => match secret_of(path) {
+            Some(name) => Ok(HeaderPart::Secret(name.to_owned())),
+            None => Some(plain(path, scope)?).filter(|text| fits_header(text)).map(HeaderPart::Text).ok_or_else(|| {
+                format!("{{{path}}} is not up to {HEADER_LEN_MAX_BYTES} printable ASCII characters, as a header must be")
+            }),
+        },
+    }
+    };
+    parts(text).unwrap_or_default().into_iter().map(part).collect()
+}
+
+pub(crate) fn fits_header(text: &str) -> bool {
+    text.len() <= HEADER_LEN_MAX_BYTES && text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+}
+
+fn found<'a>(path: &str, scope: &'a impl Scope) -> Result<&'a Json, String> {
     scope.find(path).ok_or_else(|| format!("{{{path}}} has no value"))
 }
 
-fn plain(path: &str, scope: &impl Scope) -> Result<String, String> {
+pub(crate) fn plain(path: &str, scope: &impl Scope) -> Result<String, String> {
     match found(path, scope)? {
-        Value::String(text) => Ok(text.clone()),
-        Value::Null | Value::Array(_) | Value::Object(_) => {
+        Json::String(text) => Ok(text.clone()),
+        Json::Null | Json::Array(_) | Json::Object(_) => {
             Err(format!("{{{path}}} is neither a text nor a number"))
         }
         number => Ok(number.to_string()),
@@ -192,13 +240,18 @@ fn escape(url: &mut String, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Scope, SingleRoot, Unclosed, paths, paths_of_value, url, value};
-    use serde_json::{Value, json};
+    use super::{HeaderPart, Scope, SingleRoot, Unclosed, header, paths, paths_of_value, url, value};
+    use crate::json::Json;
+    use serde_json::json;
 
-    struct All(Value);
+    struct All(Json);
+
+    fn all(value: serde_json::Value) -> All {
+        All(value.into())
+    }
 
     impl Scope for All {
-        fn root(&self, name: &str) -> Option<&Value> {
+        fn root(&self, name: &str) -> Option<&Json> {
             self.0.get(name)
         }
     }
@@ -206,7 +259,7 @@ mod tests {
     #[test]
     fn placeholders_are_replaced_and_escaped() {
         let scope =
-            All(json!({"input": {"order": "a/b", "lines": [{"count": 3}], "none": null, "up": ".."}}));
+            all(json!({"input": {"order": "a/b", "lines": [{"count": 3}], "none": null, "up": ".."}}));
         let check = |text: &str, expect: Result<&str, &str>| {
             assert_eq!(url(text, &scope).as_deref().map_err(String::as_str), expect, "{text}");
         };
@@ -221,17 +274,17 @@ mod tests {
 
     #[test]
     fn a_lone_placeholder_keeps_its_type() {
-        let scope = All(json!({"input": {"amount": 5, "name": "ann"}}));
+        let scope = all(json!({"input": {"amount": 5, "name": "ann"}}));
         let template = json!({"sum": "{input.amount}", "text": ["{input.name} pays {input.amount}"], "n": 1});
         let expect = json!({"sum": 5, "text": ["ann pays 5"], "n": 1});
-        assert_eq!(value(&template, &scope), Ok(expect));
-        assert_eq!(value(&json!("{input}"), &scope), Ok(scope.0["input"].clone()));
+        assert_eq!(value(&template, &scope), Ok(expect.into()));
+        assert_eq!(value(&json!("{input}"), &scope), Ok(scope.0.get("input").unwrap().clone()));
         assert!(value(&json!({"a": "{x}"}), &scope).is_err());
     }
 
     #[test]
     fn one_root_is_checked_before_the_others_are_known() {
-        let scope = SingleRoot { root: "a", value: &json!({"id": 7, "list": []}) };
+        let scope = SingleRoot { root: "a", value: &json!({"id": 7, "list": []}).into() };
         assert_eq!(url("http://a/{a.id}/{b.id}/{input.x.y}", &scope), Ok("http://a/7/true/true".to_owned()));
         assert_eq!(url("http://a/{b.id}/{a.name}", &scope), Err("{a.name} has no value".to_owned()));
         assert!(url("http://a/{a.list}", &scope).is_err());
@@ -239,12 +292,20 @@ mod tests {
 
     #[test]
     fn a_value_is_not_repeated_without_a_limit() {
-        let scope = All(json!({"input": "x".repeat(100_000)}));
+        let scope = all(json!({"input": "x".repeat(100_000)}));
         let too_much = "the values for the placeholders need more than 4 MiB";
         assert!(value(&json!(vec!["{input}"; 40]), &scope).is_ok());
         assert_eq!(value(&json!(vec!["{input}"; 42]), &scope).expect_err("too large"), too_much);
         assert_eq!(url(&"{input}".repeat(42), &scope).expect_err("too large"), too_much);
         assert_eq!(super::text(&"{input}".repeat(42), &scope).expect_err("too large"), too_much);
+    }
+
+    #[test]
+    fn an_input_can_neither_name_a_secret_nor_add_a_header() {
+        let scope = all(json!({"input": {"trick": "{secret.key}", "lines": "a\r\nhost: b"}}));
+        let expect = [HeaderPart::Secret("key".to_owned()), HeaderPart::Text("{secret.key}".to_owned())];
+        assert_eq!(header("{secret.key}{input.trick}", &scope).unwrap(), expect);
+        assert!(header("{input.lines}", &scope).is_err());
     }
 
     #[test]

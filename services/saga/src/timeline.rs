@@ -16,7 +16,11 @@ impl Saga {
     pub fn timeline(&self) -> Vec<Moment> {
         let mut events = Vec::new();
         for (position, driver) in self.drivers.iter().enumerate() {
-            let what = if position == 0 { "starts it" } else { "takes over" };
+            let what = match position {
+                0 => "starts it",
+                _ if driver.after_wait => "continues it",
+                _ => "takes over",
+            };
             events.push((driver.since_ms, format!("{} {what}", driver.node)));
         }
         events.extend(self.notes.iter().map(|note| (note.at_ms, note.text.clone())));

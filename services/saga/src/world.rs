@@ -4,16 +4,21 @@
 
 mod services;
 
+use crate::coordinator::StoredDefinition;
 use crate::coordinator::{Coordinator, Effect, Input, Order, Refusal};
 use crate::definition::Definition;
-use crate::keys::{DRIVERS, ENDED, LOCKS, RUNNING, driver_key, ended_key, running_key};
+use crate::index::{Turns, Verdict, id_of};
+use crate::json::json;
+use crate::keys::{DRIVEN, DRIVERS, DUE, ENDED, LOCKS, RUNNING, driver_key, ended_key, running_key};
+use crate::record::Origin;
 use crate::record::{Saga, Status};
 use crate::response::CallResult;
+use crate::signal::Signal;
+use crate::step::Operation;
 use crate::step::StepState;
 use quorate_record_store::{Commit, Committed, MemoryRecordStore, Write};
 use quorate_types::bug::missed;
 use quorate_types::{Bug, Bytes, Rng, Time};
-use serde_json::json;
 use services::Services;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +31,8 @@ const FOUND: [u64; 9] = [251, 523, 570, 783, 789, 1045, 1307, 5830, 6637];
 const DECLARED: u64 = 10_000;
 /// From this seed on, two steps of each saga run at the same time.
 const PARALLEL: u64 = 20_000;
+/// From this seed on, each saga waits for a timer, and for a signal with the outcome of its payment.
+const WAITING: u64 = 30_000;
 const NODES: usize = 3;
 const SAGAS: usize = 6;
 const START: Time = Time::from_millis(1_000_000);
@@ -87,6 +94,12 @@ fn bundle() -> String {
     ORDER.replace("[[step]]\n    name = \"charge\"", insure).replace("\"order\"", "\"bundle\"")
 }
 
+/// A definition with a timer, whose payment service sends a signal.
+fn delayed() -> String {
+    let timer = "name = \"think\"\nkind = \"wait\"\nwait_s = 1\n[[step]]\nname = \"charge\"\nsignal = true\nwait_s = 2";
+    ORDER.replace("name = \"charge\"", timer).replace("= 1000", "= 3000").replace("\"order\"", "\"delayed\"")
+}
+
 /// The requests of operators have numbers from here on.
 const OPERATOR: u64 = 1_000;
 
@@ -102,6 +115,8 @@ enum Event {
         incarnation: u64,
         input: Input,
     },
+    /// The payment service tells a saga its outcome.
+    Signal(String, Signal),
     /// A commit reaches the record store. Only the first result is reported.
     Commit {
         node: usize,
@@ -150,6 +165,7 @@ struct World {
     /// Whether the record store refuses some records.
     refuses: bool,
     is_parallel: bool,
+    is_waiting: bool,
     /// Sagas of which clients know that they were saved.
     acknowledged: BTreeSet<usize>,
 }
@@ -169,7 +185,8 @@ impl World {
             nodes: Vec::new(),
             services: Services::default(),
             refuses: seed.is_multiple_of(4),
-            is_parallel: seed >= PARALLEL,
+            is_parallel: (PARALLEL..WAITING).contains(&seed),
+            is_waiting: seed >= WAITING,
             acknowledged: BTreeSet::new(),
         };
         for node in 0..NODES {
@@ -200,9 +217,13 @@ impl World {
             unreachable!("a commit without conditions takes effect")
         };
         let mut coordinator = Coordinator::new(number.to_string(), epoch, self.rng.next_u64());
-        for text in [ORDER, &express(), &bundle()] {
+        for text in [ORDER, &express(), &bundle(), &delayed()] {
             let definition = Definition::parse(text).expect("valid");
-            coordinator.step(self.now, Input::Definition { definition, version: 1 }, &mut Vec::new());
+            coordinator.step(
+                self.now,
+                Input::Definition(StoredDefinition::new(definition, 1)),
+                &mut Vec::new(),
+            );
         }
         self.after(1, Event::Sweep { node: number, incarnation });
         Node { coordinator, incarnation, stalled_until: self.now, lease }
@@ -256,12 +277,22 @@ impl World {
             Event::Start(saga) => self.on_start(saga),
             Event::Cancel => self.on_cancel(),
             Event::Declare => self.on_declare(),
+            Event::Signal(id, signal) => {
+                if let Some(entry) = self.record_store.entry(&running_key(&id)) {
+                    self.order(
+                        record(&entry.value),
+                        entry.revision,
+                        Order::Signal { step: "charge".to_owned(), signal },
+                    );
+                }
+            }
             Event::Input { node, input, .. } => self.step(node, input),
             Event::Commit { node, incarnation, commit, is_reported } => {
                 let input = match self.record_store.apply(commit) {
                     Committed::At(revision) => Input::Committed { revision },
                     Committed::Conflict(keys) => Input::Conflict { keys },
                 };
+                self.check_index();
                 if is_reported {
                     self.after(1, Event::Input { node, incarnation, input });
                 }
@@ -277,6 +308,7 @@ impl World {
             Event::Request { node, incarnation, call, has_response } => {
                 let (saga, number) = (call.saga.clone(), call.number);
                 let response = self.services.on_request(&self.record_store, &call, &mut self.rng);
+                self.signal(&call, &response);
                 if has_response {
                     self.after(
                         1,
@@ -294,6 +326,37 @@ impl World {
         }
     }
 
+    /// The signal can be lost, come twice, or overtake the response.
+    fn signal(&mut self, call: &crate::coordinator::ServiceCall, response: &CallResult) {
+        let signal = match response {
+            _ if !self.is_waiting || (&*call.step, call.operation) != ("charge", Operation::Action) => return,
+            CallResult::Response { status: 200, body, .. } => Signal::Done(body.clone()),
+            _ => return,
+        };
+        for late_ms in [3, 4_000] {
+            if !self.fails(3) {
+                let pause = self.rng.below(late_ms);
+                self.after(pause, Event::Signal(call.saga.clone(), signal.clone()));
+            }
+        }
+    }
+
+    fn check_index(&self) {
+        let running = self.record_store.entries(RUNNING, "", usize::MAX);
+        let expect: BTreeSet<_> = running
+            .iter()
+            .filter_map(|entry| record(&entry.value).index_entry())
+            .map(|own| (own.key, own.value))
+            .collect();
+        let entries =
+            [DRIVEN, DUE].into_iter().flat_map(|prefix| self.record_store.entries(prefix, "", usize::MAX));
+        assert_eq!(
+            entries.map(|entry| (entry.key, entry.value)).collect::<BTreeSet<_>>(),
+            expect,
+            "the index"
+        );
+    }
+
     fn on_start(&mut self, saga: usize) {
         if self.acknowledged.contains(&saga) {
             return;
@@ -302,11 +365,18 @@ impl World {
         let incarnation = self.nodes[node].incarnation;
         let definition = match saga {
             _ if self.is_parallel => "bundle",
+            _ if self.is_waiting => "delayed",
             saga if saga.is_multiple_of(3) => "order",
             _ => "express",
         };
         let (definition, input) = (definition.to_owned(), json!({ "order": saga, "customer": saga % 2 }));
-        let input = Input::Start { request: saga as u64, id: Some(id(saga)), definition, input, user: None };
+        let input = Input::Start {
+            request: saga as u64,
+            id: Some(id(saga)),
+            definition,
+            input,
+            origin: Origin::default(),
+        };
         self.after(1, Event::Input { node, incarnation, input });
         self.after(3_000, Event::Start(saga));
     }
@@ -422,18 +492,27 @@ impl World {
 
     fn on_sweep(&mut self, node: usize, incarnation: u64) {
         self.after(500, Event::Sweep { node, incarnation });
-        let running = self.record_store.entries(RUNNING, "", usize::MAX);
-        let drivers: Vec<i64> =
+        let entries = [DRIVEN, DUE].map(|prefix| self.record_store.entries(prefix, "", usize::MAX)).concat();
+        let drivers =
             self.record_store.entries(DRIVERS, "", usize::MAX).iter().map(|entry| entry.revision).collect();
         let own = self.record_store.entry(&driver_key(&node.to_string())).map_or(0, |entry| entry.revision);
-        let is_driven = |saga: &Saga| saga.driver().is_some_and(|driver| driver.epoch == own);
-        let sagas = running.iter().map(|entry| record(&entry.value));
-        let ids = sagas.filter(is_driven).map(|saga| saga.id).collect();
-        self.step(node, Input::Driven { ids });
-        for entry in running {
-            let saga = record(&entry.value);
-            if saga.may_be_orphan(&drivers, own, self.now.0 / 1_000_000) {
-                self.step(node, Input::Orphan { saga, revision: entry.revision });
+        // The clocks differ, so turns overlap.
+        let turns = Turns { own, drivers, now_ms: self.now.0 / 1_000_000 + 400 * node as u64 };
+        let ids = entries
+            .iter()
+            .filter(|entry| turns.verdict(entry) == Verdict::Own)
+            .map(|entry| id_of(entry).to_owned());
+        self.step(node, Input::Driven { ids: ids.collect() });
+        for entry in
+            entries.iter().filter(|entry| matches!(turns.verdict(entry), Verdict::Own | Verdict::Take))
+        {
+            let found = self.record_store.entry(&running_key(id_of(entry))).expect("the index is true");
+            if !self.nodes[node].coordinator.drives(id_of(entry)) {
+                let (input, pause) = (
+                    Input::Orphan { saga: record(&found.value), revision: found.revision },
+                    self.rng.below(30),
+                );
+                self.after(pause, Event::Input { node, incarnation, input });
             }
         }
         // A node that lost its lease registers again, and forgets what it was doing.
@@ -493,11 +572,17 @@ fn simulate(seed: u64) {
 
 #[test]
 fn every_saga_happens_completely_or_not_at_all() {
-    let others = [DECLARED, PARALLEL].into_iter().flat_map(|first| first..first + SEEDS);
+    let others = [DECLARED, PARALLEL, WAITING].into_iter().flat_map(|first| first..first + SEEDS);
     (0..SEEDS).chain(FOUND).chain(others).for_each(simulate);
 }
 
 #[test]
 fn every_injected_bug_is_found() {
-    assert_eq!(missed(&BUGS, SEEDS, simulate), []);
+    assert_eq!(missed(&BUGS, 10 * SEEDS, simulate), []);
+}
+
+#[test]
+#[ignore = "a campaign of some minutes"]
+fn many_more_seeds() {
+    [0, DECLARED, PARALLEL, WAITING].into_iter().flat_map(|first| first..first + 10_000).for_each(simulate);
 }

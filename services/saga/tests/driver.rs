@@ -9,9 +9,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_postgres::PostgresRecordStore;
-use quorate_record_store::{MemoryRecordStore, RecordStore};
-use quorate_saga::driver::{Page, SagaError, Sagas, api};
-use quorate_saga::{Definition, Filter, Order, Refusal, Saga, Status};
+use quorate_record_store::{Commit, Freshness, MemoryRecordStore, RecordStore, Write};
+use quorate_saga::driver::{Deleted, Options, Page, SagaError, Sagas, api};
+use quorate_saga::{
+    DUE, Definition, Filter, Json, Order, RUNNING, Refusal, Saga, Signal, Status, running_key,
+};
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
 use serde_json::json;
@@ -25,6 +27,10 @@ const WAIT: Option<Duration> = Some(Duration::from_secs(30));
 
 /// The requests that the service got.
 type Calls = Arc<Mutex<Vec<String>>>;
+
+fn city(name: &str) -> Json {
+    json!({ "city": name }).into()
+}
 
 async fn service() -> (SocketAddr, Calls) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -73,8 +79,12 @@ async fn sagas<L: RecordStore>(record_store: L, address: SocketAddr, flight: &st
         refusals = ["full"]
         "#
     );
-    let sagas =
-        Sagas::start("n1".to_owned(), Arc::new(record_store), vec!["127.0.0.1".to_owned()], None).unwrap();
+    let sagas = Sagas::start(
+        "n1".to_owned(),
+        Arc::new(record_store),
+        Options { hosts: vec![address.to_string().parse().unwrap()], ..Options::default() },
+    )
+    .unwrap();
     let definition = Definition::parse(&definition).unwrap();
     assert_eq!(sagas.define(&definition).await.unwrap(), 1);
     assert_eq!(sagas.define(&definition).await.unwrap(), 1, "it has not changed");
@@ -97,15 +107,15 @@ async fn sagas_can_be_stored_in_postgresql() {
 async fn runs_once(record_store: impl RecordStore) {
     let (address, calls) = service().await;
     let sagas = sagas(record_store, address, "flights").await;
-    let (id, input) = (Some("t1".to_owned()), json!({ "city": "Oslo" }));
+    let (id, input) = (Some("t1".to_owned()), city("Oslo"));
     for _ in 0..2 {
-        let started = sagas.begin("trip", id.clone(), input.clone(), WAIT).await.unwrap();
+        let started = sagas.begin("trip", id.clone(), input.clone(), WAIT, None).await.unwrap();
         assert_eq!(started.saga.unwrap().status, Status::Completed);
     }
     assert_eq!(*calls.lock().unwrap(), ["action /hotels/Oslo", "action /flights"]);
-    let other = sagas.begin("trip", id, json!({ "city": "Rome" }), WAIT).await;
+    let other = sagas.begin("trip", id, city("Rome"), WAIT, None).await;
     assert!(matches!(other, Err(SagaError::Refused(Refusal::Exists))));
-    let unknown = sagas.begin("tour", None, json!({}), WAIT).await;
+    let unknown = sagas.begin("tour", None, Json::Null, WAIT, None).await;
     assert!(matches!(unknown, Err(SagaError::Refused(Refusal::UnknownDefinition))));
     let order = sagas.operate("t1", &Filter::default(), &Order::Pause).await;
     assert!(matches!(order, Err(SagaError::Refused(Refusal::Ended))));
@@ -115,7 +125,7 @@ async fn runs_once(record_store: impl RecordStore) {
 async fn a_refused_step_undoes_the_earlier_ones() {
     let (address, calls) = service().await;
     let sagas = sagas(MemoryRecordStore::default(), address, "full").await;
-    let started = sagas.begin("trip", None, json!({ "city": "Oslo" }), WAIT).await.unwrap();
+    let started = sagas.begin("trip", None, city("Oslo"), WAIT, None).await.unwrap();
     let saga = started.saga.unwrap();
     assert_eq!(saga.reason.as_deref(), Some("flight refused: no seat is left (HTTP status 409)"));
     assert_eq!(*calls.lock().unwrap(), ["action /hotels/Oslo", "action /full", "compensation /cancel/7"]);
@@ -140,7 +150,7 @@ async fn many_sagas_are_found_and_changed_in_pages() {
     let sagas = sagas(MemoryRecordStore::default(), address, "broken").await;
     for number in 0..25 {
         let id = Some(format!("t{number:02}"));
-        sagas.begin("trip", id, json!({ "city": "Oslo" }), None).await.unwrap();
+        sagas.begin("trip", id, city("Oslo"), None, None).await.unwrap();
     }
     let send_request = async |method: &str, query: &str, body: &'static str| {
         let uri = format!("/v1/sagas?{query}");
@@ -219,7 +229,62 @@ async fn parameters_are_decoded_and_checked() {
     assert_eq!(send_request("GET", "/v1/sagas/trip%3A1").await.0, 200);
     let (status, error) = send_request("GET", "/v1/sagas?state=running").await;
     assert!(
-        status == 400 && error.contains("unknown parameter `state`; there are: definition, step, status"),
+        status == 400
+            && error.contains("unknown parameter `state`; there are: count, definition, step, status"),
         "{error}"
     );
+}
+
+const REMINDER: &str = "[saga]\nname = 'trip'\n[[step]]\nname = 'wait'\nkind = 'wait'\nsignal = true\n\
+    [[step]]\nname = 'later'\nkind = 'wait'\nwait_s = '{wait}'";
+
+#[tokio::test]
+async fn another_node_continues_the_timers_of_one_that_has_stopped() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let record_store =
+        Arc::new(PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap());
+    let start = |name: &str| Sagas::start(name.to_owned(), record_store.clone(), Options::default()).unwrap();
+    let first = start("n1");
+    first.define(&Definition::parse(REMINDER).unwrap()).await.unwrap();
+    let order = Order::Signal { step: "wait".to_owned(), signal: Signal::Done(json!(1).into()) };
+    for id in ["a", "b", "gone"] {
+        first.begin("trip", Some(id.to_owned()), Json::Null, None, None).await.unwrap();
+        assert!(first.operate(id, &Filter::default(), &order).await.unwrap());
+    }
+    drop(first);
+    // An operator deletes a record, and forgets its entry in the index.
+    record_store
+        .commit(Commit { conditions: Vec::new(), writes: vec![Write::Delete { key: running_key("gone") }] })
+        .await
+        .unwrap();
+    let second = start("n2");
+    let is_empty =
+        async |prefix| record_store.scan(prefix, "", 1, Freshness::Linearizable).await.unwrap().is_empty();
+    let ended = async {
+        while !is_empty(DUE).await || !is_empty(RUNNING).await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), ended).await.unwrap();
+    assert_eq!(second.get("a").await.unwrap().unwrap().status, Status::Completed);
+}
+
+#[tokio::test]
+async fn a_deleted_definition_stays_for_the_sagas_that_use_it() {
+    let record_store = Arc::new(MemoryRecordStore::default());
+    let [first, second] = ["n1", "n2"]
+        .map(|name| Sagas::start(name.to_owned(), record_store.clone(), Options::default()).unwrap());
+    let define = async |text: &str| first.define(&Definition::parse(text).unwrap()).await.unwrap();
+    let begin = async |id: &str| second.begin("trip", Some(id.to_owned()), Json::Null, None, None).await;
+    define(REMINDER).await;
+    define(&REMINDER.replace("later", "then")).await;
+    assert_eq!(first.delete("trip", Some(2)).await.unwrap(), Deleted { removed: vec![2], in_use: vec![] });
+    begin("a").await.unwrap();
+    assert_eq!(first.delete("trip", None).await.unwrap(), Deleted { removed: vec![], in_use: vec![1] });
+    assert!(matches!(begin("b").await, Err(SagaError::Refused(Refusal::UnknownDefinition))));
+    assert!(begin("a").await.is_ok(), "a start can still be repeated");
+    let order = Order::Signal { step: "wait".to_owned(), signal: Signal::Done(json!(0).into()) };
+    assert!(first.operate("a", &Filter::default(), &order).await.unwrap());
+    assert_eq!(first.delete("trip", None).await.unwrap(), Deleted { removed: vec![1], in_use: vec![] });
+    assert_eq!((first.versions("trip").await.unwrap(), define(REMINDER).await), (Vec::new(), 3));
 }

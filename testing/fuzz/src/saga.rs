@@ -3,9 +3,12 @@
 //! Zeros separate the definition, the input of the saga, and the responses of its services: a status, then JSON.
 
 use crate::repository::{self, NUMBERS};
-use quorate_saga::{CallResult, Choreography, Coordinator, Definition, Effect, Filter, Input, Saga};
+use quorate_saga::{
+    CallResult, Choreography, Coordinator, Definition, Effect, Filter, Input, Json, Origin, Saga,
+    StoredDefinition,
+};
 use quorate_types::Time;
-use serde_json::Value;
+
 use std::collections::VecDeque;
 
 /// Some steps are repeated forever.
@@ -29,11 +32,16 @@ fn respond(text: &str) -> CallResult {
     CallResult::Response { status, retry_after: None, body: serde_json::from_str(body).unwrap_or_default() }
 }
 
-fn drive(definition: Definition, input: Value, mut responses: impl Iterator<Item = CallResult>) {
+fn drive(definition: Definition, input: Json, mut responses: impl Iterator<Item = CallResult>) {
     let (mut coordinator, mut now) = (Coordinator::new("node".to_owned(), 1, 1), Time::from_millis(1 << 40));
-    let start =
-        Input::Start { request: 1, id: None, user: None, definition: definition.name().to_owned(), input };
-    let mut inputs = VecDeque::from([Input::Definition { definition, version: 1 }]);
+    let start = Input::Start {
+        request: 1,
+        id: None,
+        origin: Origin::default(),
+        definition: definition.name().to_owned(),
+        input,
+    };
+    let mut inputs = VecDeque::from([Input::Definition(StoredDefinition::new(definition, 1))]);
     for revision in 1..INPUTS_MAX {
         if inputs.is_empty() {
             let Some(deadline) = coordinator.next_deadline() else { return };
@@ -91,7 +99,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn words() -> Vec<String> {
-    let words = "[[step]] kind= call= undo= body= refusals= parallel=true timeout_ms= deadline_ms= retention_s= locks= \
+    let words = "[[step]] kind= call= undo= body= refusals= parallel=true timeout_ms= deadline_ms= retention_s= locks= wait_s= wait_until= signal=true headers= replies= {secret.a} \
         \"pivot\" \"retriable\" \"wait\" {input} {input.items.0} {saga.id} {reserve} [[[[[[[[ ]]]]]]]] null nan inf";
     repository::words(&format!("{words} {NUMBERS}"))
 }

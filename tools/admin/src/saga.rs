@@ -10,10 +10,14 @@ use quorate_command::args::duration;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
+use quorate_saga::Json;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+const DEFINITIONS: &str = "/v1/sagas/definitions";
+/// Deleting a definition reads all sagas that have not ended.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A server lets a request wait for at most a minute.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -46,6 +50,29 @@ enum Command {
     Define {
         /// A TOML or JSON file
         file: PathBuf,
+    },
+    /// List the definitions, or print one as JSON
+    #[command(after_help = "Examples:
+  quorate saga definitions
+  quorate saga definitions order --version 2")]
+    Definitions {
+        name: Option<String>,
+        /// Print this version [default: the one that new sagas use]
+        #[arg(long, value_name = "N", requires = "name")]
+        version: Option<u32>,
+    },
+    /// Delete a definition; no further saga starts with it, and running ones continue
+    ///
+    /// A version that sagas still use stays until you repeat the command after their end.
+    #[command(after_help = "Examples:
+  quorate saga delete order --version 2
+  quorate saga delete order")]
+    Delete {
+        /// The name of the definition
+        definition: String,
+        /// Delete only this version; new sagas use the highest other one [default: all]
+        #[arg(long, value_name = "N")]
+        version: Option<u32>,
     },
     /// Start a saga
     ///
@@ -204,6 +231,17 @@ impl Args {
         let api = &Api::connect(&self.connection).await?;
         match &self.command {
             Command::Define { file } => self.define(api, file).await,
+            Command::Definitions { name: None, .. } if self.json => {
+                Ok(print_json(&api.get::<Value>(DEFINITIONS).await?)?)
+            }
+            Command::Definitions { name: None, .. } => {
+                api.get(DEFINITIONS).await.map(|list| print::definitions(&list))
+            }
+            Command::Definitions { name: Some(name), version } => {
+                let found: Value = api.get(&definition_path(name, *version)).await?;
+                Ok(print_json(if self.json { &found } else { &found["definition"] })?)
+            }
+            Command::Delete { definition, version } => self.delete(api, definition, *version).await,
             Command::Start { definition, input, id, wait } => {
                 self.start(api, definition, input, id.as_deref(), *wait).await
             }
@@ -219,18 +257,32 @@ impl Args {
             }
             Command::Show { id } => self.show(&api.get_from_driver(&path_of(id)).await?),
             Command::Cancel { target, reason } => {
-                self.operate(api, target, "cancel", json!({ "reason": reason })).await
+                self.operate(api, target, "cancel", [("reason", reason.as_str().into())].into()).await
             }
-            Command::Retry { target } => self.operate(api, target, "retry", json!({})).await,
+            Command::Retry { target } => self.operate(api, target, "retry", Fields::new()).await,
             Command::Done { target, reason, result } => {
                 let result = parse("--result", result)?;
-                self.operate(api, target, "done", json!({ "reason": reason, "result": result })).await
+                self.operate(
+                    api,
+                    target,
+                    "done",
+                    [("reason", reason.as_str().into()), ("result", result)].into(),
+                )
+                .await
             }
             Command::NotDone { target, reason, undone } => {
-                self.operate(api, target, "not-done", json!({ "reason": reason, "undone": undone })).await
+                self.operate(
+                    api,
+                    target,
+                    "not-done",
+                    [("reason", reason.as_str().into()), ("undone", json!(undone).into())].into(),
+                )
+                .await
             }
             Command::Edit { id, input, reason } => {
-                let body = json!({ "input": parse("the input", input)?, "reason": reason });
+                let body = object(
+                    [("input", parse("the input", input)?), ("reason", reason.as_str().into())].into(),
+                );
                 self.show(&api.post(&format!("{}/edit", path_of(id)), &body).await?)
             }
             Command::Signal { id, step, result, refused } => {
@@ -238,9 +290,9 @@ impl Args {
                 let path = format!("{}/signal/{}{}", path_of(id), escaped(step), refused.unwrap_or_default());
                 self.show(&api.post(&path, &parse("the result", result)?).await?)
             }
-            Command::Upgrade { target } => self.operate(api, target, "upgrade", json!({})).await,
-            Command::Pause { target } => self.operate(api, target, "pause", json!({})).await,
-            Command::Resume { target } => self.operate(api, target, "resume", json!({})).await,
+            Command::Upgrade { target } => self.operate(api, target, "upgrade", Fields::new()).await,
+            Command::Pause { target } => self.operate(api, target, "pause", Fields::new()).await,
+            Command::Resume { target } => self.operate(api, target, "resume", Fields::new()).await,
         }
     }
 
@@ -248,8 +300,8 @@ impl Args {
         let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| in_file(&error))?;
         let definition = quorate_saga::Definition::parse(&text).map_err(|error| in_file(&error))?;
-        let path = format!("/v1/sagas/definitions/{}", definition.name());
-        let saved = api.send("PUT", &path, &text, Duration::ZERO).await?;
+        let path = definition_path(definition.name(), None);
+        let saved: Value = api.send("PUT", &path, &text, Duration::ZERO).await?;
         if self.json {
             return Ok(print_json(&saved)?);
         }
@@ -257,11 +309,25 @@ impl Args {
         Ok(())
     }
 
+    async fn delete(&self, api: &Api, name: &str, version: Option<u32>) -> Result<(), Failure> {
+        let deleted: Value = api.send("DELETE", &definition_path(name, version), "", DELETE_TIMEOUT).await?;
+        if self.json {
+            return Ok(print_json(&deleted)?);
+        }
+        for (field, what) in
+            [("removed", "removed"), ("in_use", "closed for new sagas, but running ones use it")]
+        {
+            let versions = Some(print::versions(&deleted[field])).filter(|versions| !versions.is_empty());
+            versions.into_iter().for_each(|versions| println!("{name} version {versions}: {what}"));
+        }
+        Ok(())
+    }
+
     async fn list(&self, api: &Api, limit: usize, filter: &Filter) -> Result<(), Failure> {
         let (filter, mut sagas, mut next) = (filter.query(), Vec::new(), Some(String::new()));
         while let Some(after) = next.take_if(|_| sagas.len() < limit) {
             let path = format!("/v1/sagas?limit={}{filter}&after={}", limit - sagas.len(), escaped(&after));
-            let mut page = api.get(&path).await?;
+            let mut page: Value = api.get(&path).await?;
             next = page["next"].as_str().map(str::to_owned);
             if let Value::Array(found) = page["sagas"].take() {
                 sagas.extend(found);
@@ -297,14 +363,14 @@ impl Args {
                 let left =
                     until.saturating_duration_since(Instant::now()).clamp(Duration::from_secs(1), WAIT_MAX);
                 let path = format!("{path}&wait={}", left.as_secs());
-                let saga = api.send("POST", &path, &input, left).await?;
-                if saga["ended_at_ms"].is_u64() || Instant::now() >= until {
+                let saga: Json = api.send("POST", &path, &input, left).await?;
+                if !matches!(outcome(&saga), Err(Failure::OutcomeUnknown(_))) || Instant::now() >= until {
                     self.show(&saga)?;
                     return outcome(&saga);
                 }
             }
         }
-        let saga = api.send("POST", &path, &input, Duration::ZERO).await?;
+        let saga: Json = api.send("POST", &path, &input, Duration::ZERO).await?;
         if self.json {
             return Ok(print_json(&saga)?);
         }
@@ -318,38 +384,54 @@ impl Args {
         api: &Api,
         target: &Target,
         operation: &str,
-        mut body: Value,
+        mut body: Fields,
     ) -> Result<(), Failure> {
         let has_step = matches!(operation, "done" | "not-done");
         if has_step {
             let step = target.filter.step.as_ref();
             let missing = || Failure::Usage("which step? Name it with --step".to_owned());
-            body["step"] = step.ok_or_else(missing)?.as_str().into();
+            body.push(("step", step.ok_or_else(missing)?.as_str().into()));
         }
+        let body = object(body);
         match target.single(has_step)? {
             Some(id) => self.show(&api.post(&format!("{}/{operation}", path_of(id)), &body).await?),
             None => many::change(api, target, operation, &body, self.json).await,
         }
     }
 
-    fn show(&self, saga: &Value) -> Result<(), Failure> {
+    fn show(&self, saga: &Json) -> Result<(), Failure> {
         if self.json { Ok(print_json(saga)?) } else { Ok(print::saga(saga)?) }
     }
 }
 
 /// Fails unless a saga that somebody waited for is completed.
-fn outcome(saga: &Value) -> Result<(), Failure> {
-    match saga["status"].as_str() {
+fn outcome(saga: &Json) -> Result<(), Failure> {
+    let text = |name| saga.get(name).and_then(Json::as_str);
+    match text("status") {
         Some("completed") => Ok(()),
         Some("compensated") => {
-            let reason = saga["reason"].as_str().unwrap_or_default();
+            let reason = text("reason").unwrap_or_default();
             Err(Failure::new(format!("the saga was undone: {reason}")))
         }
         _ => Err(Failure::OutcomeUnknown("the saga has not ended yet; it continues".to_owned())),
     }
 }
 
-fn parse(what: &str, text: &str) -> Result<Value, Failure> {
+fn definition_path(name: &str, version: Option<u32>) -> String {
+    format!(
+        "{DEFINITIONS}/{}{}",
+        escaped(name),
+        version.map(|version| format!("?version={version}")).unwrap_or_default()
+    )
+}
+
+type Fields = Vec<(&'static str, Json)>;
+
+fn object(fields: Fields) -> Json {
+    Json::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
+fn parse(what: &str, text: &str) -> Result<Json, Failure> {
     serde_json::from_str(text).map_err(|error| Failure::Usage(format!("{what} is not JSON: {error}")))
 }
 
@@ -362,7 +444,7 @@ mod tests {
     /// Otherwise, `quorate saga start --wait 10s && ship` would ship too early.
     #[test]
     fn only_a_completed_saga_is_a_success() {
-        let outcome = |status: &str| outcome(&json!({ "status": status }));
+        let outcome = |status: &str| outcome(&json!({ "status": status }).into());
         assert!(outcome("completed").is_ok());
         assert!(matches!(outcome("compensated"), Err(Failure::Stopped(_))));
         for status in ["running", "compensating"] {

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 pub(super) fn print(as_json: bool) -> io::Result<()> {
     let rows = compare();
     if as_json {
-        return print_json(&rows.iter().map(row_json).collect());
+        return print_json(&rows.iter().map(row_json).collect::<serde_json::Value>());
     }
     let mut out = io::stdout().lock();
     writeln!(out, "{}", table(&rows))?;

@@ -21,7 +21,7 @@ const STYLE: &str = "body{font:15px sans-serif;max-width:900px;margin:2em auto}s
 
 /// How an order ended, and the color of its dot.
 fn outcome(saga: &Saga) -> (&'static str, &'static str) {
-    match (saga.status == Status::Completed, saga.drivers.len() > 1) {
+    match (saga.status == Status::Completed, saga.was_taken_over()) {
         (true, false) => ("confirmed", "#2a7"),
         (true, true) => ("confirmed; another node had taken over", "#06c"),
         (false, false) => ("rolled back", "#d70"),

@@ -1,5 +1,6 @@
 //! Customers, who place orders at any node, and the troubles of the services.
 
+use super::mails::{self, REPLIES, REQUESTS};
 use super::services::{Role, Service};
 use super::verdict::AllBooks;
 use crate::children::{Children, Signal};
@@ -66,14 +67,16 @@ pub(super) struct Shop {
     payment: Service,
     orders: Service,
     mailer: Service,
+    /// They end with the shop.
+    _workers: JoinSet<()>,
 }
 
 impl Shop {
-    /// Starts the services, and defines the order saga. A plain one has three steps.
+    /// Starts the services, and defines the order saga. Without the URL of the `redis` ports, it has only three steps.
     pub(super) async fn open(
         nodes: Vec<String>,
         postgres: Option<&Config>,
-        is_plain: bool,
+        redis: Option<&str>,
     ) -> Result<Shop, Failure> {
         let inventory = Service::start(Role::Inventory, postgres).await?;
         let courier = Service::start(Role::Courier, postgres).await?;
@@ -104,12 +107,18 @@ impl Shop {
             [[step]]
             name = "mail"
             kind = "retriable"
-            call = "http://{}/mails"
+            call = "{streams}?stream={REQUESTS}"
+            replies = "{streams}?stream={REPLIES}"
+            wait_s = 10
             "#,
             MAIL_AFTER.as_secs(),
-            mailer.address
+            streams = redis.unwrap_or_default()
         );
-        let [more, mail] = if is_plain { ["", ""] } else { [&more[..], &mail] };
+        let mut workers = JoinSet::new();
+        if let Some(redis) = redis {
+            workers.spawn(mails::work(redis.to_owned(), format!("http://{}/mails", mailer.address)));
+        }
+        let [more, mail] = if redis.is_none() { ["", ""] } else { [&more[..], &mail] };
         let definition = format!(
             r#"
             [saga]
@@ -136,7 +145,16 @@ impl Shop {
         let client = HttpClient::default();
         let url = format!("{}/v1/sagas/definitions/order", nodes[0]);
         match send(&client, "PUT", &url, definition).await.map_err(Failure::new)? {
-            (200, _) => Ok(Shop { client, nodes: nodes.into(), inventory, courier, payment, orders, mailer }),
+            (200, _) => Ok(Shop {
+                client,
+                nodes: nodes.into(),
+                inventory,
+                courier,
+                payment,
+                orders,
+                mailer,
+                _workers: workers,
+            }),
             (status, body) => Err(Failure::new(format!("the definition was rejected ({status}): {body}"))),
         }
     }

@@ -45,7 +45,7 @@ impl Target {
         let node = Quorate::open_with(None, Declarations::parse(KEYSPACES).unwrap()).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, handle) = (listener.local_addr().unwrap(), node.handle().clone());
-        let sagas = Some(start_sagas(&handle, Vec::new()).unwrap());
+        let sagas = Some(start_sagas(&handle, Vec::new(), None).unwrap());
         let mut options = ServerOptions { sagas, memory: Memory::new(384 << 20), ..ServerOptions::default() };
         (options.shutdown_grace, options.auth.bcrypt_cost) = (Duration::ZERO, 4);
         let (stop, stopped) = oneshot::channel();

@@ -1,7 +1,8 @@
 //! Sagas, idempotency keys and rate limits as JSON, as described in `docs/using/sagas.md`, `docs/using/idempotency.md`
 //! and `docs/using/rate-limits.md`.
 //!
-//! Their records are ordinary keys, so the caller needs permission to read or write these. A user who may only
+//! Their records are ordinary keys, so the caller needs permission to read or write these. Sagas have finer rights.
+//! A user who may only
 //! write them gets no content of a record, neither in a response nor in an error.
 
 use super::extract::{Node, Page};
@@ -17,7 +18,7 @@ use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
 use quorate_limits::driver::{KEYS as RULES, api as limits};
 use quorate_redis_server::Session;
-use quorate_saga::driver::api as sagas;
+use quorate_saga::driver::{Client, api as sagas};
 
 /// Paths of sagas, idempotency keys and rate limits start with these.
 pub(super) const PREFIXES: [&str; 3] = [sagas::PATH, idempotency::PREFIX, limits::PREFIX];
@@ -32,7 +33,7 @@ async fn authorized(
     keys: &str,
     body_len_max_bytes: usize,
 ) -> Result<quorate_http::Request, Response> {
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
     let range = KeyRange::prefix(keys.as_bytes());
     let need = if parts.method == Method::GET { Need::Read(&range) } else { Need::Write(&range) };
     if !admission::may(server, &parts.headers, &parts.extensions, &[need]) {
@@ -48,6 +49,26 @@ async fn authorized(
             &text,
         ));
     }
+    whole(server, Request::from_parts(parts, body), body_len_max_bytes).await
+}
+
+/// Checks that the client has a valid token, and may use the default keyspace.
+fn authenticate(server: &Server, request: &Request) -> Result<(), Page> {
+    if admission::may(server, request.headers(), request.extensions(), &[Need::Anybody]) {
+        return Ok(());
+    }
+    // Logging in again would not help a tenant.
+    let is_tenant = session(server, request.headers()).is_ok_and(|session| session.is_tenant());
+    let text = "log in, and send the token in the header Authorization";
+    Err(if is_tenant { Page::not_for_tenants() } else { Page(json_error(ErrorCode::Unauthenticated, text)) })
+}
+
+async fn whole(
+    server: &Server,
+    request: Request,
+    body_len_max_bytes: usize,
+) -> Result<quorate_http::Request, Response> {
+    let (mut parts, body) = request.into_parts();
     let body = body_of(&mut parts, body, body_len_max_bytes).await?;
     // Definitions and rules can be TOML.
     let len_bytes =
@@ -62,11 +83,35 @@ fn may_read(server: &Server, request: &quorate_http::Request, keys: &str) -> boo
 }
 
 pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let request = authorized(&server, request, SAGA_KEYS, sagas::BODY_LEN_MAX_BYTES).await?;
+    authenticate(&server, &request)?;
+    let request = whole(&server, request, sagas::BODY_LEN_MAX_BYTES).await?;
+    let (headers, extensions) = (request.headers().clone(), request.extensions().clone());
     let none = || json_error(ErrorCode::PathNotFound, "this node does not drive sagas");
     let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
-    let user = admission::user(&server, request.headers(), request.extensions());
-    Ok(Page(sagas::respond(&sagas.for_user(user, may_read(&server, &request, SAGA_KEYS)), &request).await))
+    let client = match admission::user(&server, &headers, &extensions) {
+        None if admission::may(
+            &server,
+            &headers,
+            &extensions,
+            &[Need::Write(&KeyRange::prefix(SAGA_KEYS.as_bytes()))],
+        ) =>
+        {
+            Client::default()
+        }
+        user => {
+            let server = server.clone();
+            Client::new(user, move |right, name| {
+                let key = KeyRange::one(right.key(name));
+                admission::may(
+                    &server,
+                    &headers,
+                    &extensions,
+                    &[if right.is_write() { Need::Write(&key) } else { Need::Read(&key) }],
+                )
+            })
+        }
+    };
+    Ok(Page(sagas::respond(&sagas.for_client(client), &request).await))
 }
 
 pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Result<Page, Page> {
@@ -76,6 +121,7 @@ pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Res
 }
 
 pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, Page> {
+    authenticate(&server, &request)?;
     let (domain, entries, hits) = match limits::parse(request.method(), request.uri())? {
         limits::Target::Count { domain, entries, hits } => (domain, entries, hits),
         limits::Target::Rules { domain } => {

@@ -2,8 +2,11 @@
 
 use super::messages::check_input;
 use super::siblings::Siblings;
+use super::versions::StoredDefinition;
 use super::{Effect, Order, Refusal, ServiceCall};
-use crate::definition::{Definition, INPUT, Kind, Step};
+use crate::definition::{Definition, INPUT, Method, Step};
+use crate::index::IndexEntry;
+use crate::json::Json;
 use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::{Saga, Status};
 use crate::response::{CallResult, ResponseKind, Unknown, meaning};
@@ -14,16 +17,13 @@ use crate::template;
 use quorate_record_store::{Commit, Condition, Write};
 use quorate_resilience::Backoff;
 use quorate_types::{Bytes, Rng, Time, bug};
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// After this many consecutive failures of a call, the saga needs an operator.
-const FAILURES_ALLOWED: u32 = 10;
+pub(super) const FAILURES_ALLOWED: u32 = 10;
 const LOCK_LEN_MAX_BYTES: usize = 512;
-/// How often a step that waits for a signal without a time limit checks the clock.
-const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 const RETRY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(60) };
 /// If time alone will probably not help, thousands of sagas must not call their service all the time.
 const RARE_RETRY: Backoff = Backoff { first: Duration::from_secs(5), max: Duration::from_secs(300) };
@@ -34,6 +34,10 @@ pub(super) struct ActiveSaga {
     pub(super) saga: Saga,
     /// The revision of the stored record; 0 if there is none yet.
     pub(super) revision: i64,
+    /// The entry of the stored record in the index.
+    pub(super) listed: Option<IndexEntry>,
+    /// That its definition is not deleted, if the stored record does not use this one yet.
+    pub(super) definition_exists: Option<Condition>,
     pub(super) definition: Arc<Definition>,
     pub(super) phase: Phase,
     /// Consecutive failures of the current call.
@@ -70,7 +74,7 @@ pub(super) enum Phase {
     Pausing(Time),
     /// The stored record may differ, so it is being read.
     Loading,
-    /// An operator has paused it.
+    /// It is paused, and needs an operator.
     Paused,
 }
 
@@ -96,10 +100,13 @@ pub(super) fn unix_ms(time: Time) -> u64 {
 }
 
 impl ActiveSaga {
+    /// `saga` is the stored record, or a new one.
     pub(super) fn new(saga: Saga, revision: i64, definition: Arc<Definition>) -> ActiveSaga {
         let mut knows_all = !saga.may_be_ahead();
         bug!(OtherDriverIgnored, knows_all = true);
         ActiveSaga {
+            listed: saga.index_entry().filter(|_| revision != 0),
+            definition_exists: None,
             saga,
             revision,
             definition,
@@ -137,9 +144,10 @@ impl ActiveSaga {
     /// If its input is invalid.
     pub(super) fn begin(
         mut saga: Saga,
-        definition: Arc<Definition>,
+        stored: &StoredDefinition,
         request: u64,
     ) -> Result<ActiveSaga, Refusal> {
+        let (definition, definition_exists) = (stored.definition.clone(), Some(stored.condition()));
         check_input(&saga.input)?;
         definition.check_value(0, INPUT, &saga.input).map_err(Refusal::NoValue)?;
         let locks = definition.locks().iter().map(|lock| template::text(lock, &saga.values()));
@@ -149,7 +157,13 @@ impl ActiveSaga {
         }
         saga.locks = locks.into_iter().collect();
         let live = ActiveSaga::new(saga, 0, definition);
-        Ok(ActiveSaga { requests: vec![request], may_have_arrived: false, knows_all: true, ..live })
+        Ok(ActiveSaga {
+            requests: vec![request],
+            may_have_arrived: false,
+            knows_all: true,
+            definition_exists,
+            ..live
+        })
     }
 
     /// Whether it was never saved, as far as this node knows.
@@ -163,7 +177,7 @@ impl ActiveSaga {
             Phase::Saving | Phase::Loading => false,
             Phase::Paused => true,
             // It may wait for days, while a signal has moved it to another node.
-            Phase::Pausing(_) if self.waits_until(Time::default()).is_some() => true,
+            Phase::Pausing(_) if self.saga.waiting_step(&self.definition).is_some() => true,
             Phase::Calling(_) | Phase::Waiting(_) | Phase::Pausing(_) => self.failures > 1,
         }
     }
@@ -211,7 +225,7 @@ impl ActiveSaga {
     }
 
     /// Checks the result of a step, unless the saga is undone anyway.
-    fn check_result(&self, at: usize, operation: Operation, result: &Value) -> Result<(), String> {
+    fn check_result(&self, at: usize, operation: Operation, result: &Json) -> Result<(), String> {
         match (operation, self.saga.status) {
             (Operation::Action, Status::Running) => {
                 self.definition.check_value(at, &self.saga.steps[at].name, result)
@@ -252,14 +266,6 @@ impl ActiveSaga {
         true
     }
 
-    /// When the time is over, if the saga is at a step that waits.
-    pub(super) fn waits_until(&self, now: Time) -> Option<Time> {
-        let (at, _) = self.saga.next(&self.definition)?;
-        let step = Some(&self.definition.steps[at]).filter(|step| step.kind == Kind::Wait)?;
-        let since = self.saga.steps[at].started_at_ms.map_or(now, Time::from_millis);
-        Some(step.wait_s.map_or(now + LONG, |wait_s| since + Duration::from_secs(wait_s)))
-    }
-
     /// When to continue, if it is too early now.
     pub(super) fn pauses_until(&mut self, now: Time) -> Option<Time> {
         if now < self.refused_until {
@@ -276,17 +282,6 @@ impl ActiveSaga {
         saga.created_at_ms == self.saga.created_at_ms
             && saga.is_started_by(&self.saga.definition, self.saga.started_with())
             && saga.driver().is_some_and(|driver| driver.epoch == epoch)
-    }
-
-    /// Ends a step that waits, because its time is over. Returns false if it does not wait.
-    pub(super) fn on_time(&mut self, now: Time) -> bool {
-        let Some((at, _)) = self.saga.next(&self.definition).filter(|_| self.waits_until(now).is_some())
-        else {
-            return false;
-        };
-        self.saga.on_time(&self.definition, at, unix_ms(now));
-        self.on_outcome();
-        true
     }
 
     /// How long to wait before the next attempt.
@@ -330,7 +325,8 @@ impl ActiveSaga {
     ///
     /// # Errors
     /// If this saga cannot. Nothing was changed.
-    pub(super) fn upgrade(&mut self, version: u32, definition: Arc<Definition>) -> Result<(), Refusal> {
+    pub(super) fn upgrade(&mut self, stored: &StoredDefinition) -> Result<(), Refusal> {
+        let (definition, version) = (stored.definition.clone(), stored.version);
         if !definition.has_steps_of(&self.definition) {
             return Err(Refusal::OtherSteps { version });
         }
@@ -340,7 +336,7 @@ impl ActiveSaga {
             definition.check_value(at, &step.name, &step.result).map_err(Refusal::NoValue)?;
         }
         self.saga.version = version;
-        self.definition = definition;
+        (self.definition, self.definition_exists) = (definition, Some(stored.condition()));
         Ok(())
     }
 
@@ -397,7 +393,12 @@ impl ActiveSaga {
                 format!("an operator changes the input: {reason}")
             }
             Order::Upgrade => format!("an operator continues it with version {}", self.saga.version),
-            Order::Retry => "an operator wants another attempt".to_owned(),
+            Order::Reply(_) => unreachable!("the coordinator has turned it into a signal"),
+            Order::Retry => {
+                let started = self.saga.steps.iter_mut().filter(|step| step.state == StepState::Started);
+                started.for_each(|step| (step.sent_at_ms, step.unanswered) = (None, 0));
+                "an operator wants another attempt".to_owned()
+            }
             Order::Pause => "an operator pauses it".to_owned(),
             Order::Resume => "an operator resumes it".to_owned(),
         };
@@ -462,9 +463,13 @@ impl ActiveSaga {
         let definition = self.definition.clone();
         let step = &definition.steps[at];
         let url = template::url(url_of(step, operation), &self.saga.values())?;
-        let body = match &step.body {
-            Some(body) => template::value(body, &self.saga.values())?,
-            None => self.saga.input.clone(),
+        let method = if operation == Operation::Action { step.method } else { step.undo_method }
+            .unwrap_or(Method::Post);
+        let headers = step.filled_headers(&self.saga.values())?;
+        let body = match (&step.body, method) {
+            (_, Method::Get | Method::Delete) => None,
+            (Some(body), _) => Some(template::value(body, &self.saga.values())?),
+            (None, _) => Some(self.saga.input.clone()),
         };
         let record = &mut self.saga.steps[at];
         let attempts = match operation {
@@ -482,14 +487,17 @@ impl ActiveSaga {
             idempotency_key,
             attempt: *attempts,
             epoch: self.saga.epoch,
+            method,
             url,
+            headers,
             body,
+            traceparent: self.saga.traceparent.clone(),
             timeout: step.timeout(),
             result_len_max_bytes: definition.result_len_max_bytes(),
         })
     }
 
-    /// Adds the record to a commit, and returns its size. When the saga has ended, the record moves to another key.
+    /// Adds the record and its entry in the index to a commit, and returns its size. When the saga has ended, the record moves to another key.
     pub(super) fn write(&self, retention: Option<i64>, commit: &mut Commit) -> usize {
         let (running, ended) = (running_key(&self.saga.id), ended_key(&self.saga.id));
         let value = Bytes::from(serde_json::to_vec(&self.saga).expect("a record is plain data"));
@@ -500,7 +508,11 @@ impl ActiveSaga {
                 commit.conditions.push(Condition { key: key.clone(), revision: 0 });
                 bug!(LockIgnored, drop(commit.conditions.pop()));
                 let holder = Bytes::copy_from_slice(self.saga.id.as_bytes());
-                commit.writes.push(Write::Put { key, value: holder, lease: None });
+                commit.writes.extend((!self.saga.has_ended()).then_some(Write::Put {
+                    key,
+                    value: holder,
+                    lease: None,
+                }));
             }
         } else if self.saga.has_ended() {
             commit.writes.extend(locks.map(|key| Write::Delete { key }));
@@ -510,6 +522,19 @@ impl ActiveSaga {
             commit.conditions.push(Condition { key: ended.clone(), revision: 0 });
         }
         bug!(SagaOverwritten, commit.conditions.retain(|other| other.key != running && other.key != ended));
+        let exists =
+            self.definition_exists.clone().filter(|condition| !commit.conditions.contains(condition));
+        commit.conditions.extend(exists);
+        let entry = self.saga.index_entry();
+        if entry != self.listed {
+            let old = self.listed.as_ref().filter(|old| entry.as_ref().is_none_or(|new| new.key != old.key));
+            commit.writes.extend(old.map(|old| Write::Delete { key: old.key.clone() }));
+            commit.writes.extend(entry.map(|IndexEntry { key, value }| Write::Put {
+                key,
+                value,
+                lease: None,
+            }));
+        }
         if self.saga.has_ended() {
             commit.writes.push(Write::Put { key: ended, value, lease: retention });
             commit.writes.push(Write::Delete { key: running });

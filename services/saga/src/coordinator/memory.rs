@@ -10,7 +10,7 @@ use crate::sizes::{VALUE_LEN_MAX_BYTES, memory_len_bytes};
 use crate::template::{filled_len_bytes, paths, paths_of_value};
 use std::collections::BTreeMap;
 
-/// How many sagas a node drives at once. Further ones are rejected.
+/// How many sagas a node drives at once. Further ones are rejected. Those that wait in the store do not count.
 pub const SAGAS_MAX: usize = 20_000;
 /// A smaller saga is not charged.
 const SMALL_LEN_BYTES: usize = 8 << 10;
@@ -84,8 +84,12 @@ fn len_bytes(live: &ActiveSaga) -> usize {
     let request = |step: &Step| {
         let urls = std::iter::once(&step.call).chain(&step.undo);
         let url = urls.map(|url| url.len() + filled(paths(url).unwrap_or_default())).max().unwrap_or(0);
-        let body = |body| memory_len_bytes(body) + filled(paths_of_value(body).unwrap_or_default());
-        url + step.body.as_ref().map_or(input_len_bytes, body)
+        let body = |body: &serde_json::Value| {
+            memory_len_bytes(&body.clone().into()) + filled(paths_of_value(body).unwrap_or_default())
+        };
+        let headers =
+            step.headers.values().map(|value| value.len() + filled(paths(value).unwrap_or_default()));
+        url + headers.sum::<usize>() + step.body.as_ref().map_or(input_len_bytes, body)
     };
     let groups = live.definition.steps.chunk_by(|_, next| next.parallel);
     live.saga.memory_len_bytes() + groups.map(|steps| steps.iter().map(request).sum()).max().unwrap_or(0)
@@ -95,24 +99,24 @@ fn len_bytes(live: &ActiveSaga) -> usize {
 mod tests {
     use super::{ActiveSaga, Memory, Refusal};
     use crate::definition::Definition;
+    use crate::json::{Json, json};
     use crate::record::{Driver, Saga};
-    use serde_json::{Value, json};
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
     /// A saga whose steps are all called at once.
-    fn saga(id: usize, steps: usize, input: Value) -> ActiveSaga {
+    fn saga(id: usize, steps: usize, input: Json) -> ActiveSaga {
         let step = |n| json!({ "name": format!("s{n}"), "kind": "read-only", "call": "http://a/", "parallel": n > 0 });
         let text = json!({ "saga": { "name": "d" }, "step": (0..steps).map(step).collect::<Vec<_>>() });
         let definition = Arc::new(Definition::parse(&text.to_string()).expect("valid"));
-        let driver = Driver { node: "n".to_owned(), epoch: 1, since_ms: 0 };
+        let driver = Driver { node: "n".to_owned(), epoch: 1, ..Driver::default() };
         ActiveSaga::new(Saga::new(id.to_string(), &definition, 1, input, driver), 0, definition)
     }
 
     #[test]
     fn large_sagas_share_the_memory_with_their_requests() {
         let (mut memory, mut sagas) = (Memory::default(), BTreeMap::new());
-        let large = |id| saga(id, 31, "x".repeat(250 << 10).into());
+        let large = |id| saga(id, 31, json!("x".repeat(250 << 10)));
         for id in 0..32 {
             assert_eq!(memory.admit(&large(id), &sagas, true), Ok(()));
             sagas.insert(id.to_string(), large(id));

@@ -1,15 +1,17 @@
 //! What goes in and out of the coordinator.
 
-use crate::definition::Definition;
-use crate::record::Saga;
+use super::versions::StoredDefinition;
+use crate::definition::{Definition, Method};
+use crate::json::Json;
+use crate::record::{Origin, Saga};
 use crate::response::CallResult;
-use crate::signal::{NoSignal, Signal};
+use crate::signal::{NoSignal, Reply, Signal};
 use crate::sizes::{
     INPUT_LEN_MAX_BYTES, ITEM_LEN_BYTES, TEXT_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES, is_longer, memory_len_bytes,
 };
 use crate::step::{CannotCompensate, Operation};
+use crate::template::HeaderPart;
 use quorate_record_store::Commit;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,17 +19,19 @@ use std::time::Duration;
 pub enum Input {
     /// The time returned by [`next_deadline`](super::Coordinator::next_deadline) has come.
     Tick,
-    /// A version of a definition that the record store contains.
-    Definition { definition: Definition, version: u32 },
+    /// A new or changed version of a definition.
+    Definition(StoredDefinition),
+    /// The store no longer has the version with this key.
+    DefinitionRemoved { key: String },
     /// A lease for the records of ended sagas that are kept for this time.
     Retention { time: Duration, lease: i64 },
     /// Start a saga. The response is [`Effect::Saved`] with the same number.
-    Start { request: u64, id: Option<String>, definition: String, input: Value, user: Option<String> },
+    Start { request: u64, id: Option<String>, definition: String, input: Json, origin: Origin },
     /// Change a saga by hand. The record is the current one, whoever drives it. The response is [`Effect::Saved`].
     Operate { request: u64, saga: Saga, revision: i64, order: Order },
-    /// A saga whose driver has stopped.
+    /// A saga that needs a driver: it is due, or its driver has stopped.
     Orphan { saga: Saga, revision: i64 },
-    /// The running sagas that this node drives, as far as their records say. They can be slightly old.
+    /// The running sagas that this node drives, as far as the index says. They can be slightly old.
     Driven { ids: BTreeSet<String> },
     /// The response to [`Effect::Call`].
     Responded { saga: String, call: u64, response: CallResult },
@@ -61,7 +65,7 @@ pub enum Effect {
         refusal: Option<Refusal>,
     },
     Ended(Saga),
-    /// Another node drives it now.
+    /// This node no longer drives it: it waits in the store, or another node does.
     Released {
         id: String,
     },
@@ -72,7 +76,9 @@ pub enum Effect {
 pub enum Refusal {
     #[error("there is no such definition: save it first, with `quorate saga define`")]
     UnknownDefinition,
-    #[error("an id has up to 128 letters, digits, '-', '_', '.' and ':'")]
+    #[error(
+        "an id has up to 128 letters, digits, '-', '_', '.' and ':', and is neither \"definitions\" nor \"choreographies\""
+    )]
     InvalidId,
     #[error("there already is a saga with this id, but with another definition or input")]
     Exists,
@@ -104,7 +110,7 @@ pub enum Refusal {
     NoSignal(#[from] NoSignal),
     #[error("the saga and its requests need too much memory: use an input with fewer objects and values")]
     TooLarge,
-    #[error("all definitions together would need too much memory: delete versions that no saga uses")]
+    #[error("all definitions together would need too much memory: delete some with `quorate saga delete`")]
     TooManyDefinitions,
     #[error("the {what} is longer than {max} bytes as JSON")]
     TooLong { what: &'static str, max: usize },
@@ -126,7 +132,7 @@ pub enum Order {
     Done {
         step: String,
         reason: String,
-        result: Value,
+        result: Json,
     },
     /// The current call never had an effect, and will have none. So the saga is undone.
     NotDone {
@@ -140,10 +146,12 @@ pub enum Order {
         step: String,
         signal: Signal,
     },
+    /// An event that may be a signal.
+    Reply(Reply),
     /// Use this input from now on.
     Edit {
         reason: String,
-        input: Value,
+        input: Json,
     },
     /// Use the newest version of the definition from now on.
     Upgrade,
@@ -203,13 +211,14 @@ impl Order {
             Order::NotDone { step, reason, undone } => step.len() + reason.len() + texts(undone),
             Order::Edit { reason, input } => reason.len() + memory_len_bytes(input),
             Order::Signal { signal, .. } => signal.memory_len_bytes(),
+            Order::Reply(reply) => memory_len_bytes(&reply.payload),
             Order::Upgrade | Order::Retry | Order::Pause | Order::Resume => 0,
         }
     }
 }
 
 /// Checks the size of a new saga's input.
-pub(super) fn check_input(input: &Value) -> Result<(), Refusal> {
+pub(super) fn check_input(input: &Json) -> Result<(), Refusal> {
     if is_longer(input, INPUT_LEN_MAX_BYTES) {
         return Err(Refusal::TooLong { what: "input", max: INPUT_LEN_MAX_BYTES });
     }
@@ -230,8 +239,13 @@ pub struct ServiceCall {
     pub attempt: u32,
     /// Larger than that of every earlier driver of this saga.
     pub epoch: i64,
+    pub method: Method,
+    /// That of a service, a topic or a stream.
     pub url: String,
-    pub body: Value,
+    pub headers: Vec<(String, Vec<HeaderPart>)>,
+    pub body: Option<Json>,
+    /// The trace of the saga.
+    pub traceparent: Option<String>,
     pub timeout: Duration,
     /// A longer response counts as none.
     pub result_len_max_bytes: usize,

@@ -4,11 +4,13 @@
 //! service repeats work instead of doing it.
 
 use super::{Coordinator, Effect, Input};
+use crate::coordinator::StoredDefinition;
 use crate::definition::Definition;
+use crate::json::{Json, json};
+use crate::record::Origin;
 use crate::response::CallResult;
 use quorate_record_store::{Committed, MemoryRecordStore};
 use quorate_types::Time;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -62,11 +64,11 @@ impl World {
         };
         for node in 0..NODES {
             let definition = Definition::parse(PAYMENT).expect("valid");
-            world.after(Duration::ZERO, node, Input::Definition { definition, version: 1 });
+            world.after(Duration::ZERO, node, Input::Definition(StoredDefinition::new(definition, 1)));
         }
         for request in 0..SAGAS {
             let (id, definition) = (Some(format!("s{request}")), "payment".to_owned());
-            let input = Input::Start { request, id, definition, input: json!({}), user: None };
+            let input = Input::Start { request, id, definition, input: json!({}), origin: Origin::default() };
             world.after(Duration::from_micros(500 * request), request as usize % NODES, input);
         }
         world
@@ -114,13 +116,13 @@ impl World {
     fn serve(&mut self, timeout: Duration) -> (Duration, CallResult) {
         self.requests += 1;
         if self.outage.contains(&self.now) {
-            let response = CallResult::Response { status: 500, retry_after: None, body: Value::Null };
+            let response = CallResult::Response { status: 500, retry_after: None, body: Json::Null };
             return (Duration::from_millis(1), response);
         }
         self.busy_until = self.busy_until.max(self.now) + WORK;
         match self.busy_until.since(self.now) {
             late if late > timeout => (timeout, CallResult::Lost("timeout".to_owned())),
-            pause => (pause, CallResult::Response { status: 200, retry_after: None, body: Value::Null }),
+            pause => (pause, CallResult::Response { status: 200, retry_after: None, body: Json::Null }),
         }
     }
 

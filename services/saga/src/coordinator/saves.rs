@@ -6,9 +6,9 @@ use quorate_record_store::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// A commit takes no further records beyond this many conditions and writes. One record has up to ten of each, and etcd
-/// allows 128 by default.
-const OPERATIONS_MAX: usize = 118;
+/// A commit takes no further records beyond this many conditions and writes. One record has up to eleven of each, and
+/// etcd allows 128 by default.
+const OPERATIONS_MAX: usize = 117;
 /// A commit with several records is not longer than this. etcd allows 1.5 MiB.
 const LEN_MAX_BYTES: usize = 1 << 20;
 
@@ -85,6 +85,11 @@ impl Saves {
         }
         self.single_commits = self.single_commits.saturating_sub(1);
         Some(commit)
+    }
+
+    /// How many changes wait for a commit.
+    pub(super) fn queued(&self) -> usize {
+        self.changed.len()
     }
 
     /// All sagas with a change that is not saved yet.

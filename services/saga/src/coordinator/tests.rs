@@ -1,15 +1,19 @@
 //! What operators do, and what happens if two nodes drive the same saga.
 
+mod waits;
+
 use super::{Coordinator, Effect, Input, Order, Refusal, ServiceCall};
+use crate::coordinator::StoredDefinition;
 use crate::definition::Definition;
-use crate::keys::{ended_key, running_key};
+use crate::json::{Json, json};
+use crate::keys::{DRIVEN, DUE, ended_key, running_key};
+use crate::record::Origin;
 use crate::record::{Saga, Status};
 use crate::response::CallResult;
 use crate::signal::{NoSignal, Signal};
 use crate::step::CannotCompensate;
 use quorate_record_store::{Commit, Committed, MemoryRecordStore, Write};
 use quorate_types::Time;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 const TRIP: &str = r#"
@@ -62,7 +66,7 @@ impl<'a> Node<'a> {
             refusal: None,
             has_released: false,
         };
-        node.step(Input::Definition { definition: Definition::parse(TRIP).expect("valid"), version: 1 });
+        node.step(Input::Definition(StoredDefinition::new(Definition::parse(TRIP).expect("valid"), 1)));
         node
     }
 
@@ -96,9 +100,9 @@ impl<'a> Node<'a> {
         Some((serde_json::from_slice(&entry.value).expect("a record"), entry.revision))
     }
 
-    fn start(&mut self, input: Value) {
+    fn start(&mut self, input: Json) {
         self.step(Input::Start {
-            user: None,
+            origin: Origin::default(),
             request: 1,
             id: Some("t".to_owned()),
             definition: "trip".to_owned(),
@@ -108,7 +112,7 @@ impl<'a> Node<'a> {
 
     /// Responds to the last call.
     fn respond(&mut self, status: u16) {
-        self.respond_with(CallResult::Response { status, retry_after: None, body: Value::Null });
+        self.respond_with(CallResult::Response { status, retry_after: None, body: Json::Null });
     }
 
     fn respond_with(&mut self, response: CallResult) {
@@ -120,6 +124,21 @@ impl<'a> Node<'a> {
         let (saga, revision) = self.record("t").expect("it exists");
         self.step(Input::Operate { request: 2, saga, revision, order });
         self.refusal.clone()
+    }
+
+    /// Lets time pass, and takes the saga if the index says that it is due.
+    fn pass(&mut self, ms: u64) {
+        self.now_ms += ms;
+        self.step(Input::Tick);
+        let due = self.record_store.entries(DUE, "", 9);
+        if due.iter().any(|entry| crate::index::due_at_ms(entry).expect("a time") <= self.now_ms) {
+            let (saga, revision) = self.record("t").expect("it exists");
+            self.step(Input::Orphan { saga, revision });
+        }
+    }
+
+    fn define(&mut self, text: &str) {
+        self.step(Input::Definition(StoredDefinition::new(Definition::parse(text).expect("valid"), 2)));
     }
 
     fn last_step(&self) -> &str {
@@ -271,7 +290,7 @@ fn an_input_can_be_corrected() {
 fn a_response_without_a_value_that_is_needed_later_does_not_count() {
     let begin = |record_store| {
         let mut node = Node::new("n1", 1, record_store);
-        node.step(Input::Definition { definition: Definition::parse(USE).expect("valid"), version: 2 });
+        node.step(Input::Definition(StoredDefinition::new(Definition::parse(USE).expect("valid"), 2)));
         node.start(json!({}));
         node.respond(200);
         let needs_operator = node.record("t").expect("it exists").0.needs_operator;
@@ -291,9 +310,9 @@ fn a_response_without_a_value_that_is_needed_later_does_not_count() {
     let record_store = MemoryRecordStore::default();
     let mut node = begin(&record_store);
     let done = |result| Order::Done { step: "hotel".to_owned(), reason: "by phone".to_owned(), result };
-    assert!(matches!(node.order(done(Value::Null)), Some(Refusal::NoValue(_))));
+    assert!(matches!(node.order(done(Json::Null)), Some(Refusal::NoValue(_))));
     assert_eq!(node.order(done(json!({ "place": "Oslo" }))), None);
-    assert_eq!(node.calls.last().expect("a call").body, json!({ "near": "Oslo" }));
+    assert_eq!(node.calls.last().expect("a call").body, Some(json!({ "near": "Oslo" })));
 }
 
 #[test]
@@ -331,7 +350,7 @@ fn only_the_current_step_can_be_declared_done() {
     node.start(json!({ "city": "Oslo" }));
     let done = |step: &str| {
         let reason = "by phone".to_owned();
-        Order::Done { step: step.to_owned(), reason, result: Value::Null }
+        Order::Done { step: step.to_owned(), reason, result: Json::Null }
     };
     assert_eq!(node.order(done("flight")), Some(Refusal::OtherStep));
     assert_eq!(node.order(done("hotel")), None);
@@ -370,7 +389,7 @@ fn what_the_saga_cannot_undo_must_be_undone_by_hand() {
     let record_store = MemoryRecordStore::default();
     let mut node = Node::new("n1", 1, &record_store);
     let definition = Definition::parse(&format!("{TRIP}\n{REST}")).expect("valid");
-    node.step(Input::Definition { definition, version: 2 });
+    node.step(Input::Definition(StoredDefinition::new(definition, 2)));
     node.start(json!({ "city": "Oslo" }));
     [200, 200, 503].into_iter().for_each(|status| node.respond(status));
     let refused = |refusal| Some(Refusal::CannotCompensate(refusal));
@@ -389,7 +408,7 @@ fn a_saga_can_continue_with_a_newer_definition() {
     let record_store = MemoryRecordStore::default();
     let mut node = Node::new("n1", 1, &record_store);
     let define = |node: &mut Node<'_>, text: &str, version| {
-        node.step(Input::Definition { definition: Definition::parse(text).expect("valid"), version });
+        node.step(Input::Definition(StoredDefinition::new(Definition::parse(text).expect("valid"), version)));
     };
     node.start(json!({ "city": "Oslo" }));
     node.respond(200);
@@ -434,7 +453,7 @@ const LOAN: &str = r#"
 
 fn loan(record_store: &MemoryRecordStore) -> Node<'_> {
     let mut node = Node::new("n1", 1, record_store);
-    node.step(Input::Definition { definition: Definition::parse(LOAN).expect("valid"), version: 2 });
+    node.step(Input::Definition(StoredDefinition::new(Definition::parse(LOAN).expect("valid"), 2)));
     node.start(json!({}));
     node
 }
@@ -457,14 +476,16 @@ fn a_saga_waits_for_a_signal_and_for_a_time() {
     node.respond(200);
     let later = signal(Signal::Refused("too late".to_owned()));
     assert_eq!(node.order(later), Some(Refusal::NoSignal(NoSignal::TooLate)));
-    node.now_ms += 172_799_000;
-    node.step(Input::Tick);
+    assert!(node.coordinator.is_idle() && record_store.entries(DRIVEN, "", 9).is_empty());
+    node.pass(172_799_000);
     assert_eq!(node.last_step(), "http://a/pay/eve");
-    node.now_ms += 1_001;
-    node.step(Input::Tick);
+    node.pass(1_001);
     assert_eq!(node.last_step(), "http://a/remind");
     node.respond(200);
     assert_eq!(node.status(), Status::Completed);
+    assert_eq!(node.order(approved()), None, "and after the end");
+    assert_eq!(node.order(signal(Signal::Done(json!({ "by": "bob" })))), Some(Refusal::Ended));
+    assert_eq!(record_store.entries("sagas/", "", 9).len(), 1, "the index is empty");
 }
 
 #[test]
@@ -485,10 +506,7 @@ fn a_signal_can_come_early_or_refuse_or_be_missing() {
         node.respond(200);
         match order {
             Some(order) => assert_eq!(node.order(order), None),
-            None => {
-                node.now_ms += 86_400_000;
-                node.step(Input::Tick);
-            }
+            None => node.pass(86_400_000),
         }
         assert_eq!(node.last_step(), "http://a/forget");
         node.respond(200);
@@ -519,7 +537,7 @@ const BUNDLE: &str = r#"
 
 fn bundle(record_store: &MemoryRecordStore) -> Node<'_> {
     let mut node = Node::new("n1", 1, record_store);
-    node.step(Input::Definition { definition: Definition::parse(BUNDLE).expect("valid"), version: 2 });
+    node.step(Input::Definition(StoredDefinition::new(Definition::parse(BUNDLE).expect("valid"), 2)));
     node.start(json!({}));
     assert_eq!((node.calls.len(), node.last_step()), (2, "http://a/car"));
     node
@@ -529,7 +547,7 @@ fn bundle(record_store: &MemoryRecordStore) -> Node<'_> {
 fn steps_can_run_at_the_same_time() {
     let respond = |node: &mut Node<'_>, at: usize, status| {
         let call = node.calls[at].number;
-        let response = CallResult::Response { status, retry_after: None, body: Value::Null };
+        let response = CallResult::Response { status, retry_after: None, body: Json::Null };
         node.step(Input::Responded { saga: "t".to_owned(), call, response });
     };
     for order in [[0, 1], [1, 0]] {
@@ -565,7 +583,11 @@ fn steps_can_run_at_the_same_time() {
 /// Starts a saga while an earlier commit is under way.
 fn start(coordinator: &mut Coordinator, request: u64, id: &str, city: &str, out: &mut Vec<Effect>) {
     let (id, definition, input) = (Some(id.to_owned()), "trip".to_owned(), json!({ "city": city }));
-    coordinator.step(Time::from_millis(1), Input::Start { request, id, definition, input, user: None }, out);
+    coordinator.step(
+        Time::from_millis(1),
+        Input::Start { request, id, definition, input, origin: Origin::default() },
+        out,
+    );
 }
 
 #[test]

@@ -1,14 +1,23 @@
 //! Sagas as JSON: `/v1/sagas`, as described in `docs/using/sagas.md`.
 
+mod routes;
+
+pub use routes::{Action, ROUTES};
+
 use crate::driver::choreographies::now_ms;
+use crate::driver::definitions;
+use crate::driver::rights::Right;
 use crate::driver::sagas::{Page, SagaError, Sagas};
-use crate::{Definition, Filter, Moment, Order, Refusal, Saga, Signal, Status};
+use crate::{Definition, Filter, Json, Moment, Order, Refusal, Saga, Signal, Status, StoredDefinition};
 use http::StatusCode;
-use percent_encoding::percent_decode_str;
 use quorate_http::{ErrorCode, Query, Request, Response, json_error, json_response};
-use quorate_idempotency::{api, fingerprint, optional_key_of};
-use quorate_record_store::RecordStore;
+use quorate_idempotency::{Problem, api, fingerprint, optional_key_of};
+use quorate_record_store::{Freshness, RecordStore};
+use quorate_trace::{SpanKind, TRACEPARENT};
+use quorate_types::TraceContext;
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The path of the API.
@@ -21,77 +30,159 @@ const LIST_LEN: usize = 100;
 const LIST_LEN_MAX: usize = 1000;
 /// The length of an id that comes from an idempotency key: 128 bits.
 const ID_LEN: usize = 32;
-/// The parameters that select sagas, and those of a page.
-const FILTER: &[&str] = &[
-    "definition",
-    "step",
-    "status",
-    "needs_operator",
-    "because",
-    "older_than_s",
-    "search",
-    "after",
-    "limit",
-];
 const NO_SAGA: &str = "there is no such saga; the records of ended ones are deleted after some time";
+/// Stands for the name of a definition that the client must not learn.
+const ANY_NAME: &str = "DEFINITION";
 /// The longest time that a client can wait for the end of a saga.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Handles a request whose path starts with [`PATH`]. The caller has checked that the client may send it.
+/// Handles a request whose path starts with [`PATH`], if the [client](Sagas::for_client) has the right.
 pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Response {
-    let (method, body) = (request.method(), request.body());
-    let path = request.uri().path().strip_prefix(PATH).unwrap_or_default().trim_start_matches('/');
-    let segments = path.split('/').map(|segment| percent_decode_str(segment).decode_utf8_lossy());
-    let segments: Vec<_> = segments.collect();
-    let segments: Vec<&str> = segments.iter().map(|segment| &**segment).collect();
-    let known = match (method.as_str(), segments.as_slice()) {
-        ("GET", ["choreographies", _]) => vec!["late"],
-        ("GET", [""]) => [FILTER, &["count"]].concat(),
-        ("POST", [""]) => [FILTER, &["operation"]].concat(),
-        ("POST", [_]) => vec!["id", "wait"],
-        ("POST", [_, "signal", _]) => vec!["refused"],
-        _ => Vec::new(),
+    route(sagas, request).await.unwrap_or_else(|refusal| refusal)
+}
+
+async fn route(sagas: &Sagas<impl RecordStore>, request: &Request) -> Result<Response, Response> {
+    let (action, arguments) = ROUTES.find(request.method(), request.uri())?;
+    let (name, id) = (&*arguments.text("name"), &*arguments.text("id"));
+    let (query, body) = (&arguments.query, request.body());
+    let choreography = async |right, path: &[&str]| {
+        permit(sagas, right, name)?;
+        Ok(sagas.choreographies.respond(&*sagas.record_store, path, query.has("late"), request).await)
     };
-    let query = match Query::of(request.uri()).only(&known) {
-        Ok(query) => query,
-        Err(text) => return json_error(ErrorCode::InvalidRequest, &text),
-    };
-    match (method.as_str(), segments.as_slice()) {
-        (_, ["choreographies", path @ ..]) => {
-            sagas.choreographies.respond(&*sagas.record_store, path, query.has("late"), request).await
+    match action {
+        Action::PutChoreography => choreography(Right::DefineChoreography, &[name]).await,
+        Action::AddEvent => choreography(Right::Signal, &[name]).await,
+        Action::ListInstances => choreography(Right::Read, &[name]).await,
+        Action::GetInstance => choreography(Right::Read, &[name, &arguments.text("subject")]).await,
+        Action::ListDefinitions => list_definitions(sagas).await,
+        Action::PutDefinition => {
+            permit(sagas, Right::Define, name)?;
+            Ok(define(sagas, name, body).await)
         }
-        // Filters would reveal what the records contain.
-        ("POST", [""]) if !sagas.may_read => json_error(
-            ErrorCode::PermissionDenied,
-            "permission denied: only users who may read sagas can select them",
-        ),
-        ("PUT", ["definitions", name]) => define(sagas, name, body).await,
-        ("GET", [""]) => list(sagas, &query).await.unwrap_or_else(|refusal| refusal),
-        ("POST", [""]) => operate_all(sagas, &query, body).await.unwrap_or_else(|refusal| refusal),
-        ("POST", [id, verb]) => operate(sagas, id, verb, body).await.unwrap_or_else(|refusal| refusal),
-        ("POST", [id, "signal", step]) => {
-            let signal = match query.value("refused") {
-                Some(why) => Signal::Refused(why.to_owned()),
-                None if body.is_empty() => Signal::Done(Value::Null),
-                // A webhook chooses its format itself.
-                None => Signal::Done(
-                    serde_json::from_slice(body).unwrap_or_else(|_| String::from_utf8_lossy(body).into()),
-                ),
-            };
-            let order = Order::Signal { step: (*step).to_owned(), signal };
-            carry_out(sagas, id, &order).await.unwrap_or_else(|refusal| refusal)
+        Action::GetDefinition => get_definition(sagas, name, version(query).map_err(invalid)?).await,
+        Action::DeleteDefinition => {
+            permit(sagas, Right::Define, name)?;
+            let deleted =
+                sagas.delete(name, version(query).map_err(invalid)?).await.map_err(|error| failed(&error))?;
+            Ok(json_response(StatusCode::OK, &deleted))
         }
-        ("POST", [definition]) if !definition.is_empty() => {
-            let id = match optional_key_of(request.headers()) {
-                // The id wins: it already says which saga is meant.
-                Ok(key) => query.value("id").map(str::to_owned).or(key.map(|key| id_of(definition, &key))),
-                Err(problem) => return problem.buffered(),
-            };
-            begin(sagas, definition, id, &query, body).await
+        Action::ListSagas => list(sagas, query).await,
+        Action::ChangeSagas => operate_all(sagas, query, body).await,
+        Action::PauseSaga
+        | Action::ResumeSaga
+        | Action::RetrySaga
+        | Action::UpgradeSaga
+        | Action::EditSaga
+        | Action::MarkStepDone
+        | Action::MarkStepNotDone
+        | Action::CancelSaga => {
+            let permit = permit_saga(sagas, Right::Operate, id).await?;
+            let verb = request.uri().path().rsplit('/').next().unwrap_or_default();
+            carry_out(sagas, id, &order(sagas, verb, body).await.map_err(invalid)?, &permit).await
         }
-        ("GET", [id]) if !id.is_empty() => get(sagas, id).await,
-        _ => json_error(ErrorCode::PathNotFound, "this path does not exist, or does not support this method"),
+        Action::SignalSaga => {
+            let permit = permit_saga(sagas, Right::Signal, id).await?;
+            let refused = query.value("refused").map(|why| Signal::Refused(why.to_owned()));
+            let signal = refused.unwrap_or_else(|| Signal::Done(Json::of_message(body)));
+            carry_out(sagas, id, &Order::Signal { step: arguments.text("step"), signal }, &permit).await
+        }
+        Action::StartSaga => {
+            permit(sagas, Right::Start, name)?;
+            let key = optional_key_of(request.headers()).map_err(Problem::buffered)?;
+            // The id wins: it already says which saga is meant.
+            let id = query.value("id").map(str::to_owned).or(key.map(|key| id_of(name, &key)));
+            Ok(begin(sagas, name, id, query, request).await)
+        }
+        Action::GetSaga => get(sagas, name).await,
     }
+}
+
+fn denied(right: Right, name: &str) -> Response {
+    let access = if right.is_write() { "write" } else { "read" };
+    let text =
+        format!("permission denied: the user needs the permission to {access} the key {}", right.key(name));
+    json_error(ErrorCode::PermissionDenied, &text)
+}
+
+#[expect(clippy::result_large_err, reason = "the caller returns the response at once")]
+fn permit<L>(sagas: &Sagas<L>, right: Right, name: &str) -> Result<(), Response> {
+    if sagas.client.may(right, name) { Ok(()) } else { Err(denied(right, name)) }
+}
+
+/// Checks that the client has a right for at least one definition.
+async fn permit_any(sagas: &Sagas<impl RecordStore>, right: Right) -> Result<(), Response> {
+    if sagas.client.may(right, "") {
+        return Ok(());
+    }
+    let (entries, _) = definitions::read(&*sagas.record_store, Freshness::Local)
+        .await
+        .map_err(|error| api::failed(&error))?;
+    let mut names = entries.iter().filter_map(|entry| definitions::name_of(&entry.key));
+    if names.any(|(name, _)| sagas.client.may(right, name)) { Ok(()) } else { Err(denied(right, ANY_NAME)) }
+}
+
+/// The response if a saga does not exist. A user without any such right does not learn that.
+async fn missing(sagas: &Sagas<impl RecordStore>, right: Right) -> Response {
+    permit_any(sagas, right).await.err().unwrap_or_else(|| json_error(ErrorCode::SagaNotFound, NO_SAGA))
+}
+
+/// Checks a right for the definition of a saga.
+async fn permit_saga(sagas: &Sagas<impl RecordStore>, right: Right, id: &str) -> Result<Permit, Response> {
+    if sagas.client.has_all_rights() {
+        return Ok(Permit { filter: Filter::default(), may_read: true });
+    }
+    match sagas.get(id).await.map_err(|error| failed(&error))? {
+        Some(saga) if sagas.client.may(right, &saga.definition) => Ok(Permit {
+            may_read: sagas.client.may(Right::Read, &saga.definition),
+            filter: Filter { definition: Some(saga.definition), ..Filter::default() },
+        }),
+        Some(_) => Err(denied(right, ANY_NAME)),
+        None => Err(missing(sagas, right).await),
+    }
+}
+
+/// What a client may do with one saga.
+struct Permit {
+    /// Another saga can get the same id meanwhile.
+    filter: Filter,
+    may_read: bool,
+}
+
+fn version(query: &Query) -> Result<Option<u32>, String> {
+    query.value("version").map(str::parse).transpose().map_err(|_| "`version` must be a number".to_owned())
+}
+
+/// The names that the client may read, with their versions.
+async fn list_definitions(sagas: &Sagas<impl RecordStore>) -> Result<Response, Response> {
+    let read = definitions::read(&*sagas.record_store, Freshness::Linearizable).await;
+    let (entries, _) = read.map_err(|error| api::failed(&error))?;
+    let mut by_name: BTreeMap<&str, [Vec<u32>; 2]> = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| !definitions::is_removed(entry)) {
+        let readable = definitions::name_of(&entry.key)
+            .filter(|(name, _)| sagas.client.may(Right::ReadDefinition, name));
+        let Some((name, version)) = readable else { continue };
+        by_name.entry(name).or_default()[usize::from(definitions::is_deleted(entry))].push(version);
+    }
+    let line = |(name, [versions, deleted]): (&str, [Vec<u32>; 2])| json!({ "name": name, "versions": versions, "deleted": deleted });
+    Ok(json_response(
+        StatusCode::OK,
+        &json!({ "definitions": by_name.into_iter().map(line).collect::<Vec<_>>() }),
+    ))
+}
+
+/// This version, or the one that a new saga would use.
+async fn get_definition(
+    sagas: &Sagas<impl RecordStore>,
+    name: &str,
+    version: Option<u32>,
+) -> Result<Response, Response> {
+    permit(sagas, Right::ReadDefinition, name)?;
+    let versions = sagas.versions(name).await.map_err(|error| failed(&error))?;
+    let is_meant =
+        |stored: &&StoredDefinition| version.map_or(!stored.is_deleted, |version| version == stored.version);
+    let stored = versions.iter().rfind(is_meant).ok_or_else(|| failed(&Refusal::UnknownDefinition.into()))?;
+    let body = json!({ "name": name, "version": stored.version, "deleted": stored.is_deleted, "definition": *stored.definition });
+    Ok(json_response(StatusCode::OK, &body))
 }
 
 async fn define(sagas: &Sagas<impl RecordStore>, name: &str, body: &[u8]) -> Response {
@@ -122,10 +213,10 @@ async fn begin(
     definition: &str,
     id: Option<String>,
     query: &Query,
-    body: &[u8],
+    request: &Request,
 ) -> Response {
-    let input: Value = match body {
-        [] => json!({}),
+    let input = match &request.body()[..] {
+        [] => Json::Object(BTreeMap::new()),
         body => match serde_json::from_slice(body) {
             Ok(input) => input,
             Err(error) => {
@@ -138,9 +229,23 @@ async fn begin(
         Some(Ok(seconds)) => Some(Duration::from_secs(seconds).min(WAIT_MAX)),
         Some(Err(_)) => return json_error(ErrorCode::InvalidRequest, "`wait` must be a number of seconds"),
     };
-    match sagas.begin(definition, id, input, wait).await {
+    let parent = request.headers().get(TRACEPARENT).map(http::HeaderValue::as_bytes);
+    let mut span =
+        sagas.caller.tracer.as_ref().and_then(|tracer| tracer.open("saga start", SpanKind::Server, parent));
+    let trace = span.as_ref().map(|span| span.context()).or_else(|| TraceContext::parse(parent?));
+    let started = sagas.begin(definition, id, input, wait, trace).await;
+    if let Some(span) = &mut span {
+        match &started {
+            Ok(started) => {
+                span.set_text("saga.definition", definition);
+                span.set_text("saga.id", &started.id);
+            }
+            Err(error) => span.fail(error.to_string()),
+        }
+    }
+    match started {
         Ok(started) => match &started.saga {
-            Some(saga) if !sagas.may_read => {
+            Some(saga) if !sagas.client.may(Right::Read, definition) => {
                 let status = if saga.has_ended() { StatusCode::OK } else { StatusCode::ACCEPTED };
                 json_response(status, &json!({ "id": saga.id, "status": saga.status }))
             }
@@ -152,18 +257,21 @@ async fn begin(
     }
 }
 
-async fn get(sagas: &Sagas<impl RecordStore>, id: &str) -> Response {
-    match sagas.inspect(id).await {
-        Ok(Some((saga, is_exact))) => {
-            let mut record = json!(saga);
-            record["has_exact_attempts"] = is_exact.into();
-            let moment = |moment: Moment| json!({ "after_ms": moment.after_ms, "text": moment.text });
-            record["timeline"] = saga.timeline().into_iter().map(moment).collect();
-            json_response(StatusCode::OK, &record)
-        }
-        Ok(None) => json_error(ErrorCode::SagaNotFound, NO_SAGA),
-        Err(error) => failed(&error),
+async fn get(sagas: &Sagas<impl RecordStore>, id: &str) -> Result<Response, Response> {
+    #[derive(Serialize)]
+    struct Shown {
+        #[serde(flatten)]
+        saga: Saga,
+        has_exact_attempts: bool,
+        timeline: Vec<Value>,
     }
+    let Some((saga, has_exact_attempts)) = sagas.inspect(id).await.map_err(|error| failed(&error))? else {
+        return Err(missing(sagas, Right::Read).await);
+    };
+    permit(sagas, Right::Read, &saga.definition).map_err(|_| denied(Right::Read, ANY_NAME))?;
+    let moment = |moment: Moment| json!({ "after_ms": moment.after_ms, "text": moment.text });
+    let timeline = saga.timeline().into_iter().map(moment).collect();
+    Ok(json_response(StatusCode::OK, &Shown { saga, has_exact_attempts, timeline }))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -200,6 +308,7 @@ fn selection(query: &Query) -> Result<(Filter, Page), String> {
 
 /// The sagas that the query selects, without their steps, or their number.
 async fn list(sagas: &Sagas<impl RecordStore>, query: &Query) -> Result<Response, Response> {
+    permit_any(sagas, Right::Read).await?;
     let (filter, page) = selection(query).map_err(invalid)?;
     if query.has("count") {
         let (summary, next) = sagas.count(&filter, &page.after).await.map_err(|error| failed(&error))?;
@@ -217,6 +326,7 @@ async fn list(sagas: &Sagas<impl RecordStore>, query: &Query) -> Result<Response
             "repeated_because": saga.repeated_because,
             "needs_operator": saga.needs_operator,
             "paused": saga.paused,
+            "waiting": saga.waiting,
             "created_at_ms": saga.created_at_ms,
             "ended_at_ms": saga.ended_at_ms,
         })
@@ -228,14 +338,14 @@ async fn list(sagas: &Sagas<impl RecordStore>, query: &Query) -> Result<Response
 /// What an operator wants, from the name of the operation and the body of the request.
 async fn order(sagas: &Sagas<impl RecordStore>, operation: &str, body: &[u8]) -> Result<Order, String> {
     let refuse = |text: &str| Err(text.to_owned());
-    let body: Value = match body {
-        [] => json!({}),
+    let body: Json = match body {
+        [] => Json::Null,
         body => match serde_json::from_slice(body) {
             Ok(body) => body,
             Err(error) => return refuse(&format!("the body is not JSON: {error}")),
         },
     };
-    let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
+    let text = |name: &str| body.get(name).and_then(Json::as_str).map(str::to_owned);
     let order = match (operation, text("reason"), text("step")) {
         ("retry", ..) => Order::Retry,
         ("upgrade", ..) => {
@@ -250,7 +360,8 @@ async fn order(sagas: &Sagas<impl RecordStore>, operation: &str, body: &[u8]) ->
             Order::Done { step, reason, result: body.get("result").cloned().unwrap_or_default() }
         }
         ("not-done", Some(reason), Some(step)) => {
-            let undone = serde_json::from_value(body.get("undone").cloned().unwrap_or_else(|| json!([])));
+            let undone =
+                body.get("undone").map_or(Ok(Vec::new()), |steps| serde_json::from_str(&steps.to_string()));
             let Ok(undone) = undone else { return refuse(r#""undone" must be a list of steps"#) };
             Order::NotDone { step, reason, undone }
         }
@@ -276,22 +387,18 @@ async fn order(sagas: &Sagas<impl RecordStore>, operation: &str, body: &[u8]) ->
     Ok(order)
 }
 
-/// Carries out an operator's order for one saga.
-async fn operate(
+/// Carries out an order for one saga.
+async fn carry_out(
     sagas: &Sagas<impl RecordStore>,
     id: &str,
-    operation: &str,
-    body: &[u8],
+    order: &Order,
+    permit: &Permit,
 ) -> Result<Response, Response> {
-    carry_out(sagas, id, &order(sagas, operation, body).await.map_err(invalid)?).await
-}
-
-async fn carry_out(sagas: &Sagas<impl RecordStore>, id: &str, order: &Order) -> Result<Response, Response> {
-    match sagas.operate(id, &Filter::default(), order).await {
-        Ok(true) if sagas.may_read => Ok(get(sagas, id).await),
+    match sagas.operate(id, &permit.filter, order).await {
+        Ok(true) if permit.may_read => get(sagas, id).await,
         Ok(true) => Ok(json_response(StatusCode::OK, &json!({ "id": id }))),
         Ok(false) => Err(json_error(ErrorCode::SagaNotFound, NO_SAGA)),
-        Err(error @ SagaError::Refused(_)) if !sagas.may_read => {
+        Err(error @ SagaError::Refused(_)) if !permit.may_read => {
             let text =
                 "the request was refused and changed nothing; only users who may read sagas get the reason";
             Err(json_error(code_of(&error), text))
@@ -306,6 +413,9 @@ async fn operate_all(
     query: &Query,
     body: &[u8],
 ) -> Result<Response, Response> {
+    // Filters would reveal what the records contain.
+    permit_any(sagas, Right::Read).await?;
+    permit_any(sagas, Right::Operate).await?;
     let options = ["definition", "step", "status", "because", "search"];
     if let Some(name) = options.iter().find(|name| query.value(name) == Some("")) {
         // Perhaps a variable of a shell script was not set. All sagas are certainly not meant.

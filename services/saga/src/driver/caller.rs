@@ -1,64 +1,134 @@
 //! Sends the requests of sagas to their services.
 
-use crate::{CallResult, ServiceCall};
-use http::{HeaderName, Request, Uri, header};
-use quorate_http::{HttpClient, HttpError, retry_after};
-use quorate_types::Bytes;
-use serde_json::Value;
+use crate::definition::{hosts_of, is_broker};
+use crate::driver::brokers::Brokers;
+use crate::driver::choreographies::now_ms;
+use crate::driver::credentials::{Credentials, CredentialsFile, HostPattern};
+use crate::{CallResult, HeaderPart, ServiceCall};
+use http::{HeaderName, HeaderValue, Request, header};
+use quorate_http::{HttpError, JSON, retry_after};
+use quorate_trace::{SpanKind, TRACEPARENT, Tracer};
+use quorate_types::{Bytes, Lock};
+use std::sync::{Arc, Mutex};
 
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const SAGA_ID: HeaderName = HeaderName::from_static("saga-id");
-const SAGA_STEP: HeaderName = HeaderName::from_static("saga-step");
-const SAGA_OPERATION: HeaderName = HeaderName::from_static("saga-operation");
-const SAGA_ATTEMPT: HeaderName = HeaderName::from_static("saga-attempt");
-const SAGA_EPOCH: HeaderName = HeaderName::from_static("saga-epoch");
+pub(crate) const SAGA_ID: &str = "saga-id";
+pub(crate) const SAGA_STEP: &str = "saga-step";
 
 pub(crate) struct Caller {
-    client: HttpClient,
-    /// The host names that it may call; `*` means all.
-    allowed: Vec<String>,
+    /// The hosts that it may call.
+    allowed: Vec<HostPattern>,
+    credentials: Mutex<CredentialsFile>,
+    brokers: Brokers,
+    pub(crate) tracer: Option<Tracer>,
 }
 
 impl Caller {
-    pub(crate) fn new(allowed: Vec<String>) -> Caller {
-        Caller { client: HttpClient::default(), allowed }
+    pub(crate) fn new(
+        allowed: Vec<HostPattern>,
+        credentials: CredentialsFile,
+        tracer: Option<Tracer>,
+    ) -> Caller {
+        Caller { allowed, credentials: Mutex::new(credentials), brokers: Brokers::default(), tracer }
     }
 
-    pub(crate) async fn call(&self, call: ServiceCall) -> CallResult {
-        let uri: Uri = match call.url.parse() {
-            Ok(uri) => uri,
-            Err(error) => return CallResult::Unreached(format!("{}: {error}", call.url)),
-        };
-        let name = uri.host().unwrap_or_default();
-        if !self.allowed.iter().any(|allowed| allowed == "*" || allowed == name) {
-            return CallResult::Unreached(format!(
-                "this node may not call {name}: add it to its --saga-hosts"
-            ));
+    /// The credentials for a URL.
+    ///
+    /// # Errors
+    /// Why this node may not connect to it.
+    pub(crate) fn admit(&self, url: &str) -> Result<Arc<Credentials>, String> {
+        let hosts = hosts_of(url).ok_or("the URL has no valid host")?;
+        match hosts.iter().find(|host| !self.allowed.iter().any(|allowed| allowed.matches(**host))) {
+            Some((host, port)) => {
+                Err(format!("this node may not call {host}:{port}: add it to its --saga-hosts"))
+            }
+            None => Ok(self.credentials.hold().of(&hosts)),
         }
-        let request = match request(&call, uri) {
-            Ok(request) => request,
-            Err(error) => return CallResult::Unreached(error.to_string()),
+    }
+
+    /// Makes a call, as a span of its saga's trace.
+    pub(crate) async fn call(&self, mut call: ServiceCall) -> CallResult {
+        let kind = if is_broker(&call.url) { SpanKind::Producer } else { SpanKind::Client };
+        let traced = self.tracer.as_ref().zip(call.traceparent.as_deref());
+        let Some(mut span) =
+            traced.and_then(|(tracer, parent)| tracer.open("saga step", kind, Some(parent.as_bytes())))
+        else {
+            return self.send(&call).await.unwrap_or_else(CallResult::Unreached);
         };
-        match self.client.send(request, call.timeout, call.result_len_max_bytes).await {
-            Ok(response) => CallResult::Response {
+        span.set_text("saga.id", &call.saga);
+        span.set_text("saga.step", &call.step);
+        span.set_text("saga.operation", call.operation.name());
+        span.set_number("saga.attempt", call.attempt.into());
+        call.traceparent = Some(span.context().to_string());
+        let result = self.send(&call).await.unwrap_or_else(CallResult::Unreached);
+        match &result {
+            CallResult::Response { status: 200..=299, .. } => {}
+            CallResult::Response { status, .. } => span.fail(format!("HTTP status {status}")),
+            CallResult::Unreached(why) | CallResult::Lost(why) => span.fail(why),
+        }
+        result
+    }
+
+    /// An error means that nothing was sent.
+    async fn send(&self, call: &ServiceCall) -> Result<CallResult, String> {
+        let credentials = self.admit(&call.url)?;
+        let headers = headers(call, &credentials)?;
+        if is_broker(&call.url) {
+            return self.brokers.publish(call, headers, credentials).await;
+        }
+        let mut request =
+            request(call, headers).map_err(|error| format!("the request is not valid: {error}"))?;
+        if let Some(signer) = &credentials.signer {
+            // A dot separates the parts of what is signed.
+            let id = HeaderValue::from_str(&call.idempotency_key.replace('.', "%2E"))
+                .map_err(|error| error.to_string())?;
+            signer.sign(&mut request, id, now_ms() / 1000);
+        }
+        match credentials.client.send(request, call.timeout, call.result_len_max_bytes).await {
+            Ok(response) => Ok(CallResult::Response {
                 status: response.status().as_u16(),
                 retry_after: retry_after(response.headers()),
-                body: serde_json::from_slice(response.body()).unwrap_or(Value::Null),
-            },
-            Err(HttpError::Unreached(reason)) => CallResult::Unreached(reason),
-            Err(error) => CallResult::Lost(error.to_string()),
+                body: serde_json::from_str(&credentials.hidden(response.body())).unwrap_or_default(),
+            }),
+            Err(HttpError::Unreached(reason)) => Err(reason),
+            Err(error) => Ok(CallResult::Lost(error.to_string())),
         }
     }
 }
 
-fn request(call: &ServiceCall, uri: Uri) -> http::Result<Request<Bytes>> {
-    Request::post(uri)
-        .header(header::CONTENT_TYPE, "application/json")
-        .header(IDEMPOTENCY_KEY, format!("\"{}\"", call.idempotency_key))
-        .header(SAGA_ID, &call.saga)
-        .header(SAGA_STEP, &call.step)
-        .header(SAGA_OPERATION, call.operation.name())
-        .header(SAGA_ATTEMPT, call.attempt)
-        .header(SAGA_EPOCH, call.epoch)
-        .body(call.body.to_string().into())
+/// The headers that requests and events have alike.
+fn headers(call: &ServiceCall, credentials: &Credentials) -> Result<Vec<(String, String)>, String> {
+    let own = [
+        (SAGA_ID, call.saga.clone()),
+        (SAGA_STEP, call.step.clone()),
+        ("saga-operation", call.operation.name().to_owned()),
+        ("saga-attempt", call.attempt.to_string()),
+        ("saga-epoch", call.epoch.to_string()),
+    ];
+    let part = |part: &HeaderPart| match part {
+        HeaderPart::Text(text) => Ok(text.clone()),
+        HeaderPart::Secret(name) => (credentials.secrets.get(name).cloned()).ok_or_else(|| {
+            format!(
+                "this node has no secret {name} for this host: add it to the file of its --saga-credentials"
+            )
+        }),
+    };
+    let declared = call
+        .headers
+        .iter()
+        .map(|(name, parts)| Ok((name.clone(), parts.iter().map(part).collect::<Result<_, String>>()?)));
+    own.map(|(name, value)| Ok((name.to_owned(), value))).into_iter().chain(declared).collect()
+}
+
+fn request(call: &ServiceCall, headers: Vec<(String, String)>) -> http::Result<Request<Bytes>> {
+    let request = Request::builder().method(call.method.name()).uri(&call.url);
+    let request = request.header("idempotency-key", format!("\"{}\"", call.idempotency_key));
+    let mut request = request.body(call.body.as_ref().map(ToString::to_string).unwrap_or_default().into())?;
+    if call.body.is_some() {
+        request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    }
+    let trace = call.traceparent.clone().map(|trace| (TRACEPARENT.to_owned(), trace));
+    for (name, value) in headers.into_iter().chain(trace) {
+        request.headers_mut().insert(HeaderName::try_from(name)?, value.try_into()?);
+    }
+    Ok(request)
 }

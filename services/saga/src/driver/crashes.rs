@@ -125,13 +125,17 @@ async fn park(record_store: &impl RecordStore, node: &str, id: &str) -> Result<(
     let Ok(mut saga) = serde_json::from_slice::<Saga>(&entry.value) else { return Ok(()) };
     let why = format!("parked, because node {node} has crashed at this saga again and again");
     let through = saga.drivers.first().map(|driver| driver.node.clone());
+    let listed = saga.index_entry().filter(|_| saga.waiting.is_some());
     // No driver has this epoch, so one that still works on the saga gives it up.
-    saga.take_over(Driver { node: node.to_owned(), epoch: 0, since_ms: now_ms() });
+    saga.take_over(Driver { node: node.to_owned(), epoch: 0, since_ms: now_ms(), after_wait: false });
     saga.add_note(now_ms(), why.clone());
     saga.park(why);
     let value = serde_json::to_vec(&saga).expect("a record is plain data").into();
     let conditions = vec![Condition { key: key.clone(), revision: entry.revision }];
-    let commit = Commit { conditions, writes: vec![Write::Put { key, value, lease: None }] };
+    let mut writes = vec![Write::Put { key, value, lease: None }];
+    writes.extend(listed.map(|due| Write::Delete { key: due.key }));
+    writes.extend(saga.index_entry().map(|own| Write::Put { key: own.key, value: own.value, lease: None }));
+    let commit = Commit { conditions, writes };
     if let Committed::Conflict(_) = record_store.commit(commit).await? {
         return Err(RecordStoreError::Unavailable(format!("saga {id} has changed before it was parked")));
     }
@@ -149,10 +153,10 @@ async fn park(record_store: &impl RecordStore, node: &str, id: &str) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::Sagas;
+    use crate::driver::{Client, Options, Sagas};
+    use crate::json::{Json, json};
     use crate::{Definition, Filter, Order};
     use quorate_record_store::MemoryRecordStore;
-    use serde_json::{Value, json};
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
     use std::time::Duration;
@@ -163,14 +167,14 @@ mod tests {
 
     async fn start(
         record_store: &Arc<MemoryRecordStore>,
-        inputs: [(&str, Value); 2],
+        inputs: [(&str, Json); 2],
     ) -> Sagas<MemoryRecordStore> {
-        let sagas = Sagas::start("n1".to_owned(), record_store.clone(), Vec::new(), None).unwrap();
+        let sagas = Sagas::start("n1".to_owned(), record_store.clone(), Options::default()).unwrap();
         sagas.define(&Definition::parse(DEFINITION).unwrap()).await.unwrap();
-        let sagas = sagas.for_user(Some("ann".to_owned()), true);
+        let sagas = sagas.for_client(Client::new(Some("ann".to_owned()), |_, _| true));
         for (id, input) in inputs {
             // After a panic, the outcome is unknown.
-            drop(sagas.begin("o", Some(id.to_owned()), input, None).await);
+            drop(sagas.begin("o", Some(id.to_owned()), input, None, None).await);
         }
         sagas
     }

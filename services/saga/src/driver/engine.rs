@@ -1,34 +1,29 @@
 //! What the thread of a node's sagas does.
 
-use crate::driver::caller::Caller;
-use crate::driver::counters::Counters;
 use crate::driver::crashes::Crashes;
-use crate::driver::sweep;
+use crate::driver::sagas::Sagas;
+use crate::driver::search::Search;
+use crate::driver::{definitions, sweep};
+use crate::index::Turns;
 use crate::{
-    Coordinator, Definition, Effect, Input, Order, Refusal, Saga, driver_key, ended_key, running_key,
+    Coordinator, Effect, Input, Json, Order, Origin, Refusal, Saga, driver_key, ended_key, running_key,
 };
 use quorate_record_store::{Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write};
 use quorate_types::{Bytes, Time};
-use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 /// Other nodes take over the sagas of a node that has not renewed its lease for this time.
 const LEASE: Duration = Duration::from_secs(3);
 /// How often a driver renews its lease, and polls for changes that others made.
 const MAINTENANCE: Duration = Duration::from_secs(1);
-/// Number of sweeps for orphaned sagas after a change of drivers. Several are needed, because drivers notice the change
-/// at different moments.
-const SWEEPS: u32 = 5;
-/// Rounds of maintenance between sweeps while the drivers do not change.
-const SWEEP_EVERY: u32 = 30;
 /// A driver without sagas gives up its lease after this many rounds of maintenance.
 const IDLE_ROUNDS_MAX: u32 = 60;
 /// The records of ended sagas share leases, which last this much longer than needed.
@@ -41,8 +36,8 @@ pub(crate) enum Request {
     Start {
         definition: String,
         id: Option<String>,
-        input: Value,
-        user: Option<String>,
+        input: Json,
+        origin: Origin,
         pending: Pending,
     },
     Operate {
@@ -75,36 +70,30 @@ pub(crate) struct Pending {
 /// What a task of a driver reports.
 enum Event {
     Input(Input),
-    MaintenanceResult(MaintenanceResult),
+    /// Whether the lease still exists.
+    Renewed(bool),
+    /// The entries of the sagas that do not wait, if this round has swept them, and the drivers after that.
+    Maintained(Option<Vec<Entry>>, Result<Vec<i64>, RecordStoreError>),
+    Due(sweep::Due),
+    /// An entry of the index, and the record that it lists.
+    Listed(Entry, Result<Option<(Saga, i64)>, RecordStoreError>),
     /// The definitions, and the callers that sent [`Request::Refresh`] before they were read.
-    Definitions(Vec<(Definition, u32)>, Vec<oneshot::Sender<()>>),
+    Definitions(Option<Vec<Entry>>, Vec<oneshot::Sender<()>>),
     /// A lease for the records of ended sagas that are kept for this time.
     Retention(Duration, Result<i64, RecordStoreError>),
 }
 
-/// The results of a round of maintenance.
-struct MaintenanceResult {
-    has_lease: bool,
-    definitions: Vec<(Definition, u32)>,
-    drivers: Vec<i64>,
-    /// Set if this round has swept the running sagas.
-    running: Option<sweep::Found>,
-}
-
 pub(crate) struct Engine<L> {
     pub(crate) node: String,
-    pub(crate) record_store: Arc<L>,
-    pub(crate) caller: Arc<Caller>,
+    /// For the requests of its own tasks. It does not keep the engine running.
+    pub(crate) sagas: Sagas<L>,
     pub(crate) requests: mpsc::Receiver<Request>,
-    pub(crate) counters: Arc<Counters>,
     pub(crate) crashes: Arc<Crashes>,
 }
 
 /// This node as a registered driver. When it is dropped, everything that it was doing is forgotten.
 struct Driver<L> {
-    record_store: Arc<L>,
-    caller: Arc<Caller>,
-    counters: Arc<Counters>,
+    sagas: Sagas<L>,
     coordinator: Coordinator,
     clock: Clock,
     epoch: i64,
@@ -114,11 +103,13 @@ struct Driver<L> {
     pending: BTreeMap<u64, Pending>,
     waiting: BTreeMap<String, Vec<oneshot::Sender<Saga>>>,
     drivers: Vec<i64>,
-    sweeps: u32,
-    round: u32,
+    search: Search,
+    /// The revisions of the definitions that it knows, and whether they are deleted, by their keys.
+    known: BTreeMap<String, (i64, bool)>,
+    /// The tasks that read replies, by their URLs.
+    readers: BTreeMap<String, AbortHandle>,
     idle_rounds: u32,
-    /// The number of parked sagas in this driver's share, from the last sweep.
-    parked: usize,
+    is_renewing: bool,
     is_maintenance_running: bool,
     /// While the definitions are being read, the callers that wait for the next read. One read at a time limits memory
     /// use.
@@ -141,6 +132,11 @@ impl Clock {
 
     fn now(&self) -> Time {
         Time::default() + self.started_at + self.started.elapsed()
+    }
+
+    /// Catches up with the wall clock, so that timers are exact after months.
+    fn adjust(&mut self) {
+        self.started_at += Clock::new().now().since(self.now());
     }
 
     fn instant(&self, time: Time) -> Instant {
@@ -186,7 +182,7 @@ impl<L: RecordStore> Engine<L> {
                     Some(Request::GetDriven { .. }) => {}
                     request => return request.map(Some),
                 },
-                () = sleep(MAINTENANCE) => if sweep::is_needed(&*self.record_store).await {
+                () = sleep(MAINTENANCE) => if sweep::is_needed(&*self.sagas.record_store).await {
                     return Some(None);
                 }
             }
@@ -194,17 +190,15 @@ impl<L: RecordStore> Engine<L> {
     }
 
     async fn register(&self) -> Result<Driver<L>, RecordStoreError> {
-        self.crashes.park(&*self.record_store, &self.node).await?;
-        let lease = self.record_store.lease(LEASE).await?;
+        self.crashes.park(&*self.sagas.record_store, &self.node).await?;
+        let lease = self.sagas.record_store.lease(LEASE).await?;
         let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
         let commit = Commit { conditions: Vec::new(), writes: vec![write] };
-        let Committed::At(epoch) = self.record_store.commit(commit).await? else {
+        let Committed::At(epoch) = self.sagas.record_store.commit(commit).await? else {
             return Err(RecordStoreError::Refused("a commit without conditions was rejected".to_owned()));
         };
         let mut driver = Driver {
-            record_store: self.record_store.clone(),
-            caller: self.caller.clone(),
-            counters: self.counters.clone(),
+            sagas: self.sagas.clone(),
             coordinator: Coordinator::new(self.node.clone(), epoch, getrandom::u64().unwrap_or_default()),
             clock: Clock::new(),
             epoch,
@@ -213,21 +207,20 @@ impl<L: RecordStore> Engine<L> {
             last_request: 0,
             pending: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            drivers: Vec::new(),
-            sweeps: SWEEPS,
-            round: 0,
+            drivers: sweep::drivers(&*self.sagas.record_store).await?,
+            search: Search::new(),
+            known: BTreeMap::new(),
+            readers: BTreeMap::new(),
             idle_rounds: 0,
-            parked: 0,
+            is_renewing: false,
             is_maintenance_running: false,
             refreshing: None,
             retention_due: Instant::now() + RETENTION_RENEWAL,
         };
         driver.coordinator.set_recorder(self.crashes.clone());
-        for (definition, version) in sweep::definitions(&*self.record_store, Freshness::Linearizable).await? {
-            driver.step(Input::Definition { definition, version });
-        }
+        driver.learn(&definitions::read(&*self.sagas.record_store, Freshness::Linearizable).await?.0, true);
         for time in driver.coordinator.retention() {
-            let lease = self.record_store.lease(time + RETENTION_SLACK).await?;
+            let lease = self.sagas.record_store.lease(time + RETENTION_SLACK).await?;
             driver.step(Input::Retention { time, lease });
         }
         Ok(driver)
@@ -239,26 +232,31 @@ impl<L: RecordStore> Engine<L> {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let deadline = driver.coordinator.next_deadline().map(|deadline| driver.clock.instant(deadline));
+            let search_at = driver.search.next_at();
             tokio::select! {
                 request = self.requests.recv() => match request {
                     Some(request) => driver.on_request(request),
                     None => return,
                 },
                 Some(event) = driver.tasks.join_next() => match event {
-                    Ok(Event::MaintenanceResult(maintenance)) if !maintenance.has_lease => {
+                    Ok(Event::Renewed(false)) => {
                         tracing::warn!("the lease as a driver of sagas has expired; other nodes take over");
                         return;
                     }
                     Ok(event) => driver.on_event(event),
-                    Err(error) => tracing::error!(%error, "a task of a saga has failed"),
+                    Err(error) if error.is_cancelled() => {}
+                    // Nothing else would continue what it was doing.
+                    Err(error) => return tracing::error!(%error, "a task of the sagas has failed; their driver starts again"),
                 },
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     driver.step(Input::Tick);
                 }
+                () = sleep_until(search_at.unwrap_or_else(Instant::now)), if search_at.is_some() => driver.search_due(),
                 _ = rounds.tick() => if driver.on_round() {
                     return;
                 }
             }
+            driver.read_listed();
         }
     }
 }
@@ -268,14 +266,16 @@ impl<L: RecordStore> Driver<L> {
         self.last_request += 1;
         let number = self.last_request;
         match request {
-            Request::Start { definition, id, input, user, pending } => {
+            Request::Start { definition, id, input, origin, pending } => {
                 self.pending.insert(number, pending);
-                self.step(Input::Start { request: number, id, definition, input, user });
+                self.step(Input::Start { request: number, id, definition, input, origin });
             }
             Request::Operate { saga, revision, order, pending } => {
                 self.pending.insert(number, pending);
                 // The next sweep counts the parked sagas again.
-                self.sweeps = self.sweeps.max(2 * u32::from(saga.is_parked()));
+                if saga.is_parked() {
+                    self.search.sweep_soon();
+                }
                 self.step(Input::Operate { request: number, saga, revision, order });
             }
             Request::GetDriven { id, revision, driven } => {
@@ -291,13 +291,53 @@ impl<L: RecordStore> Driver<L> {
         }
     }
 
+    /// Reads the definitions. If callers wait for that, it gets the newest ones.
     fn refresh(&mut self, waiting: Vec<oneshot::Sender<()>>) {
         self.refreshing = Some(Vec::new());
-        let record_store = self.record_store.clone();
+        let record_store = self.sagas.record_store.clone();
+        let freshness = if waiting.is_empty() { Freshness::Local } else { Freshness::Linearizable };
         self.tasks.spawn(async move {
-            let read = sweep::definitions(&*record_store, Freshness::Linearizable).await;
-            Event::Definitions(read.unwrap_or_default(), waiting)
+            let read = definitions::read(&*record_store, freshness).await;
+            Event::Definitions(read.ok().map(|(entries, _)| entries), waiting)
         });
+    }
+
+    fn turns(&self) -> Turns {
+        Turns { own: self.epoch, drivers: self.drivers.clone(), now_ms: self.clock.now().0 / 1_000_000 }
+    }
+
+    fn search_due(&mut self) {
+        self.search.begin_search();
+        let (record_store, turns) = (self.sagas.record_store.clone(), self.turns());
+        self.tasks
+            .spawn(async move { Event::Due(sweep::due(&*record_store, &turns).await.unwrap_or_default()) });
+    }
+
+    /// Reads the records of further sagas that need a driver, as far as this one can take them.
+    fn read_listed(&mut self) {
+        while self.coordinator.has_capacity()
+            && let Some(entry) = self.search.next_read(|id| self.coordinator.drives(id))
+        {
+            let record_store = self.sagas.record_store.clone();
+            self.tasks.spawn(async move {
+                let found = sweep::listed(&*record_store, &entry).await;
+                Event::Listed(entry, found)
+            });
+        }
+    }
+
+    /// Each topic or stream with replies is read by one driver.
+    fn share_replies(&mut self, urls: &BTreeSet<String>) {
+        let turns = self.turns();
+        let is_own = |url: &String| urls.contains(url) && turns.is_own(url, 0);
+        self.readers.iter().filter(|(url, _)| !is_own(url)).for_each(|(_, reader)| reader.abort());
+        self.readers.retain(|url, _| is_own(url));
+        for url in urls.iter().filter(|url| is_own(url)) {
+            self.readers.entry(url.clone()).or_insert_with(|| {
+                let reader = self.sagas.clone().read_replies(url.clone());
+                self.tasks.spawn(async move { match reader.await {} })
+            });
+        }
     }
 
     fn step(&mut self, input: Input) {
@@ -306,12 +346,12 @@ impl<L: RecordStore> Driver<L> {
         for effect in out {
             match effect {
                 Effect::Commit(commit) => {
-                    let record_store = self.record_store.clone();
+                    let record_store = self.sagas.record_store.clone();
                     self.tasks.spawn(async move { Event::Input(save(&*record_store, commit).await) });
                 }
                 Effect::Call(call) => {
-                    self.counters.calls.fetch_add(1, Ordering::Relaxed);
-                    let caller = self.caller.clone();
+                    self.sagas.counters.calls.fetch_add(1, Ordering::Relaxed);
+                    let caller = self.sagas.caller.clone();
                     self.tasks.spawn(async move {
                         let (saga, number) = (call.saga.clone(), call.number);
                         Event::Input(Input::Responded {
@@ -322,7 +362,7 @@ impl<L: RecordStore> Driver<L> {
                     });
                 }
                 Effect::Load { id } => {
-                    let record_store = self.record_store.clone();
+                    let record_store = self.sagas.record_store.clone();
                     self.tasks.spawn(async move { Event::Input(load(&*record_store, id).await) });
                 }
                 Effect::Saved { request, id, refusal } => {
@@ -334,12 +374,16 @@ impl<L: RecordStore> Driver<L> {
                     let _ = pending.saved.send(Ok((id, refusal)));
                 }
                 Effect::Ended(saga) => {
-                    self.counters.on_end(&saga);
+                    self.idle_rounds = 0;
+                    self.sagas.counters.on_end(&saga);
                     for waiting in self.waiting.remove(&saga.id).unwrap_or_default() {
                         let _ = waiting.send(saga.clone());
                     }
                 }
-                Effect::Released { id } => drop(self.waiting.remove(&id)),
+                Effect::Released { id } => {
+                    self.idle_rounds = 0;
+                    self.waiting.remove(&id);
+                }
             }
         }
     }
@@ -354,7 +398,9 @@ impl<L: RecordStore> Driver<L> {
                 self.retention_due = Instant::now();
             }
             Event::Definitions(definitions, waiting) => {
-                self.learn(definitions);
+                let before = self.coordinator.retention();
+                definitions.iter().for_each(|entries| self.learn(entries, !waiting.is_empty()));
+                self.coordinator.retention().difference(&before).for_each(|time| self.renew_retention(*time));
                 for done in waiting {
                     // The caller may have stopped waiting.
                     let _ = done.send(());
@@ -363,85 +409,98 @@ impl<L: RecordStore> Driver<L> {
                     self.refresh(next);
                 }
             }
-            Event::MaintenanceResult(maintenance) => {
+            Event::Renewed(_) => self.is_renewing = false,
+            Event::Maintained(entries, drivers) => {
                 self.is_maintenance_running = false;
-                self.learn(maintenance.definitions);
-                if let Some(sweep::Found { orphans, driven, parked }) = maintenance.running {
-                    self.parked = parked;
-                    self.step(Input::Driven { ids: driven });
-                    for (saga, revision) in orphans {
-                        self.step(Input::Orphan { saga, revision });
-                    }
+                let Ok(drivers) = drivers else { return self.search.sweep_soon() };
+                if drivers != self.drivers {
+                    self.drivers = drivers;
+                    self.search.sweep_soon();
                 }
-                if maintenance.drivers != self.drivers {
-                    self.drivers = maintenance.drivers;
-                    self.sweeps = SWEEPS;
+                if let Some(entries) = entries {
+                    let ids = self.search.on_swept(entries, &self.turns(), |id| self.coordinator.drives(id));
+                    self.step(Input::Driven { ids });
+                }
+            }
+            Event::Due(due) => {
+                self.search.on_searched(due, self.turns().now_ms, |id| self.coordinator.drives(id));
+            }
+            Event::Listed(entry, found) => {
+                self.search.on_read(&entry);
+                match found {
+                    Ok(found) => found
+                        .into_iter()
+                        .for_each(|(saga, revision)| self.step(Input::Orphan { saga, revision })),
+                    Err(error) => tracing::debug!(key = entry.key, %error, "cannot take a saga yet"),
                 }
             }
         }
     }
 
-    fn learn(&mut self, definitions: Vec<(Definition, u32)>) {
-        let before = self.coordinator.retention();
-        for (definition, version) in definitions {
-            if !self.coordinator.knows(definition.name(), version) {
-                self.step(Input::Definition { definition, version });
+    /// Parses the definitions that have changed. Unless `is_newest`, the entries can be older than what it knows.
+    fn learn(&mut self, entries: &[Entry], is_newest: bool) {
+        let keys: BTreeSet<&String> =
+            entries.iter().filter(|entry| !definitions::is_removed(entry)).map(|entry| &entry.key).collect();
+        let is_gone = |(key, (_, is_deleted)): &(&String, &(i64, bool))| {
+            !keys.contains(key) && (is_newest || *is_deleted)
+        };
+        for key in self.known.iter().filter(is_gone).map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.known.remove(&key);
+            self.step(Input::DefinitionRemoved { key });
+        }
+        for entry in entries {
+            if self.known.get(&entry.key).is_none_or(|(revision, _)| *revision < entry.revision) {
+                self.known.insert(entry.key.clone(), (entry.revision, definitions::is_deleted(entry)));
+                let removed = || Input::DefinitionRemoved { key: entry.key.clone() };
+                self.step(definitions::parse(entry).map_or_else(removed, Input::Definition));
             }
         }
-        let new = self.coordinator.retention();
-        new.difference(&before).for_each(|time| self.renew_retention(*time));
     }
 
     fn renew_retention(&mut self, time: Duration) {
-        let record_store = self.record_store.clone();
+        let record_store = self.sagas.record_store.clone();
         self.tasks
             .spawn(async move { Event::Retention(time, record_store.lease(time + RETENTION_SLACK).await) });
     }
 
     fn count(&mut self) {
-        let late = self.coordinator.count_late(self.clock.now());
-        self.counters.late.store(late as u64, Ordering::Relaxed);
+        let late = self.coordinator.count_late(self.clock.now()) + self.search.late();
+        self.sagas.counters.late.store(late as u64, Ordering::Relaxed);
         let (driven, stuck) = self.coordinator.counts();
-        self.counters.driven.store(driven as u64, Ordering::Relaxed);
-        self.counters.stuck.store((stuck + self.parked) as u64, Ordering::Relaxed);
+        self.sagas.counters.driven.store(driven as u64, Ordering::Relaxed);
+        self.sagas.counters.stuck.store((stuck + self.search.parked) as u64, Ordering::Relaxed);
     }
 
     /// Starts a round of maintenance. Returns true if this node has had no sagas for a while.
     fn on_round(&mut self) -> bool {
-        self.idle_rounds =
-            if self.coordinator.is_idle() && self.parked == 0 { self.idle_rounds + 1 } else { 0 };
+        self.clock.adjust();
+        let replies = self.coordinator.replies();
+        let is_idle =
+            self.coordinator.is_idle() && self.search.parked + self.search.late() == 0 && replies.is_empty();
+        self.idle_rounds = if is_idle { self.idle_rounds + 1 } else { 0 };
+        self.share_replies(&replies);
         self.count();
         if self.retention_due <= Instant::now() {
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
             self.coordinator.retention().into_iter().for_each(|time| self.renew_retention(time));
         }
-        if self.is_maintenance_running {
-            return false;
+        // Nothing else is in this task, so nothing delays it. After an error, the next round tries again.
+        if !std::mem::replace(&mut self.is_renewing, true) {
+            let (record_store, lease) = (self.sagas.record_store.clone(), self.lease);
+            self.tasks.spawn(async move { Event::Renewed(record_store.renew(lease).await.unwrap_or(true)) });
         }
-        self.is_maintenance_running = true;
-        self.round += 1;
-        let is_sweep = self.sweeps > 0 || self.round.is_multiple_of(SWEEP_EVERY);
-        self.sweeps = self.sweeps.saturating_sub(1);
-        let (record_store, lease, epoch) = (self.record_store.clone(), self.lease, self.epoch);
-        self.tasks.spawn(async move {
-            Event::MaintenanceResult(maintenance(&*record_store, lease, epoch, is_sweep).await)
-        });
+        if self.refreshing.is_none() {
+            self.refresh(Vec::new());
+        }
+        if !std::mem::replace(&mut self.is_maintenance_running, true) {
+            let (record_store, is_sweep) = (self.sagas.record_store.clone(), self.search.begin_round());
+            self.tasks.spawn(async move {
+                let entries = if is_sweep { sweep::driven(&*record_store).await.ok() } else { None };
+                Event::Maintained(entries, sweep::drivers(&*record_store).await)
+            });
+        }
         self.idle_rounds > IDLE_ROUNDS_MAX
     }
-}
-
-/// Renews the lease, and reads what others have changed. Errors are ignored: the next round tries again.
-async fn maintenance(
-    record_store: &impl RecordStore,
-    lease: i64,
-    epoch: i64,
-    is_sweep: bool,
-) -> MaintenanceResult {
-    let has_lease = record_store.renew(lease).await.unwrap_or(true);
-    let definitions = sweep::definitions(record_store, Freshness::Local).await.unwrap_or_default();
-    let drivers = sweep::drivers(record_store).await.unwrap_or_default();
-    let running = if is_sweep { sweep::running(record_store, epoch).await.ok() } else { None };
-    MaintenanceResult { has_lease, definitions, drivers, running }
 }
 
 async fn save(record_store: &impl RecordStore, commit: Commit) -> Input {
@@ -492,11 +551,11 @@ pub(crate) async fn find(
 
 #[cfg(test)]
 mod tests {
-    use super::{Caller, Counters, Crashes, Engine, Event};
+    use super::{Event, Sagas};
     use crate::definition_key;
+    use crate::driver::Options;
     use quorate_record_store::{Commit, MemoryRecordStore, Write};
     use std::sync::Arc;
-    use tokio::sync::mpsc;
     use tokio::time::Instant;
 
     const PING: &str =
@@ -508,15 +567,8 @@ mod tests {
         let record_store = Arc::new(MemoryRecordStore::default());
         let write = Write::Put { key: definition_key("ping", 1), value: PING.into(), lease: None };
         record_store.apply(Commit { conditions: Vec::new(), writes: vec![write] });
-        let (caller, counters) = (Arc::new(Caller::new(Vec::new())), Arc::new(Counters::default()));
-        let engine = Engine {
-            node: "n1".to_owned(),
-            record_store,
-            caller,
-            requests: mpsc::channel(1).1,
-            counters,
-            crashes: Arc::new(Crashes::open(None)),
-        };
+        let (_sagas, engine) =
+            Sagas::with_engine("n1".to_owned(), record_store, Options::default()).expect("no file");
         let mut driver = engine.register().await.expect("the store works");
         driver.retention_due = Instant::now();
         assert!(driver.coordinator.is_idle() && !driver.on_round());

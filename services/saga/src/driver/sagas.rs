@@ -4,14 +4,17 @@ use crate::driver::caller::Caller;
 use crate::driver::choreographies::Choreographies;
 use crate::driver::counters::Counters;
 use crate::driver::crashes::Crashes;
+use crate::driver::credentials::{CredentialsFile, HostPattern};
 use crate::driver::engine::{Engine, Pending, Request, Saved, find};
-use crate::driver::sweep::{each_definition, record_of};
-use crate::{DEFINITIONS, Definition, Filter, Order, Refusal, Saga, Summary, definition_key};
-use quorate_http::parsed_len_bytes;
-use quorate_record_store::{Commit, Committed, Condition, Freshness, RecordStore, RecordStoreError, Write};
-use quorate_types::Bytes;
-use serde_json::Value;
-use std::path::Path;
+use crate::driver::rights::{Client, Right};
+use crate::driver::sweep::record_of;
+use crate::json::Json;
+use crate::{Filter, Order, Origin, Refusal, Saga, Summary};
+use quorate_record_store::{Freshness, RecordStore, RecordStoreError};
+use quorate_trace::Tracer;
+use quorate_types::TraceContext;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -35,36 +38,62 @@ const PAGE_LEN: usize = 500;
 const READ_MAX: usize = 20_000;
 /// A page also ends when its records have this size.
 const READ_LEN_MAX_BYTES: usize = 16 << 20;
-/// How often to try again when several clients define a saga at once.
-const DEFINE_ATTEMPTS: u32 = 8;
 /// The memory for the records and orders that one request changes at the same time.
 const OPERATED_LEN_MAX_BYTES: usize = 8 << 20;
+
+/// How a node drives sagas. By default, it may call no host.
+#[derive(Clone, Default, Debug)]
+pub struct Options {
+    /// The hosts that it may call.
+    pub hosts: Vec<HostPattern>,
+    /// The file with secrets and certificates for these hosts.
+    pub credentials: Option<PathBuf>,
+    /// In a file in this directory, the node records the saga at which it crashes. Without it, the node parks only sagas
+    /// at which it panics.
+    pub dir: Option<PathBuf>,
+    pub tracer: Option<Tracer>,
+}
 
 /// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
 pub struct Sagas<L> {
     pub(crate) record_store: Arc<L>,
     pub(crate) choreographies: Arc<Choreographies>,
-    requests: mpsc::Sender<Request>,
-    counters: Arc<Counters>,
-    /// The user who sends the requests; see [`Sagas::for_user`].
-    user: Option<String>,
-    pub(crate) may_read: bool,
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) client: Client,
+    requests: mpsc::WeakSender<Request>,
+    /// Keeps the engine running. Its own clones lack it.
+    keeper: Option<mpsc::Sender<Request>>,
 }
 
 impl<L> Sagas<L> {
-    /// A clone for the requests of a user. Sagas record who started them. If the user may not read sagas, responses of
-    /// the [API](super::api) contain nothing of their records.
+    /// A clone for the requests of a client. Sagas record who started them. Lists contain only what it may read, and the
+    /// [API](super::api) checks all other rights.
     #[must_use]
-    pub fn for_user(&self, user: Option<String>, may_read: bool) -> Self {
+    pub fn for_client(&self, client: Client) -> Self {
         let (record_store, choreographies) = (self.record_store.clone(), self.choreographies.clone());
-        let (requests, counters) = (self.requests.clone(), self.counters.clone());
-        Sagas { record_store, choreographies, requests, counters, user, may_read }
+        let (caller, counters) = (self.caller.clone(), self.counters.clone());
+        Sagas {
+            record_store,
+            choreographies,
+            caller,
+            counters,
+            client,
+            requests: self.requests.clone(),
+            keeper: self.keeper.clone(),
+        }
+    }
+
+    /// Returns false if the engine has stopped.
+    async fn submit(&self, request: Request) -> bool {
+        let Some(requests) = self.requests.upgrade() else { return false };
+        requests.send(request).await.is_ok()
     }
 }
 
 impl<L> Clone for Sagas<L> {
     fn clone(&self) -> Self {
-        self.for_user(self.user.clone(), self.may_read)
+        self.for_client(self.client.clone())
     }
 }
 
@@ -131,36 +160,36 @@ pub enum SagaError {
 }
 
 impl<L: RecordStore> Sagas<L> {
-    /// Starts the thread that drives the sagas of `node`. `hosts` are the names of the hosts that it may call; `*`
-    /// means all. In a file in `dir`, the node records the saga at which it crashes. Without that, it parks only sagas
-    /// at which it panics.
+    /// Starts the thread that drives the sagas of `node`.
     ///
     /// # Errors
-    /// If the operating system has no more threads or files.
-    pub fn start(
-        node: String,
-        record_store: Arc<L>,
-        hosts: Vec<String>,
-        dir: Option<&Path>,
-    ) -> io::Result<Sagas<L>> {
-        let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let caller = Arc::new(Caller::new(hosts));
-        let counters = Arc::new(Counters::default());
-        let (own, shared) = (record_store.clone(), counters.clone());
-        let crashes = Arc::new(Crashes::open(dir));
-        let engine =
-            Engine { node, record_store: own, caller, requests: receiver, counters: shared, crashes };
+    /// If the file with the credentials is invalid, or the operating system has no more threads or files.
+    pub fn start(node: String, record_store: Arc<L>, options: Options) -> io::Result<Sagas<L>> {
+        let (sagas, engine) = Sagas::with_engine(node, record_store, options)?;
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
         thread::Builder::new().name("sagas".to_owned()).spawn(move || engine.run(&runtime))?;
-        Ok(Sagas {
+        Ok(sagas)
+    }
+
+    pub(crate) fn with_engine(
+        node: String,
+        record_store: Arc<L>,
+        options: Options,
+    ) -> io::Result<(Sagas<L>, Engine<L>)> {
+        let (keeper, requests) = mpsc::channel(REQUESTS_MAX);
+        let credentials = CredentialsFile::open(options.credentials).map_err(io::Error::other)?;
+        let own = Sagas {
             record_store,
             choreographies: Arc::new(Choreographies::new()),
-            requests,
-            counters,
-            user: None,
-            may_read: true,
-        })
+            caller: Arc::new(Caller::new(options.hosts, credentials, options.tracer)),
+            counters: Arc::default(),
+            client: Client::default(),
+            requests: keeper.downgrade(),
+            keeper: None,
+        };
+        let crashes = Arc::new(Crashes::open(options.dir.as_deref()));
+        Ok((Sagas { keeper: Some(keeper), ..own.clone() }, Engine { node, sagas: own, requests, crashes }))
     }
 
     #[must_use]
@@ -168,51 +197,17 @@ impl<L: RecordStore> Sagas<L> {
         &self.counters
     }
 
-    /// Saves a definition, and returns its version. If the newest version is the same, nothing changes. Running sagas
-    /// keep the version that they were started with.
-    ///
-    /// # Errors
-    /// [`SagaError`].
-    pub async fn define(&self, definition: &Definition) -> Result<u32, SagaError> {
-        let value = Bytes::from(serde_json::to_vec(definition).expect("a definition is plain data"));
-        let prefix = format!("{DEFINITIONS}{}/", definition.name());
-        for _ in 0..DEFINE_ATTEMPTS {
-            let version = |key: &str| key.rsplit('/').next().and_then(|text| text.parse().ok()).unwrap_or(0);
-            let (mut newest, mut is_same) = (0, false);
-            let left_len_bytes = each_definition(&*self.record_store, Freshness::Linearizable, |entry| {
-                if entry.key.starts_with(&prefix) {
-                    (newest, is_same) = (version(&entry.key), entry.value == value);
-                }
-            })
-            .await?;
-            if is_same {
-                return Ok(newest);
-            }
-            if parsed_len_bytes(&value) > left_len_bytes || newest == u32::MAX {
-                return Err(Refusal::TooManyDefinitions.into());
-            }
-            let key = definition_key(definition.name(), newest + 1);
-            let conditions = vec![Condition { key: key.clone(), revision: 0 }];
-            let writes = vec![Write::Put { key, value: value.clone(), lease: None }];
-            if let Committed::At(_) = self.record_store.commit(Commit { conditions, writes }).await? {
-                self.refresh().await;
-                return Ok(newest + 1);
-            }
-        }
-        Err(SagaError::Contended)
-    }
-
     /// Makes sure that this node uses the newest definitions. Other nodes see them within a second.
     pub(crate) async fn refresh(&self) {
         let (done, refreshed) = oneshot::channel();
-        if self.requests.send(Request::Refresh(done)).await.is_ok() {
+        if self.submit(Request::Refresh(done)).await {
             // If it fails, the node reads them with its next round of maintenance.
             let _ = refreshed.await;
         }
     }
 
     /// Starts a saga, and waits for its end if `wait` is given. With an `id`, the request can be repeated: if the saga
-    /// exists already, it is returned.
+    /// exists already, it is returned. Its calls belong to `trace`.
     ///
     /// # Errors
     /// [`SagaError`].
@@ -220,27 +215,31 @@ impl<L: RecordStore> Sagas<L> {
         &self,
         definition: &str,
         id: Option<String>,
-        input: Value,
+        input: Json,
         wait: Option<Duration>,
+        trace: Option<TraceContext>,
     ) -> Result<Started, SagaError> {
-        let mut sent = self.send(definition, id, &input, wait.is_some()).await?;
+        let origin = Origin { user: self.client.user.clone(), trace };
+        let mut sent = self.send(definition, id, &input, &origin, wait.is_some()).await?;
         if sent.refusal == Some(Refusal::UnknownDefinition) {
             // Another node may have saved it a moment ago.
             self.refresh().await;
-            sent = self.send(definition, Some(sent.id), &input, wait.is_some()).await?;
+            sent = self.send(definition, Some(sent.id), &input, &origin, wait.is_some()).await?;
         }
         let deadline = Instant::now() + wait.unwrap_or_default();
         while sent.refusal == Some(Refusal::Locked) && Instant::now() < deadline {
             sleep(POLL).await;
-            sent = self.send(definition, Some(sent.id), &input, wait.is_some()).await?;
+            sent = self.send(definition, Some(sent.id), &input, &origin, wait.is_some()).await?;
         }
         let Sent { id, refusal, end } = sent;
         match refusal {
             // It may have been started before the definition changed.
-            Some(refusal @ (Refusal::Exists | Refusal::NoValue(_))) => {
+            Some(refusal @ (Refusal::Exists | Refusal::NoValue(_) | Refusal::UnknownDefinition)) => {
                 let saga = self.get(&id).await?;
                 // Otherwise, a user could find the input of another one's saga by trying.
-                let saga = saga.filter(|saga| self.may_read || saga.user() == self.user.as_deref());
+                let saga = saga.filter(|saga| {
+                    self.client.may(Right::Read, definition) || saga.user() == origin.user.as_deref()
+                });
                 if !saga.is_some_and(|saga| saga.is_started_by(definition, &input)) {
                     return Err(refusal.into());
                 }
@@ -263,14 +262,15 @@ impl<L: RecordStore> Sagas<L> {
         &self,
         definition: &str,
         id: Option<String>,
-        input: &Value,
+        input: &Json,
+        origin: &Origin,
         waits: bool,
     ) -> Result<Sent, SagaError> {
         let ((saved, is_saved), (ended, end)) = (oneshot::channel(), oneshot::channel());
         let (definition, input) = (definition.to_owned(), input.clone());
         let pending = Pending { saved, ended: waits.then_some(ended) };
         let (id, refusal) = self
-            .exchange(Request::Start { definition, id, input, user: self.user.clone(), pending }, is_saved)
+            .exchange(Request::Start { definition, id, input, origin: origin.clone(), pending }, is_saved)
             .await?;
         Ok(Sent { id, refusal, end })
     }
@@ -280,7 +280,8 @@ impl<L: RecordStore> Sagas<L> {
         request: Request,
         saved: oneshot::Receiver<Saved>,
     ) -> Result<(String, Option<Refusal>), SagaError> {
-        self.requests.send(request).await.map_err(|_| SagaError::Unknown)?;
+        // If the engine has stopped, nobody responds.
+        self.submit(request).await;
         match tokio::time::timeout(START_TIMEOUT, saved).await {
             Ok(Ok(saved)) => Ok(saved?),
             _ => Err(SagaError::Unknown),
@@ -316,7 +317,7 @@ impl<L: RecordStore> Sagas<L> {
         let Some(mut saga) = record_of(&entry) else { return Ok(None) };
         let (driven, response) = oneshot::channel();
         let request = Request::GetDriven { id: id.to_owned(), revision: entry.revision, driven };
-        if saga.has_ended() || self.requests.send(request).await.is_err() {
+        if saga.has_ended() || !self.submit(request).await {
             return Ok(Some((saga, true)));
         }
         let response = response.await;
@@ -335,7 +336,7 @@ impl<L: RecordStore> Sagas<L> {
     /// # Errors
     /// [`SagaError`].
     pub async fn operate(&self, id: &str, filter: &Filter, order: &Order) -> Result<bool, SagaError> {
-        let deadline = Instant::now() + ORDER_TIMEOUT;
+        let (deadline, mut is_refreshed) = (Instant::now() + ORDER_TIMEOUT, false);
         loop {
             let Some(entry) = find(&*self.record_store, id).await? else { return Ok(false) };
             let Some(saga) = record_of(&entry) else { return Ok(false) };
@@ -348,6 +349,10 @@ impl<L: RecordStore> Sagas<L> {
             match self.exchange(request, is_saved).await? {
                 (_, None) => return Ok(true),
                 (_, Some(Refusal::Busy)) if Instant::now() < deadline => sleep(POLL / 4).await,
+                // Another node may have saved it a moment ago.
+                (_, Some(Refusal::UnknownDefinition)) if !std::mem::replace(&mut is_refreshed, true) => {
+                    self.refresh().await;
+                }
                 (_, Some(refusal)) => return Err(refusal.into()),
             }
         }
@@ -363,12 +368,15 @@ impl<L: RecordStore> Sagas<L> {
         page: &Page,
         order: &Order,
     ) -> Result<Changed, SagaError> {
-        let found = self.list(filter, page, |saga| (saga.memory_len_bytes(), saga.id)).await?;
+        let permitted = |saga: Saga| {
+            self.client.may(Right::Operate, &saga.definition).then(|| (saga.memory_len_bytes(), saga.id))
+        };
+        let found = self.list(filter, page, permitted).await?;
         let mut changed = Changed { next: found.next, ..Changed::default() };
         let (shared, mut orders) = (Arc::new((filter.clone(), order.clone())), JoinSet::new());
         let (memory, order_len_bytes) =
             (Arc::new(Semaphore::new(OPERATED_LEN_MAX_BYTES)), order.memory_len_bytes());
-        for (len_bytes, id) in found.items {
+        for (len_bytes, id) in found.items.into_iter().flatten() {
             let (sagas, shared) = (self.clone(), shared.clone());
             let len_bytes = (len_bytes + order_len_bytes).min(OPERATED_LEN_MAX_BYTES) as u32;
             let capacity = memory.clone().acquire_many_owned(len_bytes).await;
@@ -409,6 +417,10 @@ impl<L: RecordStore> Sagas<L> {
         if prefixes.is_empty() {
             return Err(SagaError::UnknownPage);
         }
+        let mut readable = BTreeMap::new();
+        let mut may_read = |name: &String| {
+            *readable.entry(name.clone()).or_insert_with(|| self.client.may(Right::Read, name))
+        };
         let mut last = page.after.clone();
         for prefix in prefixes {
             loop {
@@ -418,7 +430,8 @@ impl<L: RecordStore> Sagas<L> {
                     break;
                 }
                 for entry in entries {
-                    let saga = record_of(&entry).filter(|saga| filter.selects(saga));
+                    let saga =
+                        record_of(&entry).filter(|saga| may_read(&saga.definition) && filter.selects(saga));
                     let is_long = read == READ_MAX || read_len_bytes > READ_LEN_MAX_BYTES;
                     if is_long || (saga.is_some() && items.len() == page.limit) {
                         return Ok(Found { items, next: Some(last) });

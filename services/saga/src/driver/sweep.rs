@@ -1,25 +1,33 @@
-//! Finds sagas whose driver has stopped.
+//! Reads the index, and the records of the sagas that need a driver.
 
+use crate::coordinator::LATE_AFTER;
 use crate::driver::choreographies::now_ms;
-use crate::keys::running_key;
-use crate::record::Driver;
-use crate::{DEFINITIONS, DRIVERS, Definition, RUNNING, Saga};
-use quorate_http::{parsed_document_len_bytes, parsed_len_bytes};
-use quorate_record_store::{Entry, Freshness, RecordStore, RecordStoreError};
-use std::collections::BTreeSet;
+use crate::driver::definitions;
+use crate::index::{Turns, Verdict, due_at_ms, id_of};
+use crate::{DRIVEN, DRIVERS, DUE, Saga, running_key};
+use quorate_http::parsed_len_bytes;
+use quorate_record_store::{Commit, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write};
 use tokio::task::yield_now;
 
 const PAGE_LEN: usize = 500;
-/// The memory for all definitions, with all their versions.
-const DEFINITIONS_LEN_MAX_BYTES: usize = 64 << 20;
-/// The memory for the sagas that one sweep takes over.
-const ORPHANS_LEN_MAX_BYTES: usize = 128 << 20;
+/// The first page of the due sagas is short, because mostly none is due.
+const FIRST_PAGE_LEN: usize = 8;
+/// How many sagas one search for due ones finds. The driver takes them within its turn.
+const FOUND_MAX: usize = 1_000;
+/// How many entries it reads.
+const READ_MAX: usize = 50_000;
+/// A node registers as a driver this long before a saga is due.
+const AHEAD_MS: u64 = 2_000;
 /// The memory for one record.
 const RECORD_LEN_MAX_BYTES: usize = 96 << 20;
 
-/// Whether any saga is running. This only reads the node's own data.
+/// Whether a driver may have something to do. This only reads the node's own data.
 pub(crate) async fn is_needed(record_store: &impl RecordStore) -> bool {
-    record_store.scan(RUNNING, "", 1, Freshness::Local).await.is_ok_and(|found| !found.is_empty())
+    let first = async |prefix| record_store.scan(prefix, "", 1, Freshness::Local).await.ok()?.pop();
+    let is_soon = |entry: Entry| due_at_ms(&entry).is_none_or(|due_ms| due_ms <= now_ms() + AHEAD_MS);
+    first(DRIVEN).await.is_some()
+        || first(DUE).await.is_some_and(is_soon)
+        || definitions::have_replies(record_store).await
 }
 
 /// The epochs of all drivers whose lease has not expired.
@@ -28,132 +36,90 @@ pub(crate) async fn drivers(record_store: &impl RecordStore) -> Result<Vec<i64>,
     Ok(entries.iter().map(|entry| entry.revision).collect())
 }
 
-/// What a driver finds among the running sagas.
-pub(crate) struct Found {
-    /// Its share of the sagas without a driver. All drivers see the same ones, and each takes different ones.
-    pub(crate) orphans: Vec<(Saga, i64)>,
-    /// The sagas that it drives.
-    pub(crate) driven: BTreeSet<String>,
-    /// How many sagas of its share are parked. It does not take them over.
-    pub(crate) parked: usize,
-}
-
-pub(crate) async fn running(record_store: &impl RecordStore, epoch: i64) -> Result<Found, RecordStoreError> {
-    let mut running: Vec<Running> = Vec::new();
-    let mut after = String::new();
+/// The entries of all sagas that do not wait. Their number is limited by what the nodes can drive.
+pub(crate) async fn driven(record_store: &impl RecordStore) -> Result<Vec<Entry>, RecordStoreError> {
+    let mut entries: Vec<Entry> = Vec::new();
     loop {
-        let page = record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
-        let Some(last) = page.last() else { break };
-        after.clone_from(&last.key);
-        running.extend(page.iter().filter_map(Running::of));
+        let after = entries.last().map_or("", |last| &last.key);
+        let page = record_store.scan(DRIVEN, after, PAGE_LEN, Freshness::Local).await?;
+        if page.is_empty() {
+            return Ok(entries);
+        }
+        entries.extend(page);
         yield_now().await;
     }
-    // Read the drivers last: the driver of every saga that was read has registered before.
-    let drivers = drivers(record_store).await?;
-    let is_driven = |saga: &Running| saga.driver.as_ref().is_some_and(|driver| driver.epoch == epoch);
-    let driven = running.iter().filter(|saga| is_driven(saga)).map(|saga| saga.id.clone()).collect();
-    let Some(rank) = drivers.iter().position(|driver| *driver == epoch) else {
-        return Ok(Found { orphans: Vec::new(), driven, parked: 0 });
-    };
-    running.retain(|saga| {
-        let is_mine = is_driven(saga) || share(&saga.id, drivers.len()) == rank;
-        is_mine && saga.driver.as_ref().is_none_or(|driver| driver.may_be_gone(&drivers, epoch, now_ms()))
-    });
-    let parked = running.extract_if(.., |saga| saga.is_parked).count();
-    Ok(Found { orphans: records(record_store, running).await?, driven, parked })
 }
 
-/// What is kept of a running saga during a sweep. All records together can be larger than the memory.
-struct Running {
-    id: String,
-    revision: i64,
-    driver: Option<Driver>,
-    is_parked: bool,
+/// What a driver finds among the sagas that wait.
+#[derive(Default)]
+pub(crate) struct Due {
+    /// Those that it should take now, the earliest first.
+    pub(crate) entries: Vec<Entry>,
+    /// How many of them have been due for long.
+    pub(crate) late: usize,
+    /// Whether any is due, also for other drivers.
+    pub(crate) is_any: bool,
+    /// Whether there are more than it has found.
+    pub(crate) has_more: bool,
+    /// When the next one is due.
+    pub(crate) next_ms: Option<u64>,
 }
 
-impl Running {
-    fn of(entry: &Entry) -> Option<Running> {
-        let Some(saga) = record_of(entry).filter(|saga| running_key(&saga.id) == entry.key) else {
-            tracing::warn!(key = entry.key, "cannot read the record of a saga");
-            return None;
-        };
-        let driver = saga.driver().map(|driver| Driver { node: String::new(), ..*driver });
-        Some(Running { is_parked: saga.is_parked(), id: saga.id, revision: entry.revision, driver })
-    }
-}
-
-/// The records of these sagas, unless they have changed. Later sweeps get those that do not fit.
-async fn records(
-    record_store: &impl RecordStore,
-    sagas: Vec<Running>,
-) -> Result<Vec<(Saga, i64)>, RecordStoreError> {
-    let mut wanted: BTreeSet<(String, i64)> =
-        sagas.iter().map(|saga| (running_key(&saga.id), saga.revision)).collect();
-    let (mut records, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);
-    while !wanted.is_empty() {
-        let page = record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
+pub(crate) async fn due(record_store: &impl RecordStore, turns: &Turns) -> Result<Due, RecordStoreError> {
+    let (mut due, mut after, mut read) = (Due::default(), String::new(), 0);
+    while read < READ_MAX && !due.has_more {
+        let page = record_store
+            .scan(DUE, &after, if read == 0 { FIRST_PAGE_LEN } else { PAGE_LEN }, Freshness::Local)
+            .await?;
         let Some(last) = page.last() else { break };
-        after.clone_from(&last.key);
-        for entry in page.iter().filter(|entry| wanted.remove(&(entry.key.clone(), entry.revision))) {
-            let Some(saga) = record_of(entry) else { continue };
-            let needed = saga.memory_len_bytes() + entry.value.len();
-            if len_bytes + needed <= ORPHANS_LEN_MAX_BYTES {
-                len_bytes += needed;
-                records.push((saga, entry.revision));
+        (after, read) = (last.key.clone(), read + page.len());
+        for entry in page {
+            match turns.verdict(&entry) {
+                Verdict::NotDue(due_ms) => return Ok(Due { next_ms: Some(due_ms), ..due }),
+                Verdict::Take => {
+                    let since_ms = due_at_ms(&entry).unwrap_or_default();
+                    due.late += usize::from(since_ms + LATE_AFTER.as_millis() as u64 <= turns.now_ms);
+                    due.entries.push(entry);
+                }
+                _ => {}
             }
+            due.is_any = true;
         }
+        due.has_more = due.entries.len() >= FOUND_MAX;
+        yield_now().await;
     }
-    Ok(records)
+    Ok(due)
+}
+
+/// The record that an entry of the index lists, with its revision. `None` if the saga has changed meanwhile.
+pub(crate) async fn listed(
+    record_store: &impl RecordStore,
+    entry: &Entry,
+) -> Result<Option<(Saga, i64)>, RecordStoreError> {
+    let key = running_key(id_of(entry));
+    let found = record_store.get(&key).await?;
+    let (revision, saga) = (found.as_ref().map_or(0, |found| found.revision), found.as_ref().map(record_of));
+    match saga {
+        Some(Some(saga)) if saga.is_listed_as(entry) => return Ok(Some((saga, revision))),
+        // The entry stays, so the saga counts as late.
+        Some(None) => return Err(RecordStoreError::Refused(format!("{key} is not the record of a saga"))),
+        _ => {}
+    }
+    // Somebody has changed the record by hand, if the entry is still there. Then the index follows.
+    if record_store.get(&entry.key).await?.as_ref() == Some(entry) {
+        let own = saga.flatten().filter(|saga| saga.id == id_of(entry)).and_then(|saga| saga.index_entry());
+        let is_replaced = own.as_ref().is_some_and(|own| own.key == entry.key);
+        let delete = (!is_replaced).then(|| Write::Delete { key: entry.key.clone() });
+        let put = own.map(|own| Write::Put { key: own.key, value: own.value, lease: None });
+        let conditions =
+            vec![Condition { key, revision }, Condition { key: entry.key.clone(), revision: entry.revision }];
+        record_store.commit(Commit { conditions, writes: delete.into_iter().chain(put).collect() }).await?;
+    }
+    Ok(None)
 }
 
 /// The saga in an entry. Anybody who may write its key can store any text there.
 pub(crate) fn record_of(entry: &Entry) -> Option<Saga> {
     let fits = parsed_len_bytes(&entry.value) <= RECORD_LEN_MAX_BYTES;
     fits.then(|| serde_json::from_slice(&entry.value).ok())?
-}
-
-/// Which of the drivers takes a saga. All versions of this program must agree.
-fn share(id: &str, drivers: usize) -> usize {
-    let hash = id.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-    (hash % drivers as u64) as usize
-}
-
-/// All versions of all definitions.
-pub(crate) async fn definitions(
-    record_store: &impl RecordStore,
-    freshness: Freshness,
-) -> Result<Vec<(Definition, u32)>, RecordStoreError> {
-    let read = |entry: &Entry| {
-        let version = entry.key.rsplit('/').next()?.parse().ok()?;
-        let text = str::from_utf8(&entry.value).ok()?;
-        let definition = Definition::parse(text);
-        let definition = definition
-            .inspect_err(|error| tracing::warn!(key = entry.key, %error, "cannot read a definition"));
-        Some((definition.ok()?, version))
-    };
-    let mut definitions = Vec::new();
-    each_definition(record_store, freshness, |entry| definitions.extend(read(entry))).await?;
-    Ok(definitions)
-}
-
-/// Visits the stored definitions, as far as a node has memory for them. Returns how much of it is left.
-pub(crate) async fn each_definition(
-    record_store: &impl RecordStore,
-    freshness: Freshness,
-    mut visit: impl FnMut(&Entry),
-) -> Result<usize, RecordStoreError> {
-    let (mut after, mut left_len_bytes) = (String::new(), DEFINITIONS_LEN_MAX_BYTES);
-    loop {
-        let page = record_store.scan(DEFINITIONS, &after, PAGE_LEN, freshness).await?;
-        let Some(last) = page.last() else { return Ok(left_len_bytes) };
-        after.clone_from(&last.key);
-        for entry in &page {
-            if let Some(left) = left_len_bytes.checked_sub(parsed_document_len_bytes(&entry.value)) {
-                left_len_bytes = left;
-                visit(entry);
-            } else {
-                tracing::warn!(key = entry.key, "cannot read a definition: all together are too large");
-            }
-        }
-    }
 }

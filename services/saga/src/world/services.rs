@@ -2,19 +2,19 @@
 //! advises, so that it recognizes repeated requests, and actions that arrive after their compensation.
 
 use crate::coordinator::ServiceCall;
+use crate::json::{Json, json};
 use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::Saga;
 use crate::response::CallResult;
 use crate::step::{Operation, StepState};
 use quorate_record_store::MemoryRecordStore;
 use quorate_types::Rng;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(super) struct Services {
     /// Responses by idempotency key.
-    responses: BTreeMap<String, (u16, Value)>,
+    responses: BTreeMap<String, (u16, Json)>,
     /// Steps that took effect and were not undone.
     done: BTreeSet<(String, String)>,
     /// Steps that were undone, or must not happen anymore.
@@ -54,22 +54,17 @@ impl Services {
         CallResult::Response { status, retry_after: None, body }
     }
 
-    fn handle(
-        &mut self,
-        record_store: &MemoryRecordStore,
-        call: &ServiceCall,
-        rng: &mut Rng,
-    ) -> (u16, Value) {
+    fn handle(&mut self, record_store: &MemoryRecordStore, call: &ServiceCall, rng: &mut Rng) -> (u16, Json) {
         let row = (call.saga.clone(), call.step.clone());
         if call.operation == Operation::Compensation {
             assert!(!self.is_done(&call.saga, "charge"), "{} is charged without a reservation", call.saga);
             self.done.remove(&row);
             self.barred.insert(row);
-            return (200, Value::Null);
+            return (200, Json::Null);
         }
         check_record(record_store, call);
         if self.barred.contains(&row) {
-            return (410, Value::Null);
+            return (410, Json::Null);
         }
         match call.step.as_str() {
             "reserve" if rng.chance(1, 8) => return (409, json!({ "title": "out of stock" })),

@@ -5,6 +5,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_command::connection::{ConnectionArgs, url};
 use quorate_command::failure::Failure;
 use quorate_http::HttpClient;
+use quorate_saga::Json;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -28,19 +30,19 @@ impl Api {
         Ok(Api { client, endpoints: connection.endpoints(), has_tls, token })
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Value, Failure> {
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.send("GET", path, "", Duration::ZERO).await
     }
 
-    pub(super) async fn post(&self, path: &str, body: &Value) -> Result<Value, Failure> {
+    pub(super) async fn post<T: DeserializeOwned>(&self, path: &str, body: &Json) -> Result<T, Failure> {
         self.send("POST", path, &body.to_string(), Duration::ZERO).await
     }
 
     /// A saga, if possible as the node that drives it knows it.
-    pub(super) async fn get_from_driver(&self, path: &str) -> Result<Value, Failure> {
+    pub(super) async fn get_from_driver(&self, path: &str) -> Result<Json, Failure> {
         for endpoint in &self.endpoints {
-            if let Ok(Ok(saga)) = self.send_to(endpoint, "GET", path, "", Duration::ZERO).await
-                && saga["has_exact_attempts"] == true
+            if let Ok(Ok(saga)) = self.send_to::<Json>(endpoint, "GET", path, "", Duration::ZERO).await
+                && saga.get("has_exact_attempts") == Some(&Json::Bool(true))
             {
                 return Ok(saga);
             }
@@ -50,13 +52,13 @@ impl Api {
 
     /// Sends a request to one node after another until one responds. Each request can be repeated safely. A node may
     /// let it wait for `wait`.
-    pub(super) async fn send(
+    pub(super) async fn send<T: DeserializeOwned>(
         &self,
         method: &str,
         path: &str,
         body: &str,
         wait: Duration,
-    ) -> Result<Value, Failure> {
+    ) -> Result<T, Failure> {
         let mut last = "there is no endpoint".to_owned();
         for endpoint in &self.endpoints {
             match self.send_to(endpoint, method, path, body, wait).await? {
@@ -68,14 +70,14 @@ impl Api {
     }
 
     /// Sends a request to one node. The inner error means that another node may carry it out.
-    async fn send_to(
+    async fn send_to<T: DeserializeOwned>(
         &self,
         endpoint: &str,
         method: &str,
         path: &str,
         body: &str,
         wait: Duration,
-    ) -> Result<Result<Value, String>, Failure> {
+    ) -> Result<Result<T, String>, Failure> {
         let mut request = Request::builder().method(method).uri(url(endpoint, path, self.has_tls));
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, token);
@@ -91,7 +93,10 @@ impl Api {
         let value: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let error = value["detail"].as_str().map_or_else(|| format!("HTTP status {status}"), str::to_owned);
         match status {
-            200..=299 => Ok(Ok(value)),
+            200..=299 => {
+                Ok(serde_json::from_slice(response.body())
+                    .map_err(|error| format!("invalid response: {error}")))
+            }
             503 | 504 => Ok(Err(error)),
             _ => Err(Failure::new(error)),
         }

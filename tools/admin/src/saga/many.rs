@@ -5,6 +5,7 @@ use super::print;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
+use quorate_saga::Json;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -99,7 +100,7 @@ impl Target {
 pub(super) async fn count(api: &Api, filter: &str) -> Result<Value, Failure> {
     let (mut counts, mut after) = (BTreeMap::<String, (u64, Value)>::new(), String::new());
     loop {
-        let page = api.get(&format!("/v1/sagas?count{filter}&after={}", escaped(&after))).await?;
+        let page: Value = api.get(&format!("/v1/sagas?count{filter}&after={}", escaped(&after))).await?;
         for group in page["groups"].as_array().into_iter().flatten() {
             let mut kind = group.clone();
             let count = kind["count"].take().as_u64().unwrap_or_default();
@@ -125,7 +126,7 @@ pub(super) async fn change(
     api: &Api,
     target: &Target,
     operation: &str,
-    body: &Value,
+    body: &Json,
     json: bool,
 ) -> Result<(), Failure> {
     let mut filter = target.filter.query();
@@ -148,7 +149,7 @@ pub(super) async fn change(
         let started = Instant::now();
         let after_before = escaped(&after);
         let path = format!("/v1/sagas?operation={operation}&limit={limit}{filter}&after={after_before}");
-        let page = api.post(&path, body).await.map_err(|error| {
+        let page: Value = api.post(&path, body).await.map_err(|error| {
             Failure::new(format!("changed {}. Then: {error}; run the command again", print::sagas(changed)))
         })?;
         let count = page["changed"].as_u64().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Sagas as text.
 
 use quorate_command::output::{counted, grouped, print_columns};
-use quorate_saga::{Saga, Status, StepState};
+use quorate_saga::{Json, Saga, Status, StepState};
 use serde_json::Value;
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,6 +18,24 @@ pub(super) fn list(sagas: &[Value]) {
     let row = |saga: &Value| [text(saga, "id"), text(saga, "definition"), text(saga, "status"), remark(saga)];
     let header = ["ID", "DEFINITION", "STATUS", "REMARK"].map(str::to_owned);
     print_columns(&std::iter::once(header).chain(sagas.iter().map(row)).collect::<Vec<_>>());
+}
+
+/// Prints one line for each definition.
+pub(super) fn definitions(list: &Value) {
+    let row = |found: &Value| {
+        [
+            found["name"].as_str().unwrap_or_default().to_owned(),
+            versions(&found["versions"]),
+            versions(&found["deleted"]),
+        ]
+    };
+    let header = ["NAME", "VERSIONS", "DELETED, BUT IN USE"].map(str::to_owned);
+    let rows = list["definitions"].as_array().into_iter().flatten().map(row);
+    print_columns(&std::iter::once(header).chain(rows).collect::<Vec<_>>());
+}
+
+pub(super) fn versions(list: &Value) -> String {
+    list.as_array().into_iter().flatten().map(Value::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// `1 saga`, `10,000 sagas`.
@@ -41,13 +59,14 @@ pub(super) fn summary(summary: &Value) {
 }
 
 /// Prints the state of a saga, and what happened to it.
-pub(super) fn saga(value: &Value) -> io::Result<()> {
+pub(super) fn saga(value: &Json) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    let Ok(saga) = serde_json::from_value::<Saga>(value.clone()) else {
-        // It was only just started.
-        return writeln!(out, "{}: {}", value["id"].as_str().unwrap_or_default(), value["status"]);
+    let text = |name| value.get(name).and_then(Json::as_str);
+    let Ok(saga) = serde_json::from_str::<Saga>(&value.to_string()) else {
+        // It was only just started, or the user may not read it.
+        return writeln!(out, "{}: {}", text("id").unwrap_or_default(), text("status").unwrap_or("accepted"));
     };
-    let status = value["status"].as_str().unwrap_or_default();
+    let status = saga.status.name();
     let paused = if saga.paused { ", paused" } else { "" };
     writeln!(out, "{}: {status}{paused} ({} version {})", saga.id, saga.definition, saga.version)?;
     if let Some(reason) = saga.reason.as_ref().filter(|_| saga.status == Status::Compensating) {
@@ -57,6 +76,17 @@ pub(super) fn saga(value: &Value) -> io::Result<()> {
         writeln!(out, "  an operator should look: {why}")?;
     } else if let Some(why) = &saga.repeated_because {
         writeln!(out, "  a call is repeated: {why}")?;
+    }
+    if let Some((waiting, step)) = saga.waiting.zip(saga.current_step()).filter(|_| !saga.paused) {
+        let left = |until_ms| {
+            (UNIX_EPOCH + Duration::from_millis(until_ms))
+                .duration_since(SystemTime::now())
+                .unwrap_or_default()
+        };
+        let limit = waiting
+            .until_ms
+            .map(|until_ms| format!(", for up to {} s more", grouped(left(until_ms).as_secs())));
+        writeln!(out, "  it waits at {}{}", step.name, limit.unwrap_or_default())?;
     }
     if let Some(text) = attempts(&saga, SystemTime::now()) {
         writeln!(out, "  {text}")?;

@@ -88,7 +88,7 @@ impl Args {
             let saved = saved.iter().map(|Saved { keyspace, file, len_bytes }| {
                 json!({ "keyspace": keyspace, "file": file, "len_bytes": len_bytes })
             });
-            return Ok(print_json(&saved.collect())?);
+            return Ok(print_json(&saved.collect::<serde_json::Value>())?);
         }
         if let ([Saved { file, len_bytes, .. }], false) = (saved, self.all) {
             println!("saved {len_bytes} bytes to {}", file.display());

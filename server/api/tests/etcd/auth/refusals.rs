@@ -121,7 +121,7 @@ async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
         let permission = by(&guarded.root, grant("ab", Type::Write, key, end));
         guarded.auth().await.role_grant_permission(permission).await.unwrap();
     }
-    let sagas = Some(start_sagas(guarded.node.handle(), Vec::new()).unwrap());
+    let sagas = Some(start_sagas(guarded.node.handle(), Vec::new(), None).unwrap());
     let front = serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
     let mut client = auth(&front).await;
     let mut headers =
@@ -159,6 +159,68 @@ async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
     }
     let (_, text) = http(&front, "GET /v1/sagas/own", &root, "").await;
     assert!(text.contains("secret") && text.contains(r#""user":"ann""#), "{text}");
+    front.close().await;
+    guarded.close().await;
+}
+
+#[tokio::test]
+async fn each_right_for_sagas_is_separate_and_belongs_to_a_definition() {
+    let guarded = Guarded::start().await;
+    let sagas = Some(start_sagas(guarded.node.handle(), Vec::new(), None).unwrap());
+    let front = serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
+    let mut client = auth(&front).await;
+    let mut headers = async |name| format!("Authorization: {}\r\n", log_in(&mut client, name).await);
+    let (root, ann) = (headers("root").await, headers("ann").await);
+    let definition =
+        |name| format!("[saga]\nname = '{name}'\n[[step]]\nname = 'a'\nkind = 'wait'\nsignal = true");
+    for name in ["own", "other"] {
+        assert_eq!(
+            http(&front, &format!("PUT /v1/sagas/definitions/{name}"), &root, &definition(name)).await.0,
+            200
+        );
+        assert_eq!(http(&front, &format!("POST /v1/sagas/{name}?id={name}-1"), &root, "").await.0, 202);
+    }
+    let rights = [
+        (Type::Write, "sagas/rights/start/own", "POST /v1/sagas/NAME"),
+        (Type::Write, "sagas/rights/operate/own", "POST /v1/sagas/NAME-1/retry"),
+        (Type::Write, "sagas/rights/signal/own", "POST /v1/sagas/NAME-1/signal/a"),
+        (Type::Read, "sagas/rights/read/own", "GET /v1/sagas/NAME-1"),
+        (Type::Read, "sagas/definitions/own", "GET /v1/sagas/definitions/NAME"),
+        (Type::Readwrite, "sagas/definitions/own", "DELETE /v1/sagas/definitions/NAME"),
+    ];
+    for line in [
+        "GET /v1/sagas",
+        "GET /v1/sagas/missing",
+        "POST /v1/sagas/missing/signal/a",
+        "PUT /v1/sagas/definitions/own",
+    ] {
+        assert_eq!(http(&front, line, &ann, "").await.0, 403, "{line}");
+    }
+    for (granted, (kind, key, _)) in rights.into_iter().enumerate() {
+        let permission = by(&guarded.root, grant("ab", kind, key, ""));
+        guarded.auth().await.role_grant_permission(permission).await.unwrap();
+        for (at, (.., line)) in rights.into_iter().enumerate().skip(granted) {
+            for name in ["own", "other"] {
+                let (status, text) = http(&front, &line.replace("NAME", name), &ann, "").await;
+                let is_allowed = at == granted && name == "own";
+                assert_eq!(
+                    if status < 300 { 200 } else { status },
+                    if is_allowed { 200 } else { 403 },
+                    "{key}, {line}: {text}"
+                );
+            }
+        }
+    }
+    for line in [
+        "GET /v1/sagas",
+        "GET /v1/sagas?count",
+        "GET /v1/sagas/definitions",
+        "POST /v1/sagas?operation=pause",
+    ] {
+        let (status, text) = http(&front, line, &ann, "").await;
+        assert!(status == 200 && !text.contains("other"), "{line}: {text}");
+    }
+    assert!(!http(&front, "GET /v1/sagas/other-1", &root, "").await.1.contains("paused"));
     front.close().await;
     guarded.close().await;
 }

@@ -1,0 +1,172 @@
+//! An order passes the gateway, a saga, a relay and a consumer, in a cluster with TLS and users.
+
+use crate::events::{AMOUNT, SIGNING_KEY, TIMEOUT, TRACEPARENT, check_signature, receiver, spans, with_tls};
+use crate::pki::{Authority, CertificateOptions, side};
+use crate::process::{Process, free_address, quorate, start, take_turn};
+use crate::secured::SecuredNode;
+use quorate_http::{HttpClient, Request};
+use quorate_tls::TlsOptions;
+use quorate_types::TraceContext;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs::{read_to_string, write};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// The payment service answers through its outbox. A consumer sends the mail.
+const ORDER: &str = r#"
+    [saga]
+    name = "order"
+    [[step]]
+    name = "think"
+    kind = "wait"
+    wait_s = "{input.delay_s}"
+    [[step]]
+    name = "charge"
+    kind = "pivot"
+    call = "https://SERVICE/charges/{input.amount}"
+    method = "PUT"
+    headers = { Authorization = "Bearer {secret.token}" }
+    replies = "rediss://REDIS?stream=shop:payments"
+    reply_types = ["Paid"]
+    [[step]]
+    name = "mail"
+    kind = "retriable"
+    call = "rediss://REDIS?stream=shop:mails"
+    body = { paid = "{charge.amount}" }
+"#;
+
+fn node(dir: &Path, service: &str, collector: &str) -> SecuredNode {
+    let (redis, file) = (free_address(), dir.join("credentials.toml"));
+    let credentials = format!(
+        "['{service}']\nsecrets.token = 'open-sesame'\nsigning_key = '{SIGNING_KEY}'\ncacert = 'trusted.pem'\n\
+         cert = 'services/client.pem'\nkey = 'services/client-key.pem'\n\
+         ['{redis}']\ncacert = 'cluster/ca.pem'\nuser = 'shop'\npassword = 'p@ss'"
+    );
+    write(&file, credentials).unwrap();
+    let hosts = format!("{service},{redis}");
+    let flags =
+        ["--saga-credentials", file.to_str().unwrap(), "--saga-hosts", &hosts, "--otlp-endpoint", collector];
+    let node = SecuredNode::start_with(&dir.join("cluster"), redis, &flags);
+    write(dir.join("order.toml"), ORDER.replace("SERVICE", service).replace("REDIS", &node.redis)).unwrap();
+    for line in [
+        "role add shop",
+        "role grant shop readwrite --keyspace redis --prefix shop:",
+        "role grant shop readwrite --keyspace redis --prefix consumer:shop:",
+        "role grant shop write --prefix sagas/rights/start/order",
+        "role grant shop read --prefix sagas/rights/read/order",
+        "user add shop:p@ss --role shop",
+        &format!("saga define {}", dir.join("order.toml").display()),
+    ] {
+        node.run(line);
+    }
+    node
+}
+
+/// The names of the spans from that of a request up to the start of the trace.
+fn ancestors(request: &Request, spans: &BTreeMap<u64, (String, u64)>) -> Vec<String> {
+    let own = TraceContext::parse(request.headers()["traceparent"].as_bytes()).unwrap().span.0;
+    std::iter::successors(spans.get(&own), |(_, parent)| spans.get(parent))
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+#[test]
+fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
+    let _turn = take_turn();
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let (dir, authority) = (dir.path(), Authority::new(dir.path(), "services"));
+    let server = side(Some(authority.issue("service", &CertificateOptions::default())), &authority);
+    authority.issue("client", &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() });
+    let [(collector, exports), (service, charges), (mailer, mails)] =
+        [(); 3].map(|()| runtime.block_on(receiver()));
+    std::fs::copy(&authority.file, dir.join("trusted.pem")).unwrap();
+    let node = node(dir, &runtime.block_on(with_tls(service, &server)), &collector);
+    let (front, config) = (free_address(), dir.join("gateway.toml"));
+    let upstream = format!("hosts = ['{}'], tls.ca = '{}'", node.client, node.ca);
+    write(
+        &config,
+        format!("listen = '{front}'\nupstream.sagas = {{ {upstream} }}\n[[route]]\nupstream = 'sagas'"),
+    )
+    .unwrap();
+    let mut gateway = start(
+        &["gateway", "--config", config.to_str().unwrap(), "--otlp-endpoint", &collector],
+        &dir.join("gateway"),
+    );
+    gateway.wait_for("serves clients");
+
+    let client = HttpClient::new(TlsOptions::default(), TIMEOUT);
+    let send = |request: http::request::Builder, body: String| {
+        let response =
+            runtime.block_on(client.send(request.body(body.into()).unwrap(), TIMEOUT, 1 << 20)).unwrap();
+        (response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned())
+    };
+    let post = |path: &str| http::Request::post(format!("http://{front}{path}"));
+    let (_, login) =
+        send(post("/v3/auth/authenticate"), r#"{"name": "shop", "password": "p@ss"}"#.to_owned());
+    let token = serde_json::from_str::<Value>(&login).unwrap()["token"].as_str().unwrap().to_owned();
+    let input = format!(r#"{{"amount":{AMOUNT},"delay_s":0.2,"wei":25000000000000000001}}"#);
+    let order = |query: &str| post(&format!("/v1/sagas/order?id=o.1{query}")).header("authorization", &token);
+    assert_eq!(send(order("").header("traceparent", TRACEPARENT), input.clone()).0, 202);
+
+    let charge = charges.recv_timeout(TIMEOUT).unwrap();
+    assert_eq!((charge.method().as_str(), charge.uri().path()), ("PUT", &*format!("/charges/{AMOUNT}")));
+    assert!(
+        *charge.body() == input && charge.headers()["authorization"] == "Bearer open-sesame",
+        "{charge:?}"
+    );
+    check_signature(&charge);
+    let trace = charge.headers()["traceparent"].to_str().unwrap();
+    let event = |kind| {
+        format!(r#"(gen_random_uuid(), 'payment', 'o.1', '{kind}', '{{"amount": {AMOUNT}}}', '{trace}')"#)
+    };
+    let events = ["Seen", "Paid", "Paid"].map(event).join(", ");
+    let insert = format!(
+        "{} INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, traceparent) VALUES {events}",
+        quorate_relay::OUTBOX_SQL
+    );
+    assert!(Command::new("psql").args([&database, "-qc", &insert]).output().unwrap().status.success());
+    let succeed = |line: String| {
+        let mut command = quorate();
+        command
+            .args(line.split(' '))
+            .env("QUORATE_CACERT", &node.ca)
+            .env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector);
+        assert!(Process::start(&mut command, &dir.join("commands")).wait().success(), "{line}");
+    };
+    let redis = format!("rediss://shop:p%40ss@{}", node.redis);
+    succeed(format!("relay {database} --until-empty --to {redis} --stream shop:payments"));
+    let (status, record) = send(order("&wait=50"), input.clone());
+    assert!(
+        status == 200 && record.contains(r#""status":"completed""#) && record.contains(&input),
+        "{record}"
+    );
+    succeed(format!(
+        "consume {redis} --to {redis} --until-end --stream shop:mails --name shop:mail --post http://{mailer}/{{value.payload.paid}}"
+    ));
+    let mail = mails.try_recv().unwrap();
+    assert_eq!((mail.uri().path(), charges.try_iter().count()), (&*format!("/{AMOUNT}"), 0));
+
+    assert!(gateway.terminate().success());
+    let (mut found, until) = (BTreeMap::new(), Instant::now() + TIMEOUT);
+    let expect = ["process", "saga step", "saga start", "gateway attempt", "gateway request"];
+    let has_reply = |found: &BTreeMap<u64, (String, u64)>| {
+        let name = |id: &u64| found.get(id).map(|(name, _)| name.as_str());
+        let is_reply = |(own, relay): &(String, u64)| {
+            own == "saga reply"
+                && name(relay) == Some("publish")
+                && name(&found[relay].1) == Some("saga step")
+        };
+        found.values().any(is_reply)
+    };
+    while ancestors(&mail, &found) != expect || !has_reply(&found) {
+        assert!(Instant::now() < until, "{found:?}");
+        std::thread::sleep(Duration::from_millis(50));
+        found.extend(spans(&exports));
+    }
+    assert_eq!(ancestors(&charge, &found), expect[1..]);
+    let shown = [record, read_to_string(dir.join("cluster/log")).unwrap()].concat();
+    assert!(["sesame", "p@ss", "p%40ss", "whsec_"].iter().all(|secret| !shown.contains(secret)), "{shown}");
+}

@@ -1,0 +1,155 @@
+//! Timers from the input, steps that an event answers, and deleted definitions.
+
+use super::{Node, cancel};
+use crate::json::{Json, json};
+use crate::keys::{LOCKS, definition_key};
+use crate::{NoSignal, Order, Refusal, Reply, Signal, Status, Waiting};
+use quorate_record_store::{Commit, MemoryRecordStore, Write};
+
+fn trip<'a>(record_store: &'a MemoryRecordStore, header: &str, steps: &[&str]) -> Node<'a> {
+    let mut node = Node::new("n1", 1, record_store);
+    let steps: String =
+        steps.iter().map(|step| format!("[[step]]\n{}\n", step.replace("; ", "\n"))).collect();
+    node.define(&format!("[saga]\nname = 'trip'\n{header}\n{steps}"));
+    node
+}
+
+fn waiting(node: &Node<'_>) -> Option<Waiting> {
+    node.record("t").expect("it exists").0.waiting
+}
+
+#[test]
+fn the_time_of_a_timer_can_come_from_the_input() {
+    let steps = [
+        "name = 'a'; kind = 'wait'; wait_s = '{input.s}'",
+        "name = 'b'; kind = 'wait'; wait_until = '{input.at}'",
+    ];
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &steps);
+    for input in [json!({ "s": 1 }), json!({ "s": -1, "at": 1 }), json!({ "s": 1, "at": "soon" })] {
+        node.start(input);
+        assert!(matches!(node.refusal, Some(Refusal::NoValue(_))));
+    }
+    node.start(json!({ "s": 2.5, "at": "1970-01-01T00:01:00Z" }));
+    assert_eq!(waiting(&node), Some(Waiting { until_ms: Some(3_500) }));
+    node.pass(2_500);
+    assert_eq!(waiting(&node), Some(Waiting { until_ms: Some(60_000) }));
+    assert_eq!(
+        node.order(Order::Edit { reason: "earlier".to_owned(), input: json!({ "s": 0, "at": 9 }) }),
+        None
+    );
+    node.pass(5_500);
+    assert_eq!(node.status(), Status::Completed);
+
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "locks = ['room']", &steps);
+    node.start(json!({ "s": 0, "at": 0 }));
+    assert!(node.status() == Status::Completed && record_store.entries(LOCKS, "", 1).is_empty());
+}
+
+#[test]
+fn a_deadline_ends_a_wait_and_a_pause_stops_both() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "deadline_ms = 5000", &["name = 'a'; kind = 'wait'; signal = true"]);
+    node.start(json!({}));
+    assert_eq!(waiting(&node), Some(Waiting { until_ms: Some(6_000) }));
+    assert_eq!(node.order(Order::Pause), None);
+    node.pass(9_000);
+    assert!(waiting(&node) == Some(Waiting { until_ms: None }) && node.coordinator.is_idle());
+    assert_eq!(node.order(Order::Resume), None);
+    assert_eq!(node.status(), Status::Compensated);
+}
+
+const BY_EVENTS: [&str; 2] = [
+    "name = 'hotel'; call = 'kafka://k/book'; undo = 'kafka://k/cancel'; replies = 'kafka://k/hotel'; \
+     reply_types = ['Booked']; refusals = ['Full']; wait_s = 10",
+    "name = 'flight'; kind = 'pivot'; call = 'http://a/{hotel.room}'; signal = true",
+];
+
+fn event(url: &str, kind: &str) -> Order {
+    Order::Reply(Reply {
+        url: url.to_owned(),
+        step: None,
+        kind: kind.to_owned(),
+        payload: json!({ "room": 7 }),
+    })
+}
+
+#[test]
+fn a_call_is_repeated_until_an_event_answers_it() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &BY_EVENTS);
+    node.start(json!({}));
+    for sent in 1..=10 {
+        node.respond(200);
+        assert!(node.calls.len() == sent && node.coordinator.is_idle());
+        node.pass(10_000);
+    }
+    node.respond(200);
+    assert_eq!(
+        node.record("t").expect("it exists").0.needs_operator.as_deref(),
+        Some("hotel: no reply came in time")
+    );
+    assert_eq!(node.coordinator.counts(), (1, 1));
+    for other in [event("kafka://k/other", "Booked"), event("kafka://k/hotel", "Cleaned")] {
+        assert_eq!(node.order(other), Some(Refusal::NoSignal(NoSignal::Unknown)));
+    }
+    for _ in 0..2 {
+        assert_eq!(node.order(event("kafka://k/hotel", "Booked")), None);
+        assert_eq!(
+            (node.calls.len(), node.last_step(), node.coordinator.counts()),
+            (12, "http://a/7", (1, 0))
+        );
+    }
+    node.respond(202);
+    let refused =
+        || Order::Signal { step: "flight".to_owned(), signal: Signal::Refused("no seat".to_owned()) };
+    assert_eq!(node.order(refused()), None);
+    assert_eq!(node.last_step(), "kafka://k/cancel");
+    node.respond(200);
+    assert_eq!((node.status(), node.order(refused())), (Status::Compensated, None));
+}
+
+#[test]
+fn nothing_is_undone_before_the_reply_has_come() {
+    for (kind, calls) in [("Booked", 2), ("Full", 1)] {
+        let record_store = MemoryRecordStore::default();
+        let mut node = trip(&record_store, "", &BY_EVENTS);
+        node.start(json!({}));
+        node.respond(200);
+        assert_eq!((node.order(cancel()), node.calls.len()), (None, 1));
+        assert_eq!((node.order(event("kafka://k/hotel", kind)), node.calls.len()), (None, calls));
+        node.respond(200);
+        assert_eq!(node.status(), Status::Compensated);
+    }
+}
+
+#[test]
+fn an_early_signal_does_not_replace_the_call() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &BY_EVENTS);
+    node.start(json!({}));
+    let signal = |result: Json| Order::Signal { step: "flight".to_owned(), signal: Signal::Done(result) };
+    assert_eq!(
+        [1, 1, 2].map(|seat| node.order(signal(json!(seat)))),
+        [None, None, Some(NoSignal::TooLate.into())]
+    );
+    assert_eq!(
+        node.order(event("kafka://k/hotel", "Booked")),
+        None,
+        "before the broker has confirmed the call"
+    );
+    assert_eq!((node.status(), node.last_step()), (Status::Running, "http://a/7"));
+    node.respond(202);
+    assert_eq!(node.status(), Status::Completed);
+}
+
+#[test]
+fn no_saga_starts_with_a_definition_that_was_deleted_meanwhile() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &BY_EVENTS);
+    let write = Write::Put { key: definition_key("trip", 2), value: "deleted ".into(), lease: None };
+    record_store.apply(Commit { conditions: Vec::new(), writes: vec![write] });
+    node.start(json!({}));
+    assert_eq!((node.record("t"), node.refusal), (None, Some(Refusal::UnknownDefinition)));
+}

@@ -1,0 +1,83 @@
+//! When a saga waits, and whether it needs a driver meanwhile.
+//!
+//! **Invariant.** A saga leaves the memory of its driver only with a record that says so, and that the
+//! [index](crate::index) lists at its due time. One that needs an operator stays, so that its driver reports it.
+
+use super::live::{ActiveSaga, FAILURES_ALLOWED, unix_ms};
+use crate::record::Waiting;
+use crate::response::CallResult;
+use crate::step::Operation;
+use quorate_types::Time;
+use std::time::Duration;
+
+/// How often a step that waits without a time limit checks the clock.
+const LONG: Duration = Duration::from_secs(24 * 60 * 60);
+/// No record has a later time, unless somebody has stored it by hand.
+const UNIX_MAX_MS: u64 = 1 << 43;
+
+impl ActiveSaga {
+    /// Until when the current step waits, if it does.
+    fn wait(&self) -> Option<Waiting> {
+        let (at, since_ms) = self.saga.waiting_step(&self.definition)?;
+        // Each value was checked before it became a part of the record.
+        let until_ms =
+            self.definition.steps[at].end_of_wait_ms(since_ms, &self.saga.values()).unwrap_or_default();
+        Some(Waiting { until_ms: until_ms.map(|until_ms| until_ms.min(UNIX_MAX_MS)) })
+    }
+
+    /// When the time is over, if the saga is at a step that waits.
+    pub(super) fn waits_until(&self, now: Time) -> Option<Time> {
+        Some(self.wait()?.until_ms.map_or(now + LONG, Time::from_millis))
+    }
+
+    /// Ends the wait of the current step, because its time is over. Returns false if it does not wait.
+    pub(super) fn on_time(&mut self, now: Time) -> bool {
+        let Some((at, _)) = self.saga.waiting_step(&self.definition) else { return false };
+        let was_sent = self.saga.steps[at].sent_at_ms.is_some();
+        self.saga.on_time(&self.definition, at, unix_ms(now));
+        self.on_outcome();
+        self.may_have_arrived |= was_sent;
+        true
+    }
+
+    /// Handles a response that only says that the call has arrived. Returns false for any other.
+    pub(super) fn on_accepted(
+        &mut self,
+        at: usize,
+        operation: Operation,
+        response: &CallResult,
+        now: Time,
+    ) -> bool {
+        let is_success = matches!(response, CallResult::Response { status: 200..=299, .. });
+        if !is_success || operation != Operation::Action || !self.definition.steps[at].takes_signal() {
+            return false;
+        }
+        self.on_outcome();
+        self.may_have_arrived = true;
+        let unanswered = self.saga.steps[at].unanswered;
+        self.saga.repeated_because = (unanswered > 0).then(|| self.describe("no reply came in time"));
+        self.saga.needs_operator =
+            self.saga.repeated_because.clone().filter(|_| unanswered >= FAILURES_ALLOWED);
+        self.saga.on_sent(&self.definition, at, unix_ms(now));
+        true
+    }
+
+    /// Ends the waits whose time is over. Then notes in the record whether it waits without a driver.
+    pub(super) fn plan_wait(&mut self, now: Time) {
+        self.saga.waiting = if self.saga.needs_operator.is_some() { None } else { self.next_wait(now) };
+    }
+
+    fn next_wait(&mut self, now: Time) -> Option<Waiting> {
+        if self.saga.paused && !self.saga.has_ended() {
+            return Some(Waiting { until_ms: None });
+        }
+        loop {
+            let (until_ms, deadline_ms) = (self.wait()?.until_ms, self.deadline().map(unix_ms));
+            match until_ms.into_iter().chain(deadline_ms).min() {
+                Some(at_ms) if at_ms <= unix_ms(now) && Some(at_ms) == until_ms => drop(self.on_time(now)),
+                Some(at_ms) if at_ms <= unix_ms(now) => self.abandon("the deadline has passed", now),
+                until_ms => return Some(Waiting { until_ms }),
+            }
+        }
+    }
+}
