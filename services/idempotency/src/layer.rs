@@ -16,7 +16,7 @@
 
 use crate::fingerprint;
 use crate::keys::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys};
-use crate::response::{Response as Saved, is_kept};
+use crate::response::Response as Saved;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header, response};
 use http_body::Body;
@@ -233,12 +233,8 @@ async fn finish<L: RecordStore>(
     let kept = if body.len() <= KEPT_LEN_MAX_BYTES { &body[..] } else { b"" };
     let mut saved = Saved::new(parts.status.as_u16(), headers, kept);
     for _ in 0..SAVES_MAX {
-        let done = match is_kept(saved.status) {
-            true => keys.complete(attempt, saved.clone()).await,
-            false => keys.release(attempt).await.map(|()| Completed::Saved),
-        };
-        match done {
-            Ok(Completed::Saved) => break,
+        match keys.complete(attempt, saved.clone()).await {
+            Ok(Completed::Saved | Completed::Released) => break,
             Ok(Completed::Superseded) => return superseded(keys, attempt).await,
             Err(error @ RecordStoreError::Refused(_)) => {
                 tracing::warn!(%error, key = attempt.key, "cannot save a response with its body");

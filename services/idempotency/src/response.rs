@@ -4,14 +4,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, StatusCode};
 use http_body_util::Full;
-use quorate_http::parsed_len_bytes;
 use quorate_types::Bytes;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// A saved body that needs more memory as JSON is returned as text.
-const PARSED_LEN_MAX_BYTES: usize = 64 << 20;
+/// The fields of a JSON object, as they were written. A `Value` would round their numbers.
+pub(crate) type Fields = BTreeMap<String, Box<RawValue>>;
 
 /// A response that is sent again to everybody who repeats the request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -44,26 +44,31 @@ impl Response {
 
     /// Reads the response that a service reports. Its body can be any JSON: after the work is done, it is too late to
     /// refuse it.
-    pub(crate) fn from_json(mut value: Value) -> serde_json::Result<Response> {
+    pub(crate) fn from_json(mut fields: Fields) -> serde_json::Result<Response> {
+        let body = fields.remove("body");
+        let mut value = serde_json::to_value(fields)?;
         let headers = value.get_mut("headers").and_then(Value::as_object_mut);
         let texts = headers.into_iter().flat_map(|headers| headers.values_mut());
         texts.filter(|text| !text.is_string()).for_each(|text| *text = text.to_string().into());
-        if let Some(body) = value.get_mut("body").filter(|body| !body.is_string()) {
-            *body = body.to_string().into();
-            value["is_json"] = true.into();
+        let mut response: Response = serde_json::from_value(value)?;
+        if let Some(body) = body {
+            match serde_json::from_str(body.get()) {
+                Ok(text) => response.body = text,
+                Err(_) => (response.body, response.is_json) = (body.get().to_owned(), true),
+            }
         }
-        serde_json::from_value(value)
+        Ok(response)
     }
 
     /// The response as the service has reported it.
-    pub(crate) fn to_json(&self) -> Value {
-        let mut value = json!(self);
-        let is_json = self.is_json && parsed_len_bytes(self.body.as_bytes()) <= PARSED_LEN_MAX_BYTES;
-        if let Some(body) = is_json.then(|| serde_json::from_str::<Value>(&self.body).ok()).flatten() {
-            value["body"] = body;
-            value.as_object_mut().expect("a response has fields").remove("is_json");
+    pub(crate) fn to_json(&self) -> Fields {
+        let text = serde_json::to_string(self).expect("a response is plain data");
+        let mut fields: Fields = serde_json::from_str(&text).expect("a response has fields");
+        if let Some(Ok(body)) = self.is_json.then(|| RawValue::from_string(self.body.clone())) {
+            fields.insert("body".to_owned(), body);
+            fields.remove("is_json");
         }
-        value
+        fields
     }
 
     /// The body as it was sent.
@@ -91,34 +96,34 @@ impl Response {
 /// Whether a response is final. Others say nothing about the next attempt, so the key is released.
 #[must_use]
 pub fn is_kept(status: u16) -> bool {
-    matches!(status, 200..=500) && ![401, 403, 408, 425, 429].contains(&status)
+    matches!(status, 200..500) && ![401, 403, 408, 425, 429].contains(&status)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BTreeMap, Response, is_kept, json};
+    use super::{BTreeMap, Response, is_kept};
 
     #[test]
     fn only_final_responses_are_kept() {
-        let kept = [200, 201, 302, 400, 402, 404, 409, 422, 500];
-        let not_kept = [401, 403, 408, 425, 429, 502, 503, 504];
+        let kept = [200, 201, 302, 400, 402, 404, 409, 422];
+        let not_kept = [401, 403, 408, 425, 429, 500, 502, 503, 504];
         assert!(kept.into_iter().all(is_kept));
         assert!(!not_kept.into_iter().any(is_kept));
     }
 
     #[test]
     fn a_service_can_report_any_json() {
-        for body in [json!({ "id": 1 }), json!([1]), json!(null), json!(7), json!("{\"id\": 1}")] {
-            let sent = json!({ "status": 201, "headers": { "x-id": "1" }, "body": body });
-            let response = Response::from_json(sent.clone()).expect("valid");
-            let saved = serde_json::to_string(&response).expect("plain data");
+        let reported = |text: &str| serde_json::from_str(text).and_then(Response::from_json);
+        let exact = "[12345678901234.5678, 1180591620717411303425, 1e400]";
+        for body in [r#"{"id": 1}"#, exact, "null", "7", r#""{\"id\": 1}""#] {
+            let sent = format!(r#"{{"body":{body},"headers":{{"x-id":"1"}},"status":201}}"#);
+            let saved = serde_json::to_string(&reported(&sent).expect("valid")).expect("plain data");
             let read: Response = serde_json::from_str(&saved).expect("it was written so");
-            assert_eq!(read.to_json(), sent);
+            assert_eq!(serde_json::to_string(&read.to_json()).expect("plain data"), sent);
         }
-        let response =
-            Response::from_json(json!({ "status": 204, "headers": { "x-id": 1 } })).expect("valid");
+        let response = reported(r#"{"status": 204, "headers": {"x-id": 1}}"#).expect("valid");
         assert_eq!((&*response.body, &*response.headers["x-id"]), ("", "1"));
-        assert!(Response::from_json(json!([])).is_err());
+        assert!(reported("[]").is_err() && reported("{}").is_err());
     }
 
     #[test]

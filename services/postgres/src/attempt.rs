@@ -9,11 +9,21 @@ use tokio_postgres::{Client, Transaction};
 /// How long a retry waits for an earlier attempt that is still running.
 const WAIT: &str = "SET LOCAL lock_timeout = '5s'";
 
+/// What becomes of an attempt.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Ending {
+    /// The response is final. This statement saves it from `$1`; the other parameters identify the row.
+    Save(&'static str),
+    /// The changes count, but the next request is carried out again. This statement deletes the row.
+    Forget(&'static str),
+    /// The response is a temporary failure.
+    RollBack,
+}
+
 /// The right to carry out a request. Make all changes in its transaction. If it is dropped, nothing has happened.
 pub struct Attempt<'a> {
     transaction: Transaction<'a>,
-    /// Saves the response in `$1`. The other parameters identify the row.
-    save: &'static str,
+    ending: fn(&Response) -> Ending,
     row: Vec<String>,
 }
 
@@ -25,8 +35,8 @@ impl<'a> Attempt<'a> {
         Ok(transaction)
     }
 
-    pub(crate) fn new(transaction: Transaction<'a>, save: &'static str, row: &[&str]) -> Attempt<'a> {
-        Attempt { transaction, save, row: row.iter().map(ToString::to_string).collect() }
+    pub(crate) fn new(transaction: Transaction<'a>, ending: fn(&Response) -> Ending, row: &[&str]) -> Self {
+        Attempt { transaction, ending, row: row.iter().map(ToString::to_string).collect() }
     }
 
     #[must_use]
@@ -34,15 +44,20 @@ impl<'a> Attempt<'a> {
         &self.transaction
     }
 
-    /// Commits all changes, with the response.
+    /// Commits all changes, with the response. A temporary failure, such as status 503, rolls them back instead, and
+    /// the next attempt starts from scratch.
     ///
     /// # Errors
     /// After [`DatabaseError::Unavailable`], nobody knows whether the changes were committed. The client should repeat
     /// the request, and gets the response if they were. After other errors, nothing has changed.
     pub async fn complete(self, response: &Response) -> Result<(), DatabaseError> {
-        let response = serde_json::to_string(response).expect("a response is plain data");
-        let parameters: Vec<&str> = std::iter::once(&response).chain(&self.row).map(String::as_str).collect();
-        execute(&self.transaction, self.save, &parameters).await?;
+        let (statement, saved) = match (self.ending)(response) {
+            Ending::Save(save) => (save, Some(serde_json::to_string(response).expect("it is plain data"))),
+            Ending::Forget(delete) => (delete, None),
+            Ending::RollBack => return Ok(self.transaction.rollback().await?),
+        };
+        let parameters: Vec<&str> = saved.iter().chain(&self.row).map(String::as_str).collect();
+        execute(&self.transaction, statement, &parameters).await?;
         Ok(self.transaction.commit().await?)
     }
 }

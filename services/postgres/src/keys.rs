@@ -1,8 +1,8 @@
 //! Idempotency keys.
 
 use crate::DatabaseError;
-use crate::attempt::{Attempt, execute, in_progress, parse};
-use quorate_idempotency::Begun;
+use crate::attempt::{Attempt, Ending, execute, in_progress, parse};
+use quorate_idempotency::{Begun, Response, is_kept};
 use tokio_postgres::Client;
 
 /// Creates the table for [`begin`].
@@ -12,6 +12,10 @@ const INSERT: &str = "INSERT INTO idempotency_key (scope, key, fingerprint) VALU
     ON CONFLICT DO NOTHING";
 const SELECT: &str = "SELECT fingerprint, response FROM idempotency_key WHERE scope = $1 AND key = $2";
 const SAVE: &str = "UPDATE idempotency_key SET response = $1 WHERE scope = $2 AND key = $3";
+
+fn ending(response: &Response) -> Ending {
+    if is_kept(response.status) { Ending::Save(SAVE) } else { Ending::RollBack }
+}
 
 /// Decides what to do with a request that has an idempotency key. `scope` separates callers that must not see each
 /// other's responses. A repetition waits up to five seconds for an earlier attempt that is still running.
@@ -26,7 +30,7 @@ pub async fn begin<'a>(
 ) -> Result<Begun<Attempt<'a>>, DatabaseError> {
     let transaction = Attempt::open(client).await?;
     match execute(&transaction, INSERT, &[scope, key, fingerprint]).await {
-        Ok(1) => return Ok(Begun::Run(Attempt::new(transaction, SAVE, &[scope, key]))),
+        Ok(1) => return Ok(Begun::Run(Attempt::new(transaction, ending, &[scope, key]))),
         Ok(_) => (),
         Err(error) => return in_progress(error),
     }

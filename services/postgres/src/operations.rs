@@ -1,9 +1,10 @@
 //! Steps of sagas. A step can arrive twice, and even after it was undone.
 
 use crate::DatabaseError;
-use crate::attempt::{Attempt, execute, in_progress, parse};
-use quorate_idempotency::{Begun, Response};
-use quorate_saga::Operation;
+use crate::attempt::{Attempt, Ending, execute, in_progress, parse};
+use quorate_idempotency::Operation;
+use quorate_idempotency::{Begun, Response, is_kept};
+use serde_json::Value;
 use tokio_postgres::{Client, Transaction};
 
 /// Creates the table for [`begin_operation`].
@@ -15,8 +16,21 @@ const INSERT: &str =
 const SELECT: &str = "SELECT requested_by, response FROM saga_operation
     WHERE saga = $1 AND step = $2 AND operation = $3";
 const SAVE: &str = "UPDATE saga_operation SET response = $1 WHERE saga = $2 AND step = $3 AND operation = $4";
+const DELETE: &str = "DELETE FROM saga_operation WHERE saga = $1 AND step = $2 AND operation = $3";
 /// The response to a step that arrives after it was undone: HTTP status 410, "gone".
 const TOO_LATE: (u16, &str) = (410, r#"{"title": "this step was undone before"}"#);
+
+/// A saga repeats its request until the response is a success or a refusal. So any other one must not be saved.
+fn ending(response: &Response) -> Ending {
+    let has_type =
+        || serde_json::from_str::<Value>(&response.body).is_ok_and(|body| body["type"].is_string());
+    match response.status {
+        202 => Ending::Forget(DELETE),
+        403 | 409 if has_type() => Ending::Save(SAVE),
+        status if is_kept(status) && status != 409 => Ending::Save(SAVE),
+        _ => Ending::RollBack,
+    }
+}
 
 /// Decides what to do with a request of a saga, which the headers `Saga-Id`, `Saga-Step` and `Saga-Operation` describe.
 /// The response is the one to send again, even if there is nothing to undo, or if the step comes too late.
@@ -44,7 +58,7 @@ pub async fn begin_operation<'a>(
     if !is_new {
         return saved(&transaction, saga, step, name).await;
     }
-    let attempt = Attempt::new(transaction, SAVE, &[saga, step, name]);
+    let attempt = Attempt::new(transaction, ending, &[saga, step, name]);
     if never_arrived {
         let nothing = Response::text(200, "{}");
         attempt.complete(&nothing).await?;

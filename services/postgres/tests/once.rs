@@ -5,11 +5,11 @@
 #[path = "../examples/payments/service.rs"]
 mod service;
 
+use quorate_idempotency::Operation;
 use quorate_idempotency::{Begun, Response};
 use quorate_postgres::{
     Attempt, DatabaseError, FENCE_SQL, OPERATIONS_SQL, begin, begin_operation, connect, fence,
 };
-use quorate_saga::Operation;
 use quorate_tls::TlsOptions;
 use quorate_types::FenceToken;
 use std::process::Command;
@@ -110,6 +110,49 @@ async fn a_step_that_comes_after_its_compensation_has_no_effect() {
     check("late", Operation::Compensation, Some(200)).await;
     check("late", Operation::Compensation, Some(200)).await;
     check("late", Operation::Action, Some(410)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_final_response_is_saved() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    drop(service::Service::open(database.parse().unwrap()).await.unwrap());
+    let mut client = open(&database).await;
+    client.batch_execute(OPERATIONS_SQL).await.unwrap();
+    // Whether the changes are committed, and whether the response is saved: for a key, and for a step of a saga.
+    let (kept, pending, undone) = ((true, true), (true, false), (false, false));
+    let temporary = [401, 403, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, "{}", [undone; 2]));
+    let others = [
+        (200, "{}", [kept, kept]),
+        (402, "{}", [kept, kept]),
+        (202, "{}", [kept, pending]),
+        (409, "busy", [kept, undone]),
+        (409, r#"{"type": "out-of-stock"}"#, [kept, kept]),
+        (403, r#"{"type": "blocked"}"#, [undone, kept]),
+        (503, r#"{"type": "down"}"#, [undone, undone]),
+    ];
+    for (status, body, expected) in temporary.into_iter().chain(others) {
+        let name = format!("{status} {body}");
+        for (is_step, expect) in [false, true].into_iter().zip(expected) {
+            let before = balance(&client).await;
+            let attempt = right(begin_either(&mut client, is_step, &name).await);
+            charge(&attempt).await;
+            attempt.complete(&Response::text(status, body)).await.unwrap();
+            let is_committed = balance(&client).await < before;
+            let is_saved = !matches!(begin_either(&mut client, is_step, &name).await.unwrap(), Begun::Run(_));
+            assert_eq!((is_committed, is_saved), expect, "{name}, as a step: {is_step}");
+        }
+    }
+}
+
+async fn begin_either<'a>(
+    client: &'a mut Client,
+    is_step: bool,
+    name: &str,
+) -> Result<Begun<Attempt<'a>>, DatabaseError> {
+    match is_step {
+        true => begin_operation(client, name, "charge", Operation::Action).await,
+        false => begin(client, "shop", name, "f").await,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
