@@ -12,6 +12,7 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import unquote
 
 LOCK = threading.Lock()
 DB = sqlite3.connect(":memory:", check_same_thread=False, isolation_level=None)
@@ -32,7 +33,7 @@ class Mailer(BaseHTTPRequestHandler):
 
     def do_POST(self):
         payload = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        handle(self.headers["ce-id"], self.headers["ce-subject"], payload)
+        handle(unquote(self.headers["ce-id"]), unquote(self.headers["ce-subject"]), payload)
         self.respond(204, "")
 
     def do_GET(self):

@@ -1,18 +1,19 @@
 //! `quorate consume`: applies the messages of a topic.
 
+use super::relay::{CredentialArgs, invalid};
 use quorate_command::args::duration;
 use quorate_command::client_tls::ClientTlsArgs;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_relay::{Action, Consumer, ConsumerMetrics, ConsumerOptions, Source, Target};
-use quorate_serve::metrics_page::{self, Metric};
+use quorate_relay::{Action, Consumer, ConsumerMetrics, ConsumerOptions, Source, Target, url_with_secrets};
+use quorate_serve::metrics_page;
+use quorate_serve::relay_metrics::{CONSUMER_PREFIX, consumer_rows};
 use quorate_serve::serving::{self, StopSignals};
+use quorate_serve::traces::TraceArgs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-const METRICS_PREFIX: &str = "quorate_consumer";
 
 /// Apply each message of a Kafka topic or a Redis stream once
 ///
@@ -22,6 +23,8 @@ const METRICS_PREFIX: &str = "quorate_consumer";
 ///
 /// The command can contain {value}, {value.FIELD} if the value is JSON, {key}, {header.NAME}, {id} and {timestamp}. If
 /// several consumers with the same name run, one applies the messages of a partition, and the others are standbys.
+///
+/// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate consume kafka://10.0.0.1:9092/scores --name ranks LB.ADD weekly {value.score} {value.player}
@@ -50,12 +53,17 @@ pub(super) struct Args {
     command: Vec<String>,
     /// Send each message to this HTTP service instead
     ///
-    /// A message can arrive again after a crash, with the same Idempotency-Key.
+    /// A message can arrive again after a crash, with the same Idempotency-Key. The path can contain the placeholders
+    /// of a command.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
     post: Option<String>,
     /// Append messages that cannot be applied to this list, as JSON, and continue [default: end at the first one]
     #[arg(long, value_name = "KEY")]
     dead_letters: Option<String>,
+    /// With --post: a message is a dead letter when it has failed for this time, even if the service is down [default:
+    /// after a minute in which the service is not down]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "dead_letters", conflicts_with = "command")]
+    dead_letters_after: Option<Duration>,
     /// A new consumer begins with the messages that arrive from now on [default: with the oldest one]
     #[arg(long)]
     new_only: bool,
@@ -69,9 +77,13 @@ pub(super) struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     listen_metrics: Option<SocketAddr>,
     #[command(flatten)]
+    credentials: CredentialArgs,
+    #[command(flatten)]
     tls: ClientTlsArgs,
     #[command(flatten)]
     logs: LogArgs,
+    #[command(flatten)]
+    traces: TraceArgs,
 }
 
 impl Args {
@@ -82,74 +94,41 @@ impl Args {
 
     async fn go(self) -> Result<(), Failure> {
         let tls = self.tls.options().unwrap_or_default();
-        let unfit = |error: quorate_relay::TargetError| Failure::Usage(error.to_string());
-        let source = Source::new(&self.from, self.stream.as_deref(), &tls).map_err(unfit)?;
+        let from = url_with_secrets(&self.from).map_err(invalid("the source"))?;
+        let to = url_with_secrets(&self.to).map_err(invalid("--to"))?;
+        let source = Source::new(&from, self.stream.as_deref(), &tls).map_err(invalid("the source"))?;
         let action = match &self.post {
-            Some(url) if !url.starts_with("http") => {
-                return Err(Failure::Usage(format!("--post {url}: use an http:// or https:// URL")));
-            }
             Some(url) => {
-                let target = Target::new(url, None, None, &tls, self.timeout).map_err(unfit)?;
-                Action::post(source.name(), target)
+                let url = url_with_secrets(url).map_err(invalid("--post"))?;
+                let target = Target::new(&url, None, None, &tls, self.timeout).map_err(invalid("--post"))?;
+                Action::post(source.name(), self.credentials.add_to(target)?).map_err(invalid("--post"))?
             }
-            None => Action::command(&self.command).map_err(|name| {
-                Failure::Usage(format!(
-                    "{{{name}}} is no placeholder: use {{value.FIELD}}, {{value}}, {{key}}, {{header.NAME}}, {{id}} \
-                     or {{timestamp}}"
-                ))
-            })?,
+            None if self.credentials.is_empty() => {
+                Action::command(&self.command).map_err(invalid("the command"))?
+            }
+            None => return Err(Failure::Usage("--header and --signing-key need --post".to_owned())),
         };
+        let traces = self.traces.start()?;
         let options = ConsumerOptions {
             name: self.name,
             new_only: self.new_only,
             dead_letters: self.dead_letters,
+            dead_letters_after: self.dead_letters_after,
             until_end: self.until_end,
+            tracer: traces.tracer("consumer")?,
         };
         let metrics = Arc::new(ConsumerMetrics::default());
         if let Some(address) = self.listen_metrics {
             let metrics = metrics.clone();
-            metrics_page::serve(address, METRICS_PREFIX, move || rows(&metrics)).await?;
+            metrics_page::serve(address, CONSUMER_PREFIX, move || consumer_rows(&metrics)).await?;
         }
         let consumer =
-            Consumer::new(source, action, &self.to, &tls, options, metrics.clone()).map_err(unfit)?;
+            Consumer::new(source, action, &to, &tls, options, metrics.clone()).map_err(invalid("--to"))?;
         let mut signals = StopSignals::listen()?;
         let ended = consumer.run(async { drop(signals.wait(&[]).await) }).await;
+        traces.finish().await;
         let (applied, dead) = (metrics.applied.load(Ordering::Relaxed), metrics.dead.load(Ordering::Relaxed));
         tracing::info!(applied, dead, "the consumer has ended");
         ended.map_err(Failure::new)
     }
-}
-
-#[cfg(test)]
-pub(super) fn initial_metrics() -> String {
-    metrics_page::text(METRICS_PREFIX, rows(&ConsumerMetrics::default())).into_text()
-}
-
-fn rows(metrics: &ConsumerMetrics) -> Vec<Metric> {
-    vec![
-        (
-            "applied_messages_total",
-            "counter",
-            "Messages that were applied.",
-            metrics.applied.load(Ordering::Relaxed),
-        ),
-        (
-            "dead_letters_total",
-            "counter",
-            "Messages that could not be applied.",
-            metrics.dead.load(Ordering::Relaxed),
-        ),
-        (
-            "failures_total",
-            "counter",
-            "Errors after which the consumer tried again.",
-            metrics.failures.load(Ordering::Relaxed),
-        ),
-        (
-            "delay_seconds",
-            "gauge",
-            "How old the oldest message is that was read and is not applied.",
-            metrics.delay_s(),
-        ),
-    ]
 }

@@ -1,6 +1,6 @@
 //! Generates the reference of commands, settings and metrics in `docs/reference/`, and tests that it is current.
 
-use super::{Cli, consume};
+use super::Cli;
 use clap::{Arg, Command, CommandFactory};
 use quorate_serve::node::NodeFiles;
 use quorate_serve::relay_metrics;
@@ -231,7 +231,7 @@ fn metrics() -> String {
         section(heading, rest.extract_if(.., |[name, ..]| name.starts_with(prefix)).collect());
     }
     section("quorate relay", families(&relay_metrics::initial_text()));
-    section("quorate consume", families(&consume::initial_metrics()));
+    section("quorate consume", families(&relay_metrics::initial_consumer_text()));
     section("quorate gateway", families(&quorate_gateway::initial_metrics()));
     section("quorate chaos", families(&quorate_chaos::initial_metrics()));
     page

@@ -7,10 +7,15 @@ use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_command::output::{counted, print_columns};
 use quorate_postgres::DatabaseError;
-use quorate_relay::{DeadLetter, DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, Slot, Table, Target};
+use quorate_relay::{
+    Credentials, DeadLetter, DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, Slot, Table, Target,
+    url_with_secrets,
+};
 use quorate_serve::metrics_page;
 use quorate_serve::relay_metrics;
 use quorate_serve::serving::{self, StopSignals};
+use quorate_serve::traces::TraceArgs;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,18 +36,53 @@ fn give_up(text: &str) -> Result<GiveUp, &'static str> {
     }
 }
 
+/// An error in the value of an option.
+pub(super) fn invalid<E: Display>(option: &'static str) -> impl Fn(E) -> Failure {
+    move |error| Failure::Usage(format!("{option}: {error}"))
+}
+
+/// How requests to an HTTP service prove who sent them.
+#[derive(clap::Args, Debug)]
+#[command(next_help_heading = "HTTP requests")]
+pub(super) struct CredentialArgs {
+    /// Send this header with each request; can be repeated. The value can contain {env:NAME} and {file:PATH}
+    #[arg(long, value_name = "NAME: VALUE")]
+    header: Vec<String>,
+    /// Sign each request as Standard Webhooks specifies, with a key `whsec_...` from {env:NAME} or {file:PATH}
+    #[arg(long, value_name = "KEY")]
+    signing_key: Option<String>,
+}
+
+impl CredentialArgs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.header.is_empty() && self.signing_key.is_none()
+    }
+
+    pub(super) fn add_to(&self, target: Target) -> Result<Target, Failure> {
+        const OPTIONS: &str = "--header or --signing-key";
+        if self.is_empty() {
+            return Ok(target);
+        }
+        let credentials = Credentials::new(&self.header, self.signing_key.as_deref());
+        target.with_credentials(credentials.map_err(invalid(OPTIONS))?).map_err(invalid(OPTIONS))
+    }
+}
+
 /// Publish the events of an outbox table in PostgreSQL
 ///
 /// A service writes its events into a table, in the transaction that changes its data. This command sends them to an
 /// HTTP service, to Kafka, or to streams or lists of a Redis server. Each event arrives at least once, and after the
 /// earlier ones of its aggregate. The columns are those of Debezium's outbox event router. If several relays run, one
 /// is active, and the others take over when it ends.
+///
+/// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate relay postgres://shop@db/shop --to http://mailer:8080/events --setup
   quorate relay postgres://shop@db/shop --to 'http://mailer:8080/{aggregatetype}' --dead-letters-after 10
   quorate relay postgres://shop@db/shop --to redis://127.0.0.1:6379 --list 'events.{aggregatetype}'
   quorate relay postgres://shop@db/shop --to http://mailer:8080/events --slot outbox --setup
+  quorate relay postgres://shop@db/shop --to https://mailer/events --header 'Authorization: Bearer {env:TOKEN}'
   quorate relay postgres://shop@db/shop --list-dead
   quorate relay postgres://shop@db/shop --resend-dead='HTTP status 500'
   quorate relay --print-sql | psql postgres://shop@db/shop
@@ -105,9 +145,13 @@ pub(super) struct Args {
     #[arg(long)]
     print_sql: bool,
     #[command(flatten)]
+    credentials: CredentialArgs,
+    #[command(flatten)]
     tls: ClientTlsArgs,
     #[command(flatten)]
     logs: LogArgs,
+    #[command(flatten)]
+    traces: TraceArgs,
 }
 
 impl Args {
@@ -124,8 +168,8 @@ impl Args {
     }
 
     fn database(&self) -> Result<Config, Failure> {
-        let from = self.from.as_deref().unwrap_or_default();
-        from.parse().map_err(|error| Failure::Usage(format!("the PostgreSQL URL: {error}")))
+        let from = url_with_secrets(self.from.as_deref().unwrap_or_default());
+        from.map_err(invalid("the PostgreSQL URL"))?.parse().map_err(invalid("the PostgreSQL URL"))
     }
 
     async fn dead_letters(&self) -> Result<(), Failure> {
@@ -150,10 +194,12 @@ impl Args {
     }
 
     async fn go(&self) -> Result<(), Failure> {
-        let (config, to) = (self.database()?, self.to.as_deref().unwrap_or_default());
+        let config = self.database()?;
+        let to = url_with_secrets(self.to.as_deref().unwrap_or_default()).map_err(invalid("--to"))?;
         let tls = self.tls.options().unwrap_or_default();
-        let target = Target::new(to, self.stream.as_deref(), self.list.as_deref(), &tls, self.timeout);
-        let target = target.map_err(|error| Failure::Usage(error.to_string()))?;
+        let target = Target::new(&to, self.stream.as_deref(), self.list.as_deref(), &tls, self.timeout);
+        let target = self.credentials.add_to(target.map_err(invalid("--to"))?)?;
+        let traces = self.traces.start()?;
         let options = Options {
             table: self.table.clone(),
             slot: self.slot.clone(),
@@ -162,6 +208,7 @@ impl Args {
             concurrency: self.concurrency.into(),
             until_empty: self.until_empty,
             tls,
+            tracer: traces.tracer("relay")?,
         };
         let mut signals = StopSignals::listen()?;
         let metrics = Arc::new(Metrics::default());
@@ -172,6 +219,8 @@ impl Args {
         }
         let stop = async { drop(signals.wait(&[]).await) };
         let ended = quorate_relay::run(&config, &options, target, metrics.clone(), stop).await;
+        drop(options);
+        traces.finish().await;
         let (published, dead) =
             (metrics.published.load(Ordering::Relaxed), metrics.dead.load(Ordering::Relaxed));
         tracing::info!(published, dead, "the relay has ended");

@@ -1,11 +1,12 @@
-//! The metrics of `quorate relay`.
+//! The metrics of `quorate relay` and `quorate consume`.
 
 use crate::metrics_page::{self, Metric};
-use quorate_relay::Metrics;
+use quorate_relay::{ConsumerMetrics, Metrics};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// All names begin with this.
+/// All names of a relay begin with this.
 pub const PREFIX: &str = "quorate_relay";
+pub const CONSUMER_PREFIX: &str = "quorate_consumer";
 
 /// The metrics of a relay that was just started.
 pub fn initial_text() -> String {
@@ -49,10 +50,60 @@ pub fn rows(metrics: &Metrics) -> Vec<Metric> {
             read(&metrics.blocked),
         ),
         (
+            "database_errors_total",
+            "counter",
+            "Errors of the database after which the relay started again.",
+            read(&metrics.database_errors),
+        ),
+        (
+            "is_slot_lost",
+            "gauge",
+            "1 while nothing is published because the replication slot is lost.",
+            metrics.is_slot_lost.load(Ordering::Relaxed).into(),
+        ),
+        (
             "is_active",
             "gauge",
             "0 while another relay is active.",
             metrics.is_active.load(Ordering::Relaxed).into(),
+        ),
+    ]
+}
+
+/// The metrics of a consumer that was just started.
+pub fn initial_consumer_text() -> String {
+    metrics_page::text(CONSUMER_PREFIX, consumer_rows(&ConsumerMetrics::default())).into_text()
+}
+
+/// The current values.
+pub fn consumer_rows(metrics: &ConsumerMetrics) -> Vec<Metric> {
+    let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    vec![
+        ("applied_messages_total", "counter", "Messages that were applied.", read(&metrics.applied)),
+        ("dead_letters_total", "counter", "Messages that could not be applied.", read(&metrics.dead)),
+        (
+            "lost_messages_total",
+            "counter",
+            "Messages that were deleted before they were read.",
+            read(&metrics.lost),
+        ),
+        (
+            "failures_total",
+            "counter",
+            "Errors after which the consumer tried again.",
+            read(&metrics.failures),
+        ),
+        (
+            "delay_seconds",
+            "gauge",
+            "How old the oldest message is that was read and is not applied.",
+            metrics.delay_s(),
+        ),
+        (
+            "lag_messages",
+            "gauge",
+            "Messages that existed at the last read and are not applied.",
+            metrics.lag(),
         ),
     ]
 }

@@ -10,26 +10,33 @@ mod action;
 mod connection;
 mod kafka;
 mod message;
+mod poison;
 mod positions;
 mod source;
 mod stream;
+mod trimming;
 
-pub use self::action::Action;
+pub use self::action::{Action, ActionError};
 pub use self::source::Source;
 
+use self::action::Command;
 use self::connection::Connection;
-use self::message::Message;
+pub use self::message::Message;
+use self::poison::Policy;
 use self::positions::{Applied, Positions, Step, split_claim};
-use self::source::Partition;
+pub use self::source::{Gap, Partition};
+use crate::kafka::PARTITIONS_EVERY;
 use crate::redis::{RedisServer, is_invalid_command, is_rejection};
 use crate::target::TargetError;
 use quorate_resilience::Backoff;
 use quorate_tls::TlsOptions;
-use quorate_types::{Bytes, Rng};
+use quorate_trace::{OpenSpan, SpanKind, TRACEPARENT, Tracer};
+use quorate_types::{Bytes, Lock, Rng};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -38,8 +45,6 @@ use tokio::time::{sleep, timeout};
 const STANDBY: Duration = Duration::from_secs(3);
 /// How often a consumer that sends messages renews its claim, which changes the saved position.
 const CLAIM_EVERY: Duration = Duration::from_secs(1);
-/// How often to check for new partitions.
-const PARTITIONS_EVERY: Duration = Duration::from_secs(30);
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
 
 /// What to consume, and how.
@@ -51,8 +56,13 @@ pub struct ConsumerOptions {
     pub new_only: bool,
     /// The list for messages that cannot be applied. Without it, the consumer ends at the first one.
     pub dead_letters: Option<String>,
+    /// A message that a service has not accepted for this long is a dead letter, even if the service is down. By
+    /// default, it is one after a minute in which the service is not down.
+    pub dead_letters_after: Option<Duration>,
     /// Ends when all messages are applied.
     pub until_end: bool,
+    /// Records a span for each message.
+    pub tracer: Option<Tracer>,
 }
 
 /// Counters, for operators.
@@ -61,8 +71,10 @@ pub struct ConsumerMetrics {
     pub applied: AtomicU64,
     pub dead: AtomicU64,
     pub failures: AtomicU64,
-    /// For each partition, when the oldest message was written that was read and is not applied.
-    waiting_since_ms: Mutex<BTreeMap<String, i64>>,
+    /// Messages that were deleted before they were read.
+    pub lost: AtomicU64,
+    /// For each partition that is behind: when its next message was written, and how many are not applied.
+    waiting: Mutex<BTreeMap<String, (i64, u64)>>,
 }
 
 impl ConsumerMetrics {
@@ -70,27 +82,36 @@ impl ConsumerMetrics {
     #[must_use]
     pub fn delay_s(&self) -> u64 {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-        let waiting_since_ms = self.waiting_since_ms.lock().unwrap_or_else(PoisonError::into_inner);
-        let oldest_ms = waiting_since_ms.values().min().copied().unwrap_or(now_ms);
+        let oldest_ms = self.waiting.hold().values().map(|(since_ms, _)| *since_ms).min().unwrap_or(now_ms);
         u64::try_from(now_ms.saturating_sub(oldest_ms) / 1000).unwrap_or_default()
     }
 
-    /// Notes the next message to apply.
-    fn set_next(&self, partition: &str, next: Option<&Message>) {
-        let mut waiting_since_ms = self.waiting_since_ms.lock().unwrap_or_else(PoisonError::into_inner);
-        match next {
-            Some(next) => waiting_since_ms.insert(partition.to_owned(), next.timestamp_ms),
-            None => waiting_since_ms.remove(partition),
+    /// How many messages are not applied, among those that existed at the last read.
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        self.waiting.hold().values().map(|(_, count)| count).sum()
+    }
+
+    /// Notes the messages that were read and are not applied, and how many come after them.
+    fn set_waiting(&self, partition: &str, read: &[Message], unread: u64) {
+        let mut waiting = self.waiting.hold();
+        match read.first() {
+            Some(next) => {
+                waiting.insert(partition.to_owned(), (next.timestamp_ms, read.len() as u64 + unread))
+            }
+            None => waiting.remove(partition),
         };
     }
 }
 
 /// Why nothing more can be read or applied.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Failure {
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Failure {
     /// A transient error.
+    #[error("{0}")]
     Transient(String),
     /// A permanent error that needs an operator.
+    #[error("{0}")]
     Final(String),
 }
 
@@ -128,7 +149,7 @@ impl Consumer {
         options: ConsumerOptions,
         metrics: Arc<ConsumerMetrics>,
     ) -> Result<Consumer, TargetError> {
-        let data = RedisServer::new(to, tls).map_err(|reason| TargetError::new(to, reason))?;
+        let data = RedisServer::new(to, tls).map_err(TargetError)?;
         let worker = Worker { action: Arc::new(action), data, options: Arc::new(options), metrics };
         Ok(Consumer { source, worker })
     }
@@ -136,19 +157,40 @@ impl Consumer {
     /// Consumes until `stop` is ready. All partitions work at the same time.
     ///
     /// # Errors
-    /// The reason, if somebody must change something first.
+    /// The reason, if somebody must change something first. With `until_end`, also if messages were deleted before
+    /// they were read.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<(), String> {
         tokio::select! {
-            ended = self.consume() => ended,
-            () = stop => Ok(()),
+            ended = self.consume() => ended?,
+            () = stop => return Ok(()),
         }
+        match self.worker.metrics.lost.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            lost => Err(format!(
+                "{lost} messages were deleted before they were read. All others are applied. Keep messages for longer"
+            )),
+        }
+    }
+
+    /// All partitions from this number on. `new_only` skips only what exists when the consumer runs for the first time.
+    /// A partition that is added later is read from its start.
+    async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
+        let mut partitions = self.source.partitions(from).await?;
+        if let Some(first) = partitions.first().filter(|_| from == 0 && self.worker.options.new_only) {
+            let (mut positions, mut starts) = (self.worker.positions(first), Vec::new());
+            for partition in &mut partitions {
+                starts.push([partition.name(), partition.start(true).await?]);
+            }
+            positions.begin(&starts).await?;
+        }
+        Ok(partitions)
     }
 
     async fn consume(&self) -> Result<(), String> {
         let (mut tasks, mut count, mut failures) = (JoinSet::new(), 0, 0);
         let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
         loop {
-            let pause = match self.source.partitions(count).await {
+            let pause = match self.partitions(count).await {
                 Ok(partitions) => {
                     (count, failures) = (count + partitions.len(), 0);
                     for partition in partitions {
@@ -159,6 +201,7 @@ impl Consumer {
                 Err(Failure::Final(reason)) => return Err(reason),
                 Err(Failure::Transient(reason)) => {
                     tracing::warn!(reason, "the consumer tries again");
+                    self.worker.metrics.failures.fetch_add(1, Ordering::Relaxed);
                     failures += 1;
                     BACKOFF.pause(failures, &mut rng)
                 }
@@ -181,11 +224,14 @@ impl Consumer {
 }
 
 impl Worker {
+    fn positions(&self, partition: &Partition) -> Positions {
+        Positions::new(Connection::new(self.data.clone()), &self.options.name, partition.name())
+    }
+
     /// Applies the messages of a partition. Ends only if the options say so.
     async fn run(self, mut partition: Partition) -> Result<(), String> {
         let name = partition.name();
-        let mut positions =
-            Positions::new(Connection::new(self.data.clone()), &self.options.name, name.clone());
+        let mut positions = self.positions(&partition);
         let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
         let (mut failures, mut applied) = (0, 0);
         loop {
@@ -209,7 +255,7 @@ impl Worker {
     ) -> Result<(), Failure> {
         let mut at = positions.saved().await?;
         if at.is_empty() {
-            let first = Step { position: partition.start(self.options.new_only).await?, command: Vec::new() };
+            let first = Step { position: partition.start(false).await?, command: Vec::new() };
             positions.apply("", &[first]).await?;
             at = positions.saved().await?;
         }
@@ -219,11 +265,27 @@ impl Worker {
         }
         loop {
             let messages = partition.read(split_claim(&at).0).await?;
+            if let Some(Gap { count, position }) = partition.take_gap() {
+                // Before the position is saved: an alarm may come twice, but must not be lost.
+                tracing::error!(
+                    partition = name,
+                    after = at,
+                    count,
+                    "messages were deleted before they were read"
+                );
+                self.metrics.lost.fetch_add(count, Ordering::Relaxed);
+                let skip = Step { position: position.clone(), command: Vec::new() };
+                if let Applied::Elsewhere(saved) = positions.apply(&at, &[skip]).await? {
+                    at = self.stand_by(&name, positions, saved).await?;
+                    continue;
+                }
+                at = position;
+            }
             if messages.is_empty() && self.options.until_end {
                 return Ok(());
             }
             let mut rest = &messages[..];
-            self.metrics.set_next(&name, rest.first());
+            self.metrics.set_waiting(&name, rest, partition.unread());
             while !rest.is_empty() {
                 let batch;
                 (batch, rest) = rest.split_at(self.action.batch_len(rest));
@@ -232,7 +294,7 @@ impl Worker {
                     break;
                 }
                 *applied += batch.len();
-                self.metrics.set_next(&name, rest.first());
+                self.metrics.set_waiting(&name, rest, partition.unread());
             }
         }
     }
@@ -245,7 +307,7 @@ impl Worker {
         mut at: String,
     ) -> Result<String, Failure> {
         tracing::info!(partition, "another consumer may be active: this one takes over when it ends");
-        self.metrics.set_next(partition, None);
+        self.metrics.set_waiting(partition, &[], 0);
         loop {
             sleep(STANDBY).await;
             let saved = positions.saved().await?;
@@ -262,25 +324,63 @@ impl Worker {
         positions: &mut Positions,
         at: &mut String,
         messages: &[Message],
-    ) -> Result<Option<Vec<Result<Vec<Bytes>, String>>>, Failure> {
-        let commands = self.action.commands(messages, self.options.dead_letters.is_some());
+    ) -> Result<Option<Vec<Command>>, Failure> {
+        let policy = match &self.options.dead_letters {
+            Some(_) => self.options.dead_letters_after.map_or(Policy::UnlessDown, Policy::After),
+            None => Policy::Repeat,
+        };
+        let commands = self.action.commands(messages, policy, &self.metrics);
         tokio::pin!(commands);
         loop {
             if self.action.is_post() && !positions.claim(at).await? {
                 return Ok(None);
             }
             if let Ok(commands) = timeout(CLAIM_EVERY, &mut commands).await {
-                return Ok(Some(commands));
+                return commands.map(Some);
             }
         }
     }
 
     /// Applies messages in order, and moves `at` behind them. Returns false if another consumer is active.
+    ///
+    /// Each message of a recorded trace gets a span, which is the parent of what the action causes.
     async fn apply(
         &self,
         positions: &mut Positions,
         at: &mut String,
+        messages: &[Message],
+    ) -> Result<bool, Failure> {
+        let mut messages = Cow::Borrowed(messages);
+        let mut spans = match &self.options.tracer {
+            Some(tracer) => messages
+                .to_mut()
+                .iter_mut()
+                .map(|message| open_span(tracer, &self.options.name, message))
+                .collect(),
+            None => Vec::new(),
+        };
+        let mut results = Vec::new();
+        let applied = self.execute(positions, at, &messages, &mut results).await;
+        let unapplied = match &applied {
+            Ok(_) => "another consumer is active",
+            Err(Failure::Transient(reason) | Failure::Final(reason)) => reason,
+        };
+        for (position, span) in spans.iter_mut().enumerate() {
+            let failure = results.get(position).map_or(Some(unapplied), Option::as_deref);
+            if let (Some(span), Some(failure)) = (span, failure) {
+                span.fail(failure);
+            }
+        }
+        applied
+    }
+
+    /// `results` gets an item for each message that is done: the reason, if it is a dead letter.
+    async fn execute(
+        &self,
+        positions: &mut Positions,
+        at: &mut String,
         mut messages: &[Message],
+        results: &mut Vec<Option<String>>,
     ) -> Result<bool, Failure> {
         let Some(mut commands) = self.commands(positions, at, messages).await? else { return Ok(false) };
         while !messages.is_empty() {
@@ -294,7 +394,8 @@ impl Worker {
                     if let Some(last) = steps[..done].last() {
                         last.position.clone_into(at);
                     }
-                    let dead = commands.drain(..done).filter(Result::is_err).count() as u64;
+                    let dead = commands[..done].iter().filter(|command| command.is_err()).count() as u64;
+                    results.extend(commands.drain(..done).map(Result::err));
                     self.metrics.dead.fetch_add(dead, Ordering::Relaxed);
                     self.metrics.applied.fetch_add(done as u64 - dead, Ordering::Relaxed);
                     messages = &messages[done..];
@@ -318,17 +419,13 @@ impl Worker {
     }
 
     /// The steps for messages, up to the first one that cannot be applied. With dead letters, this one is a step, too.
-    fn steps(
-        &self,
-        messages: &[Message],
-        commands: &[Result<Vec<Bytes>, String>],
-    ) -> Result<Vec<Step>, Failure> {
+    fn steps(&self, messages: &[Message], commands: &[Command]) -> Result<Vec<Step>, Failure> {
         let mut steps = Vec::with_capacity(messages.len());
         for (message, command) in messages.iter().zip(commands) {
             let command = match (command, &self.options.dead_letters) {
                 (Ok(command), _) => command.clone(),
                 (Err(reason), Some(list)) => {
-                    tracing::warn!(message = message.id, reason, "a message is a dead letter");
+                    tracing::warn!(id = message.id, reason, "a message is a dead letter");
                     vec![Bytes::from_static(b"RPUSH"), list.clone().into(), message.as_dead(reason).into()]
                 }
                 (Err(reason), None) if steps.is_empty() => {
@@ -344,4 +441,15 @@ impl Worker {
         }
         Ok(steps)
     }
+}
+
+/// Opens the span of a message if its trace is recorded, and puts it into the message's `traceparent`.
+fn open_span(tracer: &Tracer, consumer: &str, message: &mut Message) -> Option<OpenSpan> {
+    let mut span =
+        tracer.open("process", SpanKind::Consumer, message.header(TRACEPARENT).map(|parent| &parent[..]))?;
+    span.set_text("messaging.message.id", &message.id);
+    span.set_text("messaging.consumer.group.name", consumer);
+    message.headers.retain(|(name, _)| name != TRACEPARENT);
+    message.headers.push((TRACEPARENT.to_owned(), span.context().to_string().into()));
+    Some(span)
 }

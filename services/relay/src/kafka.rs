@@ -5,8 +5,11 @@ use quorate_http::Query;
 use quorate_tls::{Connector, TlsOptions};
 use rskafka::client::error::Error;
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
+use std::time::Duration;
 
 const USUAL_PORT: u16 = 9092;
+/// How often to check for new partitions.
+pub(crate) const PARTITIONS_EVERY: Duration = Duration::from_secs(30);
 
 pub(crate) struct Brokers {
     addresses: Vec<String>,

@@ -20,13 +20,17 @@ mod pgoutput;
 mod redis;
 mod relay;
 mod schedule;
+mod secret;
 mod server_url;
 mod target;
 
-pub use consumer::{Action, Consumer, ConsumerMetrics, ConsumerOptions, Source};
+pub use consumer::{
+    Action, ActionError, Consumer, ConsumerMetrics, ConsumerOptions, Failure, Gap, Message, Partition, Source,
+};
 pub use dead::{DeadLetter, DeadLetters};
 pub use log::Slot;
 pub use outbox::{INBOX_SQL, OUTBOX_SQL, Table};
 pub use relay::{Metrics, Options, RelayError, run};
 pub use schedule::{Aggregate, Event, Format, GiveUp, Outcome};
-pub use target::{Target, TargetError};
+pub use secret::{SecretError, url_with_secrets};
+pub use target::{Credentials, CredentialsError, Target, TargetError};

@@ -35,6 +35,11 @@ const PLACES: &str =
     FROM pg_replication_slots WHERE slot_name = $1";
 const RETAINED: &str = "SELECT (pg_current_wal_flush_lsn() - restart_lsn)::bigint
     FROM pg_replication_slots WHERE slot_name = $1";
+/// Whether there is a slot, whether PostgreSQL has invalidated it, and whether a relay has used one before. A failover or
+/// a restore loses the slot, but keeps the publication and its comment.
+const SLOTS: &str = "SELECT count(*) > 0, coalesce(bool_or(to_jsonb(slot) ->> 'wal_status' = 'lost'), false),
+        EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND obj_description(oid, 'pg_publication') ~ 'quorate relay')
+    FROM pg_replication_slots AS slot WHERE slot_name IN ($1, $2)";
 
 /// The name of a replication slot, and of the publication that says which table it contains.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -98,7 +103,13 @@ pub(crate) async fn check(
     if level != "logical" {
         return Ok(Err(SchemaProblem::WalLevel(level)));
     }
-    if exists(outbox, &slot.0).await? || exists(outbox, &slot.unfinished()).await? {
+    let slots = client.query_one(SLOTS, &[&slot.0, &slot.unfinished()]).await?;
+    let (has_slot, is_invalid, had_slot): (bool, bool, bool) =
+        (slots.try_get(0)?, slots.try_get(1)?, slots.try_get(2)?);
+    if is_invalid || (had_slot && !has_slot) {
+        return Ok(Err(SchemaProblem::LostSlot(slot.0.clone())));
+    }
+    if has_slot {
         return Ok(Ok(()));
     }
     if !set_up {
@@ -140,6 +151,10 @@ impl Log {
         // It is there if the last relay died at the wrong moment.
         if exists(&outbox, &slot.unfinished()).await? {
             outbox.client().query_one("SELECT pg_drop_replication_slot($1)", &[&slot.unfinished()]).await?;
+        }
+        let comment = format!("COMMENT ON PUBLICATION \"{}\" IS 'quorate relay has a slot for this'", slot.0);
+        if let Err(error) = outbox.client().batch_execute(&comment).await {
+            tracing::warn!(%error, "--setup may replace a lost slot without an alarm. Please run: {comment}");
         }
         let log = Log { outbox, slot: slot.0.clone(), position: Mutex::default() };
         log.position.lock().await.at = log.places().await?.0;

@@ -83,6 +83,12 @@ pub(crate) enum SchemaProblem {
     #[error("there is no replication slot {0}: use --setup to create it")]
     NoSlot(String),
     #[error(
+        "the replication slot {0} is lost, and with it the unpublished events that the table no longer contains. To \
+         continue without them, run SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE \
+         slot_name IN ('{0}', '{0}_new'); DROP PUBLICATION {0}; and use --setup"
+    )]
+    LostSlot(String),
+    #[error(
         "a replication slot needs the setting wal_level = logical, and it is {0}: run ALTER SYSTEM SET wal_level = \
          'logical', and restart PostgreSQL"
     )]

@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The port of a URL without one.
 const USUAL_PORT: u16 = 6379;
+/// Errors that say nothing about the command: the server is full, or the user lacks a permission.
+const NOT_THE_COMMAND: [&str; 3] =
+    ["ERR max number of clients reached", "ERR ACL failure in script", "ERR The user executing the script"];
 
 /// A Redis server, or several nodes with the same data.
 #[derive(Clone, Debug)]
@@ -66,7 +69,7 @@ fn accepted(reply: Reply) -> io::Result<()> {
 /// or is full. `SPREAD`: scripts cannot use this leaderboard.
 pub(crate) fn is_rejection(error: &str) -> bool {
     matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "SPREAD"))
-        && !error.starts_with("ERR max number of clients reached")
+        && !NOT_THE_COMMAND.iter().any(|start| error.starts_with(start))
 }
 
 /// Whether a server refuses a command whatever its arguments contain.
@@ -88,6 +91,7 @@ mod tests {
             assert_eq!((is_rejection(error), is_invalid_command(error)), expect, "{error}");
         };
         check("ERR max number of clients reached", (false, false));
+        check("ERR The user executing the script can't run this command", (false, false));
         check("LOADING Redis is loading the dataset in memory", (false, false));
         check("ERR value is not a valid float", (true, false));
         check("ERR Unknown Redis command called from script script: f_1", (true, true));

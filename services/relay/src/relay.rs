@@ -1,12 +1,13 @@
 //! The task that reads events and sends them.
 
 use crate::log::{self, Log, Slot};
-use crate::outbox::{Exchange, Outbox, TIMEOUT, Table, busy_keys};
+use crate::outbox::{Exchange, Outbox, SchemaProblem, TIMEOUT, Table, busy_keys};
 use crate::schedule::{Event, GiveUp, Outcome, Removal, Schedule};
 use crate::target::Target;
 use quorate_postgres::DatabaseError;
 use quorate_resilience::Backoff;
 use quorate_tls::TlsOptions;
+use quorate_trace::{OpenSpan, SpanKind, Tracer};
 use quorate_types::{Rng, Time};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub struct Options {
     pub until_empty: bool,
     /// For `sslmode=require`.
     pub tls: TlsOptions,
+    /// Records a span for each attempt to publish an event.
+    pub tracer: Option<Tracer>,
 }
 
 /// Counters, for operators.
@@ -64,6 +67,10 @@ pub struct Metrics {
     pub blocked: AtomicU64,
     /// False for a relay that waits until another one ends.
     pub is_active: AtomicBool,
+    /// Errors of the database after which the relay started again.
+    pub database_errors: AtomicU64,
+    /// Whether the replication slot was invalidated or has disappeared.
+    pub is_slot_lost: AtomicBool,
 }
 
 /// Why a relay ended.
@@ -73,12 +80,24 @@ pub enum RelayError {
     Database(#[from] DatabaseError),
     #[error("{0}")]
     SchemaProblem(String),
+    #[error("{0}")]
+    LostSlot(String),
+}
+
+impl From<SchemaProblem> for RelayError {
+    fn from(problem: SchemaProblem) -> RelayError {
+        match problem {
+            SchemaProblem::LostSlot(_) => RelayError::LostSlot(problem.to_string()),
+            _ => RelayError::SchemaProblem(problem.to_string()),
+        }
+    }
 }
 
 /// Publishes events until `stop` is ready. Then it waits for the events in flight.
 ///
 /// # Errors
 /// If the table cannot be used, or the first connection is refused. Later errors are logged, and it tries again.
+/// A lost slot is an error only with `until_empty`: a relay that has ended could not show it in its metrics.
 pub async fn run(
     config: &Config,
     options: &Options,
@@ -97,12 +116,20 @@ pub async fn run(
         was_ever_active |= was_active;
         let error = match session {
             Ok(()) => return Ok(()),
+            Err(error @ RelayError::LostSlot(_)) if options.until_empty => return Err(error),
+            Err(RelayError::LostSlot(error)) => {
+                if !metrics.is_slot_lost.swap(true, Ordering::Relaxed) {
+                    tracing::error!(error, "no events are published");
+                }
+                error
+            }
             Err(RelayError::Database(error @ DatabaseError::Unavailable(_))) => error.to_string(),
             Err(error) if was_ever_active => error.to_string(),
             Err(error) => return Err(error),
         };
         // A relay that cannot remove events must not send them again and again without a pause.
         failures = if removed() > removed_before { 1 } else { failures + 1 };
+        metrics.database_errors.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(error, "the relay starts again");
         tokio::select! {
             () = sleep(RECONNECT.pause(failures, &mut rng)) => (),
@@ -120,7 +147,7 @@ async fn session<S: Future<Output = ()>>(
     mut stop: Pin<&mut S>,
 ) -> Result<(), RelayError> {
     let outbox = tokio::select! {
-        outbox = ready(config, options) => outbox?,
+        outbox = ready(config, options, metrics) => outbox?,
         () = stop.as_mut() => return Ok(()),
     };
     let server = outbox.server().clone();
@@ -140,14 +167,14 @@ async fn session<S: Future<Output = ()>>(
 }
 
 /// Connects, and waits until no other relay is active.
-async fn ready(config: &Config, options: &Options) -> Result<Arc<Outbox>, RelayError> {
+async fn ready(config: &Config, options: &Options, metrics: &Metrics) -> Result<Arc<Outbox>, RelayError> {
     let mut outbox = Outbox::open(config, &options.tls, &options.table).await?;
     let server = outbox.server().clone();
     if options.set_up {
         server.in_time(SETUP_TIMEOUT, outbox.set_up()).await?;
     }
     if let Some(unfit) = server.in_time(TIMEOUT, outbox.check(options.give_up.is_some())).await? {
-        return Err(RelayError::SchemaProblem(unfit.to_string()));
+        return Err(unfit.into());
     }
     let mut is_announced = false;
     while !server.in_time(TIMEOUT, outbox.lock()).await? {
@@ -155,15 +182,38 @@ async fn ready(config: &Config, options: &Options) -> Result<Arc<Outbox>, RelayE
             tracing::info!("another relay is active: this one takes over when it ends");
         }
         sleep(STANDBY).await;
+        // The active relay reports it.
+        metrics.is_slot_lost.store(false, Ordering::Relaxed);
     }
     if let Some(slot) = &options.slot {
-        let checked = server.in_time(log::TIMEOUT, log::check(&outbox, slot, options.set_up)).await?;
-        checked.map_err(|unfit| RelayError::SchemaProblem(unfit.to_string()))?;
+        server.in_time(log::TIMEOUT, log::check(&outbox, slot, options.set_up)).await??;
+        metrics.is_slot_lost.store(false, Ordering::Relaxed);
         if server.in_time(TIMEOUT, log::is_new(&outbox, slot)).await? {
             server.in_time(TIMEOUT, outbox.stop_at_last()).await?;
         }
     }
     Ok(Arc::new(outbox))
+}
+
+/// Publishes a batch. Each event of a recorded trace gets a span, which is the parent of the receiver's one.
+async fn publish(target: &Target, tracer: Option<&Tracer>, batch: &[Arc<Event>]) -> Outcome {
+    let Some(tracer) = tracer else { return target.publish(batch).await };
+    let (mut batch, mut spans) = (batch.to_vec(), Vec::<OpenSpan>::new());
+    for event in &mut batch {
+        let parent = event.traceparent.as_deref().map(str::as_bytes);
+        let Some(mut span) = tracer.open("publish", SpanKind::Producer, parent) else { continue };
+        span.set_text("messaging.message.id", &event.id);
+        span.set_text("cloudevents.event_type", &event.kind);
+        span.set_text("cloudevents.event_source", &event.aggregate.kind);
+        span.set_text("cloudevents.event_subject", &event.aggregate.id);
+        Arc::make_mut(event).traceparent = Some(span.context().to_string());
+        spans.push(span);
+    }
+    let outcome = target.publish(&batch).await;
+    if let Some(reason) = outcome.failure() {
+        spans.iter_mut().for_each(|span| span.fail(reason));
+    }
+    outcome
 }
 
 /// Where events come from.
@@ -209,6 +259,7 @@ struct Active {
     source: Arc<Source>,
     target: Arc<Target>,
     metrics: Arc<Metrics>,
+    tracer: Option<Tracer>,
     schedule: Schedule,
     started: Instant,
     tasks: JoinSet<TaskResult>,
@@ -247,6 +298,7 @@ impl Active {
             source: Arc::new(source),
             target: target.clone(),
             metrics: metrics.clone(),
+            tracer: options.tracer.clone(),
             schedule: if is_log { schedule.keeping_all() } else { schedule },
             started: Instant::now(),
             tasks: JoinSet::new(),
@@ -302,9 +354,9 @@ impl Active {
             if batch.is_empty() {
                 return;
             }
-            let target = self.target.clone();
+            let (target, tracer) = (self.target.clone(), self.tracer.clone());
             self.tasks.spawn(async move {
-                let outcome = target.publish(&batch).await;
+                let outcome = publish(&target, tracer.as_ref(), &batch).await;
                 TaskResult::Sent(batch, outcome)
             });
         }
@@ -375,12 +427,7 @@ impl Active {
     }
 
     fn count(&self, event: &Event, outcome: &Outcome) {
-        let reason = match outcome {
-            Outcome::Published => return,
-            Outcome::Unreached { reason }
-            | Outcome::Unavailable { reason, .. }
-            | Outcome::Rejected { reason } => reason,
-        };
+        let Some(reason) = outcome.failure() else { return };
         let failed = self.metrics.failed_attempts.fetch_add(1, Ordering::Relaxed);
         // During an outage, there would be thousands of equal lines.
         if failed.is_multiple_of(100) || matches!(outcome, Outcome::Rejected { .. }) {

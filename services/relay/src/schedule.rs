@@ -61,7 +61,7 @@ pub enum Format {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Published,
-    /// There was no connection, so the event is not to blame.
+    /// There was no connection or no login, so the event is not to blame.
     Unreached {
         reason: String,
     },
@@ -74,6 +74,19 @@ pub enum Outcome {
     Rejected {
         reason: String,
     },
+}
+
+impl Outcome {
+    /// Why the batch was not published.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        match self {
+            Outcome::Published => None,
+            Outcome::Unreached { reason }
+            | Outcome::Unavailable { reason, .. }
+            | Outcome::Rejected { reason } => Some(reason),
+        }
+    }
 }
 
 /// When to give up an event, so that the later ones of its aggregate can be sent. It becomes a dead letter.

@@ -22,11 +22,7 @@ impl ServerUrl<'_> {
             Some((login, hosts)) => (Some(login), hosts),
             None => (None, authority),
         };
-        let login = login.map(|login| {
-            let (user, password) = login.split_once(':').unwrap_or(("", login));
-            let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-            (decoded(user), decoded(password))
-        });
+        let login = login.map(user_and_password);
         let address = |host: &str| match host.rsplit_once(':') {
             _ if host.is_empty() => Err("the URL has no host"),
             Some(("", _)) => Err("the URL has no host"),
@@ -40,6 +36,13 @@ impl ServerUrl<'_> {
         let addresses = hosts.split(',').map(address).collect::<Result<_, _>>()?;
         Ok(ServerUrl { scheme, login, addresses, path, query })
     }
+}
+
+/// Decodes the part of a URL before the `@`. Without a colon, there is only a password.
+pub(crate) fn user_and_password(login: &str) -> (String, String) {
+    let (user, password) = login.split_once(':').unwrap_or(("", login));
+    let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    (decoded(user), decoded(password))
 }
 
 #[cfg(test)]

@@ -1,10 +1,14 @@
 //! Where events are sent to.
 
+mod credentials;
 mod http;
 mod kafka;
+mod login;
 mod redis;
 
-use self::http::HttpTarget;
+pub use self::credentials::{Credentials, CredentialsError};
+pub(crate) use self::http::HttpTarget;
+
 use self::kafka::KafkaTarget;
 use self::redis::RedisTarget;
 use crate::schedule::{Aggregate, Event, Outcome};
@@ -18,25 +22,16 @@ const KIND: &str = "{aggregatetype}";
 /// Everything that has no meaning in a path.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Why a target cannot be used.
+/// Why a URL cannot be used. The error does not repeat the URL, which can contain a password.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{url}: {reason}")]
-pub struct TargetError {
-    url: String,
-    reason: &'static str,
-}
-
-impl TargetError {
-    pub(crate) fn new(url: &str, reason: &'static str) -> TargetError {
-        TargetError { url: url.to_owned(), reason }
-    }
-}
+#[error("{0}")]
+pub struct TargetError(pub(crate) &'static str);
 
 /// A receiver of events.
 pub struct Target(Kind);
 
 enum Kind {
-    Http(HttpTarget),
+    Http(Box<HttpTarget>),
     Kafka(KafkaTarget),
     Redis(RedisTarget),
 }
@@ -57,12 +52,30 @@ impl Target {
             "http" | "https" | "kafka" | "kafkas" if stream.is_some() || list.is_some() => {
                 Err("only a Redis server has streams and lists")
             }
-            "http" | "https" => HttpTarget::new(url, timeout).map(Kind::Http),
+            "http" | "https" => HttpTarget::new(url, tls, timeout).map(Box::new).map(Kind::Http),
             "kafka" | "kafkas" => KafkaTarget::new(url, tls, timeout).map(Kind::Kafka),
             "redis" | "rediss" => RedisTarget::new(url, stream, list, tls).map(Kind::Redis),
             _ => Err("the URL must begin with http://, https://, kafka://, kafkas://, redis:// or rediss://"),
         };
-        Ok(Target(kind.map_err(|reason| TargetError::new(url, reason))?))
+        Ok(Target(kind.map_err(TargetError)?))
+    }
+
+    /// Adds headers and a signature to each request.
+    ///
+    /// # Errors
+    /// If the receiver is no HTTP service.
+    pub fn with_credentials(self, credentials: Credentials) -> Result<Target, TargetError> {
+        let mut target =
+            self.into_http().ok_or(TargetError("only HTTP requests have headers and signatures"))?;
+        target.set_credentials(credentials);
+        Ok(Target(Kind::Http(target)))
+    }
+
+    pub(crate) fn into_http(self) -> Option<Box<HttpTarget>> {
+        match self.0 {
+            Kind::Http(target) => Some(target),
+            Kind::Kafka(_) | Kind::Redis(_) => None,
+        }
     }
 
     /// How many events it takes at once: all of them, or none.
@@ -74,10 +87,10 @@ impl Target {
         }
     }
 
-    /// Publishes up to [`Target::batch_max`] events of one aggregate.
-    pub(crate) async fn publish(&self, batch: &[Arc<Event>]) -> Outcome {
+    /// Publishes one event, or as many of one aggregate as the receiver takes at once.
+    pub async fn publish(&self, batch: &[Arc<Event>]) -> Outcome {
         match &self.0 {
-            Kind::Http(target) => target.publish(&batch[0]).await,
+            Kind::Http(target) => target.post(target.url(), &batch[0]).await.0,
             Kind::Kafka(target) => target.publish(batch).await,
             Kind::Redis(target) => target.publish(batch).await,
         }
@@ -85,7 +98,7 @@ impl Target {
 }
 
 /// The text, safe for a path or a header.
-fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 

@@ -37,13 +37,28 @@ fn consumer_with(
     dead_letters: Option<&str>,
     metrics: &Arc<ConsumerMetrics>,
 ) -> Consumer {
-    let (url, tls) = (format!("redis://{}", redis.address()), TlsOptions::default());
-    let options = ConsumerOptions {
+    let options = ConsumerOptions { dead_letters: dead_letters.map(str::to_owned), ..options() };
+    consumer_of(redis, action, options, metrics)
+}
+
+fn options() -> ConsumerOptions {
+    ConsumerOptions {
         name: "ranks".to_owned(),
         new_only: false,
-        dead_letters: dead_letters.map(str::to_owned),
+        dead_letters: None,
+        dead_letters_after: None,
         until_end: true,
-    };
+        tracer: None,
+    }
+}
+
+fn consumer_of(
+    redis: &Server,
+    action: Action,
+    options: ConsumerOptions,
+    metrics: &Arc<ConsumerMetrics>,
+) -> Consumer {
+    let (url, tls) = (format!("redis://{}", redis.address()), TlsOptions::default());
     let source = Source::new(&url, Some("scores"), &tls).expect("a valid URL");
     Consumer::new(source, action, &url, &tls, options, metrics.clone()).expect("a valid URL")
 }
@@ -111,7 +126,7 @@ async fn an_invalid_command_makes_no_dead_letters() {
     assert_eq!(send_request(&mut connection, "LLEN dead"), Reply::Integer(0));
 }
 
-/// A service that counts its requests.
+/// A service that counts the messages that it accepts. It fails on those that contain `poison`.
 async fn service(requests: Arc<AtomicUsize>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("it works");
     let url = format!("http://{}", listener.local_addr().expect("it works"));
@@ -122,9 +137,14 @@ async fn service(requests: Arc<AtomicUsize>) -> String {
             let response = service_fn(move |request: http::Request<Incoming>| {
                 let requests = requests.clone();
                 async move {
-                    request.into_body().collect().await.expect("it works");
-                    requests.fetch_add(1, Ordering::Relaxed);
-                    Ok::<_, Infallible>(Response::new(Full::<Bytes>::default()))
+                    let body = request.into_body().collect().await.expect("it works").to_bytes();
+                    let mut response = Response::new(Full::<Bytes>::default());
+                    if String::from_utf8_lossy(&body).contains("poison") {
+                        *response.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;
+                    } else {
+                        requests.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Ok::<_, Infallible>(response)
                 }
             });
             tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), response));
@@ -145,7 +165,7 @@ async fn consumers_with_the_same_name_send_each_message_once() {
     let url = service(requests.clone()).await;
     let start = || {
         let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
-        let consumer = consumer_with(&redis, Action::post("scores", target), None, &Arc::default());
+        let consumer = consumer_with(&redis, Action::post("scores", target).unwrap(), None, &Arc::default());
         tokio::spawn(consumer.run(pending()))
     };
     // The other one stands by.
@@ -153,4 +173,45 @@ async fn consumers_with_the_same_name_send_each_message_once() {
     let ended = tokio::select! { ended = first => ended, ended = second => ended };
     ended.unwrap().unwrap();
     assert_eq!(requests.load(Ordering::Relaxed), MESSAGES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_poison_message_becomes_a_dead_letter() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    for score in ["poison"].into_iter().chain(["1"; 200]) {
+        send_request(&mut connection, &format!("XADD scores * score {score}"));
+    }
+    let (requests, metrics) = (Arc::new(AtomicUsize::new(0)), Arc::new(ConsumerMetrics::default()));
+    let url = service(requests.clone()).await;
+    let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+    let (dead_letters, dead_letters_after) = (Some("dead".to_owned()), Some(Duration::from_millis(200)));
+    let options = ConsumerOptions { dead_letters, dead_letters_after, ..options() };
+    consumer_of(&redis, Action::post("scores", target).unwrap(), options, &metrics)
+        .run(pending())
+        .await
+        .unwrap();
+    assert_eq!((requests.load(Ordering::Relaxed), metrics.dead.load(Ordering::Relaxed)), (200, 1));
+    assert!(metrics.failures.load(Ordering::Relaxed) > 0);
+    let dead = format!("{:?}", send_request(&mut connection, "LRANGE dead 0 -1"));
+    assert!(dead.contains("poison") && dead.contains("500 Internal"), "{dead}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_were_trimmed_before_they_were_read_are_reported_once() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    // How many entries are added, how many of them stay, and how many the consumer applies and misses then.
+    for (added, kept, expect) in
+        [(5, 3, [0, 0]), (10, 10, [10, 0]), (100, 10, [10, 90]), (7, 0, [0, 7]), (1, 1, [1, 0])]
+    {
+        for _ in 0..added {
+            send_request(&mut connection, &format!("XADD scores MAXLEN {kept} * score 1"));
+        }
+        let (action, metrics) = (Action::command(&["INCR", "n"].map(str::to_owned)).unwrap(), Arc::default());
+        let options = ConsumerOptions { new_only: true, ..options() };
+        let ended = consumer_of(&redis, action, options, &metrics).run(pending()).await;
+        assert_eq!([&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)), expect);
+        assert_eq!(ended.is_err(), expect[1] > 0, "{ended:?}");
+    }
 }

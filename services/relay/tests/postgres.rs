@@ -83,6 +83,7 @@ fn options() -> Options {
         concurrency: 8,
         until_empty: true,
         tls: TlsOptions::default(),
+        tracer: None,
     }
 }
 
@@ -303,4 +304,30 @@ async fn events_are_read_from_the_log() {
     start(&database, &url, logical()).task.await.unwrap().unwrap();
     assert!(received.try_recv().is_err(), "the slot has moved");
     client.batch_execute("SELECT pg_drop_replication_slot('relay_test')").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_slot_is_an_alarm_until_it_is_replaced() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let (url, mut received) = receiver().await;
+    let client = connect(&database).await;
+    let logical = |until_empty| Options { slot: Some("lost".parse().unwrap()), until_empty, ..options() };
+    start(&database, &url, logical(true)).task.await.unwrap().unwrap();
+    // A failover does the same. Although the relay may create a slot, it must not do so silently.
+    client.batch_execute("SELECT pg_drop_replication_slot('lost')").await.unwrap();
+    insert(&client, "a", "1").await;
+    let reason = start(&database, &url, logical(true)).task.await.unwrap().unwrap_err().to_string();
+    assert!(reason.contains("slot lost is lost"), "{reason}");
+
+    let relay = start(&database, &url, logical(false));
+    while !relay.metrics.is_slot_lost.load(Ordering::Relaxed) {
+        assert!(!relay.task.is_finished());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let repair = &reason[reason.find("SELECT").unwrap()..reason.rfind(';').unwrap()];
+    client.batch_execute(repair).await.unwrap();
+    assert_eq!(next(&mut received).await, pair("a", "1"));
+    assert!(!relay.metrics.is_slot_lost.load(Ordering::Relaxed));
+    relay.stop.send(()).unwrap();
+    relay.task.await.unwrap().unwrap();
 }

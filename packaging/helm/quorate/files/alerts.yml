@@ -66,3 +66,43 @@ groups:
         annotations:
           summary: 'PostgreSQL keeps {{ $value | humanize1024 }}B of its log for the relay'
           description: 'The disk of the database fills up. Start the relay, or drop its replication slot.'
+      - alert: QuorateOutboxSlotLost
+        expr: 'quorate_relay_is_slot_lost > 0'
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The relay on {{ $labels.instance }} has lost its replication slot'
+          description: 'It publishes nothing, and events may be lost. Its log says how to continue.'
+      - alert: QuorateOutboxUnreadable
+        expr: 'increase(quorate_relay_database_errors_total[2m]) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The relay on {{ $labels.instance }} cannot read its events'
+          description: 'The database is down, or refuses the relay. The log of the relay says why.'
+      - alert: QuorateConsumerLostMessages
+        expr: 'quorate_consumer_lost_messages_total > 0 unless quorate_consumer_lost_messages_total == quorate_consumer_lost_messages_total offset 1h'
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} messages were deleted before {{ $labels.instance }} read them'
+          description: 'The log of the consumer says where. Keep messages for longer than any outage.'
+      - alert: QuorateConsumerStalled
+        expr: 'quorate_consumer_delay_seconds > 300 or increase(quorate_consumer_failures_total[2m]) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The consumer on {{ $labels.instance }} is late, or keeps failing'
+          description: 'It cannot read or apply messages, or too many arrive. Its log says why.'
+      - alert: QuorateConsumerDeadLetters
+        expr: 'increase(quorate_consumer_dead_letters_total[1h]) > 0'
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The consumer on {{ $labels.instance }} has put messages aside'
+          description: 'They are in the list that --dead-letters names, each with the reason.'

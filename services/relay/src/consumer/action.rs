@@ -1,13 +1,16 @@
 //! What to do with a message.
 
-use super::message::{Message, Template, fill};
+use super::message::{Message, Template, fill, fill_url};
+use super::poison::{Attempts, Policy, Verdict, may_be_to_blame};
+use super::{ConsumerMetrics, Failure};
 use crate::schedule::{Aggregate, Event, Format, Outcome};
-use crate::target::Target;
+use crate::target::{HttpTarget, Target};
 use quorate_resilience::Backoff;
-use quorate_types::{Bytes, Rng};
+use quorate_types::{Bytes, Rng, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// Maximum number of messages that are applied together.
@@ -25,7 +28,21 @@ pub struct Action(Kind);
 
 enum Kind {
     Command(Vec<Template>),
-    Post { topic: String, target: Arc<Target> },
+    Post { topic: String, url: Template, target: Arc<HttpTarget> },
+}
+
+/// The Redis command for a message, or why it cannot be applied. A message that was sent needs no command.
+pub(super) type Command = Result<Vec<Bytes>, String>;
+
+/// Why an action cannot be used.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ActionError {
+    #[error(
+        "{{{0}}} is no placeholder: use {{value.FIELD}}, {{value}}, {{key}}, {{header.NAME}}, {{id}} or {{timestamp}}"
+    )]
+    Placeholder(String),
+    #[error("messages can only be posted to an http:// or https:// URL")]
+    NotHttp,
 }
 
 impl Action {
@@ -33,14 +50,20 @@ impl Action {
     ///
     /// # Errors
     /// A text that looks like a placeholder and is none.
-    pub fn command(args: &[String]) -> Result<Action, String> {
-        args.iter().map(|arg| Template::parse(arg)).collect::<Result<_, _>>().map(Kind::Command).map(Action)
+    pub fn command(args: &[String]) -> Result<Action, ActionError> {
+        let args = args.iter().map(|arg| Template::parse(arg).map_err(ActionError::Placeholder));
+        Ok(Action(Kind::Command(args.collect::<Result<_, _>>()?)))
     }
 
-    /// Sends the messages of a topic to a service. If the position is not saved then, they are sent again.
-    #[must_use]
-    pub fn post(topic: &str, target: Target) -> Action {
-        Action(Kind::Post { topic: topic.to_owned(), target: Arc::new(target) })
+    /// Sends the messages of a topic to a service. If the position is not saved then, they are sent again. The path of
+    /// its URL can contain placeholders.
+    ///
+    /// # Errors
+    /// [`ActionError`].
+    pub fn post(topic: &str, target: Target) -> Result<Action, ActionError> {
+        let target = target.into_http().ok_or(ActionError::NotHttp)?;
+        let url = Template::parse(target.url()).map_err(ActionError::Placeholder)?;
+        Ok(Action(Kind::Post { topic: topic.to_owned(), url, target: target.into() }))
     }
 
     /// Whether it sends messages, so that another consumer must not do the same.
@@ -59,67 +82,98 @@ impl Action {
         messages.iter().take(max).take_while(fits).count().max(1)
     }
 
-    /// The command for each message, or why it cannot be applied. After a message that a service rejects, those with
-    /// the same key are sent only if `skips_rejected`.
+    /// The command for each message. After a message that a service rejects, those with the same key are sent only if
+    /// there are dead letters.
     pub(super) async fn commands(
         &self,
         messages: &[Message],
-        skips_rejected: bool,
-    ) -> Vec<Result<Vec<Bytes>, String>> {
-        match &self.0 {
-            Kind::Command(args) => messages.iter().map(|message| fill(args, message)).collect(),
-            Kind::Post { topic, target } => post(topic, target, messages, skips_rejected).await,
-        }
-    }
-}
-
-/// Sends messages until they are accepted or rejected: at the same time, but those with the same key in order.
-async fn post(
-    topic: &str,
-    target: &Arc<Target>,
-    messages: &[Message],
-    skips_rejected: bool,
-) -> Vec<Result<Vec<Bytes>, String>> {
-    let mut lanes: BTreeMap<String, Vec<(usize, Event)>> = BTreeMap::new();
-    for (position, message) in messages.iter().enumerate() {
-        let event = event(topic, message);
-        let lane = if message.key.is_some() { &event.aggregate.id } else { &message.id };
-        lanes.entry(lane.clone()).or_default().push((position, event));
-    }
-    let mut tasks = JoinSet::new();
-    for lane in lanes.into_values() {
-        let target = target.clone();
-        tasks.spawn(async move {
-            let mut results = Vec::with_capacity(lane.len());
-            for (position, event) in lane {
-                let result = deliver(&target, event).await;
-                let is_last = result.is_err() && !skips_rejected;
-                results.push((position, result));
-                if is_last {
-                    break;
-                }
-            }
-            results
-        });
-    }
-    let mut results: BTreeMap<usize, _> = tasks.join_all().await.into_iter().flatten().collect();
-    let unsent = || Err("the service rejected an earlier message with the same key".to_owned());
-    (0..messages.len()).map(|position| results.remove(&position).unwrap_or_else(unsent)).collect()
-}
-
-async fn deliver(target: &Target, event: Event) -> Result<Vec<Bytes>, String> {
-    let (event, mut failures) = ([Arc::new(event)], 0);
-    let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
-    loop {
-        let (reason, pause) = match target.publish(&event).await {
-            Outcome::Published => return Ok(Vec::new()),
-            Outcome::Rejected { reason } => return Err(reason),
-            Outcome::Unreached { reason } => (reason, None),
-            Outcome::Unavailable { reason, retry_after } => (reason, retry_after),
+        policy: Policy,
+        metrics: &Arc<ConsumerMetrics>,
+    ) -> Result<Vec<Command>, Failure> {
+        let (topic, url, target) = match &self.0 {
+            Kind::Command(args) => return Ok(messages.iter().map(|message| fill(args, message)).collect()),
+            Kind::Post { topic, url, target } => (topic, url, target.clone()),
         };
-        failures += 1;
-        tracing::warn!(message = event[0].id, reason, failures, "the service does not accept a message yet");
-        tokio::time::sleep(pause.unwrap_or_else(|| BACKOFF.pause(failures, &mut rng))).await;
+        let mut lanes: BTreeMap<String, Lane> = BTreeMap::new();
+        for (position, message) in messages.iter().enumerate() {
+            let event = event(topic, message);
+            let lane = if message.key.is_some() { &event.aggregate.id } else { &message.id };
+            lanes.entry(lane.clone()).or_default().push((position, fill_url(url, message), event));
+        }
+        let fails_for_all = AtomicBool::new(lanes.len() > 1);
+        let batch = Arc::new(Batch { target, policy, metrics: metrics.clone(), fails_for_all });
+        let mut tasks: JoinSet<_> = lanes.into_values().map(|lane| batch.clone().send(lane)).collect();
+        let unsent = Err("the service rejected an earlier message with the same key".to_owned());
+        let mut commands = vec![unsent; messages.len()];
+        while let Some(sent) = tasks.join_next().await {
+            for (position, command) in sent.map_err(|error| Failure::Final(error.to_string()))?? {
+                commands[position] = command;
+            }
+        }
+        Ok(commands)
+    }
+}
+
+/// Messages with the same key: the position of each one in its batch, its URL, and its content.
+type Lane = Vec<(usize, Result<String, String>, Event)>;
+
+/// What the lanes of a batch share. They are sent at the same time.
+struct Batch {
+    target: Arc<HttpTarget>,
+    policy: Policy,
+    metrics: Arc<ConsumerMetrics>,
+    /// There are several lanes, and the service has accepted no message.
+    fails_for_all: AtomicBool,
+}
+
+impl Batch {
+    async fn send(self: Arc<Batch>, lane: Lane) -> Result<Vec<(usize, Command)>, Failure> {
+        let mut commands = Vec::with_capacity(lane.len());
+        for (position, url, event) in lane {
+            let command = match url {
+                Ok(url) => self.deliver(&url, &event).await?,
+                Err(reason) => Err(reason),
+            };
+            let is_last = command.is_err() && self.policy == Policy::Repeat;
+            commands.push((position, command));
+            if is_last {
+                break;
+            }
+        }
+        Ok(commands)
+    }
+
+    /// Sends a message until it is accepted, rejected or given up.
+    async fn deliver(&self, url: &str, event: &Event) -> Result<Command, Failure> {
+        let (started, mut attempts, mut failures) = (Instant::now(), Attempts::new(self.policy), 0);
+        let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
+        loop {
+            let (reason, pause, may_be_to_blame) = match self.target.post(url, event).await {
+                (Outcome::Published, _) => {
+                    self.fails_for_all.store(false, Ordering::Relaxed);
+                    return Ok(Ok(Vec::new()));
+                }
+                (Outcome::Rejected { reason }, _) => return Ok(Err(reason)),
+                (Outcome::Unreached { reason }, _) => (reason, None, false),
+                (Outcome::Unavailable { reason, retry_after }, status) => {
+                    (reason, retry_after, may_be_to_blame(status))
+                }
+            };
+            let (now, fails_for_all) =
+                (Time::default() + started.elapsed(), self.fails_for_all.load(Ordering::Relaxed));
+            let pause_max = match attempts.on_failure(now, may_be_to_blame, fails_for_all) {
+                Verdict::Repeat(pause_max) => pause_max,
+                Verdict::Dead => return Ok(Err(reason)),
+                Verdict::FailsForAll => {
+                    return Err(Failure::Transient(format!("the service fails for all messages: {reason}")));
+                }
+            };
+            failures += 1;
+            self.metrics.failures.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!(id = event.id, reason, failures, "the service does not accept a message yet");
+            tokio::time::sleep(pause.unwrap_or_else(|| BACKOFF.pause(failures, &mut rng)).min(pause_max))
+                .await;
+        }
     }
 }
 
@@ -153,7 +207,7 @@ fn event(topic: &str, message: &Message) -> Event {
 
 #[cfg(test)]
 mod tests {
-    use super::{Action, Message};
+    use super::{Action, Arc, Message, Policy};
     use crate::target::Target;
     use quorate_tls::TlsOptions;
     use std::time::Duration;
@@ -185,7 +239,8 @@ mod tests {
             ..Message::default()
         };
         // The service would never accept the second one.
-        let results = Action::post("orders", target).commands(&[message("1"), message("2")], false).await;
+        let (action, messages) = (Action::post("orders", target).unwrap(), [message("1"), message("2")]);
+        let results = action.commands(&messages, Policy::Repeat, &Arc::default()).await.unwrap();
         assert!(results[1].as_ref().unwrap_err().contains("an earlier message"), "{results:?}");
         service.await.unwrap();
     }

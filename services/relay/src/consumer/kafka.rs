@@ -2,6 +2,7 @@
 
 use super::Failure;
 use super::message::Message;
+use super::source::Gap;
 use crate::kafka::Brokers;
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
@@ -61,21 +62,36 @@ impl Topic {
         let mut partitions = Vec::new();
         for partition in topic.partitions.into_iter().skip(from) {
             let client = client.partition_client(&self.name, partition, UnknownTopicHandling::Retry);
-            partitions.push(KafkaPartition { client: Arc::new(in_time(client).await?), empty: 0..0 });
+            partitions.push(KafkaPartition {
+                client: Arc::new(in_time(client).await?),
+                empty: 0..0,
+                gap: None,
+                unread: 0,
+            });
         }
         Ok(partitions)
     }
 }
 
-pub(super) struct KafkaPartition {
+pub struct KafkaPartition {
     client: Arc<PartitionClient>,
     /// The last offsets that were read and have no message, such as the end of a transaction.
     empty: Range<i64>,
+    gap: Option<Gap>,
+    unread: u64,
 }
 
 impl KafkaPartition {
     pub fn name(&self) -> String {
         format!("{}/{}", self.client.topic(), self.client.partition())
+    }
+
+    pub fn take_gap(&mut self) -> Option<Gap> {
+        self.gap.take()
+    }
+
+    pub fn unread(&self) -> u64 {
+        self.unread
     }
 
     pub async fn start(&self, after_last: bool) -> Result<String, Failure> {
@@ -91,12 +107,14 @@ impl KafkaPartition {
             ))
         })?;
         if self.empty.start != from {
-            self.empty = from..from;
+            (self.empty, self.gap) = (from..from, None);
         }
         let mut known_end = from;
         loop {
             let (records, end) = self.fetch().await?;
             if !records.is_empty() || end <= self.empty.end {
+                let next = records.last().map_or(end, |last| last.offset + 1);
+                self.unread = u64::try_from(end - next).unwrap_or_default();
                 return Ok(records.into_iter().map(|record| self.message(record)).collect());
             }
             // The offset existed before the request, so it has no message.
@@ -122,7 +140,7 @@ impl KafkaPartition {
     }
 
     /// The first offset that still exists. The messages before it are lost.
-    async fn first_after(&self, from: i64) -> Result<i64, Failure> {
+    async fn first_after(&mut self, from: i64) -> Result<i64, Failure> {
         let first = in_time(self.client.get_offset(OffsetAt::Earliest)).await?;
         let partition = self.name();
         if first < from {
@@ -131,7 +149,8 @@ impl KafkaPartition {
                  to read it from the start"
             )));
         }
-        tracing::error!(partition, from, to = first, "Kafka deleted messages before they were read");
+        let count = first.abs_diff(from) + self.gap.take().map_or(0, |gap| gap.count);
+        self.gap = (count > 0).then(|| Gap { count, position: first.to_string() });
         Ok(first)
     }
 

@@ -1,8 +1,12 @@
 //! Messages, and commands with placeholders for what a message contains.
 
+use crate::target::escaped;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use quorate_types::Bytes;
-use serde_json::{Value, json};
-use std::cell::OnceCell;
+use serde_json::json;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// A message of a topic, or an entry of a stream.
 #[derive(Clone, Default, Debug)]
@@ -29,7 +33,12 @@ impl Message {
     pub fn as_dead(&self, reason: &str) -> String {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let key = self.key.as_ref().map(text);
-        json!({ "id": self.id, "key": key, "value": text(&self.value), "reason": reason }).to_string()
+        let mut dead = json!({ "id": self.id, "key": key, "reason": reason });
+        match str::from_utf8(&self.value) {
+            Ok(value) => dead["value"] = value.into(),
+            Err(_) => dead["value_base64"] = STANDARD.encode(&self.value).into(),
+        }
+        dead.to_string()
     }
 }
 
@@ -89,45 +98,71 @@ fn braces(text: &str) -> Option<(&str, &str, &str)> {
 /// # Errors
 /// Why the message does not fit.
 pub fn fill(args: &[Template], message: &Message) -> Result<Vec<Bytes>, String> {
-    let json = OnceCell::new();
-    let value = || json.get_or_init(|| serde_json::from_slice(&message.value).unwrap_or(Value::Null));
-    let chunk = |chunk: &Chunk| -> Result<Bytes, String> {
-        let found = match chunk {
-            Chunk::Text(text) => Some(text.clone().into()),
-            Chunk::Id => Some(message.id.clone().into()),
-            Chunk::Timestamp => Some(message.timestamp_ms.to_string().into()),
-            Chunk::Key => message.key.clone(),
-            Chunk::Header(name) => message.header(name).cloned(),
-            Chunk::Value(path) if path.is_empty() => Some(message.value.clone()),
-            Chunk::Value(path) => find(value(), path).map(Bytes::from),
-        };
-        found.ok_or_else(|| match chunk {
-            Chunk::Header(name) => format!("it has no header {name:?}"),
-            Chunk::Value(path) => format!("its value is not JSON with the field {:?}", path.join(".")),
-            _ => "it has no key".to_owned(),
-        })
-    };
     let arg = |Template(chunks): &Template| match &chunks[..] {
         [Chunk::Text(text)] => Ok(text.clone().into()),
-        chunks => Ok(chunks.iter().map(chunk).collect::<Result<Vec<_>, _>>()?.concat().into()),
+        chunks => Ok(chunks
+            .iter()
+            .map(|chunk| value(chunk, message))
+            .collect::<Result<Vec<_>, _>>()?
+            .concat()
+            .into()),
     };
     args.iter().map(arg).collect()
 }
 
-/// The text of a field.
-fn find(value: &Value, path: &[String]) -> Option<String> {
-    match (value, path) {
-        (Value::Null, _) => None,
-        (Value::String(text), []) => Some(text.clone()),
-        (value, []) => Some(value.to_string()),
-        (Value::Object(fields), [name, rest @ ..]) => find(fields.get(name)?, rest),
-        (Value::Array(items), [position, rest @ ..]) => {
-            find(items.get(position.parse::<usize>().ok()?)?, rest)
+/// Replaces the placeholders of a URL. Values are percent-encoded, so a message cannot select another path.
+///
+/// # Errors
+/// Why the message does not fit.
+pub fn fill_url(Template(chunks): &Template, message: &Message) -> Result<String, String> {
+    let part = |chunk: &Chunk| match chunk {
+        Chunk::Text(text) => Ok(text.clone()),
+        chunk => match str::from_utf8(&value(chunk, message)?) {
+            Ok(text @ ("" | "." | "..")) => Err(format!("{text:?} cannot be a part of a URL")),
+            Ok(text) => Ok(escaped(text)),
+            Err(_) => Err("a part of its URL is not UTF-8".to_owned()),
+        },
+    };
+    chunks.iter().map(part).collect()
+}
+
+fn value(chunk: &Chunk, message: &Message) -> Result<Bytes, String> {
+    match chunk {
+        Chunk::Text(text) => Ok(text.clone().into()),
+        Chunk::Id => Ok(message.id.clone().into()),
+        Chunk::Timestamp => Ok(message.timestamp_ms.to_string().into()),
+        Chunk::Key => message.key.clone().ok_or_else(|| "it has no key".to_owned()),
+        Chunk::Header(name) => {
+            message.header(name).cloned().ok_or_else(|| format!("it has no header {name:?}"))
+        }
+        Chunk::Value(path) if path.is_empty() => Ok(message.value.clone()),
+        Chunk::Value(path) => {
+            let found = str::from_utf8(&message.value).ok().and_then(|json| find(json, path));
+            found
+                .map(Bytes::from)
+                .ok_or_else(|| format!("its value is not JSON with the field {:?}", path.join(".")))
+        }
+    }
+}
+
+/// The text of a field. Numbers are never parsed, so they keep all their digits.
+fn find(json: &str, path: &[String]) -> Option<String> {
+    let json = json.trim_start();
+    match (json.as_bytes().first()?, path) {
+        (b'n', _) => None,
+        (b'"', []) => serde_json::from_str(json).ok(),
+        (_, []) => Some(json.to_owned()),
+        (b'{', [name, rest @ ..]) => {
+            find(serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok()?.get(name)?.get(), rest)
+        }
+        (b'[', [position, rest @ ..]) => {
+            let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+            find(items.get(position.parse::<usize>().ok()?)?.get(), rest)
         }
         // A field of a stream can contain JSON.
-        (Value::String(text), path) => {
-            let inner: Value = serde_json::from_str(text).ok()?;
-            if inner.is_string() { None } else { find(&inner, path) }
+        (b'"', path) => {
+            let inner: String = serde_json::from_str(json).ok()?;
+            if inner.trim_start().starts_with('"') { None } else { find(&inner, path) }
         }
         _ => None,
     }
@@ -135,7 +170,7 @@ fn find(value: &Value, path: &[String]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Message, Template, fill};
+    use super::{Message, Template, fill, fill_url};
 
     fn message() -> Message {
         Message {
@@ -157,10 +192,36 @@ mod tests {
         };
         check("{value.score}", "12.5");
         check("player:{key}", "player:ann");
-        check("{value.tags.1}-{value.tags}", "b-[\"a\",\"b\"]");
+        check("{value.tags.1}-{value.tags}", "b-[\"a\", \"b\"]");
         check("{value.payload.n}", "18446744073709551615");
         check("{header.id} {id} {timestamp}", "e1 scores/0/7 5");
         check("{weekly}:{", "{weekly}:{");
+    }
+
+    #[test]
+    fn numbers_keep_their_digits() {
+        for number in ["12345678901234.5678", "123456789012345678901234567890", "1.10", "1e999", "-0"] {
+            let value = format!(r#"{{"a": {number}, "b": [{number}], "c": "{{\"d\": {number}}}"}}"#);
+            let template = Template::parse("{value.a} {value.b} {value.c.d}").unwrap();
+            let filled = fill(&[template], &Message { value: value.into(), ..message() }).unwrap();
+            assert_eq!(filled, [format!("{number} [{number}] {number}")]);
+        }
+    }
+
+    #[test]
+    fn a_message_cannot_select_another_path() {
+        let url = |key: &'static str| {
+            let template = Template::parse("http://a/{aggregatetype}/{key}/b").unwrap();
+            fill_url(&template, &Message { key: Some(key.into()), ..message() })
+        };
+        assert_eq!(url("../x?y").unwrap(), "http://a/{aggregatetype}/..%2Fx%3Fy/b");
+        assert!(url("..").is_err() && url("").is_err());
+    }
+
+    #[test]
+    fn a_dead_letter_keeps_a_binary_value() {
+        let dead = Message { value: vec![0xff, 0].into(), ..message() }.as_dead("no");
+        assert!(dead.contains(r#""value_base64":"/wA=""#), "{dead}");
     }
 
     #[test]

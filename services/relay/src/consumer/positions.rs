@@ -28,6 +28,12 @@ end
 if done > 0 then redis.call('HSET', KEYS[1], ARGV[1], saved) end
 return {done, failure}
 ";
+/// Saves all positions in `ARGV`, unless the first partition has one.
+const BEGIN: &str = "
+if redis.call('HEXISTS', KEYS[1], ARGV[1]) == 1 then return 0 end
+for next = 1, #ARGV, 2 do redis.call('HSET', KEYS[1], ARGV[next], ARGV[next + 1]) end
+return 1
+";
 /// No message has this position.
 const PROBE: &str = "?";
 /// Between a position and the random number of a claim.
@@ -62,6 +68,14 @@ pub(super) struct Positions {
 impl Positions {
     pub fn new(connection: Connection, consumer: &str, partition: String) -> Positions {
         Positions { connection, key: format!("consumer:{consumer}"), partition }
+    }
+
+    /// Saves the first positions of all partitions at once, unless the consumer has begun before. They begin with
+    /// the first partition.
+    pub async fn begin(&mut self, starts: &[[String; 2]]) -> Result<(), Failure> {
+        let mut request: Vec<&[u8]> = [b"EVAL", BEGIN.as_bytes(), b"1", self.key.as_bytes()].into();
+        request.extend(starts.iter().flatten().map(String::as_bytes));
+        self.connection.send_request(&request).await.map(drop)
     }
 
     /// The saved position; empty if there is none.

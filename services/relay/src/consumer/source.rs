@@ -32,7 +32,7 @@ impl Source {
             ("redis" | "rediss", None) => Err("use --stream for the key of the stream"),
             _ => Err("the URL must begin with kafka://, kafkas://, redis:// or rediss://"),
         };
-        Ok(Source(kind.map_err(|reason| TargetError::new(url, reason))?))
+        Ok(Source(kind.map_err(TargetError)?))
     }
 
     /// The name of the topic or stream.
@@ -45,7 +45,7 @@ impl Source {
     }
 
     /// All partitions from this number on. There can be more of them later.
-    pub(super) async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
+    pub async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
         match &self.0 {
             Kind::Kafka(topic) => {
                 Ok(topic.partitions(from).await?.into_iter().map(Partition::Kafka).collect())
@@ -58,8 +58,15 @@ impl Source {
     }
 }
 
+/// Messages that were deleted before they were read.
+pub struct Gap {
+    pub count: u64,
+    /// The position after them.
+    pub position: String,
+}
+
 /// Messages with an order.
-pub(super) enum Partition {
+pub enum Partition {
     Kafka(KafkaPartition),
     Stream(Stream),
 }
@@ -77,6 +84,22 @@ impl Partition {
         match self {
             Partition::Kafka(partition) => partition.start(after_last).await,
             Partition::Stream(stream) => stream.start(after_last).await,
+        }
+    }
+
+    /// What the last read has skipped.
+    pub fn take_gap(&mut self) -> Option<Gap> {
+        match self {
+            Partition::Kafka(partition) => partition.take_gap(),
+            Partition::Stream(stream) => stream.take_gap(),
+        }
+    }
+
+    /// How many messages came after those of the last read, at that time.
+    pub fn unread(&self) -> u64 {
+        match self {
+            Partition::Kafka(partition) => partition.unread(),
+            Partition::Stream(stream) => stream.unread(),
         }
     }
 

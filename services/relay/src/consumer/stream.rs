@@ -3,8 +3,11 @@
 use super::Failure;
 use super::connection::Connection;
 use super::message::Message;
+use super::source::Gap;
+use super::trimming::{EntryId, Totals};
 use crate::redis::RedisServer;
 use quorate_resp::Reply;
+use quorate_trace::TRACEPARENT;
 use quorate_types::Bytes;
 use serde_json::{Map, Value};
 
@@ -12,38 +15,100 @@ use serde_json::{Map, Value};
 const READ_MAX: usize = 1000;
 /// How long a read waits for entries.
 const WAIT_MS: &[u8] = b"500";
-/// Before all entries.
-const START: &str = "0-0";
+/// Between the id in a position and the number of entries that were added up to it.
+const COUNT: char = '#';
+/// The fields of an entry from `quorate relay`.
+const EVENT_FIELDS: [&str; 4] = ["id", "aggregatetype", "aggregateid", "type"];
 /// How the error begins if a response would be too long.
 const TOO_LONG: &str = "ERR nothing was done";
 
-pub(super) struct Stream {
+pub struct Stream {
     connection: Connection,
     key: String,
     /// Less than [`READ_MAX`] if the entries are long.
     read_max: usize,
+    gap: Option<Gap>,
+    unread: u64,
 }
 
 impl Stream {
-    pub fn new(server: RedisServer, key: String) -> Stream {
-        Stream { connection: Connection::new(server), key, read_max: READ_MAX }
+    pub(super) fn new(server: RedisServer, key: String) -> Stream {
+        Stream { connection: Connection::new(server), key, read_max: READ_MAX, gap: None, unread: 0 }
     }
 
     pub fn key(&self) -> &str {
         &self.key
     }
 
+    pub fn take_gap(&mut self) -> Option<Gap> {
+        self.gap.take()
+    }
+
+    pub fn unread(&self) -> u64 {
+        self.unread
+    }
+
     pub async fn start(&mut self, after_last: bool) -> Result<String, Failure> {
-        if !after_last {
-            return Ok(START.to_owned());
+        let totals = self.totals().await?;
+        match (after_last, totals.added) {
+            (false, _) => Ok(position((0, 0), totals.removed())),
+            (true, Some(added)) => Ok(position(totals.last, Some(added))),
+            (true, None) => {
+                let request = [b"XREVRANGE", self.key.as_bytes(), b"+", b"-", b"COUNT", b"1"];
+                let last = match self.connection.send_request(&request).await? {
+                    Reply::Array(entries) => entries.into_iter().find_map(entry),
+                    _ => None,
+                };
+                Ok(position(last.map(|(id, _)| id).unwrap_or_default(), None))
+            }
         }
-        let request = [b"XREVRANGE", self.key.as_bytes(), b"+", b"-", b"COUNT", b"1"];
-        let last = self.connection.send_request(&request).await?;
-        let Reply::Array(entries) = last else { return Ok(START.to_owned()) };
-        Ok(entries.into_iter().find_map(entry).map_or_else(|| START.to_owned(), |(id, _)| id))
     }
 
     pub async fn read(&mut self, from: &str) -> Result<Vec<Message>, Failure> {
+        let (from_text, saved) =
+            from.split_once(COUNT).map_or((from, None), |(id, count)| (id, count.parse().ok()));
+        let from = entry_id(from_text).ok_or_else(|| {
+            Failure::Final(format!("the saved position {from:?} is no id: use another name for the consumer"))
+        })?;
+        let entries = self.entries(from_text).await?;
+        let totals = self.totals().await?;
+        let ids: Vec<EntryId> = entries.iter().map(|(id, _)| *id).collect();
+        // The new count is less than the saved one if the stream was created again.
+        let passed = totals.passed(from, &ids).or(saved);
+        let count = passed.zip(saved).map_or(0, |(passed, saved): (u64, u64)| passed.saturating_sub(saved));
+        self.gap = (count > 0).then(|| Gap { count, position: position(from, passed) });
+        let read = passed.map(|passed| passed + ids.len() as u64);
+        self.unread = totals.added.zip(read).map_or(0, |(added, read)| added.saturating_sub(read));
+        let message = |((id, fields), number): ((_, Vec<Reply>), u64)| {
+            self.message(id, passed.map(|passed| passed + number), &fields)
+        };
+        Ok(entries.into_iter().zip(1..).map(message).collect())
+    }
+
+    async fn totals(&mut self) -> Result<Totals, Failure> {
+        let fields = match self.connection.send_request(&[b"XINFO", b"STREAM", self.key.as_bytes()]).await {
+            Ok(Reply::Array(fields)) => fields,
+            Err(Failure::Final(reason)) if reason.starts_with("ERR no such key") => {
+                return Ok(Totals { added: Some(0), ..Totals::default() });
+            }
+            // The response contains the first and the last entry. A later one shows what is lost.
+            Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) => Vec::new(),
+            other => other.map(|_| Vec::new())?,
+        };
+        let (mut totals, mut fields) = (Totals::default(), fields.into_iter());
+        while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
+            match (text(&name).as_str(), value) {
+                ("entries-added", Reply::Integer(added)) => totals.added = Some(added.unsigned_abs()),
+                ("length", Reply::Integer(len)) => totals.len = len.unsigned_abs(),
+                ("last-generated-id", id) => totals.last = entry_id(&text(&id)).unwrap_or_default(),
+                ("first-entry", first) => totals.first = entry(first).map(|(id, _)| id),
+                _ => {}
+            }
+        }
+        Ok(totals)
+    }
+
+    async fn entries(&mut self, from: &str) -> Result<Vec<(EntryId, Vec<Reply>)>, Failure> {
         let (key, from) = (self.key.as_bytes(), from.as_bytes());
         let reply = loop {
             let count = self.read_max.to_string();
@@ -58,35 +123,53 @@ impl Stream {
         let Reply::Array(mut streams) = reply else { return Ok(Vec::new()) };
         let Some(Reply::Array(mut stream)) = streams.pop() else { return Ok(Vec::new()) };
         let Some(Reply::Array(entries)) = stream.pop() else { return Ok(Vec::new()) };
-        Ok(entries.into_iter().filter_map(entry).map(|(id, fields)| self.message(id, &fields)).collect())
+        Ok(entries.into_iter().filter_map(entry).collect())
     }
 
-    /// The value of a message is a JSON object with the fields of the entry.
-    fn message(&self, id: String, fields: &[Reply]) -> Message {
-        let text = |reply: &Reply| match reply {
-            Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
-            _ => String::new(),
-        };
+    /// The value of a message is a JSON object with the fields of the entry. An event of the relay has the key and the
+    /// headers that it has in Kafka.
+    fn message(&self, id: EntryId, count: Option<u64>, fields: &[Reply]) -> Message {
         let (pairs, _) = fields.as_chunks::<2>();
         let fields: Map<String, Value> =
             pairs.iter().map(|[name, value]| (text(name), text(value).into())).collect();
+        let field = |name: &str| Some(Bytes::from(fields.get(name)?.as_str()?.to_owned()));
+        let is_event = EVENT_FIELDS.iter().all(|name| fields.contains_key(*name));
+        let headers: &[&str] = if is_event { &["id", "type", TRACEPARENT] } else { &[TRACEPARENT] };
         Message {
-            id: format!("{}/{id}", self.key),
-            timestamp_ms: id.split('-').next().and_then(|ms| ms.parse().ok()).unwrap_or_default(),
-            position: id,
+            id: format!("{}/{}", self.key, position(id, None)),
+            timestamp_ms: i64::try_from(id.0).unwrap_or_default(),
+            position: position(id, count),
+            key: field("aggregateid").filter(|_| is_event),
+            headers: headers.iter().filter_map(|name| Some(((*name).to_owned(), field(name)?))).collect(),
             value: Bytes::from(Value::Object(fields).to_string()),
-            ..Message::default()
         }
     }
 }
 
+fn position((ms, sequence): EntryId, count: Option<u64>) -> String {
+    match count {
+        Some(count) => format!("{ms}-{sequence}{COUNT}{count}"),
+        None => format!("{ms}-{sequence}"),
+    }
+}
+
+fn entry_id(text: &str) -> Option<EntryId> {
+    let (ms, sequence) = text.split_once('-')?;
+    Some((ms.parse().ok()?, sequence.parse().ok()?))
+}
+
+fn text(reply: &Reply) -> String {
+    match reply {
+        Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
+        _ => String::new(),
+    }
+}
+
 /// The id of an entry, and its fields.
-fn entry(entry: Reply) -> Option<(String, Vec<Reply>)> {
+fn entry(entry: Reply) -> Option<(EntryId, Vec<Reply>)> {
     let Reply::Array(mut parts) = entry else { return None };
     match (parts.pop(), parts.pop()) {
-        (Some(Reply::Array(fields)), Some(Reply::Bulk(id))) => {
-            Some((String::from_utf8_lossy(&id).into_owned(), fields))
-        }
+        (Some(Reply::Array(fields)), Some(id)) => Some((entry_id(&text(&id))?, fields)),
         _ => None,
     }
 }

@@ -1,9 +1,12 @@
 //! Sends events as POST requests, in the format of CloudEvents 1.0 ("binary content mode" of its HTTP binding).
 
-use super::{KIND, escaped};
+use super::login::Login;
+use super::{Credentials, KIND, escaped};
 use crate::schedule::{Event, Format, Outcome};
-use http::{Request, StatusCode, Uri, header};
-use quorate_http::{HttpClient, HttpError, retry_after};
+use crate::server_url::user_and_password;
+use http::{HeaderValue, Request, StatusCode, Uri, header};
+use quorate_http::{HttpClient, HttpError, Response, retry_after};
+use quorate_tls::{Connector, TlsOptions};
 use quorate_types::Bytes;
 use serde::de::IgnoredAny;
 use std::time::Duration;
@@ -13,55 +16,109 @@ const RESPONSE_LEN_MAX_BYTES: usize = 64 << 10;
 const REASON_LEN_MAX_CHARS: usize = 200;
 /// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// A shorter word of a header, such as `Bearer`, is no secret.
+const SECRET_LEN_MIN_BYTES: usize = 8;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const UNAUTHORIZED: &str =
+    "401 Unauthorized: put a valid USER:PASSWORD@ into the URL, or check --header and --signing-key";
 
-pub(super) struct HttpTarget {
+pub(crate) struct HttpTarget {
     client: HttpClient,
+    /// Without the login.
     url: String,
     timeout: Duration,
+    login: Option<Login>,
+    credentials: Option<Credentials>,
 }
 
 impl HttpTarget {
-    pub(super) fn new(url: &str, timeout: Duration) -> Result<HttpTarget, &'static str> {
-        let uri: Uri = url.replace(KIND, "x").parse().map_err(|_| "this is not a URL")?;
+    pub(super) fn new(url: &str, tls: &TlsOptions, timeout: Duration) -> Result<HttpTarget, &'static str> {
+        let (scheme, rest) = url.split_once("://").ok_or("this is not a URL")?;
+        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (login, host) = match authority.rsplit_once('@') {
+            Some((login, _)) if !login.contains(':') => {
+                return Err("a login needs a user and a password: https://USER:PASSWORD@HOST:PORT");
+            }
+            Some((login, host)) => (Some(user_and_password(login)), host),
+            None => (None, authority),
+        };
+        let origin = format!("{scheme}://{host}");
+        let example = origin.replace(KIND, "x") + &path.replace(['{', '}'], "x");
+        let uri: Uri = example.parse().map_err(|_| "this is not a URL")?;
         if uri.host().is_none_or(str::is_empty) {
             return Err("the URL has no host");
         }
-        Ok(HttpTarget { client: HttpClient::default(), url: url.to_owned(), timeout })
+        if scheme == "https" && Connector::new(tls, &[]).is_err() {
+            return Err("the certificates for TLS cannot be read: check --cacert, --cert and --key");
+        }
+        Ok(HttpTarget {
+            client: HttpClient::new(tls.clone(), CONNECT_TIMEOUT),
+            login: login.map(|(user, password)| Login::new(&origin, &user, &password)).transpose()?,
+            url: origin + path,
+            timeout,
+            credentials: None,
+        })
     }
 
-    pub(super) async fn publish(&self, event: &Event) -> Outcome {
-        let request = match self.request(event) {
-            Ok(request) => request,
-            Err(error) => return Outcome::Rejected { reason: error.to_string() },
-        };
-        let response = match self.client.send(request, self.timeout, RESPONSE_LEN_MAX_BYTES).await {
-            Ok(response) => response,
-            Err(HttpError::Unreached(reason)) => return Outcome::Unreached { reason },
-            Err(error) => return Outcome::Unavailable { reason: error.to_string(), retry_after: None },
-        };
-        let status = response.status();
-        let body = String::from_utf8_lossy(response.body());
-        let reason = format!("{status}: {}", body.chars().take(REASON_LEN_MAX_CHARS).collect::<String>());
-        match status {
-            status if status.is_success() => Outcome::Published,
-            // The receiver may accept the event later.
-            StatusCode::REQUEST_TIMEOUT
-            | StatusCode::CONFLICT
-            | StatusCode::TOO_EARLY
-            | StatusCode::TOO_MANY_REQUESTS => self.unavailable(reason, response.headers()),
-            status if status.is_client_error() => Outcome::Rejected { reason },
-            _ => self.unavailable(reason, response.headers()),
+    pub(super) fn set_credentials(&mut self, credentials: Credentials) {
+        self.credentials = Some(credentials);
+    }
+
+    /// Its URL, with placeholders. A consumer may replace them only after the host.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Sends an event to a form of [`HttpTarget::url`]. Also returns the status, if there is a response.
+    pub(crate) async fn post(&self, url: &str, event: &Event) -> (Outcome, Option<StatusCode>) {
+        match self.send_with_login(url, event).await {
+            Ok(response) => (outcome(&response), Some(response.status())),
+            Err(outcome) => (outcome, None),
         }
     }
 
-    fn unavailable(&self, reason: String, headers: &http::HeaderMap) -> Outcome {
-        let retry_after = retry_after(headers).map(|pause| pause.min(RETRY_AFTER_MAX));
-        Outcome::Unavailable { reason, retry_after }
+    async fn send_with_login(&self, url: &str, event: &Event) -> Result<Response, Outcome> {
+        let Some(login) = &self.login else { return self.send(url, event, None).await };
+        let authorization = login.authorization().await;
+        let response = self.send(url, event, Some(&authorization)).await?;
+        if ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status()) {
+            return Ok(response);
+        }
+        match login.renew(&authorization, &self.client, self.timeout).await {
+            Ok(Some(authorization)) => self.send(url, event, Some(&authorization)).await,
+            Ok(None) => Ok(response),
+            Err(reason) => Err(Outcome::Unreached { reason }),
+        }
     }
 
-    fn request(&self, event: &Event) -> http::Result<Request<Bytes>> {
+    async fn send(
+        &self,
+        url: &str,
+        event: &Event,
+        authorization: Option<&HeaderValue>,
+    ) -> Result<Response, Outcome> {
+        let mut request =
+            Self::request(url, event).map_err(|error| Outcome::Rejected { reason: error.to_string() })?;
+        request.headers_mut().extend(authorization.map(|value| (header::AUTHORIZATION, value.clone())));
+        if let Some(credentials) = &self.credentials {
+            // Periods separate the signed parts.
+            let id = escaped(&event.id).replace('.', "%2E").parse().expect("it is percent-encoded");
+            credentials
+                .add_to(&mut request, id)
+                .map_err(|error| Outcome::Unreached { reason: error.to_string() })?;
+        }
+        let secrets: Vec<_> =
+            request.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
+        match self.client.send(request, self.timeout, RESPONSE_LEN_MAX_BYTES).await {
+            Ok(response) => Ok(response.map(|body| without_secrets(body, &secrets))),
+            Err(HttpError::Unreached(reason)) => Err(Outcome::Unreached { reason }),
+            Err(error) => Err(Outcome::Unavailable { reason: error.to_string(), retry_after: None }),
+        }
+    }
+
+    fn request(url: &str, event: &Event) -> http::Result<Request<Bytes>> {
         let kind = escaped(&event.aggregate.kind);
-        let mut request = Request::post(self.url.replace(KIND, &kind))
+        let mut request = Request::post(url.replace(KIND, &kind))
             .header("ce-specversion", "1.0")
             .header("ce-id", escaped(&event.id))
             .header("ce-source", kind)
@@ -77,6 +134,35 @@ impl HttpTarget {
         let Some(payload) = &event.payload else { return request.body(Bytes::new()) };
         let (kind, body) = content(payload, event.format);
         request.header(header::CONTENT_TYPE, kind).body(body)
+    }
+}
+
+/// A response can repeat the headers of its request, and its text goes to logs, spans and dead letters.
+fn without_secrets(body: Bytes, secrets: &[HeaderValue]) -> Bytes {
+    let words = secrets.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b' '));
+    let mut words = words.filter(|word| word.len() >= SECRET_LEN_MIN_BYTES);
+    if words.any(|word| body.windows(word.len()).any(|part| part == word)) {
+        return Bytes::from_static(b"(not shown, because it contains a secret)");
+    }
+    body
+}
+
+fn outcome(response: &Response) -> Outcome {
+    let status = response.status();
+    let body = String::from_utf8_lossy(response.body());
+    let reason = format!("{status}: {}", body.chars().take(REASON_LEN_MAX_CHARS).collect::<String>());
+    let retry_after = retry_after(response.headers()).map(|pause| pause.min(RETRY_AFTER_MAX));
+    match status {
+        status if status.is_success() => Outcome::Published,
+        // An expired secret must not turn all events into dead letters.
+        StatusCode::UNAUTHORIZED => Outcome::Unreached { reason: UNAUTHORIZED.to_owned() },
+        // The receiver may accept the event later.
+        StatusCode::REQUEST_TIMEOUT
+        | StatusCode::CONFLICT
+        | StatusCode::TOO_EARLY
+        | StatusCode::TOO_MANY_REQUESTS => Outcome::Unavailable { reason, retry_after },
+        status if status.is_client_error() => Outcome::Rejected { reason },
+        _ => Outcome::Unavailable { reason, retry_after },
     }
 }
 
@@ -107,7 +193,15 @@ fn decoded(digits: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Format, content, header_name};
+    use super::{Format, HeaderValue, content, header_name, without_secrets};
+
+    #[test]
+    fn a_response_that_repeats_a_secret_is_not_shown() {
+        let shown = |body: &'static str| {
+            without_secrets(body.into(), &[HeaderValue::from_static("Bearer hunter234")]) == body
+        };
+        assert!(shown("send a Bearer token") && !shown("the token 'hunter234' has expired"));
+    }
 
     #[test]
     fn payloads_have_their_real_type() {

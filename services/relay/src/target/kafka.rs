@@ -1,11 +1,11 @@
 //! Appends events to topics of Apache Kafka.
 //!
 //! The key is the id of the aggregate, and the partition is the one that Java clients choose for it. So all events of
-//! an aggregate are in one partition, in order.
+//! an aggregate are in one partition, in order, until the topic gets more partitions.
 
 use super::http::content;
 use super::named;
-use crate::kafka::Brokers;
+use crate::kafka::{Brokers, PARTITIONS_EVERY};
 use crate::schedule::{Event, Outcome};
 use quorate_tls::TlsOptions;
 use rskafka::chrono::DateTime;
@@ -15,7 +15,7 @@ use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandl
 use rskafka::record::Record;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Mutex;
 
 /// The name of a topic, as Debezium chooses it.
@@ -38,6 +38,7 @@ struct Session {
 
 struct Topic {
     partitions: i32,
+    counted_at: Instant,
     /// The clients of the partitions that were used.
     clients: BTreeMap<i32, Arc<PartitionClient>>,
 }
@@ -103,12 +104,22 @@ impl KafkaTarget {
 impl Session {
     async fn partition(&self, name: String, key: &[u8]) -> Result<Arc<PartitionClient>, Failure> {
         let mut topics = self.topics.lock().await;
-        if !topics.contains_key(&name) {
+        if topics.get(&name).is_none_or(|topic| topic.counted_at.elapsed() >= PARTITIONS_EVERY) {
             let found = self.client.list_topics().await?.into_iter().find(|topic| topic.name == name);
             let count = found.map_or(0, |topic| topic.partitions.len());
             let partitions = i32::try_from(count).ok().filter(|count| *count > 0);
             let partitions = partitions.ok_or_else(|| Failure::NoTopic(name.clone()))?;
-            topics.insert(name.clone(), Topic { partitions, clients: BTreeMap::new() });
+            let old = topics.remove(&name);
+            if let Some(old) = old.as_ref().filter(|old| old.partitions != partitions) {
+                tracing::info!(
+                    topic = name,
+                    from = old.partitions,
+                    to = partitions,
+                    "the number of partitions has changed"
+                );
+            }
+            let clients = old.map(|old| old.clients).unwrap_or_default();
+            topics.insert(name.clone(), Topic { partitions, counted_at: Instant::now(), clients });
         }
         let topic = topics.get_mut(&name).expect("it was added");
         let place = partition(key, topic.partitions);

@@ -7,6 +7,7 @@ use crate::schedule::{Event, Outcome};
 use quorate_redis_client::RedisLink;
 use quorate_resp::Reply;
 use quorate_tls::TlsOptions;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
@@ -91,7 +92,7 @@ fn item(event: &Event) -> String {
     // JSON stays as it is, so that large numbers survive.
     let payload = match &event.payload {
         None => "null".to_owned(),
-        Some(payload) if serde_json::from_str::<Value>(payload).is_ok() => payload.clone(),
+        Some(payload) if serde_json::from_str::<IgnoredAny>(payload).is_ok() => payload.clone(),
         Some(payload) => Value::from(payload.as_str()).to_string(),
     };
     let item = item.to_string();

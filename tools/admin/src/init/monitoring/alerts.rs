@@ -26,7 +26,7 @@ const FINDING_SUMMARY: &str = "{{ $labels.kind }}{{ with $labels.node }}, node {
 const FINDING_DESCRIPTION: &str = "`quorate doctor` says which clients notice it, and prints the fix. \
                                    See docs/operating/health.md#{{ $labels.kind }}";
 
-const ALERTS: [Alert; 8] = [
+const ALERTS: [Alert; 13] = [
     Alert {
         name: "QuorateCritical",
         severity: Severity::Critical,
@@ -92,6 +92,48 @@ const ALERTS: [Alert; 8] = [
         condition: "quorate_relay_retained_wal_bytes > 10e9",
         summary: "PostgreSQL keeps {{ $value | humanize1024 }}B of its log for the relay",
         description: "The disk of the database fills up. Start the relay, or drop its replication slot.",
+    },
+    Alert {
+        name: "QuorateOutboxSlotLost",
+        severity: Severity::Critical,
+        lasting: "0s",
+        condition: "quorate_relay_is_slot_lost > 0",
+        summary: "The relay on {{ $labels.instance }} has lost its replication slot",
+        description: "It publishes nothing, and events may be lost. Its log says how to continue.",
+    },
+    Alert {
+        name: "QuorateOutboxUnreadable",
+        severity: Severity::Warning,
+        lasting: "5m",
+        condition: "increase(quorate_relay_database_errors_total[2m]) > 0",
+        summary: "The relay on {{ $labels.instance }} cannot read its events",
+        description: "The database is down, or refuses the relay. The log of the relay says why.",
+    },
+    Alert {
+        name: "QuorateConsumerLostMessages",
+        severity: Severity::Critical,
+        lasting: "0s",
+        // Not `increase`: a consumer that was down finds the loss before it is scraped for the first time.
+        condition: "quorate_consumer_lost_messages_total > 0 \
+                    unless quorate_consumer_lost_messages_total == quorate_consumer_lost_messages_total offset 1h",
+        summary: "{{ $value }} messages were deleted before {{ $labels.instance }} read them",
+        description: "The log of the consumer says where. Keep messages for longer than any outage.",
+    },
+    Alert {
+        name: "QuorateConsumerStalled",
+        severity: Severity::Warning,
+        lasting: "5m",
+        condition: "quorate_consumer_delay_seconds > 300 or increase(quorate_consumer_failures_total[2m]) > 0",
+        summary: "The consumer on {{ $labels.instance }} is late, or keeps failing",
+        description: "It cannot read or apply messages, or too many arrive. Its log says why.",
+    },
+    Alert {
+        name: "QuorateConsumerDeadLetters",
+        severity: Severity::Warning,
+        lasting: "0s",
+        condition: "increase(quorate_consumer_dead_letters_total[1h]) > 0",
+        summary: "The consumer on {{ $labels.instance }} has put messages aside",
+        description: "They are in the list that --dead-letters names, each with the reason.",
     },
 ];
 

@@ -71,6 +71,11 @@ tests:
       - { series: 'quorate_relay_oldest_event_seconds{job="relay",instance="r1"}', values: '900x20' }
       - { series: 'quorate_relay_dead_letters_total{job="relay",instance="r1"}', values: '0+1x20' }
       - { series: 'quorate_relay_retained_wal_bytes{job="relay",instance="r1"}', values: '20000000000x20' }
+      - { series: 'quorate_relay_is_slot_lost{job="relay",instance="r1"}', values: '1x20' }
+      - { series: 'quorate_relay_database_errors_total{job="relay",instance="r1"}', values: '0+6x20' }
+      - { series: 'quorate_consumer_lost_messages_total{job="relay",instance="r1"}', values: '90x20' }
+      - { series: 'quorate_consumer_failures_total{job="relay",instance="r1"}', values: '0+2x20' }
+      - { series: 'quorate_consumer_dead_letters_total{job="relay",instance="r1"}', values: '0+1x20' }
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 20m
@@ -80,3 +85,8 @@ tests:
           - { labels: '{alertname="QuorateOutboxLate"}', value: 1 }
           - { labels: '{alertname="QuorateOutboxDeadLetters"}', value: 1 }
           - { labels: '{alertname="QuorateOutboxKeepsLog"}', value: 1 }
+          - { labels: '{alertname="QuorateOutboxSlotLost"}', value: 1 }
+          - { labels: '{alertname="QuorateOutboxUnreadable"}', value: 1 }
+          - { labels: '{alertname="QuorateConsumerLostMessages"}', value: 1 }
+          - { labels: '{alertname="QuorateConsumerStalled"}', value: 1 }
+          - { labels: '{alertname="QuorateConsumerDeadLetters"}', value: 1 }

@@ -5,13 +5,14 @@ use quorate_health::Severity;
 use serde_json::{Value, json};
 
 /// The rows, each with the beginning of its metrics. The first one that fits counts.
-const ROWS: [(&str, &str); 10] = [
+const ROWS: [(&str, &str); 11] = [
     ("Keyspaces", "quorate_keyspace_"),
     ("Redis data", "quorate_redis_"),
     ("Members", "quorate_member_"),
     ("Clients", "quorate_client_"),
     ("Sagas", "quorate_sagas_"),
     ("Outbox", "quorate_relay_"),
+    ("Consumers", "quorate_consumer_"),
     ("Nodes", "quorate_"),
     ("Calls of etcd clients", "grpc_"),
     ("Log, network and the default keyspace", "etcd_"),
@@ -142,8 +143,8 @@ fn firing() -> Value {
 fn chart(family: &Family, at: usize, y: usize) -> Value {
     let Family { name, kind, help } = family;
     let selected = "{instance=~\"$instance\"}";
-    // Relays are no nodes.
-    let selected = if name.starts_with("quorate_relay_") { "" } else { selected };
+    let is_of_node = !name.starts_with("quorate_relay_") && !name.starts_with("quorate_consumer_");
+    let selected = if is_of_node { selected } else { "" };
     let (title, expression) = match kind.as_str() {
         "counter" => (format!("{name}, per second"), format!("rate({name}{selected}[$__rate_interval])")),
         "histogram" => (

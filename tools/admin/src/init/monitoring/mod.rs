@@ -13,7 +13,7 @@ use quorate_serve::relay_metrics;
 /// The job in the configuration of Prometheus. Alerts select by it what other programs have, too.
 const JOB: &str = "quorate";
 
-/// A metric of nodes or relays.
+/// A metric of nodes, relays or consumers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Family {
     name: String,
@@ -23,7 +23,9 @@ struct Family {
 
 /// All metrics, in the order in which nodes and relays serve them.
 fn families() -> Vec<Family> {
-    let text = [quorate_api::METRICS, &relay_metrics::initial_text()].concat();
+    let text =
+        [quorate_api::METRICS, &relay_metrics::initial_text(), &relay_metrics::initial_consumer_text()]
+            .concat();
     let helps = text.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
     let kinds = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let family = |((name, help), (_, kind)): ((&str, &str), (&str, &str))| Family {
@@ -48,7 +50,7 @@ scrape_configs:
   - job_name: {JOB}    # alerts use this name
     static_configs:
       - targets:
-{targets}  # - job_name: relay    # `quorate relay --listen-metrics` sends the events of an outbox
+{targets}  # - job_name: relay    # `quorate relay --listen-metrics` or `quorate consume --listen-metrics`
   #   static_configs:
   #     - targets: [HOST:PORT]
 "
