@@ -1,10 +1,13 @@
-//! `quorate diagnose`: finds the cause of an incident in traces.
+//! `quorate diagnose`: finds the cause of an incident in traces and metrics.
 
+mod metrics;
+
+use metrics::MetricsArgs;
 use quorate_admin::collector;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
-use quorate_diagnose::{Diagnosis, Spans, Unknown, diagnose};
+use quorate_diagnose::{Diagnosis, Onset, ResourceKind, Saturation, Spans, Unknown, diagnose};
 use quorate_serve::serving;
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -13,21 +16,23 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// More retries are only in the JSON output.
+/// More retries and resources are only in the JSON output.
 const SHOWN_MAX: usize = 5;
 
-/// Find the cause of an incident in traces
+/// Find the cause of an incident in traces and metrics
 ///
 /// Compares the traces of the incident with those before it, and follows the failures down to where they began. Reads
-/// JSON of OpenTelemetry (one document, or one on each line, as collectors write it), Jaeger and Zipkin.
+/// JSON of OpenTelemetry (one document, or one on each line, as collectors write it), Jaeger and Zipkin. Metrics of
+/// Prometheus show which CPU, pool or queue was saturated at that time.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate diagnose traces.json
   quorate diagnose monday.jsonl tuesday.jsonl --incident 3600..4200
-  quorate diagnose --listen 127.0.0.1:4317
+  quorate diagnose traces.json --prometheus http://127.0.0.1:9090
+  quorate diagnose --listen 127.0.0.1:4317 --scrape http://127.0.0.1:9100/metrics
   quorate demo cascade --traces traces.jsonl && quorate diagnose traces.jsonl
 
-Exit codes: 0 if there is a cause, 1 if the traces do not show one")]
+Exit codes: 0 if there is a cause, 1 if the data do not show one")]
 pub(super) struct Args {
     /// Files with traces, or - for standard input
     #[arg(value_name = "FILE", required_unless_present = "listen")]
@@ -44,6 +49,8 @@ pub(super) struct Args {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    metrics: MetricsArgs,
 }
 
 fn window(text: &str) -> Result<Range<f64>, &'static str> {
@@ -54,18 +61,37 @@ fn window(text: &str) -> Result<Range<f64>, &'static str> {
 
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let mut spans = match self.listen {
-            Some(address) => serving::run(collector::receive(address, self.time))?,
-            None => Spans::default(),
-        };
-        for path in &self.files {
-            read(path, &mut spans)?;
-        }
+        let mut metrics = self.metrics.read_files()?;
+        let mut spans = serving::run(async {
+            let mut spans = match self.listen {
+                Some(address) => tokio::select! {
+                    spans = collector::receive(address, self.time) => spans?,
+                    never = self.metrics.scrape(&mut metrics) => match never {},
+                },
+                None => Spans::default(),
+            };
+            for path in &self.files {
+                read(path, &mut spans)?;
+            }
+            if let Some(time) = spans.unix_s() {
+                match self.metrics.query(&mut metrics, time).await {
+                    // Received traces cannot be read again.
+                    Err(failure) if self.listen.is_some() => eprintln!("warning: {failure}"),
+                    queried => queried?,
+                }
+            }
+            Ok(spans)
+        })?;
         let count = spans.read_count();
-        let found = diagnose(&mut spans, self.incident.as_ref()).map_err(|why| match why {
+        let found = diagnose(&mut spans, &metrics, self.incident.as_ref()).map_err(|why| match why {
             Unknown::NoSpans => Failure::new("there are no spans"),
             why => Failure::new(format!("{} spans: {why}", grouped(count))),
         })?;
+        if self.metrics.has_source() && found.compared_resources == 0 {
+            eprintln!(
+                "warning: no known metric has samples both before the incident and during it, so only traces are used"
+            );
+        }
         if self.json {
             let value = serde_json::to_value(&found).map_err(|error| Failure::new(error.to_string()))?;
             return Ok(print_json(&value)?);
@@ -105,22 +131,8 @@ fn report(found: &Diagnosis, spans: u64) -> String {
         let percent = 100 * affected.bad / affected.requests;
         text += &format!("  {percent:>3} % of {}\n", affected.place);
     }
-    let first = &found.origins[0];
-    text += &format!("\nIt began here\n  {}, at {:.2} s\n", first.place, first.since_s);
-    text += &format!(
-        "  usually {:.1} ms, then {:.1} ms; {} of {} failed\n",
-        first.usual_ms,
-        first.bad_ms,
-        grouped(first.errors),
-        grouped(first.bad_spans)
-    );
-    text += &format!("  for example trace {}\n", first.traces[0]);
-    if found.origins.len() > 1 {
-        text += "\nThese followed. They may wait for the same resource\n";
-        for origin in &found.origins[1..] {
-            text += &format!("  {}, {:.2} s later\n", origin.place, origin.since_s - first.since_s);
-        }
-    }
+    text += &origins(found);
+    text += &resources(found);
     if !found.amplifications.is_empty() {
         text += "\nRetries add to the load, and can keep it too high after the cause is gone\n";
         for retries in found.amplifications.iter().take(SHOWN_MAX) {
@@ -132,9 +144,77 @@ fn report(found: &Diagnosis, spans: u64) -> String {
             text += &format!("  and {hidden} more\n");
         }
     }
-    text += "\nWhat to do\n  1. Stop the first operation above, or refuse its requests.\n";
+    let mut steps = Vec::new();
+    if let Some(bottleneck) = &found.bottleneck {
+        let step = match bottleneck.kind {
+            ResourceKind::Cpu => "Add CPU, or stop the work that uses it",
+            ResourceKind::Pool => "Find what occupies this pool, or enlarge it",
+            ResourceKind::Queue => "Add workers for this queue, or send it less",
+        };
+        steps.push(format!("{step}: {}", bottleneck.resource));
+    }
+    if !found.origins.is_empty() {
+        steps.push("Stop the operation where it began, or refuse its requests.".to_owned());
+    }
     if !found.amplifications.is_empty() {
-        text += "  2. Switch off these retries until the queues are empty.\n";
+        steps.push("Switch off these retries until the queues are empty.".to_owned());
+    }
+    text += "\nWhat to do\n";
+    for (step, number) in steps.iter().zip(1..) {
+        text += &format!("  {number}. {step}\n");
     }
     text + &format!("  Let the services return in this order: {}\n", found.order.join(", "))
+}
+
+fn origins(found: &Diagnosis) -> String {
+    let Some((first, others)) = found.origins.split_first() else {
+        return "\nThe traces do not show where it began.\n".to_owned();
+    };
+    let mut text = format!("\nIt began here\n  {}, at {:.2} s\n", first.place, first.since_s);
+    text += &format!(
+        "  usually {:.1} ms, then {:.1} ms; {} of {} failed\n",
+        first.usual_ms,
+        first.bad_ms,
+        grouped(first.errors),
+        grouped(first.bad_spans)
+    );
+    text += &format!("  for example trace {}\n", first.traces[0]);
+    if !others.is_empty() {
+        text += "\nThese followed. They may wait for the same resource\n";
+    }
+    for origin in others {
+        text += &format!("  {}, {:.2} s later\n", origin.place, origin.since_s - first.since_s);
+    }
+    text
+}
+
+fn resources(found: &Diagnosis) -> String {
+    let line = |it: &Saturation| {
+        let Saturation { usual, peak, .. } = it;
+        let values = match it.kind {
+            _ if it.is_share => format!("{:.0} %, then {:.0} %", usual * 100.0, peak * 100.0),
+            ResourceKind::Cpu => format!("{usual:.1} cores, then {peak:.1}"),
+            _ => format!("{usual:.0} waiting, then {peak:.0}"),
+        };
+        format!("  {}, at {:.1} s: usually {values}\n", it.resource, it.since_s)
+    };
+    let mut text = match &found.bottleneck {
+        Some(it) if it.onset == Onset::Before => {
+            format!("\nThis was saturated first, and is the likely cause\n{}", line(it))
+        }
+        Some(it) => {
+            format!("\nThis became saturated at about the same time, and may be the cause\n{}", line(it))
+        }
+        None if found.compared_resources == 0 => String::new(),
+        None => format!("\nNone of the {} resources in the metrics explains it.\n", found.compared_resources),
+    };
+    let others: Vec<_> = found.saturated.iter().filter(|it| Some(*it) != found.bottleneck.as_ref()).collect();
+    if !others.is_empty() {
+        text += "\nThese were saturated, too\n";
+        text.extend(others.iter().copied().take(SHOWN_MAX).map(line));
+    }
+    if let Some(hidden @ 1..) = others.len().checked_sub(SHOWN_MAX) {
+        text += &format!("  and {hidden} more\n");
+    }
+    text
 }

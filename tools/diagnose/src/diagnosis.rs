@@ -6,6 +6,8 @@
 //! resource, or were overloaded later. **Invariant.** Without a healthy time before, or with few requests, there is no
 //! answer, but the reason why.
 
+use crate::metrics::Metrics;
+use crate::saturation::{self, Saturation, Times};
 use crate::span::{ServiceOperation, Span, Spans};
 use crate::{clocks, incident};
 use serde::Serialize;
@@ -34,6 +36,7 @@ const SHOWN_MAX: usize = 5;
 pub struct Origin {
     /// `service: operation`.
     pub place: String,
+    pub service: String,
     /// Since the first span, in seconds.
     pub since_s: f64,
     /// Spans here that failed or were slow, while everything below them was well.
@@ -73,8 +76,15 @@ pub struct Diagnosis {
     pub to_s: f64,
     /// The most affected ones first.
     pub affected: Vec<Affected>,
-    /// In the order in which they began. The first one is the most likely cause.
+    /// In the order in which they began. The first one is the most likely cause. Empty only if there is a
+    /// `bottleneck`.
     pub origins: Vec<Origin>,
+    /// The saturated resource that explains the first origin.
+    pub bottleneck: Option<Saturation>,
+    /// All resources that became saturated, the earliest first.
+    pub saturated: Vec<Saturation>,
+    /// How many resources have metrics from before the incident and from during it.
+    pub compared_resources: usize,
     /// The strongest one first.
     pub amplifications: Vec<Amplification>,
     /// The services in the order in which they should return: callees before callers.
@@ -108,12 +118,16 @@ struct Baseline {
     slow_ns: u64,
 }
 
-/// Finds the cause of the incident in these spans. `window` is its time since the first span, in seconds; otherwise,
-/// the diagnosis finds it.
+/// Finds the cause of the incident in these spans and metrics. `window` is its time since the first span, in seconds;
+/// otherwise, the diagnosis finds it.
 ///
 /// # Errors
 /// Why it does not know.
-pub fn diagnose(spans: &mut Spans, window: Option<&Range<f64>>) -> Result<Diagnosis, Unknown> {
+pub fn diagnose(
+    spans: &mut Spans,
+    metrics: &Metrics,
+    window: Option<&Range<f64>>,
+) -> Result<Diagnosis, Unknown> {
     let sort = |all: &mut [Span]| all.sort_unstable_by_key(|span| (span.trace, span.start_ns, span.id));
     sort(&mut spans.all);
     let callers = parents(&spans.all);
@@ -155,7 +169,13 @@ pub fn diagnose(spans: &mut Spans, window: Option<&Range<f64>>) -> Result<Diagno
     }
     let origin = |at: usize| bad[at] && !has_bad_child[at];
     let origins = origins(spans, start, &window, &usual, origin);
-    if origins.is_empty() {
+    let (order, first, ms) = (order(spans, &parents), origins.first(), |ns: u64| ns / 1_000_000);
+    let trouble = first.map_or(window.start, |first| start + (first.since_s * 1e9) as u64);
+    let times =
+        Times { first_span: ms(start), incident: ms(window.start)..ms(window.end), trouble: ms(trouble) };
+    let (saturated, compared_resources) = saturation::find(metrics, &times, &order);
+    let bottleneck = saturation::bottleneck(&saturated, first.map(|first| &*first.service)).cloned();
+    if origins.is_empty() && bottleneck.is_none() {
         return Err(Unknown::Outside);
     }
     let seconds = |at: u64| at.saturating_sub(start) as f64 / 1e9;
@@ -164,8 +184,11 @@ pub fn diagnose(spans: &mut Spans, window: Option<&Range<f64>>) -> Result<Diagno
         to_s: seconds(window.end),
         affected: affected(spans, &roots, &window, is_bad),
         origins,
+        bottleneck,
+        saturated,
+        compared_resources,
         amplifications: amplifications(spans, &parents, &window),
-        order: order(spans, &parents),
+        order,
     })
 }
 
@@ -234,6 +257,7 @@ fn origins(
             all[first].0,
             Origin {
                 place: spans.name(place),
+                service: spans.names.name(place.service).to_owned(),
                 since_s: all[first].0.saturating_sub(start) as f64 / 1e9,
                 bad_spans: bad.len() as u64,
                 errors: bad.iter().filter(|span| span.is_error).count() as u64,

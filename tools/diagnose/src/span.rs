@@ -1,6 +1,7 @@
 //! Spans, reduced to what a diagnosis needs.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 /// The number of a name in [`Names`].
 pub(crate) type Name = u32;
@@ -109,6 +110,13 @@ impl Spans {
     #[must_use]
     pub fn one_of(&self) -> u64 {
         1 << self.halvings
+    }
+
+    /// From the first span to the last one, in seconds since 1970. `None` if there are none.
+    #[must_use]
+    pub fn unix_s(&self) -> Option<Range<u64>> {
+        let starts = self.all.iter().map(|span| span.start_ns / 1_000_000_000);
+        Some(starts.clone().min()?..starts.max()? + 1)
     }
 
     pub(crate) fn kept_max(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use super::{Diagnosis, Unknown, diagnose};
 use crate::span::{Span, Spans};
+use crate::{Metrics, Onset};
 use quorate_types::Rng;
 
 const MS: u64 = 1_000_000;
@@ -93,7 +94,7 @@ impl Shop {
             let faulty_for = (from..to).contains(&at).then(|| at - from);
             shop.request(number, at, fault, faulty_for);
         }
-        diagnose(&mut shop.spans, None)
+        diagnose(&mut shop.spans, &Metrics::default(), None)
     }
 }
 
@@ -126,7 +127,7 @@ fn a_wrong_clock_does_not_change_the_cause() {
         for span in shop.spans.all.iter_mut().filter(|span| span.place.service == wrong) {
             span.start_ns = span.start_ns.saturating_add_signed(by_ms * MS as i64);
         }
-        let found = diagnose(&mut shop.spans, None).expect("an incident");
+        let found = diagnose(&mut shop.spans, &Metrics::default(), None).expect("an incident");
         assert_eq!(found.origins[0].place, "orders: SELECT", "{by_ms} ms: {found:#?}");
         assert!((9.9..10.2).contains(&found.origins[0].since_s), "{found:#?}");
     }
@@ -146,7 +147,7 @@ fn without_evidence_there_is_no_answer() {
     assert_eq!(Shop::diagnose(Fault::None, 0, 0), Err(Unknown::Healthy));
     let early = Shop::diagnose(Fault::Errors { service: 1 }, 0, 15_000);
     assert!(matches!(early, Err(Unknown::NoBaseline(_))), "{early:?}");
-    assert_eq!(diagnose(&mut Spans::default(), None), Err(Unknown::NoSpans));
+    assert_eq!(diagnose(&mut Spans::default(), &Metrics::default(), None), Err(Unknown::NoSpans));
 }
 
 #[test]
@@ -169,4 +170,78 @@ fn noise_hides_no_cause_and_is_none() {
         assert_eq!(healthy, Err(Unknown::Healthy), "seed {seed}");
     }
     assert!(right * 100 >= CASES * 95, "{right} of {CASES} causes came first");
+}
+
+/// A sample each second for half a minute. Its value, or the rate of a counter, is `high` in `during`.
+fn series(name: &str, low: f64, high: f64, during: std::ops::Range<u64>) -> String {
+    let mut sum = 0.0;
+    let line = |second: u64| {
+        let value = if during.contains(&second) { high } else { low };
+        sum += value;
+        format!("{name} {} {second}\n", if name.contains("_total") { sum } else { value })
+    };
+    (0..30).map(line).collect()
+}
+
+/// The queries of `orders` become slow after 10.5 s.
+fn diagnose_with_metrics(fault: impl Fn(u64) -> Fault, text: &str) -> Result<Diagnosis, Unknown> {
+    let mut shop = Shop { spans: Spans::default(), next_id: 0, noise: None };
+    for number in 1..3_000 {
+        shop.request(number, number * 10, fault(number), (number * 10).checked_sub(10_500));
+    }
+    let mut metrics = Metrics::default();
+    metrics.read(text, None).expect("valid");
+    diagnose(&mut shop.spans, &metrics, None)
+}
+
+#[test]
+fn the_resource_that_was_saturated_first_is_the_bottleneck() {
+    let check = |text: &str, expect: &[Onset], bottleneck: Option<&str>| {
+        let found = diagnose_with_metrics(|_| Fault::SlowQuery { service: 2 }, text).expect("an incident");
+        assert_eq!(found.saturated.iter().map(|found| found.onset).collect::<Vec<_>>(), expect, "{found:#?}");
+        assert_eq!(found.bottleneck.as_ref().map(|found| &*found.resource), bottleneck, "{found:#?}");
+    };
+    let pool = |service: &str, max: f64, during| {
+        series(&format!("hikaricp_connections_active{{job=\"{service}\"}}"), 2.0, 10.0, during)
+            + &series(&format!("hikaricp_connections_max{{job=\"{service}\"}}"), max, max, 0..0)
+    };
+    let cpu = |number: u32, during| {
+        series(&format!("node_cpu_seconds_total{{cpu=\"{number}\",mode=\"idle\"}}"), 0.8, 0.01, during)
+    };
+    let (own, machine) =
+        (Some("hikaricp_connections_active{job=\"orders\"}"), Some("node_cpu_seconds_total{}"));
+    check(&pool("orders", 10.0, 10..30), &[Onset::Before], own);
+    check(&pool("orders", 10.0, 11..30), &[Onset::Together], own);
+    check(&pool("orders", 10.0, 12..30), &[Onset::After], None);
+    check(&pool("cart", 10.0, 10..30), &[Onset::Before], None);
+    // Always full, full only before, full for a moment, large enough, without a limit.
+    for (max, during) in [(10.0, 0..30), (10.0, 5..8), (10.0, 15..16), (20.0, 10..30), (0.0, 10..30)] {
+        check(&pool("orders", max, during), &[], None);
+    }
+    check(&(cpu(0, 9..30) + &cpu(1, 0..0)), &[], None);
+    let busy = cpu(0, 9..30) + &cpu(1, 9..30);
+    check(&(busy.clone() + &pool("orders", 10.0, 12..30)), &[Onset::Before, Onset::After], machine);
+    check(&(busy + &pool("orders", 10.0, 11..30)), &[Onset::Before, Onset::Together], own);
+    check(&cpu(0, 12..30), &[Onset::Together], machine);
+    let queue = "quorate_redis_queued_requests";
+    check(&series(queue, 1.0, 50.0, 10..30), &[Onset::Before], Some("quorate_redis_queued_requests{}"));
+    check(&(series(queue, 40.0, 50.0, 10..30) + &series("node_disk_io_now", 0.0, 2.0, 10..30)), &[], None);
+    let database = |name: &str| {
+        series(&format!("pg_stat_database_numbackends{{datname=\"{name}\"}}"), 5.0, 48.0, 10..30)
+    };
+    let connections =
+        database("a") + &database("b") + &series("pg_settings_max_connections", 100.0, 0.0, 0..0);
+    check(&connections, &[Onset::Before], Some("pg_stat_database_numbackends{}"));
+}
+
+#[test]
+fn metrics_can_show_a_cause_that_traces_do_not() {
+    // Each operation of the gateway is slow only now and then.
+    let fault = |number: u64| if number.is_multiple_of(3) { Fault::SlowGateway } else { Fault::None };
+    assert_eq!(diagnose_with_metrics(fault, ""), Err(Unknown::Outside));
+    let throttled =
+        series("container_cpu_cfs_throttled_periods_total{container=\"gateway\"}", 0.0, 4.0, 10..30)
+            + &series("container_cpu_cfs_periods_total{container=\"gateway\"}", 10.0, 0.0, 0..0);
+    let found = diagnose_with_metrics(fault, &throttled).expect("a cause");
+    assert_eq!(found.bottleneck.and_then(|found| found.service).as_deref(), Some("gateway"));
 }
