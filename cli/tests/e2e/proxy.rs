@@ -1,10 +1,25 @@
-//! `quorate gateway` with a cluster that counts requests and remembers idempotency keys.
+//! `quorate gateway` and Envoy's service, with a cluster that has TLS and users.
 
+use crate::events::{TRACEPARENT, receiver, spans};
 use crate::process::{free_address, start, take_turn};
+use crate::secured::SecuredNode;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http_body_util::{BodyExt, Full};
+use prost::Message;
+use quorate_http::Pool;
+use quorate_proto::ratelimit::rate_limit_descriptor::Entry;
+use quorate_proto::ratelimit::rate_limit_response::RateLimit;
+use quorate_proto::ratelimit::rate_limit_response::rate_limit::Unit;
+use quorate_proto::ratelimit::{RateLimitDescriptor, RateLimitRequest, RateLimitResponse};
+use quorate_tls::TlsOptions;
+use quorate_types::Bytes;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 /// A service that responds with this status, and the number of requests that it got.
 pub fn counting_service(status: &'static str) -> (String, Arc<AtomicU32>) {
@@ -57,43 +72,58 @@ fn send(address: &str, head: &str, headers: &str, body: &str) -> String {
     response
 }
 
-#[test]
-fn the_gateway_limits_requests_and_repeats_responses() {
-    let _turn = take_turn();
-    let dir = tempfile::tempdir().unwrap();
-    let [store, clients] = std::array::from_fn(|_| free_address());
-    let port = store.split_once(':').unwrap().1;
-    let up = ["up", "--ephemeral", "--nodes", "1", "--port", port];
-    let mut up = start(&up, &dir.path().join("up.log"));
-    up.wait_for("Ctrl-C stops the cluster");
-    let rules =
-        r#"{"descriptors": [{"key": "user", "rate_limit": {"unit": "day", "requests_per_unit": 2}}]}"#;
-    assert!(send(&store, "PUT /v1/limits/api", "", rules).starts_with("HTTP/1.1 200"));
+/// A node with rules for the domain `shop-api`. The user `edge` may only count there, and use idempotency keys.
+fn store(dir: &Path) -> SecuredNode {
+    let node = SecuredNode::start(dir);
+    for line in [
+        r#"kv put limits/shop-api {"descriptors":[{"key":"user","rate_limit":{"unit":"day","requests_per_unit":2}}]}"#,
+        "role add edge",
+        "role grant edge readwrite --prefix limits/shop-api/",
+        "role grant edge readwrite --prefix idempotency/",
+        "user add edge:secret --role edge",
+    ] {
+        node.run(line);
+    }
+    node
+}
 
+#[test]
+fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
+    let _turn = take_turn();
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let (node, clients) = (store(dir.path()), free_address());
     let (service, count) = counting_service("201 Created");
-    let file = dir.path().join("gateway.toml");
+    let (file, password) = (dir.path().join("gateway.toml"), dir.path().join("password"));
+    let (store, ca, password_file) = (&node.client, &node.ca, password.display());
     let config = format!(
         r#"
         listen = "{clients}"
-        store.endpoints = ["{store}"]
+        store = {{ endpoints = ["{store}"], tls.ca = "{ca}", user = "edge", password_file = "{password_file}" }}
         upstream.shop.hosts = ["{service}"]
         [[route]]
         upstream = "shop"
         idempotency = {{ caller = "user" }}
-        rate_limit = {{ domain = "api", by = [{{ key = "user", header = "user" }}], strict = true }}
+        rate_limit = {{ domain = "shop-api", by = [{{ key = "user", header = "user" }}], strict = true }}
+        [[route]]
+        upstream = "shop"
+        path = "/other"
+        rate_limit = {{ domain = "other", by = [{{ key = "user" }}] }}
         "#
     );
     std::fs::write(&file, config).unwrap();
-    let mut gateway =
-        start(&["gateway", "--config", file.to_str().unwrap()], &dir.path().join("gateway.log"));
+    std::fs::write(&password, "secret\n").unwrap();
+    let (collector, exports) = runtime.block_on(receiver());
+    let arguments = ["gateway", "--config", file.to_str().unwrap(), "--otlp-endpoint", &collector];
+    let mut gateway = start(&arguments, &dir.path().join("gateway.log"));
     gateway.wait_for("serves clients");
 
     let pay = |key: &str, body| {
-        send(&clients, "POST /payments", &format!("user: ann\r\nidempotency-key: {key}\r\n"), body)
+        let trace = if key == "2" { format!("traceparent: {TRACEPARENT}\r\n") } else { String::new() };
+        send(&clients, "POST /payments", &format!("user: ann\r\nidempotency-key: {key}\r\n{trace}"), body)
     };
     let first = pay("1", "30");
     assert!(first.starts_with("HTTP/1.1 201") && first.ends_with("\r\n1"), "{first}");
-    assert!(first.contains("ratelimit: \"api\";r=1"), "{first}");
+    assert!(first.contains("ratelimit: \"shop-api\";r=1"), "{first}");
     let repeated = pay("1", "30");
     assert!(repeated.ends_with("\r\n1") && repeated.contains("idempotent-replayed: true"), "{repeated}");
     assert!(pay("1", "40").starts_with("HTTP/1.1 422"), "another request with the same key");
@@ -103,5 +133,57 @@ fn the_gateway_limits_requests_and_repeats_responses() {
     let nobody = send(&clients, "POST /payments", "idempotency-key: 1\r\n", "30");
     assert!(nobody.starts_with("HTTP/1.1 400"), "{nobody}");
     assert_eq!(count.load(Ordering::SeqCst), 2);
-    assert!(gateway.terminate().success() && up.terminate().success());
+    assert!(send(&clients, "GET /other", "", "").starts_with("HTTP/1.1 201"));
+    gateway.wait_for("cannot count requests; they are not limited");
+    assert!(gateway.terminate().success());
+
+    let spans = spans(&exports);
+    let named =
+        |name: &str| spans.iter().find(|(_, span)| span.0 == name).map(|(id, span)| (*id, span.1)).unwrap();
+    let ((request, client), (_, parent)) = (named("gateway request"), named("gateway attempt"));
+    assert!(
+        spans.len() == 2 && parent == request && TRACEPARENT.contains(&format!("{client:016x}")),
+        "{spans:?}"
+    );
+}
+
+#[test]
+fn envoy_counts_with_a_password_and_its_own_limit() {
+    let _turn = take_turn();
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let node = store(dir.path());
+    let tls = TlsOptions { trusted_ca: Some(node.ca.clone().into()), ..TlsOptions::default() };
+    let envoy = Pool::<Full<Bytes>>::new(Some(&tls), true, Duration::from_secs(30)).unwrap();
+    // The code of the response, or else the status of gRPC.
+    let call = async |login: &str, domain: &str, limit: Option<u32>| {
+        let limit = limit.map(|requests_per_unit| RateLimit { requests_per_unit, unit: Unit::Month.into() });
+        let entries = vec![Entry { key: "user".to_owned(), value: "ann".to_owned() }];
+        let descriptors = vec![RateLimitDescriptor { entries, limit, hits_addend: None }];
+        let message =
+            RateLimitRequest { domain: domain.to_owned(), descriptors, hits_addend: 0 }.encode_to_vec();
+        let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+        let url =
+            format!("https://{}/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit", node.client);
+        let mut request = http::Request::post(url).header("content-type", "application/grpc");
+        if !login.is_empty() {
+            request = request.header("authorization", format!("Basic {}", STANDARD.encode(login)));
+        }
+        let (head, body) = envoy.request(request.body(Full::from(body)).unwrap()).await.unwrap().into_parts();
+        match body.collect().await.unwrap().to_bytes().get(5..) {
+            Some(message) => format!("{:?}", RateLimitResponse::decode(message).unwrap().overall_code()),
+            None => head.headers["grpc-status"].to_str().unwrap().to_owned(),
+        }
+    };
+    for (login, domain, limit, expect) in [
+        ("", "shop-api", None, &["3"][..]),
+        ("edge:wrong", "shop-api", None, &["16"]),
+        ("nobody:secret", "shop-api", None, &["16"]),
+        ("edge:secret", "other", None, &["7"]),
+        ("edge:secret", "shop-api", Some(3), &["Ok", "Ok", "Ok", "OverLimit"]),
+        ("edge:secret", "shop-api", None, &["Ok", "Ok", "OverLimit"]),
+    ] {
+        let found: Vec<String> =
+            expect.iter().map(|_| runtime.block_on(call(login, domain, limit))).collect();
+        assert_eq!(found, expect, "{login} {domain} {limit:?}");
+    }
 }

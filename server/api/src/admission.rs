@@ -7,6 +7,7 @@
 //!
 //! The caller is the user of its token. Without a token, and if client certificates are required, it is the common name
 //! of the certificate. Calls through the JSON API have no certificate, because that API does not pass it on.
+//! Envoy's rate limit service also accepts a name and a password.
 //!
 //! The token of a login without a majority shows the status of the cluster. For any other call, a majority must
 //! confirm its user first. The other HTTP APIs refuse it.
@@ -139,6 +140,13 @@ async fn caller(
             identify(&call.server, call.peer_identity.as_deref(), token, view.auth()).unwrap_or(None);
         return Ok((view, caller));
     }
+    // Envoy cannot log in, and sends the same metadata with each call.
+    if method == Method::ShouldRateLimit && view.auth().is_enabled() && name_and_password(headers).is_some() {
+        let name = Box::pin(password_user(&call.server, headers, view.auth())).await?;
+        let name = name.ok_or_else(|| Status::unauthenticated("the user name or the password is wrong"))?;
+        let caller = Caller { name, admitted_at: view.auth().revision(), bound_to: None, since: None };
+        return Ok((view, Some(caller)));
+    }
     // The member that issued the token may know newer users and roles than this one.
     let hint = token.and_then(|token| call.server.tokens.revision_hint(token));
     let known = view.auth().revision() + u64::from(view.auth().is_enabled());
@@ -162,6 +170,14 @@ async fn caller(
         identified => identified?,
     };
     Ok((view, caller))
+}
+
+/// The user in `Authorization: Basic`, if the password is right.
+async fn password_user(server: &Server, headers: &HeaderMap, auth: &Auth) -> Result<Option<String>, Status> {
+    let Some((name, password)) = name_and_password(headers) else { return Ok(None) };
+    let hash = auth.user(&name).and_then(|user| user.password_hash.clone());
+    let is_right = server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT).await?;
+    Ok(is_right.then_some(name))
 }
 
 /// The user of a token from a login without a majority.
@@ -211,12 +227,7 @@ pub(crate) async fn observer(server: &Server, headers: &HeaderMap, extensions: &
 pub(crate) async fn visitor(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> Visitor {
     let view = server.default_keyspace().keyspace.local_view();
     let name = match name_and_password(headers).filter(|_| view.auth().is_enabled()) {
-        Some((name, password)) => {
-            let hash = view.auth().user(&name).and_then(|user| user.password_hash.clone());
-            let checked =
-                server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT).await;
-            checked.unwrap_or(false).then_some(name)
-        }
+        Some(_) => password_user(server, headers, view.auth()).await.unwrap_or(None),
         None => {
             user(server, headers, extensions).filter(|_| may(server, headers, extensions, &[Need::Anybody]))
         }
