@@ -154,25 +154,30 @@ impl Caller {
             if !may_help {
                 return response;
             }
-            if outcome == Outcome::Unreached {
-                call.unreached.push(host.clone());
-                let (now, request) = (Instant::now(), options.request());
-                let other =
-                    self.upstream().fail_over(self.time(now), call.deadline, request, &call.unreached);
-                if let Some(admitted) = other {
-                    sent = self.send(&mut attempt, now, admitted?, &mut call);
-                    continue;
-                }
-            }
-            let pause =
-                self.upstream().retry(self.now(), call.deadline, call.counted, outcome, options.operation);
-            let Some(pause) = pause else { return response };
-            sleep(pause).await;
-            let now = Instant::now();
-            // If it is refused, the reason why the first attempts failed says more.
-            let Ok(admitted) = self.admit(now, Some(&host), &mut call) else { return response };
-            sent = self.send(&mut attempt, now, admitted, &mut call);
+            let Some(admitted) = self.next(outcome, host, &mut call).await else { return response };
+            sent = self.send(&mut attempt, Instant::now(), admitted?, &mut call);
         }
+    }
+
+    /// The failover or the retry after an attempt on `host`. Returns `None` if the request ends with that attempt.
+    async fn next(
+        &self,
+        outcome: Outcome,
+        host: Arc<str>,
+        call: &mut Attempts<'_>,
+    ) -> Option<Result<Attempt, Refusal>> {
+        let (now, options) = (self.now(), call.options);
+        if outcome == Outcome::Unreached {
+            call.unreached.push(host.clone());
+            let other = self.upstream().fail_over(now, call.deadline, options.request(), &call.unreached);
+            if other.is_some() {
+                return other;
+            }
+        }
+        let pause = self.upstream().retry(now, call.deadline, call.counted, outcome, options.operation)?;
+        sleep(pause).await;
+        // If it is refused, the reason why the first attempts failed says more.
+        self.admit(Instant::now(), Some(&host), call).ok().map(Ok)
     }
 
     /// Asks the policies for an attempt. `previous` is the host of the one that failed.
