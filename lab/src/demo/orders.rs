@@ -37,10 +37,11 @@ const FAULTS: [(u32, Fault); 5] = [
 /// Take orders over several services, and lose none halfway
 ///
 /// Starts a temporary cluster and five small HTTP services. Each order reserves goods and books a courier at the same
-/// time, waits until the customer approves, charges a card and is confirmed. Two seconds later, the saga publishes a request
-/// for a mail to a stream, and an event answers it. Meanwhile, the payment service becomes slow and loses responses, the inventory
-/// is down for a while, and a node that drives orders is killed. An operator repairs orders that are stuck. At the end,
-/// the demo compares every order with the books of the services: it is either confirmed or completely undone.
+/// time, waits until the customer approves, charges a card and is confirmed. Two seconds later, the saga publishes a
+/// request for a mail to a stream, and an event answers it. Meanwhile, the payment service becomes slow and loses
+/// responses, the inventory is down for a while, and a node that drives orders is killed. An operator repairs orders
+/// that are stuck. At the end, the demo compares every order with the books of the services: it is either confirmed or
+/// completely undone.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate demo orders

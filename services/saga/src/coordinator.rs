@@ -255,7 +255,7 @@ impl Coordinator {
             _ => {}
         }
         let own = self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
-        let mut may_have_arrived = true;
+        let (mut may_have_arrived, listed) = (true, saga.index_entry());
         if let Some(live) = own {
             may_have_arrived = live.may_have_arrived || live.is_called() || !live.siblings.is_empty();
             // This node may be further along than the record says.
@@ -266,7 +266,8 @@ impl Coordinator {
             return Err(Refusal::Busy);
         }
         let id = saga.id.clone();
-        let mut live = ActiveSaga { may_have_arrived, ..self.take(now, saga, revision, definition, false) };
+        let mut live =
+            ActiveSaga { may_have_arrived, listed, ..self.take(now, saga, revision, definition, false) };
         if let Some(newest) =
             self.definitions.newest(&live.saga.definition).filter(|_| *order == Order::Upgrade)
         {

@@ -1,7 +1,7 @@
 //! JSON whose numbers keep their digits.
 //!
-//! **Problem.** `serde_json::Value` rounds numbers to 64 bits, so a service would get another amount than the client has
-//! sent. **Idea.** A number stays the text that it was. `serde_json` checks the syntax.
+//! **Problem.** `serde_json::Value` rounds numbers to 64 bits, so a service would get another amount than the client
+//! has sent. **Idea.** A number stays the text that it was. `serde_json` checks the syntax.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;

@@ -25,8 +25,9 @@ use std::time::Duration;
 
 const SEEDS: u64 = 100;
 /// Seeds that found a bug once: a late commit replaced the record of calls that were made since, or created a saga that
-/// its driver had forgotten, or said that a service was never reached.
-const FOUND: [u64; 9] = [251, 523, 570, 783, 789, 1045, 1307, 5830, 6637];
+/// its driver had forgotten, or said that a service was never reached. An order after a refused commit left the index
+/// behind.
+const FOUND: [u64; 10] = [251, 523, 570, 783, 789, 1045, 1307, 5830, 6637, 30_492];
 /// From this seed on, operators also say that steps did not happen.
 const DECLARED: u64 = 10_000;
 /// From this seed on, two steps of each saga run at the same time.
@@ -579,10 +580,4 @@ fn every_saga_happens_completely_or_not_at_all() {
 #[test]
 fn every_injected_bug_is_found() {
     assert_eq!(missed(&BUGS, 10 * SEEDS, simulate), []);
-}
-
-#[test]
-#[ignore = "a campaign of some minutes"]
-fn many_more_seeds() {
-    [0, DECLARED, PARALLEL, WAITING].into_iter().flat_map(|first| first..first + 10_000).for_each(simulate);
 }

@@ -83,65 +83,11 @@ impl Shop {
         let payment = Service::start(Role::Payment, postgres).await?;
         let orders = Service::start(Role::Orders, postgres).await?;
         let mailer = Service::start(Role::Mailer, postgres).await?;
-        let more = format!(
-            r#"
-            [[step]]
-            name = "book"
-            parallel = true
-            call = "http://{}/bookings"
-            undo = "http://{}/bookings/cancel"
-            [[step]]
-            name = "approve"
-            kind = "wait"
-            signal = true
-            wait_s = 60
-            "#,
-            courier.address, courier.address
-        );
-        let mail = format!(
-            r#"
-            [[step]]
-            name = "deliver"
-            kind = "wait"
-            wait_s = {}
-            [[step]]
-            name = "mail"
-            kind = "retriable"
-            call = "{streams}?stream={REQUESTS}"
-            replies = "{streams}?stream={REPLIES}"
-            wait_s = 10
-            "#,
-            MAIL_AFTER.as_secs(),
-            streams = redis.unwrap_or_default()
-        );
         let mut workers = JoinSet::new();
         if let Some(redis) = redis {
             workers.spawn(mails::work(redis.to_owned(), format!("http://{}/mails", mailer.address)));
         }
-        let [more, mail] = if redis.is_none() { ["", ""] } else { [&more[..], &mail] };
-        let definition = format!(
-            r#"
-            [saga]
-            name = "order"
-            [[step]]
-            name = "reserve"
-            call = "http://{}/reservations"
-            undo = "http://{}/reservations/{{reserve.id}}/cancel"
-            refusals = ["out-of-stock"]
-            {more}
-            [[step]]
-            name = "charge"
-            kind = "pivot"
-            call = "http://{}/charges"
-            refusals = ["402"]
-            [[step]]
-            name = "confirm"
-            kind = "retriable"
-            call = "http://{}/orders/{{input.order}}/confirm"
-            {mail}
-            "#,
-            inventory.address, inventory.address, payment.address, orders.address
-        );
+        let definition = definition([&inventory, &courier, &payment, &orders], redis);
         let client = HttpClient::default();
         let url = format!("{}/v1/sagas/definitions/order", nodes[0]);
         match send(&client, "PUT", &url, definition).await.map_err(Failure::new)? {
@@ -245,6 +191,65 @@ impl Shop {
         }
         Ok(all)
     }
+}
+
+/// The saga of an order. Without `redis`, it has only three steps.
+fn definition([inventory, courier, payment, orders]: [&Service; 4], redis: Option<&str>) -> String {
+    let more = format!(
+        r#"
+            [[step]]
+            name = "book"
+            parallel = true
+            call = "http://{}/bookings"
+            undo = "http://{}/bookings/cancel"
+            [[step]]
+            name = "approve"
+            kind = "wait"
+            signal = true
+            wait_s = 60
+            "#,
+        courier.address, courier.address
+    );
+    let mail = format!(
+        r#"
+            [[step]]
+            name = "deliver"
+            kind = "wait"
+            wait_s = {}
+            [[step]]
+            name = "mail"
+            kind = "retriable"
+            call = "{streams}?stream={REQUESTS}"
+            replies = "{streams}?stream={REPLIES}"
+            wait_s = 10
+            "#,
+        MAIL_AFTER.as_secs(),
+        streams = redis.unwrap_or_default()
+    );
+    let [more, mail] = if redis.is_none() { ["", ""] } else { [&more[..], &mail] };
+    format!(
+        r#"
+            [saga]
+            name = "order"
+            [[step]]
+            name = "reserve"
+            call = "http://{}/reservations"
+            undo = "http://{}/reservations/{{reserve.id}}/cancel"
+            refusals = ["out-of-stock"]
+            {more}
+            [[step]]
+            name = "charge"
+            kind = "pivot"
+            call = "http://{}/charges"
+            refusals = ["402"]
+            [[step]]
+            name = "confirm"
+            kind = "retriable"
+            call = "http://{}/orders/{{input.order}}/confirm"
+            {mail}
+            "#,
+        inventory.address, inventory.address, payment.address, orders.address
+    )
 }
 
 /// Sends a request to one node after another until one accepts it, or says that the order has ended. Returns how long

@@ -497,7 +497,8 @@ impl ActiveSaga {
         })
     }
 
-    /// Adds the record and its entry in the index to a commit, and returns its size. When the saga has ended, the record moves to another key.
+    /// Adds the record and its entry in the index to a commit, and returns its size. When the saga has ended, the
+    /// record moves to another key.
     pub(super) fn write(&self, retention: Option<i64>, commit: &mut Commit) -> usize {
         let (running, ended) = (running_key(&self.saga.id), ended_key(&self.saga.id));
         let value = Bytes::from(serde_json::to_vec(&self.saga).expect("a record is plain data"));

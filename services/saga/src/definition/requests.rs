@@ -48,8 +48,8 @@ pub(crate) fn is_broker(url: &str) -> bool {
     url.split_once("://").is_some_and(|(scheme, _)| SCHEMES[2..].iter().any(|(known, _)| *known == scheme))
 }
 
-/// The hosts of a URL with their ports. Only a broker can have several. `None` if one is invalid, or not fixed: the input
-/// of a saga must not send requests anywhere else.
+/// The hosts of a URL with their ports. Only a broker can have several. `None` if one is invalid, or not fixed: the
+/// input of a saga must not send requests anywhere else.
 pub(crate) fn hosts_of(url: &str) -> Option<Vec<(&str, u16)>> {
     let (scheme, rest) = url.split_once("://")?;
     let (_, usual_port) = SCHEMES.into_iter().find(|(known, _)| *known == scheme)?;

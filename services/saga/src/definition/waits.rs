@@ -101,8 +101,8 @@ impl Step {
 }
 
 impl Definition {
-    /// The step that an event answers, and how. An event that fits several steps answers none: if it came twice, it would
-    /// end them all.
+    /// The step that an event answers, and how. An event that fits several steps answers none: if it came twice, it
+    /// would end them all.
     pub(crate) fn signal_of(&self, reply: &Reply) -> Option<(String, Signal)> {
         let mut found =
             self.steps.iter().filter_map(|step| Some((step.name.clone(), step.signal_of(reply)?)));

@@ -1,7 +1,8 @@
 //! Which hosts a node may call, and how it authenticates there.
 //!
-//! **Problem.** Whoever may save a definition chooses where requests go. **Idea.** Secrets are in a file on each node, and
-//! each belongs to a host. So no API, backup or log of the store contains one, and no definition can send one elsewhere.
+//! **Problem.** Whoever may save a definition chooses where requests go. **Idea.** Secrets are in a file on each node,
+//! and each belongs to a host. So no API, backup or log of the store contains one, and no definition can send one
+//! elsewhere.
 
 use quorate_http::{HttpClient, Signer};
 use quorate_tls::{Identity, TlsOptions};

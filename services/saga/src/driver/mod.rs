@@ -18,7 +18,7 @@ mod counters;
 mod crashes;
 mod credentials;
 mod definitions;
-mod engine;
+
 mod rights;
 mod sagas;
 mod search;
@@ -26,6 +26,6 @@ mod sweep;
 
 pub use counters::Counters;
 pub use credentials::HostPattern;
-pub use definitions::Deleted;
+
 pub use rights::{Client, Right};
-pub use sagas::{Changed, Found, Options, Page, SagaError, Sagas, Started};
+pub use sagas::{Changed, Deleted, Found, Options, Page, SagaError, Sagas, Started};

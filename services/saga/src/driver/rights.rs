@@ -3,8 +3,8 @@
 use crate::{CHOREOGRAPHIES, DEFINITIONS};
 use std::sync::Arc;
 
-/// Each right is a permission on one key. The keys below `sagas/rights/` do not exist, so their permissions allow nothing
-/// else.
+/// Each right is a permission on one key. The keys below `sagas/rights/` do not exist, so their permissions allow
+/// nothing else.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Right {
     Define,

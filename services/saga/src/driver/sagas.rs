@@ -1,15 +1,21 @@
 //! The interface for front ends and embedding programs.
 
+mod engine;
+mod replies;
+mod versions;
+
+pub use versions::Deleted;
+
 use crate::driver::caller::Caller;
 use crate::driver::choreographies::Choreographies;
 use crate::driver::counters::Counters;
 use crate::driver::crashes::Crashes;
 use crate::driver::credentials::{CredentialsFile, HostPattern};
-use crate::driver::engine::{Engine, Pending, Request, Saved, find};
 use crate::driver::rights::{Client, Right};
 use crate::driver::sweep::record_of;
 use crate::json::Json;
 use crate::{Filter, Order, Origin, Refusal, Saga, Summary};
+use engine::{Engine, Pending, Request, Saved, find};
 use quorate_record_store::{Freshness, RecordStore, RecordStoreError};
 use quorate_trace::Tracer;
 use quorate_types::TraceContext;
@@ -48,8 +54,8 @@ pub struct Options {
     pub hosts: Vec<HostPattern>,
     /// The file with secrets and certificates for these hosts.
     pub credentials: Option<PathBuf>,
-    /// In a file in this directory, the node records the saga at which it crashes. Without it, the node parks only sagas
-    /// at which it panics.
+    /// In a file in this directory, the node records the saga at which it crashes. Without it, the node parks only
+    /// sagas at which it panics.
     pub dir: Option<PathBuf>,
     pub tracer: Option<Tracer>,
 }
@@ -67,8 +73,8 @@ pub struct Sagas<L> {
 }
 
 impl<L> Sagas<L> {
-    /// A clone for the requests of a client. Sagas record who started them. Lists contain only what it may read, and the
-    /// [API](super::api) checks all other rights.
+    /// A clone for the requests of a client. Sagas record who started them. Lists contain only what it may read, and
+    /// the [API](super::api) checks all other rights.
     #[must_use]
     pub fn for_client(&self, client: Client) -> Self {
         let (record_store, choreographies) = (self.record_store.clone(), self.choreographies.clone());

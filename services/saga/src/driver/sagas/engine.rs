@@ -1,7 +1,7 @@
 //! What the thread of a node's sagas does.
 
+use super::Sagas;
 use crate::driver::crashes::Crashes;
-use crate::driver::sagas::Sagas;
 use crate::driver::search::Search;
 use crate::driver::{definitions, sweep};
 use crate::index::Turns;
@@ -527,7 +527,7 @@ async fn load(record_store: &impl RecordStore, id: String) -> Input {
     loop {
         match find(record_store, &id).await {
             Ok(entry) => {
-                let read = |entry: Entry| Some((super::sweep::record_of(&entry)?, entry.revision));
+                let read = |entry: Entry| Some((sweep::record_of(&entry)?, entry.revision));
                 return Input::Loaded { id, found: entry.and_then(read) };
             }
             Err(error) => {

@@ -1,0 +1,154 @@
+//! Reads the replies for steps from Kafka topics and Redis streams.
+//!
+//! **Invariant.** The position in a partition is saved after the sagas have got its events. So each event arrives at
+//! least once, and a saga recognizes one that comes again.
+
+use super::{SagaError, Sagas};
+use crate::driver::brokers::address;
+use crate::driver::caller::{SAGA_ID, SAGA_STEP};
+use crate::keys::POSITIONS;
+use crate::{Filter, Json, NoSignal, Order, Refusal, Reply, is_valid_id};
+use quorate_record_store::{Commit, RecordStore, Write};
+use quorate_relay::{Message, Partition, Source};
+use quorate_trace::{SpanKind, TRACEPARENT};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often a reader looks for new partitions and credentials.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a reader waits after an error.
+const PAUSE: Duration = Duration::from_secs(2);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How many sagas get events of one partition at once.
+const SIGNALS_MAX: usize = 64;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// An event for a saga.
+struct Delivery {
+    reply: Reply,
+    traceparent: Option<String>,
+}
+
+/// The id of the saga that a message names, and what it says.
+fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
+    // An entry of a stream has fields instead of headers.
+    let is_entry = url.starts_with("redis");
+    let value = Json::of_message(&message.value);
+    let field = |name: &str| match is_entry {
+        true => value.get(name)?.as_str().map(str::to_owned),
+        false => message.header(name).map(|value| String::from_utf8_lossy(value).into_owned()),
+    };
+    let key = || message.key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned());
+    let id = field(SAGA_ID).or_else(|| field("aggregateid")).or_else(key).filter(|id| is_valid_id(id))?;
+    // A call that shares the topic with its replies answers nothing.
+    if field("saga-epoch").is_some()
+        && field("id")
+            == Some(format!(
+                "{id}/{}/{}",
+                field(SAGA_STEP).unwrap_or_default(),
+                field("saga-operation").unwrap_or_default()
+            ))
+    {
+        return None;
+    }
+    let (step, kind, traceparent) = (field(SAGA_STEP), field("type").unwrap_or_default(), field(TRACEPARENT));
+    let payload =
+        if is_entry { Json::of_message(field("payload").unwrap_or_default().as_bytes()) } else { value };
+    Some((id, Delivery { reply: Reply { url: url.to_owned(), step, kind, payload }, traceparent }))
+}
+
+impl<L: RecordStore> Sagas<L> {
+    /// Gives the events of a topic or stream to their sagas. It never ends.
+    pub(crate) async fn read_replies(self, url: String) -> Infallible {
+        let mut logged_at: Option<Instant> = None;
+        loop {
+            if let Err(error) = self.read_partitions(&url).await {
+                if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                    logged_at = Some(Instant::now());
+                    tracing::warn!(url, %error, "cannot read the replies for sagas");
+                }
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Ends when the credentials have changed.
+    async fn read_partitions(&self, url: &str) -> Result<(), Failure> {
+        let credentials = self.caller.admit(url)?;
+        let (server, stream) = address(url, &credentials);
+        let source = Source::new(&server, stream.as_deref(), &credentials.tls)?;
+        let mut readers = JoinSet::new();
+        while Arc::ptr_eq(&credentials, &self.caller.admit(url)?) {
+            for partition in source.partitions(readers.len()).await? {
+                readers.spawn(self.clone().read_partition(url.to_owned(), partition));
+            }
+            if let Ok(Some(ended)) = timeout(CHECK_INTERVAL, readers.join_next()).await {
+                return ended?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_partition(self, url: String, mut partition: Partition) -> Result<(), Failure> {
+        let key = format!("{POSITIONS}{url}/{}", partition.name());
+        let mut position = match self.record_store.get(&key).await? {
+            Some(saved) => String::from_utf8_lossy(&saved.value).into_owned(),
+            None => partition.start(false).await?,
+        };
+        loop {
+            let messages = partition.read(&position).await?;
+            if let Some(gap) = partition.take_gap() {
+                tracing::error!(
+                    url,
+                    count = gap.count,
+                    "replies for sagas were deleted before they were read"
+                );
+                position = gap.position;
+            }
+            let Some(last) = messages.last() else { continue };
+            let mut by_saga: BTreeMap<String, Vec<Delivery>> = BTreeMap::new();
+            for (id, delivery) in messages.iter().filter_map(|message| delivery(&url, message)) {
+                by_saga.entry(id).or_default().push(delivery);
+            }
+            let mut signals = JoinSet::new();
+            for (id, deliveries) in by_saga {
+                if signals.len() == SIGNALS_MAX {
+                    signals.join_next().await.transpose()?.transpose()?;
+                }
+                signals.spawn(self.clone().deliver(id, deliveries));
+            }
+            signals.join_all().await.into_iter().collect::<Result<(), _>>()?;
+            position.clone_from(&last.position);
+            let write = Write::Put { key: key.clone(), value: position.clone().into(), lease: None };
+            self.record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?;
+        }
+    }
+
+    /// An error means that the events must come again. Those that the saga will never accept are skipped.
+    async fn deliver(self, id: String, deliveries: Vec<Delivery>) -> Result<(), SagaError> {
+        for Delivery { reply, traceparent } in deliveries {
+            let traced = self.caller.tracer.as_ref().zip(traceparent);
+            let mut span = traced.and_then(|(tracer, parent)| {
+                tracer.open("saga reply", SpanKind::Consumer, Some(parent.as_bytes()))
+            });
+            span.iter_mut().for_each(|span| span.set_text("saga.id", &id));
+            match self.operate(&id, &Filter::default(), &Order::Reply(reply)).await {
+                Ok(_) | Err(SagaError::Refused(Refusal::Ended | Refusal::NoSignal(NoSignal::Unknown))) => {}
+                Err(SagaError::Refused(refusal))
+                    if !matches!(refusal, Refusal::Busy | Refusal::Overloaded) =>
+                {
+                    tracing::warn!(saga = id, %refusal, "a saga does not accept an event");
+                    span.iter_mut().for_each(|span| span.fail(refusal.to_string()));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
