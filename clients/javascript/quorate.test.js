@@ -63,8 +63,8 @@ test("an operation of a saga has one effect", async () => {
 
 test("an operation saves only a final response", async () => {
   const typed = { type: "out-of-stock" };
-  const cases = [...TEMPORARY, 409].map((status) => [status, {}, 0, 200]);
-  cases.push([503, typed, 0, 200], [202, {}, 1, 200], [402, {}, 1, 402], [403, typed, 1, 403], [409, typed, 1, 409]);
+  const cases = TEMPORARY.filter((status) => status !== 403).map((status) => [status, {}, 0, 200]);
+  cases.push([503, typed, 0, 200], [202, {}, 1, 200], [402, {}, 1, 402], [403, {}, 1, 403], [409, {}, 1, 409]);
   for (const [status, body, charged, then] of cases) {
     const db = new Database();
     assert.deepEqual(await once(db, headers("action"), charge(db, status, body)), { status, body });

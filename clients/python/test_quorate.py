@@ -72,8 +72,8 @@ class Once(unittest.TestCase):
 
     def test_only_a_final_response_is_saved(self):
         typed = {"type": "out-of-stock"}
-        cases = [(status, {}, 0, 200) for status in (*TEMPORARY, 409)]
-        cases += [(503, typed, 0, 200), (202, {}, 1, 200), (402, {}, 1, 402), (403, typed, 1, 403), (409, typed, 1, 409)]
+        cases = [(status, {}, 0, 200) for status in TEMPORARY if status != 403]
+        cases += [(503, typed, 0, 200), (202, {}, 1, 200), (402, {}, 1, 402), (403, {}, 1, 403), (409, {}, 1, 409)]
         for status, body, charged, then in cases:
             for operation in "action", "compensation":
                 which, before = (operation, f"{status} {body}"), self.charges()

@@ -38,15 +38,14 @@ async function operate(db, saga, step, operation, effect) {
   }
   const { status, body } = hadNoEffect ? { status: 200, body: {} } : await effect();
   if (!Number.isInteger(status)) throw new TypeError("an effect must return { status, body }");
-  const [response, commits] = [stringify(body), !isTemporary(status, body)];
+  const [response, commits] = [stringify(body), !isTemporary(status)];
   if (status === 202) await db.query(`DELETE FROM saga_operation ${ROW}`, row);
   else if (commits) await db.query(`UPDATE saga_operation SET status = $4, response = $5 ${ROW}`, [...row, status, response]);
   // The first request gets the same types as the later ones.
   return { status, body: parse(response), commits };
 }
 
-/** Whether a response is a failure that the next attempt may not have. A `type` makes 403 and 409 a refusal. */
-function isTemporary(status, body) {
-  if (status === 403 || status === 409) return typeof body?.type !== "string";
+/** Whether a response is a failure that the next attempt may not have. 403 and 409 can be refusals. */
+function isTemporary(status) {
   return [401, 408, 425, 429].includes(status) || status >= 500;
 }

@@ -73,7 +73,7 @@ async def _operate(
             raise RuntimeError(f"the row of {saga}/{step} in saga_operation has no response: an effect must not commit")
         return status, loads(response), False
     status, body = (200, {}) if had_no_effect else await effect()
-    response, commits = dumps(body), not _is_temporary(status, body)
+    response, commits = dumps(body), not _is_temporary(status)
     if status == 202:
         await transaction.run(f"DELETE FROM saga_operation {ROW}", *row)
     elif commits:
@@ -82,10 +82,8 @@ async def _operate(
     return status, loads(response), commits
 
 
-def _is_temporary(status: int, body: Any) -> bool:
-    """Whether a response is a failure that the next attempt may not have. A `type` makes 403 and 409 a refusal."""
-    if status in (403, 409):
-        return not (isinstance(body, Mapping) and isinstance(body.get("type"), str))
+def _is_temporary(status: int) -> bool:
+    """Whether a response is a failure that the next attempt may not have. 403 and 409 can be refusals."""
     return status in (401, 408, 425, 429) or status >= 500
 
 

@@ -4,7 +4,7 @@ use crate::DatabaseError;
 use crate::attempt::{Attempt, Ending, execute, in_progress, parse};
 use quorate_idempotency::Operation;
 use quorate_idempotency::{Begun, Response, is_kept};
-use serde_json::Value;
+
 use tokio_postgres::{Client, Transaction};
 
 /// Creates the table for [`begin_operation`].
@@ -22,12 +22,10 @@ const TOO_LATE: (u16, &str) = (410, r#"{"title": "this step was undone before"}"
 
 /// A saga repeats its request until the response is a success or a refusal. So any other one must not be saved.
 fn ending(response: &Response) -> Ending {
-    let has_type =
-        || serde_json::from_str::<Value>(&response.body).is_ok_and(|body| body["type"].is_string());
     match response.status {
         202 => Ending::Forget(DELETE),
-        403 | 409 if has_type() => Ending::Save(SAVE),
-        status if is_kept(status) && status != 409 => Ending::Save(SAVE),
+        // A definition can list it as a refusal, which a late copy of the request must get too.
+        status if is_kept(status) || status == 403 => Ending::Save(SAVE),
         _ => Ending::RollBack,
     }
 }

@@ -120,14 +120,13 @@ async fn only_a_final_response_is_saved() {
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
     // Whether the changes are committed, and whether the response is saved: for a key, and for a step of a saga.
     let (kept, pending, undone) = ((true, true), (true, false), (false, false));
-    let temporary = [401, 403, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, "{}", [undone; 2]));
+    let temporary = [401, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, "{}", [undone; 2]));
     let others = [
         (200, "{}", [kept, kept]),
         (402, "{}", [kept, kept]),
         (202, "{}", [kept, pending]),
-        (409, "busy", [kept, undone]),
-        (409, r#"{"type": "out-of-stock"}"#, [kept, kept]),
-        (403, r#"{"type": "blocked"}"#, [undone, kept]),
+        (409, "{}", [kept, kept]),
+        (403, "{}", [undone, kept]),
         (503, r#"{"type": "down"}"#, [undone, undone]),
     ];
     for (status, body, expected) in temporary.into_iter().chain(others) {
