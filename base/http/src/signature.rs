@@ -39,8 +39,8 @@ impl FromStr for Signer {
 }
 
 impl Signer {
-    /// Adds `webhook-id`, `webhook-timestamp` and `webhook-signature`. `id` must be the same in each attempt, and `unix_s`
-    /// the time of this one.
+    /// Adds `webhook-id`, `webhook-timestamp` and `webhook-signature`. `id` must be the same in each attempt, and
+    /// `unix_s` the time of this one.
     pub fn sign(&self, request: &mut Request, id: HeaderValue, unix_s: u64) {
         let content = [id.as_bytes(), format!(".{unix_s}.").as_bytes(), request.body()].concat();
         let signatures =

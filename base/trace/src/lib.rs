@@ -141,7 +141,8 @@ impl Tracer {
         Some((TraceContext { trace: TraceId(trace), span, flags: TraceContext::SAMPLED }, None))
     }
 
-    /// Opens a span under `traceparent`. `None` as for [`Tracer::begin`]: the caller then passes `traceparent` on as it is.
+    /// Opens a span under `traceparent`. `None` as for [`Tracer::begin`]: the caller then passes `traceparent` on as it
+    /// is.
     #[must_use]
     pub fn open(&self, name: &'static str, kind: SpanKind, traceparent: Option<&[u8]>) -> Option<OpenSpan> {
         let (context, parent) = self.begin(traceparent)?;

@@ -84,7 +84,10 @@ fn start_cluster(dir: &Path) -> Option<[(Server, Connection); 2]> {
     let mut nodes = [first?, second?];
     let meet = format!("CLUSTER MEET 127.0.0.1 {} {}", nodes[1].0.address().port(), ports[1]);
     send_request(&mut nodes[0].1, &meet);
-    let is_ready = |(_, connection): &mut (Server, Connection)| matches!(send_request(connection, "CLUSTER INFO"), Reply::Bulk(info) if info.starts_with(b"cluster_state:ok"));
+    let is_ready = |(_, connection): &mut (Server, Connection)| {
+        let state = send_request(connection, "CLUSTER INFO");
+        matches!(state, Reply::Bulk(info) if info.starts_with(b"cluster_state:ok"))
+    };
     let mut attempts = (0..600).inspect(|_| std::thread::sleep(Duration::from_millis(100)));
     assert!(attempts.any(|_| nodes.iter_mut().all(is_ready)));
     Some(nodes)

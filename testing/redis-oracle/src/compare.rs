@@ -183,7 +183,8 @@ fn bulks(reply: &Reply) -> Vec<Bytes> {
     }
 }
 
-/// The reply without times, and without the fields that came after Redis 7.4. A pending entry has its id, perhaps its consumer, a time, and how often it was delivered.
+/// The reply without times, and without the fields that came after Redis 7.4. A pending entry has its id, perhaps its
+/// consumer, a time, and how often it was delivered.
 fn timeless(reply: &Reply) -> Reply {
     const TIMES: [&str; 5] = ["idle", "inactive", "seen-time", "active-time", "radix-tree-nodes"];
     const NEWER: [&str; 7] = [

@@ -49,8 +49,8 @@ impl Server {
         Some(Server::spawn(&programs.join(program), settings))
     }
 
-    /// Starts the system's server, or [skips](quorate_processes::skip) the test if there is no `redis-server` of version
-    /// 7.0.
+    /// Starts the system's server, or [skips](quorate_processes::skip) the test if there is no `redis-server` of
+    /// version 7.0.
     #[must_use]
     pub fn start() -> Option<Server> {
         Server::start_with(&[])

@@ -116,8 +116,8 @@ fn clients(state: &ConnectionState, _: &Info, lines: &mut Lines) {
     lines.put("watching_clients", counts.watching);
 }
 
-/// The memory of the data, as `MEMORY USAGE` and eviction count it, and that of the process. The limit of the process is
-/// Redis' `maxmemory`.
+/// The memory of the data, as `MEMORY USAGE` and eviction count it, and that of the process. The limit of the process
+/// is Redis' `maxmemory`.
 fn memory(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put_size("used_memory", info.data_memory_bytes);
     if !state.is_tenant

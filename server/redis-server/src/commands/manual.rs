@@ -107,8 +107,8 @@ fn keyword_specification(flags: &'static str, place: &'static str) -> Reply {
     ])
 }
 
-/// `FLAG … at 1 to -1 step 1`; `at 2 counted`, where that argument is the number of keys (or `pairs`) that follow; `at STORE from 6`
-/// for the key behind a word; or `at unknown`.
+/// `FLAG … at 1 to -1 step 1`; `at 2 counted`, where that argument is the number of keys (or `pairs`) that follow; `at
+/// STORE from 6` for the key behind a word; or `at unknown`.
 fn key_specification(text: &'static str) -> Reply {
     if let Some((flags, place)) = text.split_once(" behind ") {
         return keyword_specification(flags, place);

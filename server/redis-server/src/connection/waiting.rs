@@ -112,7 +112,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Some(Reply::Array(vec![Reply::flag(is_on_disk), copies]))
     }
 
-    /// `WAIT`, with a number of copies and a timeout. In a transaction it does not wait. Returns `None` if the client has disconnected.
+    /// `WAIT`, with a number of copies and a timeout. In a transaction it does not wait. Returns `None` if the client
+    /// has disconnected.
     pub(super) async fn wait_for_replicas(&mut self, arguments: &[Bytes]) -> Option<Reply> {
         let Some(copies) = parse_integer(&arguments[0]) else {
             return Some(Reply::error("ERR value is not an integer or out of range"));

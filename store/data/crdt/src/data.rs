@@ -7,7 +7,7 @@ use crate::rows::{self, STATE};
 use crate::show;
 use crate::stamp::Stamp;
 use crate::supported::refusal;
-use crate::update_builder::UpdateBuilder;
+use crate::update_builder::{Update, UpdateBuilder};
 use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
 use crate::value::{Combine, Value};
 use crate::write::{Write, Writer, increment};
@@ -33,14 +33,6 @@ pub struct Evaluated {
     pub replies: Vec<Reply>,
     /// For the other replicas. `None` if the commands wrote nothing; then the dot was not used.
     pub update: Option<Update>,
-}
-
-/// Everything that a transaction wrote. Clients of other replicas see all of it or nothing.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Update {
-    /// The time of its [`Timestamp`].
-    pub time: u64,
-    pub body: Bytes,
 }
 
 /// An update of another replica that was read and is not merged yet.
@@ -73,8 +65,8 @@ impl DecodedUpdate {
 
 /// The Redis data of one replica.
 ///
-/// Methods with the argument `tables` may read the rows of [`MergedData::stage`] there. After a [`TableError`], the data
-/// can contain a part of an update. It must not be used or staged any more.
+/// Methods with the argument `tables` may read the rows of [`MergedData::stage`] there. After a [`TableError`], the
+/// data can contain a part of an update. It must not be used or staged any more.
 #[derive(Clone, Debug)]
 pub struct MergedData {
     registers: Registers,

@@ -53,7 +53,8 @@ mod value;
 mod write;
 
 pub use codec::EMPTY_UPDATE;
-pub use data::{DecodedUpdate, Evaluated, MergedData, Update};
+pub use data::{DecodedUpdate, Evaluated, MergedData};
 pub use rows::{Chunk, TABLES, rows_since};
 pub use supported::refusal;
+pub use update_builder::Update;
 pub use update_size::{UPDATE_LEN_MAX_BYTES, update_len_bytes};

@@ -1,7 +1,7 @@
 //! Gives writes their stamps, merges them on this replica, and collects their deltas for the others.
 
 use crate::codec::Encoder;
-use crate::data::Update;
+
 use crate::delta::{Delta, Key, Kind, RegisterId};
 use crate::register::{Register, ReplicaIncrements};
 use crate::registers::Registers;
@@ -9,7 +9,15 @@ use crate::stamp::Stamp;
 use crate::value::{Combine, Value};
 use crate::write::Write;
 use quorate_table::{Read, TableError};
-use quorate_types::{HybridClock, Timestamp};
+use quorate_types::{Bytes, HybridClock, Timestamp};
+
+/// Everything that a transaction wrote. Clients of other replicas see all of it or nothing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Update {
+    /// The time of its [`Timestamp`].
+    pub time: u64,
+    pub body: Bytes,
+}
 
 /// An update to which writes are added.
 pub struct UpdateBuilder<'a> {

@@ -5,6 +5,7 @@
 //! way. Where possible, an effect sets its target to a given content, so that applying it twice has no further effect.
 //! The exceptions shift a list: `Push`, `Pop`, `Insert`, `RemoveAt` and `Keep`.
 
+pub use crate::value::Expiry;
 use crate::value::{End, GroupChange, StreamChange, StringEncoding};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -14,33 +15,6 @@ use quorate_ranking::Score;
 pub struct Effect {
     pub database: u16,
     pub change: Change,
-}
-
-/// The expiry of a key or field whose value is replaced.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Expiry {
-    /// Keep the expiry.
-    Kept,
-    /// Remove the expiry.
-    Never,
-    /// Milliseconds since 1970.
-    At(i64),
-}
-
-impl Expiry {
-    /// This time, or no expiry.
-    pub(crate) fn of(at_ms: Option<i64>) -> Expiry {
-        at_ms.map_or(Expiry::Never, Expiry::At)
-    }
-
-    /// The new expiry of something that had `old_ms`.
-    pub(crate) fn after(self, old_ms: Option<i64>) -> Option<i64> {
-        match self {
-            Expiry::Kept => old_ms,
-            Expiry::Never => None,
-            Expiry::At(at_ms) => Some(at_ms),
-        }
-    }
 }
 
 /// What changes.

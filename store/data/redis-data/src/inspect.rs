@@ -73,7 +73,8 @@ impl Dataset {
         self.state().uses().lookups()
     }
 
-    /// Counts a key that has expired, and that is removed in another way than by [`Change::Expire`](crate::Change::Expire).
+    /// Counts a key that has expired, and that is removed in another way than by
+    /// [`Change::Expire`](crate::Change::Expire).
     pub fn count_expired(&self) {
         self.state().uses().count_expired();
     }

@@ -8,11 +8,14 @@
 //! **Invariant:** the places are `0..len()`, and the index contains each of them once.
 
 use crate::dirty_set::DirtySet;
-use crate::prefetch::TOGETHER;
+
 use crate::read_counter::note_read;
 use quorate_ranking::{Index, Slot};
 use std::hint::black_box;
 use xxhash_rust::xxh3::xxh3_64;
+
+/// How many commands or effects are prefetched at a time. Their data must still be in the cache when it is needed.
+pub const TOGETHER: usize = 16;
 
 /// The cursors of an [`Index`] have this many more bits than the hash of a name.
 const CURSOR_SHIFT: u32 = 13;

@@ -9,14 +9,12 @@ use crate::command::Command;
 use crate::database::Database;
 use crate::effect::{Change, Effect};
 use crate::name_table::NameTable;
+pub use crate::name_table::TOGETHER;
 use crate::number::parse_score;
 use crate::spec::Group;
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_ranking::Score;
-
-/// How many commands or effects are prefetched at a time. Their data must still be in the cache when it is needed.
-pub const TOGETHER: usize = 16;
 
 /// Smaller databases and sorted sets are in the cache anyway.
 const LEN_MIN: usize = 30_000;

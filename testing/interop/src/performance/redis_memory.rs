@@ -1,7 +1,7 @@
 //! `cargo xtask redis-memory`: the memory of Redis data in Quorate and in Valkey, for each type.
 //!
-//! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per key are the growth of
-//! the resident memory during the second half, so that buffers of a fixed size do not count.
+//! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per key are the growth
+//! of the resident memory during the second half, so that buffers of a fixed size do not count.
 
 use super::programs::build;
 use super::redis_servers::{Durability, RedisServers};

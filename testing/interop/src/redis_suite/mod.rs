@@ -1,8 +1,8 @@
 //! `cargo xtask redis-suite`: runs Valkey's own tests, or those of the client library redis-py, unmodified.
 //!
 //! **Problem.** These tests show what programs may expect, but many of them need features that Quorate does not have.
-//! **Idea.** They run against Valkey or Redis, and against a cluster. What passes there must pass with Quorate, unless a
-//! table explains the failure. The examples in the README of redis-py run before its tests.
+//! **Idea.** They run against Valkey or Redis, and against a cluster. What passes there must pass with Quorate, unless
+//! a table explains the failure. The examples in the README of redis-py run before its tests.
 
 mod outcomes;
 pub mod own_tests;

@@ -68,8 +68,8 @@ const UNITS_PER_RESTART: usize = 6;
 /// Debian 14 has Valkey 9.1. conda-forge has only its programs.
 const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian forky main\n";
 
-/// Downloads Debian's source package of Valkey, unless it is there. Returns the directory of the source. This changes no
-/// setting of the system, and needs no permissions.
+/// Downloads Debian's source package of Valkey, unless it is there. Returns the directory of the source. This changes
+/// no setting of the system, and needs no permissions.
 ///
 /// # Errors
 /// If `apt-get` fails.

@@ -1,8 +1,8 @@
 //! The changes that a Redis server sends to its replicas, grouped into transactions for the destination.
 //!
 //! **Problem.** Commands must take effect once and in order, although nodes fail. **Idea.** Several commands become one
-//! transaction, which the [destination](super::destination) executes exactly once. **Invariant.** A transaction of the source is never split, unless it uses several
-//! databases.
+//! transaction, which the [destination](super::destination) executes exactly once. **Invariant.** A transaction of the
+//! source is never split, unless it uses several databases.
 
 use super::translate::Args;
 use quorate_resp::{RequestLimits, RequestParser};

@@ -64,7 +64,8 @@ impl Cluster {
     }
 }
 
-/// The address in `IP:PORT@PORT,HOSTNAME`. The name is optional, and a node that has met no other one has no IP address.
+/// The address in `IP:PORT@PORT,HOSTNAME`. The name is optional, and a node that has met no other one has no IP
+/// address.
 fn address(endpoint: &str, asked: &str) -> Option<String> {
     let (ip, port) = endpoint.split('@').next()?.rsplit_once(':')?;
     Some(match endpoint.split(',').nth(1).filter(|name| !name.is_empty()).unwrap_or(ip) {

@@ -4,9 +4,9 @@
 //! it began. So a request whose response was lost can be repeated, even if the first one is still on its way.
 
 use super::changes::Batch;
-use super::deadlines;
 use super::shards::{self, ListMove};
 use super::translate::Args;
+use crate::snapshot::deadlines;
 use crate::snapshot::load::Survey;
 use quorate_client::User;
 use quorate_command::failure::Failure;

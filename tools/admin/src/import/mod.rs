@@ -2,7 +2,7 @@
 
 mod changes;
 mod cluster;
-pub(crate) mod deadlines;
+
 mod destination;
 mod etcd;
 mod primary;
@@ -10,7 +10,7 @@ mod redis;
 mod shards;
 mod source;
 mod spool;
-mod translate;
+pub(crate) mod translate;
 
 use crate::snapshot::load::LoadOptions;
 use quorate_command::args::tcp_address;

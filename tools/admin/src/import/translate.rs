@@ -3,7 +3,7 @@
 //! Most commands stay as they are. If the destination lacks one, it rejects it, and that stops the import.
 
 use super::cluster::{SLOTS_MOVE, Slots};
-use super::deadlines;
+use crate::snapshot::deadlines;
 use crate::snapshot::redis_file::kind_name;
 use bytes::Bytes;
 use quorate_redis_data::rdb::{self, Commands, Item, Key, Kind, Reader};
@@ -152,16 +152,16 @@ fn release(args: &[Bytes]) -> Option<Args> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::{Args, Translator};
     use crate::import::cluster::Cluster;
     use bytes::Bytes;
 
-    pub(in crate::import) fn args(line: &str) -> Args {
+    pub(crate) fn args(line: &str) -> Args {
         line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
     }
 
-    pub(in crate::import) fn text(commands: &[Args]) -> String {
+    pub(crate) fn text(commands: &[Args]) -> String {
         let line = |args: &Args| String::from_utf8_lossy(&args.join(&b' ')).into_owned();
         commands.iter().map(line).collect::<Vec<_>>().join(", ")
     }

@@ -1,7 +1,7 @@
 //! `quorate snapshot load`: loads Redis dump files into a running cluster.
 
+use super::deadlines;
 use super::redis_file::{self, KeyCounts, kind_name, unreadable};
-use crate::import::deadlines;
 use bytes::Bytes;
 use quorate_command::args::tcp_address;
 use quorate_command::client_tls::ClientTlsArgs;

@@ -4,15 +4,16 @@
 //! Redis since 4.0 reads those from here; streams need Redis 7.0.
 
 use crate::argument::{integer, is};
-use crate::commands::{leaderboard, sorted_set};
+use crate::commands::hash_expiry::{self, Time};
+use crate::commands::{leaderboard, sorted_set, stream};
 use crate::context::{Edit, View};
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::inspect::Held;
 use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
-use crate::spec::{CommandResult, Run};
-use crate::table;
+use crate::spec::CommandResult;
+
 use crate::value::{End, SortedSet, StringEncoding};
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
@@ -221,8 +222,14 @@ fn with_commands(edit: &Edit<'_>, whole: Option<Change>, items: &[Item]) -> Resu
     }
     for item in items {
         let Item::Command(args) = item else { continue };
-        let spec = table::find(&args[0]).filter(|spec| spec.takes(args.len()));
-        let Some(Run::Write(write)) = spec.map(|spec| spec.run) else { return Err(BAD_DATA) };
+        let write: fn(&mut Edit<'_>) -> CommandResult = match (&args[0][..], args.len()) {
+            (b"XADD", 5..) => stream::xadd,
+            (b"XSETID", 3..) => stream::xsetid,
+            (b"XGROUP", 2..) => stream::xgroup,
+            (b"XCLAIM", 6..) => stream::xclaim,
+            (b"HPEXPIREAT", 6..) => |edit| hash_expiry::hexpire(edit, Time::At(1)),
+            _ => return Err(BAD_DATA),
+        };
         trial.arguments = args;
         write(&mut trial).map_err(|_| BAD_DATA)?;
     }

@@ -348,7 +348,8 @@ impl Interpreter {
     }
 }
 
-/// The table `os`. Its `clock` estimates the time of the script from its steps, so that it is the same on every machine.
+/// The table `os`. Its `clock` estimates the time of the script from its steps, so that it is the same on every
+/// machine.
 fn os(lua: &Lua) -> mlua::Result<Table> {
     let budget = Budget::of(lua);
     let clock = lua.create_function(move |_, ()| {

@@ -8,10 +8,11 @@
 //!
 //! As with keys, only an effect removes an expired field. Until then, [`Hash::at_time`] hides it.
 
-use super::packed::{Element, Entries, PACKED_LEN_MAX_BYTES, Varint, Walk, are_distinct, is_same};
+use super::field::Expiry;
+use super::field::{Field, Fields};
+use super::packed::{Element, PACKED_LEN_MAX_BYTES, Walk, are_distinct, is_same};
 use super::table::Table;
 use super::{Before, Editor, Form, Large, Recorder, Value};
-use crate::effect::Expiry;
 use std::ops::Range;
 
 /// Redis keeps the order of this many fields,
@@ -20,57 +21,6 @@ const ORDERED_MAX: usize = 512;
 pub(super) const ORDERED_LEN_MAX_BYTES: usize = 64;
 /// Other hashes and sets stay packed up to this number of elements.
 pub(super) const LOOSE_MAX: usize = 64;
-
-/// A field of a hash.
-#[derive(Clone, Copy, Debug)]
-pub struct Field<'a> {
-    pub name: Element<'a>,
-    pub value: Element<'a>,
-    /// In milliseconds since 1970.
-    pub expires_at_ms: Option<i64>,
-}
-
-impl<'a> Field<'a> {
-    pub(super) fn new(name: &'a [u8], value: &'a [u8], expires_at_ms: Option<i64>) -> Field<'a> {
-        Field { name: Element::Packed(name), value: Element::Packed(value), expires_at_ms }
-    }
-
-    /// Calls `work` with the parts of its packed form.
-    pub(super) fn encode<T>(self, work: impl FnOnce(&[&[u8]]) -> T) -> T {
-        let head = Varint::of(2 * self.name.len() as u64 + u64::from(self.expires_at_ms.is_some()));
-        let expiry = self.expires_at_ms.map(i64::to_le_bytes);
-        let expiry = expiry.as_ref().map_or(&[][..], |bytes| bytes);
-        work(&[&head, &self.name, &Varint::len_of(&self.value), &self.value, expiry])
-    }
-
-    fn is_expired(self, now_ms: i64) -> bool {
-        self.expires_at_ms.is_some_and(|at_ms| now_ms > at_ms)
-    }
-}
-
-/// The remaining packed fields. The iterator ends before an incomplete one.
-#[derive(Clone)]
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
-
-impl<'a> Iterator for Fields<'a> {
-    type Item = Field<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Field<'a>> {
-        let mut input = self.0;
-        let head = Varint::take(&mut input)?;
-        let name = input.split_off(..usize::try_from(head / 2).ok()?)?;
-        let mut entries = Entries(input);
-        let value = entries.next()?;
-        let (expires_at_ms, rest) = if head % 2 == 1 {
-            entries.0.split_first_chunk().map(|(at_ms, rest)| (Some(i64::from_le_bytes(*at_ms)), rest))?
-        } else {
-            (None, entries.0)
-        };
-        self.0 = rest;
-        Some(Field::new(name, value, expires_at_ms))
-    }
-}
 
 /// The first field for which `is_it` holds, with its bytes. Else the number of fields.
 fn locate(content: &[u8], is_it: impl Fn(Field<'_>) -> bool) -> Result<(Range<usize>, Field<'_>), usize> {

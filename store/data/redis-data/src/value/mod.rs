@@ -9,6 +9,7 @@ mod body;
 mod chunk;
 mod chunks;
 pub(crate) mod digest;
+mod field;
 pub(crate) mod hash;
 pub(crate) mod list;
 mod packed;
@@ -21,7 +22,8 @@ pub(crate) mod string;
 mod table;
 
 pub(crate) use body::{Before, Body, Content, Editor, Form, Large, Opened, Recorder};
-pub use hash::{Field, Hash};
+pub use field::{Expiry, Field};
+pub use hash::Hash;
 pub use list::{End, List};
 pub(crate) use packed::PACKED_LEN_MAX_BYTES;
 pub use packed::{Element, allocated_bytes};

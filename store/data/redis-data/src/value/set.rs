@@ -8,11 +8,11 @@
 //! others     entry …
 //! ```
 
+use super::field::Expiry;
 use super::hash::{LOOSE_MAX, ORDERED_LEN_MAX_BYTES};
 use super::packed::{Entries, PACKED_LEN_MAX_BYTES, Varint, Walk, are_distinct};
 use super::table::Table;
 use super::{Before, Editor, Form, Large, Parts, Recorder, Value};
-use crate::effect::Expiry;
 use bytes::Bytes;
 use quorate_resp::{parse_integer, put_integer};
 use std::borrow::Cow;

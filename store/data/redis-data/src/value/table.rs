@@ -4,10 +4,10 @@
 //! fields.
 
 use super::digest;
-use super::hash::{Field, Fields};
+use super::field::Expiry;
+use super::field::{Field, Fields};
 use super::packed::{Element, PACKED_LEN_MAX_BYTES, allocated_bytes};
 use super::parts::{Parts, PutRow};
-use crate::effect::Expiry;
 use crate::incarnation::Incarnation;
 use crate::name_table::{NameTable, Named};
 use bytes::Bytes;

@@ -52,8 +52,8 @@ impl Stream {
         upto
     }
 
-    /// The entries up to `end` that trimming removes, if it must ask `may_remove` for each. As in Redis, `~` only limits
-    /// their number then, and trimming ends with the block in which it would end if all could be removed.
+    /// The entries up to `end` that trimming removes, if it must ask `may_remove` for each. As in Redis, `~` only
+    /// limits their number then, and trimming ends with the block in which it would end if all could be removed.
     pub(crate) fn trimmed<E>(
         &self,
         trim: &Trim,

@@ -65,7 +65,7 @@ fn real(reply: &Reply) -> Option<String> {
 }
 
 /// Gives all keys of the selected database their own deadlines, and optionally all fields. It can be repeated.
-pub(super) async fn restore(link: &mut RedisLink, has_fields: bool) -> io::Result<()> {
+pub(crate) async fn restore(link: &mut RedisLink, has_fields: bool) -> io::Result<()> {
     let mut cursor = Bytes::from_static(b"0");
     loop {
         let (next, keys) = page(&link.send_request(&[b"SCAN", &cursor, b"COUNT", COUNT]).await?)?;
