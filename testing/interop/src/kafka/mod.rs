@@ -9,6 +9,7 @@
 //! partition that a Java client would choose.
 
 mod nodes;
+mod tansu;
 
 use crate::cluster::{empty_dir, signal};
 use crate::libraries::Libraries;
@@ -45,11 +46,15 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// # Errors
 /// The violated invariant, or what could not be prepared.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
-    let binary = match arguments {
+    let with_tansu = arguments.first().is_some_and(|first| first == "--tansu");
+    let binary = match &arguments[usize::from(with_tansu)..] {
         [] => binary::build(root)?,
         [option, binary] if option == "--binary" => binary.into(),
-        _ => return Err("options: --binary FILE   test this program".to_owned()),
+        _ => return Err("options: [--tansu] [--binary FILE]".to_owned()),
     };
+    if with_tansu {
+        return tansu::run(root, &binary);
+    }
     let dir = root.join("target/kafka");
     let libraries = Libraries::install(&dir.join("libraries"), &[LIBRARY], &[])?;
     packages::need(&["postgresql"])?;

@@ -1,0 +1,42 @@
+//! `cargo xtask kafka --tansu`: the relay and the consumer with a real broker. `tansu.py` has the scenario.
+
+use super::LIBRARY;
+use super::nodes::Nodes;
+use crate::cluster::empty_dir;
+use crate::libraries::Libraries;
+use quorate_processes::postgres_database;
+use std::path::Path;
+use std::process::Command;
+use xtask::{packages, steps};
+
+const VERSION: &str = "0.6.0";
+
+pub(super) fn run(root: &Path, binary: &Path) -> Result<(), String> {
+    let dir = root.join("target/kafka");
+    let installed = dir.join(format!("tansu-{VERSION}"));
+    let tansu = installed.join("bin/tansu");
+    if !tansu.exists() {
+        let mut install = Command::new("cargo");
+        install.args([
+            "install",
+            "tansu",
+            "--debug",
+            "--locked",
+            "--version",
+            VERSION,
+            "--features",
+            "libsql",
+        ]);
+        steps::run(install.arg("--root").arg(&installed).env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
+    }
+    let libraries = Libraries::install(&dir.join("libraries"), &[LIBRARY, "redis==8.2.1"], &[])?;
+    packages::need(&["postgresql"])?;
+    let data = dir.join("data");
+    empty_dir(&data)?;
+    let cluster = Nodes::start(binary, &data.join("nodes"))?;
+    let database = postgres_database().ok_or("PostgreSQL is not installed")?;
+    let binary = std::path::absolute(binary).map_err(|error| error.to_string())?;
+    let mut scenario = Command::new(libraries.python());
+    scenario.arg(root.join("testing/interop/src/kafka/tansu.py")).args([binary, tansu, data]);
+    steps::run(scenario.args([&database, &cluster.ports[0]]))
+}
