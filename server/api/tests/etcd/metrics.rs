@@ -10,7 +10,7 @@ use std::path::Path;
 #[tokio::test]
 async fn the_list_of_metrics_is_complete() {
     let node = Quorate::open_with(None, quorate_node::declaration::Declarations::default()).unwrap();
-    let sagas = Some(start_sagas(node.handle(), Vec::new()).unwrap());
+    let sagas = Some(start_sagas(node.handle(), Vec::new(), None).unwrap());
     let front = serve_with(node.handle().clone(), ServerOptions { sagas, ..ServerOptions::default() }).await;
     let (_, page) = http_get(front.address, "/metrics").await;
     let lines = page.lines().filter(|line| line.starts_with('#'));
