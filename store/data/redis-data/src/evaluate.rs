@@ -191,7 +191,7 @@ impl Dataset {
     ///
     /// # Panics
     /// If a command's database does not exist.
-    pub fn read_ahead<'a>(&self, commands: impl Iterator<Item = &'a Command> + Clone) {
+    pub fn read_ahead<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
         prefetch::for_commands(self.state().all(), commands);
     }
 

@@ -156,11 +156,6 @@ impl Keys {
         found.map(|index| Position { bucket, index: index as u32 }).map_err(|absent| Absent(bucket, absent))
     }
 
-    /// What [`NameTable::read_ahead`] needs to find `name`.
-    pub(crate) fn table_of(&self, name: &[u8]) -> Option<(&NameTable<Record>, name_table::Absent)> {
-        Some((self.table(bucket_of(name))?, name_table::Absent::of(name)))
-    }
-
     /// The key at `position`, which must exist.
     #[inline]
     pub(crate) fn at(&self, position: Position) -> &Record {

@@ -8,14 +8,9 @@
 //! **Invariant:** the places are `0..len()`, and the index contains each of them once.
 
 use crate::dirty_set::DirtySet;
-
 use crate::read_counter::note_read;
 use quorate_ranking::{Index, Slot};
-use std::hint::black_box;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// How many commands or effects are prefetched at a time. Their data must still be in the cache when it is needed.
-pub const TOGETHER: usize = 16;
 
 /// The cursors of an [`Index`] have this many more bits than the hash of a name.
 const CURSOR_SHIFT: u32 = 13;
@@ -81,18 +76,6 @@ impl<T: Named> NameTable<T> {
         let absent = Absent::of(name);
         let is_it = |slot: Slot| self.items[position_of(slot)].name() == name;
         self.index.find(wide(absent.0), is_it).map(position_of).ok_or(absent)
-    }
-
-    /// Reads what finding these names will read. Each step is done for all names before the next, so that their cache
-    /// misses overlap.
-    pub(crate) fn read_ahead(names: &[(&NameTable<T>, Absent)]) {
-        black_box(names.iter().fold(0, |sum, (table, Absent(hash))| sum ^ table.index.touch(wide(*hash))));
-        let mut items = [None; TOGETHER];
-        for (item, (table, Absent(hash))) in items.iter_mut().zip(names) {
-            *item = table.index.find(wide(*hash), |_| true).map(|slot| &table.items[position_of(slot)]);
-        }
-        black_box(items.iter().flatten().fold(0, |sum, item| sum ^ item.hash()));
-        black_box(items.iter().flatten().fold(0, |sum, item| sum ^ item.name().len()));
     }
 
     /// The item at `position`, which must exist.

@@ -1,22 +1,22 @@
 //! Prefetches data for several commands or effects at once.
 //!
-//! Finding a key among millions takes three reads that miss every cache, each waiting for the previous one. Moving a
-//! member of a sorted set takes about ten. The reads of different commands do not depend on each other. So before a few
-//! commands are evaluated, or a few effects applied, all data that they need is read at once. The results of these
-//! reads are not used.
+//! Finding a member among millions and moving it takes about ten reads that miss every cache, each waiting for the
+//! previous one. The reads of different commands do not depend on each other. So before a few commands are evaluated,
+//! or a few effects applied, all data that they need is read at once. The results of these reads are not used.
 
 use crate::command::Command;
 use crate::database::Database;
 use crate::effect::{Change, Effect};
-use crate::name_table::NameTable;
-pub use crate::name_table::TOGETHER;
 use crate::number::parse_score;
 use crate::spec::Group;
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_ranking::Score;
 
-/// Smaller databases and sorted sets are in the cache anyway.
+/// How many commands or effects are prefetched at a time. Their data must still be in the cache when it is needed.
+pub const TOGETHER: usize = 16;
+
+/// Smaller sorted sets are in the cache anyway.
 const LEN_MIN: usize = 30_000;
 
 /// How a member's score changes.
@@ -74,25 +74,12 @@ impl<'a> PrefetchedMember<'a> {
     }
 }
 
-pub(crate) fn for_commands<'a>(databases: &[Database], commands: impl Iterator<Item = &'a Command> + Clone) {
-    let first_key =
-        |command: &'a Command| Some((command.database, command.spec.keys(&command.arguments).next()?));
-    touch_keys(databases, commands.clone().filter_map(first_key));
+pub(crate) fn for_commands<'a>(databases: &[Database], commands: impl Iterator<Item = &'a Command>) {
     touch(databases, commands.filter_map(PrefetchedMember::by_command));
 }
 
 pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
-    touch_keys(databases, effects.iter().filter_map(|effect| Some((effect.database, effect.change.key()?))));
     touch(databases, effects.iter().filter_map(PrefetchedMember::by_effect));
-}
-
-fn touch_keys<'a>(databases: &[Database], keys: impl Iterator<Item = (u16, &'a Bytes)>) {
-    let keys = keys.map(|(database, key)| (databases[usize::from(database)].keys(), key));
-    let large = keys.filter(|(keys, _)| keys.len() >= LEN_MIN);
-    let names: Vec<_> = large.filter_map(|(keys, key)| keys.table_of(key)).collect();
-    if names.len() > 1 {
-        NameTable::read_ahead(&names);
-    }
 }
 
 fn touch<'a>(databases: &[Database], needed: impl Iterator<Item = PrefetchedMember<'a>>) {

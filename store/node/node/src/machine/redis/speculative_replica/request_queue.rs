@@ -30,7 +30,7 @@ impl RequestQueue {
         self.requests.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> + Clone {
+    pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> {
         self.requests.iter()
     }
 
