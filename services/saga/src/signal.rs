@@ -31,7 +31,7 @@ pub struct Reply {
 pub enum NoSignal {
     #[error("this saga has no step with this name that waits for a signal")]
     Unknown,
-    #[error("the step has ended before, or has got another signal")]
+    #[error("the step has had another outcome before")]
     TooLate,
     #[error("at this step, the saga only goes forward, so a signal cannot refuse it")]
     PastPivot,

@@ -55,6 +55,7 @@ enum Command {
     #[command(after_help = "Examples:
   quorate saga definitions
   quorate saga definitions order --version 2")]
+    #[command(disable_version_flag = true)]
     Definitions {
         name: Option<String>,
         /// Print this version [default: the one that new sagas use]
@@ -67,6 +68,7 @@ enum Command {
     #[command(after_help = "Examples:
   quorate saga delete order --version 2
   quorate saga delete order")]
+    #[command(disable_version_flag = true)]
     Delete {
         /// The name of the definition
         definition: String,

@@ -484,7 +484,9 @@ fn a_saga_waits_for_a_signal_and_for_a_time() {
     node.respond(200);
     assert_eq!(node.status(), Status::Completed);
     assert_eq!(node.order(approved()), None, "and after the end");
-    assert_eq!(node.order(signal(Signal::Done(json!({ "by": "bob" })))), Some(Refusal::Ended));
+    assert_eq!(node.order(signal(Signal::Done(json!({ "by": "bob" })))), None);
+    assert_eq!(node.record("t").expect("it exists").0.steps[1].result, json!({ "by": "eve" }));
+    assert_eq!(node.order(signal(Signal::Refused("no".to_owned()))), Some(Refusal::Ended));
     assert_eq!(record_store.entries("sagas/", "", 9).len(), 1, "the index is empty");
 }
 

@@ -3,6 +3,7 @@
 
 use crate::{CHOREOGRAPHIES, Choreography, INSTANCES, Instance, Missing, ObservedEvent};
 use http::{HeaderMap, StatusCode};
+use percent_encoding::percent_decode;
 use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
 use quorate_idempotency::{Leases, api};
 use quorate_record_store::{
@@ -79,19 +80,26 @@ impl Choreographies {
         name: &str,
         headers: &HeaderMap,
     ) -> Result<Response, RecordStoreError> {
-        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        // CloudEvents percent-encodes the values of headers.
+        let header = |name: &str| {
+            percent_decode(headers.get(name)?.as_bytes())
+                .decode_utf8()
+                .ok()
+                .filter(|text| !text.contains('\0'))
+        };
         let (Some(subject), Some(kind), Some(id)) =
             (header("ce-subject"), header("ce-type"), header("ce-id"))
         else {
             let text = "an event needs the headers ce-subject, ce-type and ce-id";
             return Ok(json_error(ErrorCode::InvalidRequest, text));
         };
-        if [name, subject, kind, id].iter().any(|text| text.is_empty() || text.len() > NAME_LEN_MAX_BYTES) {
+        if [name, &subject, &kind, &id].iter().any(|text| text.is_empty() || text.len() > NAME_LEN_MAX_BYTES)
+        {
             let text = format!("names and ids have up to {NAME_LEN_MAX_BYTES} bytes");
             return Ok(json_error(ErrorCode::InvalidRequest, &text));
         }
-        let key = format!("{INSTANCES}{name}/{}", escaped(subject));
-        let event = ObservedEvent { name: kind.to_owned(), id: id.to_owned(), at_ms: now_ms() };
+        let key = format!("{INSTANCES}{name}/{}", escaped(&subject));
+        let event = ObservedEvent { name: kind.into_owned(), id: id.into_owned(), at_ms: now_ms() };
         for _ in 0..ROUNDS_MAX {
             let found = record_store.get(&key).await?;
             let revision = found.as_ref().map_or(0, |entry| entry.revision);
@@ -197,7 +205,7 @@ mod tests {
                 let response = choreographies.respond(&record_store, path, true, &request).await;
                 (response.status().as_u16(), String::from_utf8_lossy(response.body()).trim_end().to_owned())
             };
-        let event = [("ce-subject", "7"), ("ce-type", "paid"), ("ce-id", "e1")];
+        let event = [("ce-subject", "a%2F7"), ("ce-type", "paid"), ("ce-id", "e1")];
         assert_eq!(
             send_request("POST", &["order"], &event, "").await,
             (200, r#"{"is_new":true}"#.to_owned())
@@ -210,7 +218,7 @@ mod tests {
         assert_eq!(send_request("GET", &["order"], &[], "").await.0, 404, "it is not defined yet");
         let defined = r#"{"event": [{"name": "paid"}, {"name": "sent", "after": "paid", "within_s": 0}]}"#;
         assert_eq!(send_request("PUT", &["order"], &[], defined).await.0, 200);
-        let (status, shown) = send_request("GET", &["order", "7"], &[], "").await;
+        let (status, shown) = send_request("GET", &["order", "a/7"], &[], "").await;
         assert!(status == 200 && shown.contains(r#""name":"sent""#), "{shown}");
     }
 }

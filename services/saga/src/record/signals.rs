@@ -5,6 +5,7 @@ use crate::definition::{Definition, Kind, Step};
 use crate::json::Json;
 use crate::signal::{NoSignal, Signal};
 use crate::step::{Operation, StepState};
+use std::mem::discriminant;
 
 impl Saga {
     /// The step that waits now, and since when.
@@ -17,7 +18,8 @@ impl Saga {
         }
     }
 
-    /// A signal has come for a step that waits, or will wait for it. The same one can come any number of times.
+    /// A signal has come for a step that waits, or will wait for it. A further one with the same outcome changes
+    /// nothing, even if its body differs: senders add the time or the number of each attempt.
     ///
     /// # Errors
     /// If no step does. Nothing was changed.
@@ -36,15 +38,14 @@ impl Saga {
             (StepState::Started | StepState::Planned, Signal::Refused(_)) if goes_forward => {
                 return Err(NoSignal::PastPivot);
             }
-            _ if early == Some(&signal) => {}
+            _ if early.is_some_and(|early| discriminant(early) == discriminant(&signal)) => {}
             _ if early.is_some() => return Err(NoSignal::TooLate),
             (StepState::Started, _) => self.end_wait(definition, at, signal, at_ms),
             (StepState::Planned, _) if self.status == Status::Running => {
                 self.signals.insert(name.to_owned(), signal);
             }
-            (StepState::Done | StepState::Undone, Signal::Done(result)) if *result == step.result => {}
-            (StepState::Refused, Signal::Refused(why))
-                if self.reason.as_ref().is_some_and(|reason| reason.ends_with(why)) => {}
+            (StepState::Done | StepState::Undone, Signal::Done(_))
+            | (StepState::Refused, Signal::Refused(_)) => {}
             _ => return Err(NoSignal::TooLate),
         }
         Ok(())

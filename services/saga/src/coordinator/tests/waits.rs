@@ -1,7 +1,7 @@
 //! Timers from the input, steps that an event answers, and deleted definitions.
 
 use super::{Node, cancel};
-use crate::json::{Json, json};
+use crate::json::json;
 use crate::keys::{LOCKS, definition_key};
 use crate::{NoSignal, Order, Refusal, Reply, Signal, Status, Waiting};
 use quorate_record_store::{Commit, MemoryRecordStore, Write};
@@ -129,11 +129,9 @@ fn an_early_signal_does_not_replace_the_call() {
     let record_store = MemoryRecordStore::default();
     let mut node = trip(&record_store, "", &BY_EVENTS);
     node.start(json!({}));
-    let signal = |result: Json| Order::Signal { step: "flight".to_owned(), signal: Signal::Done(result) };
-    assert_eq!(
-        [1, 1, 2].map(|seat| node.order(signal(json!(seat)))),
-        [None, None, Some(NoSignal::TooLate.into())]
-    );
+    let signals = [Signal::Done(json!(1)), Signal::Done(json!(2)), Signal::Refused("no".to_owned())];
+    let refusals = signals.map(|signal| node.order(Order::Signal { step: "flight".to_owned(), signal }));
+    assert_eq!(refusals, [None, None, Some(NoSignal::TooLate.into())]);
     assert_eq!(
         node.order(event("kafka://k/hotel", "Booked")),
         None,
