@@ -21,10 +21,10 @@ pub use self::source::Source;
 
 use self::action::Command;
 use self::connection::Connection;
-pub use self::message::Message;
+pub use self::message::{Gap, Message};
 use self::poison::Policy;
 use self::positions::{Applied, Positions, Step, split_claim};
-pub use self::source::{Gap, Partition};
+pub use self::source::Partition;
 use crate::kafka::PARTITIONS_EVERY;
 use crate::redis::{RedisServer, is_invalid_command, is_rejection};
 use crate::target::TargetError;

@@ -35,8 +35,8 @@ const PLACES: &str =
     FROM pg_replication_slots WHERE slot_name = $1";
 const RETAINED: &str = "SELECT (pg_current_wal_flush_lsn() - restart_lsn)::bigint
     FROM pg_replication_slots WHERE slot_name = $1";
-/// Whether there is a slot, whether PostgreSQL has invalidated it, and whether a relay has used one before. A failover or
-/// a restore loses the slot, but keeps the publication and its comment.
+/// Whether there is a slot, whether PostgreSQL has invalidated it, and whether a relay has used one before. A failover
+/// or a restore loses the slot, but keeps the publication and its comment.
 const SLOTS: &str = "SELECT count(*) > 0, coalesce(bool_or(to_jsonb(slot) ->> 'wal_status' = 'lost'), false),
         EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND obj_description(oid, 'pg_publication') ~ 'quorate relay')
     FROM pg_replication_slots AS slot WHERE slot_name IN ($1, $2)";

@@ -1,8 +1,7 @@
 //! Reads a topic of Apache Kafka.
 
 use super::Failure;
-use super::message::Message;
-use super::source::Gap;
+use super::message::{Gap, Message};
 use crate::kafka::Brokers;
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;

@@ -22,6 +22,13 @@ pub struct Message {
     pub timestamp_ms: i64,
 }
 
+/// Messages that were deleted before they were read.
+pub struct Gap {
+    pub count: u64,
+    /// The position after them.
+    pub position: String,
+}
+
 impl Message {
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&Bytes> {

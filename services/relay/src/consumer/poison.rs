@@ -1,7 +1,8 @@
 //! Decides when a message on which a service fails becomes a dead letter.
 //!
-//! **Problem.** A service responds with 500 to a message that it can never handle, and to all messages while its database
-//! is down. **Idea.** A message is given up if it fails for a minute, unless others fail, too, and none is accepted.
+//! **Problem.** A service responds with 500 to a message that it can never handle, and to all messages while its
+//! database is down. **Idea.** A message is given up if it fails for a minute, unless others fail, too, and none is
+//! accepted.
 
 use http::StatusCode;
 use quorate_types::Time;

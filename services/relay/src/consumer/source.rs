@@ -2,7 +2,7 @@
 
 use super::Failure;
 use super::kafka::{KafkaPartition, Topic};
-use super::message::Message;
+use super::message::{Gap, Message};
 use super::stream::Stream;
 use crate::redis::RedisServer;
 use crate::target::TargetError;
@@ -56,13 +56,6 @@ impl Source {
             Kind::Stream(..) => Ok(Vec::new()),
         }
     }
-}
-
-/// Messages that were deleted before they were read.
-pub struct Gap {
-    pub count: u64,
-    /// The position after them.
-    pub position: String,
 }
 
 /// Messages with an order.

@@ -2,8 +2,7 @@
 
 use super::Failure;
 use super::connection::Connection;
-use super::message::Message;
-use super::source::Gap;
+use super::message::{Gap, Message};
 use super::trimming::{EntryId, Totals};
 use crate::redis::RedisServer;
 use quorate_resp::Reply;

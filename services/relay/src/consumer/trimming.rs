@@ -1,7 +1,7 @@
 //! Finds entries of a stream that were deleted before they were read.
 //!
-//! **Problem.** Ids are times, so a gap between two ids says nothing. **Idea.** A stream counts the entries that were ever
-//! added. A position contains how many of them are behind the consumer.
+//! **Problem.** Ids are times, so a gap between two ids says nothing. **Idea.** A stream counts the entries that were
+//! ever added. A position contains how many of them are behind the consumer.
 
 /// Milliseconds, and a sequence number.
 pub(super) type EntryId = (u64, u64);
