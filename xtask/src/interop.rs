@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 24] = [
+pub const INTEROP_TESTS: [Trial; 26] = [
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -48,7 +48,11 @@ pub const INTEROP_TESTS: [Trial; 24] = [
     },
     Trial {
         name: "kafka",
-        about: "send scores from a database through Kafka into a leaderboard, while all programs are killed",
+        about: "send scores from a database through Kafka into a leaderboard, while all programs are killed; `--tansu` uses a real broker",
+    },
+    Trial {
+        name: "openapi",
+        about: "send generated requests to a node and to sidecars with schemathesis, and compare the responses with the description",
     },
     Trial {
         name: "performance",
@@ -93,6 +97,10 @@ pub const INTEROP_TESTS: [Trial; 24] = [
     Trial {
         name: "scaling",
         about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with shards",
+    },
+    Trial {
+        name: "saga-timers",
+        about: "measure what a million waiting sagas cost, and how late timers fire after a node is killed",
     },
     Trial {
         name: "soak",

@@ -152,8 +152,8 @@ struct Options {
     /// all; on the same machine, data is shown only for localhost]
     #[arg(long, value_name = "HOST,…")]
     host_whitelist: Option<String>,
-    /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports; `*` stands for all hosts
-    /// [default: all if only this machine can reach the client ports, otherwise none]
+    /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports; `*` stands for all
+    /// hosts [default: all if only this machine can reach the client ports, otherwise none]
     #[arg(long, value_name = "HOST:PORT,…")]
     saga_hosts: Option<String>,
     /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see docs/using/sagas.md

@@ -80,6 +80,10 @@ impl Cluster {
         cluster
     }
 
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(Process::id).collect()
+    }
+
     /// Starts a node that joins the others, once it is added to their member list with this address.
     pub fn add(&mut self, launcher: &Launcher, dir: &Path, name: &str, address: &str, arguments: &[String]) {
         let own =

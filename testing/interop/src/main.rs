@@ -21,6 +21,7 @@ mod health;
 mod kafka;
 mod libraries;
 mod namespaces;
+mod openapi;
 mod performance;
 mod process;
 mod redis_cluster;
@@ -40,7 +41,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 24] = [
+const COMMANDS: [(&str, Run); 26] = [
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
     ("console", console::run),
@@ -50,9 +51,11 @@ const COMMANDS: [(&str, Run); 24] = [
     ("gateway-speed", gateway_speed::run),
     ("health", health::run),
     ("kafka", kafka::run),
+    ("openapi", openapi::run),
     ("performance", performance::run),
     ("redis-diff", redis_diff::run),
     ("redis-memory", performance::redis_memory::run),
+    ("saga-timers", performance::saga_timers::run),
     ("redis-packages", redis_packages::run),
     ("redis-smoke", redis_smoke::run),
     ("redis-suite", redis_suite::run),

@@ -63,8 +63,10 @@ pub(super) fn extremes(kind: &MessageDescriptor) -> Vec<ExtremeRequest> {
 /// Requests of Envoy, whose definitions are not part of the JSON API.
 pub(super) fn rate_limit_extremes() -> Vec<ExtremeRequest> {
     let extreme = |(descriptors, entries)| {
-        let descriptor =
-            RateLimitDescriptor { entries: vec![Entry::default(); entries], ..RateLimitDescriptor::default() };
+        let descriptor = RateLimitDescriptor {
+            entries: vec![Entry::default(); entries],
+            ..RateLimitDescriptor::default()
+        };
         let (domain, name) = ("d".to_owned(), format!("{descriptors} descriptors of {entries} entries"));
         let request =
             RateLimitRequest { domain, descriptors: vec![descriptor; descriptors], hits_addend: u32::MAX };

@@ -14,6 +14,7 @@ mod redis_commands;
 pub mod redis_memory;
 mod redis_servers;
 mod results;
+pub mod saga_timers;
 mod session;
 mod verdict;
 

@@ -1,0 +1,181 @@
+//! `cargo xtask saga-timers`: what waiting sagas cost on three nodes, and how late timers fire while one of them is
+//! dead.
+
+use super::programs::build;
+use super::session::{MIB, cpu_us, resident_bytes};
+use crate::cluster::{Cluster, Launcher, empty_dir, signal};
+use http::Request;
+use http_body_util::Full;
+use quorate_http::HttpClient;
+use quorate_processes::free_address;
+use quorate_types::{Bytes, Lock};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+const USAGE: &str = "usage: cargo xtask saga-timers [--binary FILE] [NUMBER OF WAITING SAGAS]";
+const WAITING: u64 = 1_000_000;
+/// The timers that fire, and when: all at once, shortly after the node is killed.
+const TIMERS: u64 = 1_000;
+const KILL_AFTER: Duration = Duration::from_secs(8);
+const DUE_AFTER_KILL: Duration = Duration::from_millis(500);
+const CLIENTS: u64 = 192;
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the nodes settle, and how long their idle time is measured.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// When the service was first called, for each saga.
+type Calls = Arc<Mutex<BTreeMap<Vec<u8>, Duration>>>;
+
+fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Prints the figures.
+///
+/// # Errors
+/// If a saga was refused, or a timer did not fire.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let (binary, rest) = match arguments {
+        [flag, file, rest @ ..] if flag == "--binary" => (Some(PathBuf::from(file)), rest),
+        rest => (None, rest),
+    };
+    let waiting = match rest {
+        [] => WAITING,
+        [count] => count.parse().map_err(|_| USAGE)?,
+        _ => return Err(USAGE.to_owned()),
+    };
+    let (binary, dir) = (binary.map_or_else(|| build(root, "release"), Ok)?, root.join("target/saga-timers"));
+    empty_dir(&dir)?;
+    let addresses = [(); 3].map(|()| free_address());
+    let cluster = Cluster::start(
+        &Launcher::new(binary),
+        &dir,
+        &addresses,
+        &["--listen-redis".to_owned(), "127.0.0.1:0".to_owned()],
+    );
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| error.to_string())?;
+    runtime.block_on(measure(&cluster.pids(), &addresses, waiting))?;
+    drop(cluster);
+    empty_dir(&dir)
+}
+
+async fn measure(pids: &[u32], nodes: &[String; 3], waiting: u64) -> Result<(), String> {
+    let (service, calls) = service().await?;
+    let definition = format!(
+        "[saga]\nname = 'remind'\n[[step]]\nname = 'wait'\nkind = 'wait'\nwait_until = '{{input.at}}'\n\
+         [[step]]\nname = 'mail'\nkind = 'retriable'\ncall = 'http://{service}/'"
+    );
+    send(
+        &HttpClient::default(),
+        Request::put(format!("http://{}/v1/sagas/definitions/remind", nodes[0])),
+        definition,
+    )
+    .await?;
+    let each = |measure: fn(&[u32]) -> Result<f64, String>| {
+        pids.chunks(1).map(measure).collect::<Result<Vec<_>, _>>()
+    };
+    let (empty, started) = (each(resident_bytes)?, Instant::now());
+    eprintln!("starting {waiting} sagas");
+    start(nodes, "later", waiting, unix_time() + Duration::from_secs(2 * 86_400)).await?;
+    println!(
+        "{waiting} waiting sagas, started at {:.0} per second",
+        waiting as f64 / started.elapsed().as_secs_f64()
+    );
+    sleep(IDLE).await;
+    let before = each(cpu_us)?;
+    sleep(IDLE).await;
+    let (after, full) = (each(cpu_us)?, each(resident_bytes)?);
+    for at in 0..pids.len() {
+        let (memory, cpu) =
+            ((full[at] - empty[at]) / MIB, (after[at] - before[at]) / IDLE.as_micros() as f64);
+        println!(
+            "  n{}: {memory:.0} MiB more than when it was empty, {:.1} % of a core",
+            at + 1,
+            100.0 * cpu
+        );
+    }
+
+    let mut leader = 0;
+    for (at, node) in nodes.iter().enumerate() {
+        let metrics =
+            send(&HttpClient::default(), Request::get(format!("http://{node}/metrics")), String::new())
+                .await?;
+        leader =
+            if String::from_utf8_lossy(&metrics).contains("\netcd_server_is_leader 1") { at } else { leader };
+    }
+    let kill_at = unix_time() + KILL_AFTER;
+    let due = kill_at + DUE_AFTER_KILL;
+    start(nodes, "soon", TIMERS, due).await?;
+    sleep(kill_at.saturating_sub(unix_time())).await;
+    signal(pids[leader].into(), "KILL")?;
+    while (calls.hold().len() as u64) < TIMERS {
+        if unix_time() > due + TIMEOUT {
+            return Err(format!("only {} of {TIMERS} timers have fired", calls.hold().len()));
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    let mut late: Vec<Duration> = calls.hold().values().map(|at| at.saturating_sub(due)).collect();
+    late.sort_unstable();
+    let [half, most, all] = [50, 99, 100].map(|percent| late[(late.len() - 1) * percent / 100]);
+    println!(
+        "{TIMERS} timers, due {DUE_AFTER_KILL:?} after the leader was killed: half fired within {half:.1?}, 99 % within {most:.1?}, all within {all:.1?}"
+    );
+    Ok(())
+}
+
+async fn service() -> Result<(String, Calls), String> {
+    let address = free_address();
+    let (listener, calls) =
+        (TcpListener::bind(&address).await.map_err(|error| error.to_string())?, Calls::default());
+    let seen = calls.clone();
+    tokio::spawn(quorate_http::serve(listener, 1 << 10, move |request| {
+        seen.hold().entry(request.headers()["saga-id"].as_bytes().to_vec()).or_insert_with(unix_time);
+        std::future::ready(http::Response::new(Full::new(Bytes::new())))
+    }));
+    Ok((address, calls))
+}
+
+/// Starts sagas that wait until the Unix time `at`, on all nodes.
+async fn start(nodes: &[String; 3], prefix: &'static str, count: u64, at: Duration) -> Result<(), String> {
+    let (client, mut clients) = (HttpClient::default(), JoinSet::new());
+    for first in 0..CLIENTS {
+        let (client, node) = (client.clone(), nodes[first as usize % nodes.len()].clone());
+        clients.spawn(async move {
+            for number in (first..count).step_by(CLIENTS as usize) {
+                let input = format!(
+                    r#"{{"customer": "customer-{number}", "amount": 30, "at": {:.3}}}"#,
+                    at.as_secs_f64()
+                );
+                send(
+                    &client,
+                    Request::post(format!("http://{node}/v1/sagas/remind?id={prefix}-{number}")),
+                    input,
+                )
+                .await?;
+            }
+            Ok(())
+        });
+    }
+    clients.join_all().await.into_iter().collect()
+}
+
+/// Repeats a request until it succeeds.
+async fn send(client: &HttpClient, request: http::request::Builder, body: String) -> Result<Bytes, String> {
+    let (request, until) =
+        (request.body(Bytes::from(body)).map_err(|error| error.to_string())?, Instant::now() + TIMEOUT);
+    loop {
+        match client.send(request.clone(), TIMEOUT, 1 << 20).await {
+            Ok(response) if response.status().is_success() => return Ok(response.into_body()),
+            failure if Instant::now() > until => return Err(format!("{}: {failure:?}", request.uri())),
+            _ => sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
