@@ -208,7 +208,7 @@ fn cve_2022_24735_a_script_changes_nothing_that_others_see() {
         check_in(&mut dataset, &["EVAL", change, "0"], "Attempt to modify a readonly table");
     }
     // The handler of errors adds a position.
-    check_in(&mut dataset, &["EVAL", "error(_G)", "0"], "without `err`");
+    check_in(&mut dataset, &["EVAL", "error(_G)", "0"], "ERR unknown error");
     check_in(&mut dataset, &["EVAL", "return tostring(next(_G))", "0"], "nil");
 }
 

@@ -280,7 +280,9 @@ fn msetex_without_a_condition_is_split_with_its_options() {
             [Ok(ShardResponse::Committed(vec![vec![Reply::Integer(1)]; 2]))],
         )
         .ends_with([Reply::Integer(1)]);
-    for line in ["msetex 2 foo 1 bar 2 NX", "msetex 2 foo 1 bar 2 px 5 xx", "msetex 3 foo 1 bar 2"] {
+    // It has too few arguments, so any shard can refuse it.
+    assert_eq!(crate::plan::alone(SHARDED, &commands("msetex 3 foo 1 bar 2")[0]), None);
+    for line in ["msetex 2 foo 1 bar 2 NX", "msetex 2 foo 1 bar 2 px 5 xx"] {
         assert_eq!(
             crate::plan::alone(SHARDED, &commands(line)[0]),
             Some(crate::plan::Plan::Optimistic),
