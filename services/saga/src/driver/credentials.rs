@@ -108,10 +108,12 @@ impl Credentials {
         Ok(Credentials { secrets, signer, tls, client, login })
     }
 
-    /// A response without the secrets that it repeats. Records contain responses.
+    /// A response as JSON, without the secrets that it repeats. Records contain responses.
     pub(crate) fn hidden(&self, response: &[u8]) -> String {
         let secrets = self.secrets.values().filter(|secret| secret.len() >= HIDDEN_LEN_MIN_BYTES);
-        secrets.fold(String::from_utf8_lossy(response).into_owned(), |text, secret| {
+        // The same text can have different escapes.
+        let canonical = serde_json::from_slice::<crate::Json>(response).unwrap_or_default().to_string();
+        secrets.fold(canonical, |text, secret| {
             let quoted = serde_json::Value::from(secret.as_str()).to_string();
             text.replace(&quoted[1..quoted.len() - 1], "[secret]").replace(secret, "[secret]")
         })
@@ -221,7 +223,7 @@ mod tests {
         let found = [("a", 80), ("a", 81), ("b", 81)].map(|host| file.of(&[host]).secrets.get("t").cloned());
         assert_eq!(found, [Some("all".to_owned()), Some("se\"same-81".to_owned()), None]);
         assert!(file.of(&[("a", 81), ("b", 81)]).login.is_none());
-        assert_eq!(file.of(&[("a", 81)]).hidden(br#"["no se\"same-81"]"#), r#"["no [secret]"]"#);
+        assert_eq!(file.of(&[("a", 81)]).hidden(br#"["no se\"same\u002D81"]"#), r#"["no [secret]"]"#);
         for text in [
             "[a]\nsecrets = 'sesame'",
             "[a]\nsigning_key = 'sesame'",

@@ -189,8 +189,9 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     Ok(Some(match head.kind {
         Kind::List => Change::Push { key, end: End::Right, values: elements },
         Kind::Set => {
-            elements.sort();
-            elements.dedup();
+            // A small set keeps the order of its members.
+            let mut seen = std::collections::BTreeSet::new();
+            elements.retain(|element| seen.insert(element.clone()));
             Change::PutSet { key, members: elements }
         }
         Kind::Hash => Change::PutFields { key, pairs },
