@@ -252,12 +252,15 @@ async fn another_node_continues_the_timers_of_one_that_has_stopped() {
         assert!(first.operate(id, &Filter::default(), &order).await.unwrap());
     }
     drop(first);
+    // The connections that it has opened end with its thread.
+    let record_store =
+        Arc::new(PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap());
     // An operator deletes a record, and forgets its entry in the index.
     record_store
         .commit(Commit { conditions: Vec::new(), writes: vec![Write::Delete { key: running_key("gone") }] })
         .await
         .unwrap();
-    let second = start("n2");
+    let second = Sagas::start("n2".to_owned(), record_store.clone(), Options::default()).unwrap();
     let is_empty =
         async |prefix| record_store.scan(prefix, "", 1, Freshness::Linearizable).await.unwrap().is_empty();
     let ended = async {
