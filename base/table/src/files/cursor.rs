@@ -53,8 +53,7 @@ impl<F: SortedFile> Cursor<F> {
                 break;
             };
             let (file, keys) = (&self.files[at].file, (borrowed(&self.keys.0), borrowed(&self.keys.1)));
-            let is_whole = is_merge && !is_empty((keys.0, Bound::Included(file.keys().0)));
-            self.open = Some((at, if is_whole { file.scan() } else { file.range(keys, direction) }));
+            self.open = Some((at, if is_merge { file.scan(keys.0) } else { file.range(keys, direction) }));
         }
         Ok(())
     }

@@ -53,8 +53,8 @@ impl SortedFile for MemoryFile {
         if direction == Direction::Forward { Box::new(records) } else { Box::new(records.rev()) }
     }
 
-    fn scan(&self) -> Records {
-        self.range((Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+    fn scan(&self, from: Bound<&[u8]>) -> Records {
+        self.range((from, Bound::Unbounded), Direction::Forward)
     }
 }
 

@@ -29,6 +29,7 @@ use quorate_types::Bytes;
 use quorate_types::codec::{DecodeError, Reader, Write};
 use stack::Stack;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 /// A key and its value. `None` is a tombstone: it hides the key in older runs.
 pub type Record = (Bytes, Option<Bytes>);
@@ -58,8 +59,8 @@ pub trait SortedFile: Clone + 'static {
     /// The records with these keys.
     fn range(&self, keys: Bounds<'_>, direction: Direction) -> Records;
 
-    /// All records in ascending order, for a merge. They need not be cached.
-    fn scan(&self) -> Records;
+    /// The records after `from` in ascending order, for a merge. They must not be cached: the file is removed soon.
+    fn scan(&self, from: Bound<&[u8]>) -> Records;
 }
 
 /// Writes sorted records to a new, durable file.

@@ -6,9 +6,10 @@ use lsm_tree::table::filter::standard_bloom::Builder as Filter;
 use lsm_tree::{
     Cache, Checksum, CompressionType, DescriptorTable, InternalValue, SeqNo, Slice, Table, ValueType,
 };
-use quorate_table::{Bounds, Direction, Record, Records, SortedFile, TableError};
+use quorate_table::{Bounds, Direction, Record, Records, SortedFile, TableError, is_empty};
 use quorate_types::Bytes;
 use std::io;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +53,10 @@ impl Caches {
 
 /// An open file.
 #[derive(Clone)]
-pub(super) struct TableFile(Table);
+pub(super) struct TableFile {
+    table: Table,
+    no_blocks: Arc<Cache>,
+}
 
 impl TableFile {
     /// Creates the file `path`, durably. `records` are sorted and not empty.
@@ -92,16 +96,19 @@ impl TableFile {
                 table.metadata.file_size / table.metadata.item_count.max(1) > CACHED_ROW_MAX_BYTES;
             if has_long_rows { open(&caches.no_blocks) } else { Ok(table) }
         });
-        table.map(TableFile).map_err(|failure| error(path, failure))
+        Ok(TableFile {
+            table: table.map_err(|failure| error(path, failure))?,
+            no_blocks: caches.no_blocks.clone(),
+        })
     }
 
     /// Removes the file when its last reader is done.
     pub(super) fn retire(&self) {
-        self.0.is_deleted.store(true, Ordering::Release);
+        self.table.is_deleted.store(true, Ordering::Release);
     }
 
     fn records(&self, rows: impl Iterator<Item = lsm_tree::Result<InternalValue>> + 'static) -> Records {
-        let table = self.0.clone();
+        let table = self.table.clone();
         Box::new(rows.map(move |row| row.map(record).map_err(|failure| error(&table.path, failure))))
     }
 }
@@ -113,39 +120,44 @@ fn record(row: InternalValue) -> Record {
 
 impl SortedFile for TableFile {
     fn number(&self) -> u64 {
-        self.0.id()
+        self.table.id()
     }
 
     fn keys(&self) -> (&[u8], &[u8]) {
-        (self.0.metadata.key_range.min(), self.0.metadata.key_range.max())
+        (self.table.metadata.key_range.min(), self.table.metadata.key_range.max())
     }
 
     fn len_bytes(&self) -> u64 {
-        self.0.metadata.file_size
+        self.table.metadata.file_size
     }
 
     fn has_tombstones(&self) -> bool {
-        self.0.metadata.tombstone_count > 0
+        self.table.metadata.tombstone_count > 0
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, TableError> {
-        let row = self.0.get(key, SeqNo::MAX, Filter::get_hash(key));
-        Ok(row.map_err(|failure| error(&self.0.path, failure))?.map(|row| record(row).1))
+        let row = self.table.get(key, SeqNo::MAX, Filter::get_hash(key));
+        Ok(row.map_err(|failure| error(&self.table.path, failure))?.map(|row| record(row).1))
     }
 
     fn range(&self, (from, to): Bounds<'_>, direction: Direction) -> Records {
-        let rows = self.0.range((from.map(Slice::from), to.map(Slice::from)));
+        let rows = self.table.range((from.map(Slice::from), to.map(Slice::from)));
         match direction {
             Direction::Forward => self.records(rows),
             Direction::Backward => self.records(rows.rev()),
         }
     }
 
-    fn scan(&self) -> Records {
-        match self.0.scan() {
-            Ok(rows) => self.records(rows),
-            Err(failure) => self.records(std::iter::once(Err(failure))),
-        }
+    fn scan(&self, from: Bound<&[u8]>) -> Records {
+        let records = if is_empty((from, Bound::Included(self.keys().0))) {
+            // Only a range can start in the middle, and it uses the cache that its file was opened with.
+            let (path, blocks) = (self.table.path.to_path_buf(), self.no_blocks.clone());
+            let uncached = Table::recover(path, Checksum::from_raw(0), 0, 0, blocks, None, false, true);
+            uncached.map(|table| self.records(table.range((from.map(Slice::from), Bound::Unbounded))))
+        } else {
+            self.table.scan().map(|rows| self.records(rows))
+        };
+        records.unwrap_or_else(|failure| self.records(std::iter::once(Err(failure))))
     }
 }
 
@@ -160,5 +172,24 @@ fn error(path: &Path, error: lsm_tree::Error) -> TableError {
             TableError::Corrupt { detail }
         }
         _ => TableError::Io { detail },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bound, Caches, CompressionType, Record, SortedFile, TableFile};
+
+    #[test]
+    fn a_merge_caches_no_blocks() {
+        let (dir, caches) = (tempfile::tempdir().unwrap(), Caches::new(1 << 20, 16));
+        let path = dir.path().join("1.sst");
+        let records: Vec<Record> = (1000..9000).map(|key| (key.to_string().into(), None)).collect();
+        TableFile::write(&path, 1, &records, CompressionType::None).unwrap();
+        let file = TableFile::open(&path, &caches).unwrap();
+        for rest in [&records[..], &records[5000..]] {
+            assert!(file.scan(Bound::Included(&rest[0].0)).map(Result::unwrap).eq(rest.iter().cloned()));
+        }
+        assert_eq!(caches.blocks.size(), 0);
+        assert!(file.get(b"5000").unwrap().is_some() && caches.blocks.size() > 0);
     }
 }
