@@ -456,6 +456,21 @@ fn the_snapshot_of_an_idle_shard_keeps_no_files() {
     assert_eq!((rows(snapshot.as_ref(), TABLE_A).len(), rows(idle.as_ref(), TABLE_A).len()), (1, 0));
 }
 
+#[test]
+fn flushed_rows_leave_the_memory_of_idle_tables() {
+    let dir = TempDir::new().expect("a directory");
+    let mut tables = engine(dir.path()).open(SPACE).expect("a new space");
+    let (mut batch, value) = (Batch::new(), Bytes::from(vec![7; options().memtable_bytes as usize]));
+    batch.put(TABLE_A, "key".into(), value.clone());
+    tables.commit(batch).expect("the disk works");
+    let end = Instant::now() + Duration::from_secs(120);
+    while !value.is_unique() {
+        assert!(Instant::now() < end, "a buffer still has the value");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(get(tables.as_ref(), "key"), Some(value));
+}
+
 /// Snapshots stay as they are while their rows are replaced, written to files and merged.
 #[test]
 fn snapshots_survive_writing_and_merging() {

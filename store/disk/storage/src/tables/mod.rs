@@ -46,7 +46,7 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 /// Memory and threads for the tables of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TableOptions {
-    /// The newest rows of a space are written to files at this size. At least twice as much stays in memory, and up to
+    /// The newest rows of a space are written to files at this size. Under load, twice as much is in memory, and up to
     /// five times as much if the disk is slow. A file has half this size.
     pub memtable_bytes: u64,
     /// Block cache for all spaces together.
@@ -225,38 +225,41 @@ impl Engine for DiskEngine {
     }
 }
 
-/// The open tables of one space.
+/// The open tables of one space. They keep no state between calls, because it would keep flushed buffers in memory.
 struct DiskTables {
-    /// The state after the last commit. Only these tables change it.
-    state: CommittedState,
     generation: Arc<Generation>,
 }
 
 impl DiskTables {
     fn new(generation: Arc<Generation>) -> Self {
-        DiskTables { state: generation.store().newest(), generation }
+        DiskTables { generation }
+    }
+
+    /// The state after the last commit. Only these tables commit, so it stays the newest while they are borrowed.
+    fn state(&self) -> CommittedState {
+        self.generation.store().newest()
     }
 }
 
 impl Read for DiskTables {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        self.state.get(table, key)
+        self.state().get(table, key)
     }
 
     fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
-        self.state.range(table, keys, direction)
+        self.state().range(table, keys, direction)
     }
 }
 
 impl Tables for DiskTables {
     fn commit(&mut self, batch: Batch) -> Result<(), TableError> {
-        self.state = self.generation.store().commit(batch)?;
-        Ok(())
+        self.generation.store().commit(batch)
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        self.state.versions.add_reader(self.state.commit);
-        Arc::new(DiskSnapshot { state: self.state.clone(), _generation: Arc::clone(&self.generation) })
+        let state = self.state();
+        state.versions.add_reader(state.commit);
+        Arc::new(DiskSnapshot { state, _generation: Arc::clone(&self.generation) })
     }
 
     fn persist_handle(&self) -> Arc<dyn Persist> {

@@ -2,7 +2,7 @@
 
 use super::recent::RecentRows;
 use super::versions::Versions;
-use quorate_table::{Bounds, Direction, Read, Rows, TableError, TableId, changed, is_empty};
+use quorate_table::{Bounds, Direction, Rows, TableError, TableId, changed, is_empty};
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,11 +53,10 @@ pub(super) struct CommittedState {
 }
 
 impl CommittedState {
-    /// Forgets buffers whose rows are in files. The last full one stays: the next commits often read and replace its
-    /// rows.
-    pub(super) fn forget_written(&mut self) {
+    /// Forgets buffers whose rows are in files, except for the `kept` newest full ones.
+    pub(super) fn forget_written(&mut self, kept: usize) {
         let flushed = self.versions.newest().flushed;
-        let is_needed = |(at, buffer): &(usize, &Arc<Buffer>)| *at < 2 || buffer.after >= flushed;
+        let is_needed = |(at, buffer): &(usize, &Arc<Buffer>)| *at <= kept || buffer.after >= flushed;
         let needed = self.buffers.iter().enumerate().filter(is_needed);
         self.buffers = Arc::new(needed.map(|(_, buffer)| buffer.clone()).collect());
     }
@@ -68,10 +67,8 @@ impl CommittedState {
         tables.extend(self.buffers.iter().flat_map(|buffer| buffer.iter()).map(|(table, _)| table));
         tables.into_iter().collect()
     }
-}
 
-impl Read for CommittedState {
-    fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
+    pub(super) fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
         let mut recent = self.buffers.iter().filter_map(|buffer| buffer.get(table));
         match recent.find_map(|rows| rows.get(key, self.commit)) {
             Some(value) => Ok(value),
@@ -79,7 +76,7 @@ impl Read for CommittedState {
         }
     }
 
-    fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
+    pub(super) fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'static> {
         if is_empty(keys) {
             return Box::new(std::iter::empty());
         }

@@ -87,8 +87,8 @@ impl Store {
         self.newest.hold().clone()
     }
 
-    /// Makes all rows of `batch` visible at once, and returns the state with them.
-    pub(super) fn commit(&self, batch: Batch) -> Result<CommittedState, TableError> {
+    /// Makes all rows of `batch` visible at once.
+    pub(super) fn commit(&self, batch: Batch) -> Result<(), TableError> {
         self.wait_until(|work| {
             let full = work.full.iter().map(|(full, _)| full.len_bytes().div_ceil(self.buffer_bytes).max(1));
             full.sum::<u64>() <= MAX_FULL_BUFFERS
@@ -110,7 +110,7 @@ impl Store {
         if newest.buffers[0].len_bytes() >= self.buffer_bytes {
             self.close_buffer(&mut newest);
         }
-        Ok(newest.clone())
+        Ok(())
     }
 
     /// Hands the newest rows to the worker. Returns the last commit that has changed rows, or a later one.
@@ -119,7 +119,7 @@ impl Store {
         if full.len_bytes() > 0 {
             full.iter().for_each(|(_, rows)| rows.close());
             Arc::make_mut(&mut newest.buffers).insert(0, Arc::new(Buffer::after(newest.commit)));
-            newest.forget_written();
+            newest.forget_written(1);
             self.has_deletes.store(false, Ordering::Relaxed);
             self.work.hold().full.push_back((full, newest.commit));
             self.resume();
@@ -209,11 +209,16 @@ impl Store {
     /// The oldest full buffer, which ends with `commit`, is in `files`.
     pub(super) fn on_flushed(&self, files: Files, commit: u64) {
         self.versions.set_newest(Version { flushed: commit, files });
-        self.newest.hold().forget_written();
+        self.newest.hold().forget_written(1);
         let mut work = self.work.hold();
         work.full.pop_front();
         work.flushed = commit;
         self.changed.notify_all();
+    }
+
+    /// Forgets the last flushed buffer, too.
+    pub(super) fn forget_written(&self) {
+        self.newest.hold().forget_written(0);
     }
 
     /// `files` contain the same rows as the previous ones.

@@ -19,6 +19,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const GARBAGE_DIVISOR: u64 = 32;
 /// Deletes are flushed after this time, so that their space is freed even if nothing else is written.
 const DELETES_INTERVAL: Duration = Duration::from_secs(5);
+/// The last flushed buffer stays in memory for this time, because the next commits often read and replace its rows.
+const FLUSHED_KEPT: Duration = Duration::from_secs(3);
 /// The number of merge steps before each flush, while flushes outrun merges.
 const CATCH_UP_STEPS: usize = 8;
 /// A flush on a full disk is tried this often before the tables fail. Other threads free space meanwhile.
@@ -78,7 +80,12 @@ impl Worker {
     fn work(&mut self) -> Result<bool, TableError> {
         let mut timeout = Duration::ZERO;
         while let Some(Jobs { full, defragment }) = self.store.jobs(timeout) {
-            self.flushed.retain(|buffer| Arc::strong_count(buffer) > 1);
+            let keeps_flushed = self.flushed_at.elapsed() < FLUSHED_KEPT;
+            if !keeps_flushed {
+                self.store.forget_written();
+            }
+            // The allocator returns memory after a second, and only on occasions such as the end of a thread.
+            let has_freed = self.flushed.extract_if(.., |buffer| Arc::strong_count(buffer) == 1).count() > 0;
             if self.defragmenting.is_none() && defragment.is_some() {
                 self.directory.files_mut().plan(MergeGoal::Defragment);
                 self.defragmenting = defragment;
@@ -92,7 +99,8 @@ impl Worker {
             }
             if !is_busy
                 && !timeout.is_zero()
-                && self.garbage_len_bytes() <= self.buffer_bytes / GARBAGE_DIVISOR
+                && !has_freed
+                && self.garbage_len_bytes(keeps_flushed) <= self.buffer_bytes / GARBAGE_DIVISOR
             {
                 return Ok(true);
             }
@@ -101,9 +109,10 @@ impl Worker {
         Ok(false)
     }
 
-    /// What it may be able to free later, in files and in memory. The last flushed buffer stays until the next flush.
-    fn garbage_len_bytes(&self) -> u64 {
-        let buffers = self.flushed.iter().rev().skip(1).map(|buffer| buffer.len_bytes());
+    /// What it may be able to free later, in files and in memory. An idle reader may keep the last buffer.
+    fn garbage_len_bytes(&self, keeps_flushed: bool) -> u64 {
+        let buffers =
+            self.flushed.iter().rev().skip(usize::from(!keeps_flushed)).map(|buffer| buffer.len_bytes());
         self.directory.files().garbage_len_bytes() + buffers.sum::<u64>()
     }
 
