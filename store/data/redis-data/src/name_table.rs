@@ -106,11 +106,11 @@ impl<T: Named> NameTable<T> {
         self.items.iter().inspect(|_| note_read())
     }
 
-    /// Appends an item to the vector, which grows by a quarter. Doubling would leave up to half of it unused.
+    /// Appends an item to the vector, which grows by up to a quarter. Doubling would leave up to half of it unused.
     fn append(&mut self, item: T) -> usize {
         let last = self.items.len();
         if last == self.items.capacity() {
-            self.items.reserve_exact(last / 4 + 1);
+            self.items.reserve_exact(capacity_for(last + 1) - last);
         }
         self.items.push(item);
         last
@@ -137,7 +137,7 @@ impl<T: Named> NameTable<T> {
         let item = self.items.swap_remove(at);
         if last < self.items.capacity() / 2 {
             // A new allocation, because the allocator does not shrink one by less than half.
-            let mut items = Vec::with_capacity(last + last / 4);
+            let mut items = Vec::with_capacity(capacity_for(last + last / 8));
             items.append(&mut self.items);
             self.items = items;
         }
@@ -221,6 +221,11 @@ impl<T: Named> NameTable<T> {
     }
 }
 
+/// A capacity that leaves nothing of its allocation unused: the allocator has four sizes between two powers of two.
+fn capacity_for(len: usize) -> usize {
+    len.next_multiple_of(len.next_power_of_two().div_ceil(8))
+}
+
 fn hashes<T: Named>(items: &[T]) -> impl Fn(Slot) -> u64 {
     |slot| wide(items[position_of(slot)].hash())
 }
@@ -246,6 +251,16 @@ mod tests {
 
     fn name(number: u16) -> [u8; 2] {
         number.to_le_bytes()
+    }
+
+    #[test]
+    fn capacities_are_sizes_of_the_allocator() {
+        let mut named = NameTable::default();
+        for number in 0..2000 {
+            named.push(named.find(&name(number)).unwrap_err(), name(number));
+            let len_bytes = 16 * named.items.capacity();
+            assert_eq!(crate::value::allocated_bytes(len_bytes), len_bytes);
+        }
     }
 
     proptest! {
