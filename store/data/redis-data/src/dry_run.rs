@@ -13,13 +13,10 @@ use crate::entry::UnixMs;
 use crate::evaluate::{Evaluated, Transaction};
 use crate::refusal::Refusal;
 use crate::shard_request::DryRun;
-use crate::value::Value;
+use crate::value::{Receipt, Stream, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
-
-/// The options of `RESTORE` that replace the value, and keep the expiry of the key.
-const KEEP_EXPIRY: [&str; 2] = ["REPLACE", "KEEPTTL"];
 
 fn command(database: u16, args: Vec<Bytes>) -> Command {
     Command { mode: Mode::Silent, ..Command::parse(args, database).expect("the command exists") }
@@ -40,6 +37,14 @@ fn restore(database: u16, key: Bytes, dumped: Bytes, left_ms: i64) -> Command {
     command(database, args.into_iter().chain([Bytes::from_static(b"REPLACE")]).collect())
 }
 
+/// The options of `RESTORE` for the messages of `XADD IDMP`, which `DUMP` does not contain.
+fn receipt_options(stream: &Stream, now: UnixMs) -> impl Iterator<Item = Bytes> {
+    stream.receipts(now.0).flat_map(move |(producer, Receipt { message, id, at_ms })| {
+        let age_ms = now.0.saturating_sub(*at_ms).to_string();
+        ["IDMP".into(), producer.clone(), message.clone(), id.to_string().into(), age_ms.into()]
+    })
+}
+
 impl Dataset {
     /// For each key, a command that brings it into its current state.
     ///
@@ -58,23 +63,16 @@ impl Dataset {
         if values.map(|held| held.value.memory_bytes()).sum::<usize>() > len_max_bytes {
             return Err(too_large());
         }
-        let has_receipts = |(database, key): &(u16, Bytes)| {
-            let value = self.get(*database, key).map(|held| held.value);
-            matches!(value, Some(Value::Stream(stream)) if stream.has_receipts(now.0))
-        };
-        // `DUMP` does not carry them, so repeated messages would be added again.
-        if keys.iter().any(has_receipts) {
-            return Err(Refusal::Error(Reply::error(
-                "CROSSSLOT a stream with messages of XADD IDMP cannot be used with keys of other shards: put the same \
-                 {tag} into the names of all keys",
-            )));
-        }
         let value = |(database, key): &(u16, Bytes)| {
             let read =
                 |name| self.read(now, 0, &command(*database, vec![Bytes::from_static(name), key.clone()]));
             match [&b"DUMP"[..], b"PTTL"].map(read) {
                 [Reply::Bulk(dumped), Reply::Integer(left_ms)] => {
-                    Ok(restore(*database, key.clone(), dumped, left_ms))
+                    let mut restore = restore(*database, key.clone(), dumped, left_ms);
+                    if let Some(Value::Stream(stream)) = self.get(*database, key).map(|held| held.value) {
+                        restore.arguments.extend(receipt_options(stream, now));
+                    }
+                    Ok(restore)
                 }
                 [error, _] | [_, error] if error.is_error() => Err(Refusal::Error(error)),
                 _ => Ok(command(*database, vec![Bytes::from_static(b"DEL"), key.clone()])),
@@ -130,8 +128,7 @@ impl Dataset {
             let mut changes = dataset.read_values(now, &changed, len_max_bytes.saturating_mul(4))?;
             for ((change, key), before) in changes.iter_mut().zip(&changed).zip(expiries) {
                 if before.is_some() && before == dataset.expiry(key) && change.arguments.len() > 4 {
-                    change.arguments.truncate(4);
-                    change.arguments.extend(KEEP_EXPIRY.map(|arg| Bytes::from_static(arg.as_bytes())));
+                    change.arguments.push(Bytes::from_static(b"KEEPTTL"));
                 }
             }
             let result = DryRun { replies, changes, messages: dataset.published().since(published).to_vec() };

@@ -269,3 +269,38 @@ fn changes_that_are_undone_break_no_watch() {
         assert_eq!(third.outcome, Outcome::Reply(Reply::NullArray), "{lines:?} were not undone");
     }
 }
+
+#[test]
+fn a_stream_remembers_its_messages_in_other_shards() {
+    // Each shard has its own clock.
+    let [mut source, mut runner, mut target] = [(); 3].map(|()| Dataset::new(1));
+    evaluate(&mut source, 5, "XADD s IDMP p old * f v");
+    evaluate(&mut source, 5, "EXPIRE s 1000");
+    let keys = [(0, "s".into()), (0, "t".into())];
+    let values = source.read_values(UnixMs(60_005), &keys, usize::MAX).unwrap();
+    runner.record();
+    let commands = ["XADD s IDMP p old * f v", "XADD s IDMP p new * f v", "COPY s t"].map(command);
+    let result = runner.dry_run(UnixMs(7), 0, &values, &commands, usize::MAX).unwrap();
+    assert_eq!(result.replies[0], Reply::Bulk("5-0".into()));
+    result.changes.iter().for_each(|change| drop(target.evaluate(UnixMs(500_000), 0, change)));
+    let mut reply = |now, line: &str| target.evaluate(UnixMs(now), 0, &command(line)).outcome;
+    for (now, message, id) in [(539_999, "old", "5-0"), (540_000, "old", "540000-0"), (540_000, "new", "7-0")]
+    {
+        for key in ["s", "t"] {
+            assert_eq!(
+                reply(now, &format!("XADD {key} IDMP p {message} * f v")),
+                Outcome::Reply(Reply::Bulk(id.into()))
+            );
+        }
+    }
+}
+
+#[test]
+fn only_streams_are_restored_with_messages() {
+    let mut dataset = Dataset::new(1);
+    evaluate(&mut dataset, 0, "SET k v");
+    let values = dataset.read_values(UnixMs(0), &[(0, "k".into())], usize::MAX).unwrap();
+    let arguments = [values[0].arguments(), &split_inline(b"IDMP p m 1-1 0").unwrap()].concat();
+    let outcome = dataset.evaluate(UnixMs(0), 0, &Command::parse(arguments, 0).unwrap()).outcome;
+    assert_eq!(outcome, Outcome::Reply(Reply::error("ERR syntax error")));
+}

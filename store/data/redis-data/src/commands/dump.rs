@@ -14,7 +14,7 @@ use crate::inspect::Held;
 use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
 use crate::spec::CommandResult;
 
-use crate::value::{End, SortedSet, StringEncoding};
+use crate::value::{End, SortedSet, StreamChange, StringEncoding};
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -23,6 +23,8 @@ use std::collections::BTreeMap;
 
 /// About how much memory an element needs beside its content until the value is complete.
 const ITEM_LEN_BYTES: usize = 200;
+/// The same for a message of `XADD IDMP`, which can have a producer of its own.
+const RECEIPT_LEN_BYTES: usize = 600;
 /// The work to read, sort and add an element.
 const ITEM_STEPS: usize = 50;
 const TOO_LARGE: Failure = Failure::fixed(
@@ -51,10 +53,12 @@ struct Options {
     is_absolute: bool,
     /// Redis does not have this one: keep the expiry of the replaced key.
     keeps_expiry: bool,
+    /// Nor this one, `IDMP producer message id age-ms`: the stream remembers a message of `XADD IDMP`.
+    receipts: Vec<StreamChange>,
 }
 
 impl Options {
-    fn parse(args: &[Bytes]) -> Result<Options, Failure> {
+    fn parse(args: &[Bytes], now_ms: i64) -> Result<Options, Failure> {
         let mut options = Options::default();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
@@ -72,6 +76,12 @@ impl Options {
                     options.is_absolute = true;
                     continue;
                 }
+                () if is(arg, "idmp") => {
+                    let (receipt, rest) = args.as_slice().split_first_chunk().ok_or(Failure::SYNTAX)?;
+                    options.receipts.push(stream::remember(receipt, now_ms)?);
+                    args = rest.iter();
+                    continue;
+                }
                 () if is(arg, "idletime") => (0..=i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
                 () if is(arg, "freq") => (0..=255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
                 () => return Err(Failure::SYNTAX),
@@ -85,7 +95,7 @@ impl Options {
 }
 
 pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
-    let options = Options::parse(&edit.arguments[4..])?;
+    let options = Options::parse(&edit.arguments[4..], edit.now.0)?;
     let key = edit.argument(1);
     let exists = edit.view().exists(key);
     if exists && !options.replaces {
@@ -101,7 +111,13 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
         expires_at_ms = edit.view().peek(key).and_then(|entry| entry.expires_at_ms);
     }
     let items = read(edit, key)?;
-    let changes = with_commands(edit, whole(key, &items)?, &items)?;
+    let mut changes = with_commands(edit, whole(key, &items)?, &items)?;
+    for change in options.receipts {
+        let Some(Change::Stream { .. }) = changes.first() else { return Err(Failure::SYNTAX) };
+        edit.reserve(RECEIPT_LEN_BYTES)?;
+        edit.budget().spend(ITEM_STEPS)?;
+        changes.push(Change::Stream { key: key.clone(), change });
+    }
     if exists {
         edit.make(Change::Delete { key: key.clone() });
     }

@@ -21,6 +21,7 @@ const TWO_LIMITS: Failure =
     Failure::fixed("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
 
 /// The options of `XADD` and `XTRIM`.
+#[derive(Default)]
 struct Options<'a> {
     trim: Option<Trim>,
     references: Option<References>,
@@ -39,8 +40,7 @@ fn positive(text: &Bytes, option: &str) -> Result<u64, Failure> {
 
 impl<'a> Options<'a> {
     fn parse(arguments: &'a [Bytes], adds: bool) -> Result<Options<'a>, Failure> {
-        let mut options =
-            Options { trim: None, references: None, idempotence: None, must_exist: false, id: None };
+        let mut options = Options::default();
         let (mut at, mut limit) = (2, None);
         while let Some(arg) = arguments.get(at) {
             let more = &arguments[at + 1..];
@@ -162,6 +162,17 @@ fn content_name(pairs: &[Bytes]) -> Bytes {
     };
     let sum = pairs.as_chunks::<2>().0.iter().map(of_pair).fold(0, u128::wrapping_add);
     Bytes::copy_from_slice(&sum.to_le_bytes())
+}
+
+/// The change for the option `IDMP` of `RESTORE`.
+pub(crate) fn remember(
+    [producer, message, entry, age_ms]: &[Bytes; 4],
+    now_ms: i64,
+) -> Result<StreamChange, Failure> {
+    Options::default().set_idempotence("IDMP", producer, Some(message))?;
+    let at_ms = now_ms.saturating_sub(integer(age_ms)?.max(0));
+    let receipt = Receipt { message: message.clone(), id: id(entry, 0)?, at_ms };
+    Ok(StreamChange::Remember { producer: producer.clone(), receipt })
 }
 
 pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {

@@ -195,9 +195,9 @@ impl Stream {
         self.producers.find(producer, message, now_ms)
     }
 
-    /// Whether it would recognize any message as a repetition.
-    pub(crate) fn has_receipts(&self, now_ms: i64) -> bool {
-        self.producers.remembers_any(now_ms)
+    /// The messages that it would recognize as repetitions, by producer, the oldest first.
+    pub(crate) fn receipts(&self, now_ms: i64) -> impl Iterator<Item = (&Bytes, &Receipt)> {
+        self.producers.recent(now_ms)
     }
 
     /// Adds an entry, whose id is higher than all before. `pairs` are names and values in turn.

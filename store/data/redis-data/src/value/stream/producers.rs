@@ -99,8 +99,9 @@ impl Producers {
         is_recent(receipt.at_ms, now_ms).then_some(receipt.id)
     }
 
-    pub fn remembers_any(&self, now_ms: i64) -> bool {
-        self.by_time.last().is_some_and(|(at_ms, _)| is_recent(*at_ms, now_ms))
+    pub fn recent(&self, now_ms: i64) -> impl Iterator<Item = (&Bytes, &Receipt)> {
+        let all = self.all.iter().flat_map(|(name, of)| of.receipts.iter().map(move |one| (name, one)));
+        all.filter(move |(_, receipt)| is_recent(receipt.at_ms, now_ms))
     }
 
     /// Adds a receipt to the sums, or subtracts it.
