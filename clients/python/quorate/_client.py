@@ -109,7 +109,7 @@ class AsyncClient:
             await self._cluster.runtime.sleep(min(pause, left))
             pause = min(2 * pause, POLL_MAX_S)
 
-    async def list_sagas(self, **filters: str | int | bool | None) -> SagaPage:
+    async def list_sagas(self, /, **filters: str | int | bool | None) -> SagaPage:
         """A page of sagas. The filters are those of `GET /v1/sagas`, such as `definition`, `status` and `after`."""
         page: SagaPage = await self.request("GET", _path("sagas", **filters))
         return page
