@@ -33,6 +33,9 @@ pub(crate) const TOKEN_HEADER: &str = "token";
 /// The maximum number of attempts, however long the timeout is.
 const MAX_ATTEMPTS: u32 = 64;
 const PAUSES: Backoff = Backoff { first: Duration::from_millis(25), max: Duration::from_millis(500) };
+/// A write that no endpoint has got is repeated only with this much time left. An attempt that reaches the deadline
+/// would turn "nothing was changed" into an unknown outcome.
+const WRITE_TIME_MIN: Duration = Duration::from_millis(100);
 
 /// The pause after this many consecutive failures. It is random, so that clients do not return together.
 pub(crate) fn pause(pauses: Backoff, failures: u32) -> Duration {
@@ -282,15 +285,21 @@ impl Core {
             let all_tried = attempt as usize >= self.channels.len();
             rounds += u32::from(all_tried);
             let wait = if all_tried { pause(PAUSES, rounds) } else { Duration::ZERO };
-            if !may_repeat || attempt == MAX_ATTEMPTS || Instant::now() + wait >= deadline {
+            let is_unsent = all_tried && call.writes && !may_be_done && delivery == Delivery::NeverSent;
+            let needed = if is_unsent { WRITE_TIME_MIN } else { Duration::ZERO };
+            let mut repeats =
+                may_repeat && attempt < MAX_ATTEMPTS && Instant::now() + wait + needed < deadline;
+            if repeats && all_tried {
+                sleep(wait).await;
+                // A busy machine sleeps longer.
+                repeats = Instant::now() + needed < deadline;
+            }
+            if !repeats {
                 // The result of the last attempt says nothing about earlier ones.
                 let speaks_for_all = !may_be_done || once::was_done(status.message());
                 return Err(call.failed(status, if speaks_for_all { delivery } else { Delivery::NoResponse }));
             }
             may_be_done |= call.writes && delivery == Delivery::NoResponse;
-            if all_tried {
-                sleep(wait).await;
-            }
         }
     }
 

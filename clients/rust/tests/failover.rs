@@ -62,7 +62,7 @@ async fn a_write_whose_connection_breaks_is_of_unknown_outcome() {
 
 #[tokio::test]
 async fn with_nobody_there_nothing_was_changed() {
-    let client = client(&[&closed()], Duration::from_millis(100));
+    let client = client(&[&closed()], Duration::from_millis(500));
     for error in [client.get("k").await.expect_err("closed"), client.put("k", "v").await.expect_err("closed")]
     {
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");

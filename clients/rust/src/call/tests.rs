@@ -71,6 +71,19 @@ async fn a_write_that_never_left_is_tried_elsewhere() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_never_left_is_not_repeated_just_before_its_deadline() {
+    let send = |_: Channel, _: Request<()>| async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        Err::<Response<()>, _>(never_sent())
+    };
+    for timeout_ms in 100..300 {
+        let core = core(1, Duration::from_millis(timeout_ms));
+        let error = core.call(WRITE, (), send).await.expect_err("no attempt succeeds");
+        assert!(matches!(error, Error::Unavailable { .. }), "{timeout_ms}: {error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_attempt_of_a_numbered_write_does_not_speak_for_the_first() {
     let last: [fn() -> Status; 2] = [never_sent, || Status::resource_exhausted("space exceeded")];
     for last in last {
