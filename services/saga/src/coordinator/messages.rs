@@ -80,7 +80,9 @@ pub enum Refusal {
         "an id has up to 128 letters, digits, '-', '_', '.' and ':', and is neither \"definitions\" nor \"choreographies\""
     )]
     InvalidId,
-    #[error("there already is a saga with this id, but with another definition or input")]
+    #[error(
+        "this id belongs to a saga with another definition or input, or to one of another user that you may not read"
+    )]
     Exists,
     #[error("another saga changes the same; try again when it has ended")]
     Locked,

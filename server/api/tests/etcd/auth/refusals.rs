@@ -156,6 +156,7 @@ async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
             status == expect && !text.contains("secret") && !text.contains("steps"),
             "{line}: {status} {text}"
         );
+        assert!(status != 422 || text.contains("another user"), "{line}: {text}");
     }
     let (_, text) = http(&front, "GET /v1/sagas/own", &root, "").await;
     assert!(text.contains("secret") && text.contains(r#""user":"ann""#), "{text}");
