@@ -170,3 +170,58 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     let shown = [record, read_to_string(dir.join("cluster/log")).unwrap()].concat();
     assert!(["sesame", "p@ss", "p%40ss", "whsec_"].iter().all(|secret| !shown.contains(secret)), "{shown}");
 }
+
+#[test]
+fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
+    let _turn = take_turn();
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let (redis, file) = (free_address(), dir.path().join("credentials.toml"));
+    write(&file, "['*']\ncacert = 'cluster/ca.pem'\nuser = 'shop'\npassword = 'pw'").unwrap();
+    let flags = ["--saga-credentials", file.to_str().unwrap()];
+    let node = SecuredNode::start_with(&dir.path().join("cluster"), redis, &flags);
+    node.run("user add shop:pw --role root");
+    let client = HttpClient::new(
+        TlsOptions { trusted_ca: Some(node.ca.clone().into()), ..TlsOptions::default() },
+        TIMEOUT,
+    );
+    let send_as = |token: &str, line: &str, body: &str| {
+        let (method, path) = line.split_once(' ').unwrap();
+        let request = http::Request::builder().method(method).uri(format!("https://{}{path}", node.client));
+        let request = request.header("authorization", token).body(body.to_owned().into()).unwrap();
+        let response = runtime.block_on(client.send(request, TIMEOUT, 1 << 20)).unwrap();
+        assert!(response.status().is_success(), "{line}: {response:?}");
+        String::from_utf8_lossy(response.body()).into_owned()
+    };
+    let login = send_as("", "POST /v3/auth/authenticate", r#"{"name": "shop", "password": "pw"}"#);
+    let login: Value = serde_json::from_str(&login).unwrap();
+    let send = |line: &str, body: &str| send_as(login["token"].as_str().unwrap(), line, body);
+    let command = |line: &str| {
+        send("POST /v1/keyspaces/redis/commands", &line.split(' ').collect::<Value>().to_string())
+    };
+    let wait_for = |line: &str, part: &str| {
+        let until = Instant::now() + TIMEOUT;
+        while !send(line, "").contains(part) {
+            assert!(Instant::now() < until, "no {part} in {}", send(line, ""));
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    };
+    let definition = format!(
+        "saga.name = 'trial'\nstep = [{{ name = 'order', kind = 'wait', replies = 'rediss://{}?stream=orders' }},\n\
+         {{ name = 'use', kind = 'wait', wait_s = '{{order.trial_s}}' }}]",
+        node.redis
+    );
+    send("PUT /v1/sagas/definitions/trial", &definition);
+    send("POST /v1/sagas/trial?id=t1", "{}");
+    assert!(!send("GET /v1/health", "").contains("saga-replies"));
+
+    // One reply lacks a field, and one is trimmed at once.
+    command("XADD orders * saga-id t1 payload {}");
+    wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total 1\n");
+    command("XADD orders MAXLEN 0 * saga-id t1 payload {}");
+    wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total 2\n");
+    wait_for("GET /v1/health", "saga-replies-lost");
+
+    command("SET orders text");
+    wait_for("GET /v1/health", "saga-replies-unreadable");
+    assert!(!send("GET /metrics", "").contains("\nquorate_sagas_failed_reads_total 0\n"));
+}

@@ -48,6 +48,8 @@ quorate_types::named! {
         HotShard = "hot-shard",
         HotKey = "hot-key",
         HistoryNotCompacted = "history-not-compacted",
+        SagaRepliesUnreadable = "saga-replies-unreadable",
+        SagaRepliesLost = "saga-replies-lost",
         SagasLate = "sagas-late",
         SagasNeedOperator = "sagas-need-operator",
         TimersLate = "timers-late",

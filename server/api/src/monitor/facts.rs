@@ -129,6 +129,8 @@ fn sagas(sagas: &Sagas) -> SagaStatus {
         driven: read(&counters.driven),
         late: read(&counters.late),
         needing_operator: read(&counters.stuck),
+        lost_replies: counters.lost_replies.recent(),
+        failed_reads: counters.failed_reads.recent(),
     }
 }
 

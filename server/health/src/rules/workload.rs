@@ -21,6 +21,8 @@ const UNCOMPACTED_BYTES: u64 = 64 << 20;
 /// Other history counts from this size on.
 const HISTORY_BYTES: u64 = 1 << 30;
 const LEASE_LATE_MS: u64 = 5_000;
+/// Fewer failed reads of replies are usual while a broker restarts.
+const FAILED_READS: u64 = 3;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     for keyspace in keyspaces {
@@ -29,6 +31,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     }
     out.extend(pause(cluster, keyspaces));
     sagas(cluster, out);
+    saga_replies(cluster, out);
 }
 
 /// `CLIENT PAUSE` reaches all nodes, so it gets one finding.
@@ -152,5 +155,25 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
             .impact("These sagas make no progress, and keep their locks.")
             .fix("quorate saga count --needs-operator", "shows the causes")
             .fix("quorate saga retry --needs-operator --yes", "after you have repaired them")
+    }));
+}
+
+fn saga_replies(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
+    let nodes = |is_affected: fn(&SagaStatus) -> bool| {
+        let affected = cluster.statuses.iter().filter(|(_, status)| is_affected(&status.sagas));
+        Some(list(affected.map(|(name, _)| name))).filter(|nodes| !nodes.is_empty())
+    };
+    let log = "journalctl -u quorate --grep saga";
+    out.extend(nodes(|sagas| sagas.failed_reads >= FAILED_READS).map(|nodes| {
+        let problem = format!("A topic or stream with replies for sagas cannot be read by {nodes}.");
+        Finding::new(Kind::SagaRepliesUnreadable, Severity::Warning, problem)
+            .impact("The steps that wait for these replies make no progress.")
+            .fix(log, format!("on {nodes}: shows the URL and the error"))
+    }));
+    out.extend(nodes(|sagas| sagas.lost_replies > 0).map(|nodes| {
+        let problem = format!("Replies for sagas were deleted before {nodes} read them, or cannot be used.");
+        Finding::new(Kind::SagaRepliesLost, Severity::Warning, problem)
+            .impact("Their steps wait until the services reply again, or until their time is over.")
+            .fix(log, format!("on {nodes}: shows the topic or stream, or the saga and the reason"))
     }));
 }

@@ -24,7 +24,7 @@ mod sagas;
 mod search;
 mod sweep;
 
-pub use counters::Counters;
+pub use counters::{Counters, Failures};
 pub use credentials::HostPattern;
 
 pub use rights::{Client, Right};

@@ -169,6 +169,10 @@ fn sagas(text: &mut MetricsText, server: &Server) {
     text.gauge("quorate_sagas_driven", "Sagas that this member drives.", read(&counters.driven));
     let stuck = read(&counters.stuck);
     text.gauge("quorate_sagas_needing_operator", "Those that make no progress by themselves.", stuck);
+    let help = "Replies that were deleted unread, or that their saga cannot use.";
+    text.counter("quorate_sagas_lost_replies_total", help, read(&counters.lost_replies.total));
+    let help = "Failed attempts to read replies from a topic or stream.";
+    text.counter("quorate_sagas_failed_reads_total", help, read(&counters.failed_reads.total));
 }
 
 fn keyspaces(text: &mut MetricsText, server: &Server) {

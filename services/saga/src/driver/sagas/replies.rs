@@ -69,6 +69,7 @@ impl<L: RecordStore> Sagas<L> {
         let mut logged_at: Option<Instant> = None;
         loop {
             if let Err(error) = self.read_partitions(&url).await {
+                self.counters.failed_reads.add(1);
                 if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                     logged_at = Some(Instant::now());
                     tracing::warn!(url, %error, "cannot read the replies for sagas");
@@ -99,7 +100,8 @@ impl<L: RecordStore> Sagas<L> {
         let key = format!("{POSITIONS}{url}/{}", partition.name());
         let mut position = match self.record_store.get(&key).await? {
             Some(saved) => String::from_utf8_lossy(&saved.value).into_owned(),
-            None => partition.start(false).await?,
+            // Without a saved position, the next reader would not notice deleted events.
+            None => self.save_position(&key, partition.start(false).await?).await?,
         };
         loop {
             let messages = partition.read(&position).await?;
@@ -109,7 +111,8 @@ impl<L: RecordStore> Sagas<L> {
                     count = gap.count,
                     "replies for sagas were deleted before they were read"
                 );
-                position = gap.position;
+                self.counters.lost_replies.add(gap.count);
+                position = self.save_position(&key, gap.position).await?;
             }
             let Some(last) = messages.last() else { continue };
             let mut by_saga: BTreeMap<String, Vec<Delivery>> = BTreeMap::new();
@@ -124,10 +127,14 @@ impl<L: RecordStore> Sagas<L> {
                 signals.spawn(self.clone().deliver(id, deliveries));
             }
             signals.join_all().await.into_iter().collect::<Result<(), _>>()?;
-            position.clone_from(&last.position);
-            let write = Write::Put { key: key.clone(), value: position.clone().into(), lease: None };
-            self.record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?;
+            position = self.save_position(&key, last.position.clone()).await?;
         }
+    }
+
+    async fn save_position(&self, key: &str, position: String) -> Result<String, Failure> {
+        let write = Write::Put { key: key.to_owned(), value: position.clone().into(), lease: None };
+        self.record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?;
+        Ok(position)
     }
 
     /// An error means that the events must come again. Those that the saga will never accept are skipped.
@@ -144,6 +151,9 @@ impl<L: RecordStore> Sagas<L> {
                     if !matches!(refusal, Refusal::Busy | Refusal::Overloaded) =>
                 {
                     tracing::warn!(saga = id, %refusal, "a saga does not accept an event");
+                    if refusal != Refusal::NoSignal(NoSignal::TooLate) {
+                        self.counters.lost_replies.add(1);
+                    }
                     span.iter_mut().for_each(|span| span.fail(refusal.to_string()));
                 }
                 Err(error) => return Err(error),
