@@ -45,6 +45,7 @@ pub(crate) struct ChildrenConfig {
     pub(crate) data: PathBuf,
     /// The file with the `[[keyspace]]` declarations.
     pub(crate) declarations: Option<PathBuf>,
+    pub(crate) saga_credentials: Option<PathBuf>,
     pub(crate) maintenance: MaintenanceArgs,
     pub(crate) log: LogArgs,
     pub(crate) traces: TraceArgs,
@@ -77,6 +78,7 @@ impl ChildrenConfig {
             redis_followers: Followers::Redirect,
             data: dir.to_owned(),
             declarations: None,
+            saga_credentials: None,
             maintenance: MaintenanceArgs::default(),
             log: LogArgs::default(),
             traces: TraceArgs::default(),
@@ -226,6 +228,9 @@ fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Ve
     flag("--peer-secret-file", secret_file(config).display().to_string());
     if let Some(file) = &config.declarations {
         flag("--config", file.display().to_string());
+    }
+    if let Some(file) = &config.saga_credentials {
+        flag("--saga-credentials", file.display().to_string());
     }
     arguments.extend(flags(&config.maintenance)?);
     arguments.extend(flags(&config.log)?);

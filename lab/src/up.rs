@@ -241,6 +241,7 @@ impl Args {
             redis_followers: self.redis_followers,
             data: self.data.clone(),
             declarations,
+            saga_credentials: self.saga_credentials.clone(),
             maintenance: self.maintenance.clone(),
             log: self.log.clone(),
             traces: self.traces.clone(),
