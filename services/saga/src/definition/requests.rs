@@ -79,6 +79,9 @@ fn is_valid(url: &str) -> bool {
 fn check_broker(url: &str) -> Result<(), StepProblem> {
     let name = match url.split_once('?') {
         Some((_, query)) if url.starts_with("redis") => query.strip_prefix("stream="),
+        Some((topic, "sasl=plain" | "sasl=scram-sha-256" | "sasl=scram-sha-512")) => {
+            topic.splitn(4, '/').nth(3)
+        }
         None if url.starts_with("kafka") => url.splitn(4, '/').nth(3),
         _ => None,
     };
@@ -144,10 +147,11 @@ mod tests {
     #[test]
     fn the_host_is_fixed() {
         let valid = "http://a https://a.example:8080/x?y={input.z} http://[::1]:80/ http://[::1] kafka://a:1,b/t \
-                     rediss://a/2?stream=s";
+                     rediss://a/2?stream=s kafkas://a/t?sasl=scram-sha-512";
         valid.split(' ').for_each(|url| assert_eq!(check_url(url), Ok(())));
         let invalid = "http://{input.host}/x|http://user@a/x|ftp://a/x|http:///x|http://a/x y|http://a/x#y|http://a,b/|\
-                       http://a:70000|http://a:+80|kafka://a|kafka://a/|kafka://a/{input.t}|redis://a|redis://:pw@a?stream=s";
+                       http://a:70000|http://a:+80|kafka://a|kafka://a/|kafka://a/{input.t}|redis://a|redis://:pw@a?stream=s|\
+                       kafka://a/t?sasl=other|kafka://a/?sasl=plain|redis://a/1?sasl=plain";
         invalid.split('|').for_each(|url| assert!(check_url(url).is_err(), "{url}"));
     }
 

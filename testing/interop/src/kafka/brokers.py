@@ -12,6 +12,8 @@ of the brokers. Then it executes the commands on standard input, and prints a li
            a game server writes scores with the numbers from FIRST on, in one of the formats for compressed messages
   read     prints how many messages the topic has, how many of them are different, and how many are in another partition
            than a Java client would choose
+
+It is also a payment service for sagas, on the topics `charges` and `payments`.
 """
 
 import asyncio
@@ -62,12 +64,14 @@ set_state = {
 java_partition = function(
     "msg_partitioner_murmur2", number, pointer, text, ctypes.c_size_t, number, pointer, pointer
 )
-function("mock_topic_create", number, pointer, text, number, number)(cluster, topic.encode(), PARTITIONS, 3)
+topics = [topic.encode(), b"charges", b"payments"]
+for name in topics:
+    function("mock_topic_create", number, pointer, text, number, number)(cluster, name, PARTITIONS, 3)
 
 
 def choose_leaders(running):
-    for partition in range(PARTITIONS):
-        set_leader(cluster, topic.encode(), partition, running[partition % len(running)])
+    for name, partition in itertools.product(topics, range(PARTITIONS)):
+        set_leader(cluster, name, partition, running[partition % len(running)])
 
 
 async def read_frame(reader):
@@ -206,10 +210,27 @@ def read():
     return f"{count} {len(ids)} {elsewhere}"
 
 
+def pay():
+    """Declines odd amounts. Each reply comes twice, after an event that answers nothing."""
+    consumer, producer = Consumer(settings() | {"group.id": "pay"}), Producer(settings())
+    consumer.assign([TopicPartition("charges", partition, 0) for partition in range(PARTITIONS)])
+    while True:
+        message = consumer.poll()
+        if message.error():
+            continue
+        saga, headers, amount = message.key(), dict(message.headers()), json.loads(message.value())["amount"]
+        assert (headers["type"], headers["saga-id"], headers["id"]) == (b"charge", saga, saga + b"/charge/action")
+        # The key names the saga, or a header does.
+        key, named = (saga, {}) if amount % 4 < 2 else (b"other", {"saga-id": saga})
+        for kind in ["Seen"] + 2 * ["Declined" if amount % 2 else "Paid"]:
+            producer.produce("payments", key=key, value=json.dumps({kind: amount}), headers=named | {"type": kind})
+
+
 choose_leaders(BROKERS)
 ready = threading.Event()
 threading.Thread(target=lambda: asyncio.run(start_proxies(ready)), daemon=True).start()
 ready.wait()
+threading.Thread(target=pay, daemon=True).start()
 print(",".join(addresses), flush=True)
 for line in sys.stdin:
     match line.split():

@@ -3,10 +3,11 @@
 //!
 //! **Idea.** Some game servers write their scores to Kafka. Others write them into an outbox table, and `quorate relay`
 //! publishes them. `quorate consume` adds all of them to a leaderboard on three nodes. In turn, the relay, a broker,
-//! the consumer and a node are lost. Kafka's clients use TLS and a login.
+//! the consumer and a node are lost. Kafka's clients use TLS and a login. Meanwhile, sagas call a service over two
+//! other topics.
 //!
 //! **Invariants.** In the end, each player has exactly the sum of their scores. All events of a player are in the
-//! partition that a Java client would choose.
+//! partition that a Java client would choose. Each saga has ended as its reply says.
 
 mod nodes;
 mod tansu;
@@ -19,8 +20,9 @@ use quorate_processes::{Process, postgres_database};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
 use quorate_types::Bytes;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::{File, read_to_string};
+use std::fs::{File, read_to_string, write};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -38,7 +40,9 @@ const ROUNDS: usize = 16;
 /// How many scores the game servers write in a round: half of them into the database before the fault, and half of them
 /// to Kafka after it.
 const SCORES: usize = 1_000;
-/// After each half.
+/// How many sagas start in a round, just before the fault.
+const SAGAS: usize = 4;
+/// After each half of the scores.
 const PAUSE: Duration = Duration::from_millis(400);
 
 /// Runs the test with the program given with `--binary`, or with one that it builds.
@@ -62,12 +66,18 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     empty_dir(&data)?;
     output(Command::new(&binary).args(["init", "127.0.0.1", "--dir"]).arg(data.join("tls")))?;
     let brokers = Brokers::start(root, &libraries, &data)?;
-    let cluster = Nodes::start(&binary, &data.join("nodes"))?;
+    let (credentials, [user, password]) = (data.join("credentials.toml"), LOGIN);
+    write(&credentials, format!("['*']\ncacert = 'tls/ca.pem'\nuser = '{user}'\npassword = '{password}'"))
+        .map_err(|error| error.to_string())?;
+    let cluster =
+        Nodes::start(&binary, &data.join("nodes"), &["--saga-credentials", &credentials.to_string_lossy()])?;
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
     let mut pipeline = Pipeline { binary, data, database, brokers, cluster };
     pipeline.sql(&output(Command::new(&pipeline.binary).args(["relay", "--print-sql"]))?)?;
     pipeline.command(&["LB.CREATE", "weekly", "MERGE", "sum"]);
+    pipeline.define_saga()?;
     pipeline.run_with_faults()?;
+    pipeline.check_sagas()?;
     pipeline.finish_and_check()
 }
 
@@ -157,6 +167,47 @@ impl Pipeline {
         self.start("consume", &[&own, more, &["--"], &command].concat())
     }
 
+    fn saga(&self, arguments: &[&str]) -> Result<String, String> {
+        let connection = ["--endpoints", &self.cluster.endpoints];
+        output(Command::new(&self.binary).arg("saga").args(arguments).args(connection))
+    }
+
+    /// Its step waits for longer than the test, so no reply may be lost.
+    fn define_saga(&self) -> Result<String, String> {
+        let [call, replies] = ["charges", "payments"]
+            .map(|topic| format!("kafkas://{}/{topic}?sasl=scram-sha-256", self.brokers.addresses));
+        let definition = format!(
+            "saga.name = 'order'\n[[step]]\nname = 'charge'\nkind = 'pivot'\ncall = '{call}'\nreplies = '{replies}'\n\
+             reply_types = ['Paid']\nrefusals = ['Declined']\nwait_s = 3600"
+        );
+        let file = self.data.join("order.toml");
+        write(&file, definition).map_err(|error| error.to_string())?;
+        self.saga(&["define", &file.to_string_lossy()])
+    }
+
+    fn start_saga(&self, amount: usize, more: &[&str]) -> Result<String, String> {
+        let (input, id) = (json!({ "amount": amount }).to_string(), amount.to_string());
+        self.saga(&[&["start", "order", &input, "--id", &id], more].concat())
+    }
+
+    fn check_sagas(&self) -> Result<(), String> {
+        for amount in 0..ROUNDS * SAGAS {
+            // This only waits. It fails if the saga was undone.
+            let _ = self.start_saga(amount, &["--wait", "60s"]);
+            let text = self.saga(&["show", &amount.to_string(), "--json"])?;
+            let saga: Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
+            let is_right = match amount % 2 {
+                0 => saga["status"] == "completed" && saga["steps"][0]["result"] == json!({ "Paid": amount }),
+                _ => saga["status"] == "compensated",
+            };
+            if !is_right {
+                return Err(format!("a saga has not ended as its reply says: {text}"));
+            }
+        }
+        println!("{} sagas have ended as their replies say", ROUNDS * SAGAS);
+        Ok(())
+    }
+
     fn run_with_faults(&mut self) -> Result<(), String> {
         let (mut relay, mut consumer) = (self.relay(&[]), self.consumer(&[]));
         for round in 0..ROUNDS {
@@ -167,6 +218,10 @@ impl Pipeline {
                  FROM generate_series({first}, {first} + {half} - 1) AS score, concat('p', score % {PLAYERS}) AS player"
             ))?;
             sleep(PAUSE);
+            for amount in round * SAGAS..(round + 1) * SAGAS {
+                // The first attempt can fail during an election.
+                self.start_saga(amount, &[]).or_else(|_| self.start_saga(amount, &[]))?;
+            }
             let (fault, lost) = (round % 4, round / 4 % 3 + 1);
             match fault {
                 0 => {

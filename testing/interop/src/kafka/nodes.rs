@@ -13,6 +13,8 @@ pub struct Nodes {
     _process: Process,
     /// For Redis clients, one for each node.
     pub ports: Vec<String>,
+    /// For other clients, comma-separated.
+    pub endpoints: String,
 }
 
 impl Nodes {
@@ -20,17 +22,16 @@ impl Nodes {
     ///
     /// # Errors
     /// If the directory cannot be emptied.
-    pub fn start(binary: &Path, data: &Path) -> Result<Nodes, String> {
+    pub fn start(binary: &Path, data: &Path, flags: &[&str]) -> Result<Nodes, String> {
         empty_dir(data)?;
         let address = free_address();
         let port = address.rsplit(':').next().unwrap_or_default();
         let mut command = Command::new(binary);
-        command.args(["up", "--processes", "--redis-port", port, "--data"]).arg(data);
+        command.args(["up", "--processes", "--redis-port", port, "--data"]).arg(data).args(flags);
         let mut process = Process::start(&mut command, &data.with_extension("log"));
         let greeting = process.wait_for(READY);
-        let addresses =
-            greeting.split("Redis clients ").skip(1).filter_map(|rest| rest.split_whitespace().next());
-        let ports = addresses.filter_map(|address| Some(address.rsplit(':').next()?.to_owned())).collect();
-        Ok(Nodes { _process: process, ports })
+        let after = |label| greeting.split(label).skip(1).filter_map(|rest| rest.split_whitespace().next());
+        let ports = after("Redis clients 127.0.0.1:").map(str::to_owned).collect();
+        Ok(Nodes { _process: process, ports, endpoints: after("  clients ").collect::<Vec<_>>().join(",") })
     }
 }
