@@ -10,6 +10,8 @@
 //! <!-- sh: until stopped -->     the block runs until the reader stops it; servers of `quorate` need no comment
 //! <!-- sh: exits with 1 -->      that is its exit code
 //! <!-- sh: first: COMMAND -->    what the reader has done before this part, such as `quorate up`
+//! <!-- sh: first: docs/PAGE -->  the reader has followed that page
+//! <!-- sh: in each terminal -->  the block sets variables or functions for all later ones
 //! ```
 
 mod document;
@@ -102,27 +104,23 @@ fn documents(root: &Path) -> Result<Vec<PathBuf>, String> {
 
 /// Runs the blocks of one document.
 fn follow(root: &Path, name: &str, binary: &Path) -> Result<(), String> {
-    let text =
-        fs::read_to_string(root.join(name)).map_err(|source| format!("cannot read {name}: {source}"))?;
     let dir = root.join("target/doc-commands").join(name.replace('/', "-"));
     empty_dir(&dir)?;
     for used in USED {
         symlink(root.join(used), dir.join(used)).map_err(|source| format!("cannot link {used}: {source}"))?;
     }
-    let mut reader = Reader { dir, binary, running: Vec::new() };
-    for block in blocks(&text).map_err(|reason| format!("{name}:{reason}"))? {
-        let place = format!("{name}:{}", block.line);
-        let start = Instant::now();
-        let done = reader.run(&block).map_err(|reason| format!("{place}: {reason}\n{}", block.commands))?;
-        println!("  {place:<36} {done} ({} ms)", start.elapsed().as_millis());
-    }
+    let mut reader = Reader { root, dir, binary, prelude: String::new(), running: Vec::new() };
+    reader.follow(name)?;
     reader.stop()
 }
 
 /// Runs the commands of a document like a reader.
 struct Reader<'a> {
+    root: &'a Path,
     dir: PathBuf,
     binary: &'a Path,
+    /// The commands before those of each block.
+    prelude: String,
     running: Vec<Running>,
 }
 
@@ -133,11 +131,28 @@ struct Running {
 }
 
 impl Reader<'_> {
+    fn follow(&mut self, name: &str) -> Result<(), String> {
+        let text = fs::read_to_string(self.root.join(name))
+            .map_err(|source| format!("cannot read {name}: {source}"))?;
+        for block in blocks(&text).map_err(|reason| format!("{name}:{reason}"))? {
+            let place = format!("{name}:{}", block.line);
+            let start = Instant::now();
+            let done = self.run(&block).map_err(|reason| format!("{place}: {reason}\n{}", block.commands))?;
+            println!("  {place:<36} {done} ({} ms)", start.elapsed().as_millis());
+        }
+        Ok(())
+    }
+
     /// Runs a block, and returns a short result.
     fn run(&mut self, block: &Block) -> Result<String, String> {
         let missing = TOOLS.iter().find(|tool| block.uses(tool) && !is_there(tool));
         match (&block.run, missing) {
             (Run::Not(reason), _) => Ok(format!("not run: {reason}")),
+            (Run::Document, _) => self.follow(&block.commands).map(|()| "done".to_owned()),
+            (Run::InEachTerminal, _) => {
+                self.prelude.extend([&block.commands, "\n"]);
+                Ok("runs before each block".to_owned())
+            }
             (_, Some(tool)) => Ok(format!("not run: {tool} is missing")),
             (Run::UntilStopped, None) => {
                 if block.starts_cluster() {
@@ -163,7 +178,7 @@ impl Reader<'_> {
 
     /// Starts a block, and waits until its server is ready, if it starts one.
     fn start(&mut self, block: &Block) -> Result<(), String> {
-        let output = self.dir.join(format!("output-{}", block.line));
+        let output = self.dir.join(format!("output-{}-{}", self.running.len(), block.line));
         let mut process = self.spawn(block, &output)?;
         let deadline = Instant::now() + TIMEOUT;
         while block.ready_word().is_some_and(|word| !read(&output).contains(word)) {
@@ -184,8 +199,8 @@ impl Reader<'_> {
         let mut path = self.binary.parent().unwrap_or(Path::new(".")).as_os_str().to_owned();
         path.push(":");
         path.push(env::var_os("PATH").unwrap_or_default());
-        let script = self.dir.join(format!("block-{}.sh", block.line));
-        fs::write(&script, &block.commands).map_err(failed)?;
+        let script = self.dir.join(format!("block-{}-{}.sh", self.running.len(), block.line));
+        fs::write(&script, format!("{}{}", self.prelude, block.commands)).map_err(failed)?;
         let mut command = Command::new("bash");
         command.args(["-euo", "pipefail"]).arg(script).current_dir(&self.dir);
         command.env("PATH", path).env("ETCDCTL_API", "3").process_group(0);

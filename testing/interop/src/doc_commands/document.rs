@@ -23,8 +23,14 @@ pub(super) struct Block {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Run {
     Not(String),
+    /// The commands are the name of another document, whose blocks run here.
+    Document,
+    /// At the start of each later block.
+    InEachTerminal,
     UntilStopped,
-    ToItsEnd { exit_code: i32 },
+    ToItsEnd {
+        exit_code: i32,
+    },
 }
 
 impl Block {
@@ -71,7 +77,10 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
         if let Some(comment) = text.strip_prefix(COMMENT) {
             let comment = comment.trim_end_matches("-->").trim();
             match (comment.strip_prefix("first: "), said(comment)) {
-                (Some(command), _) => found.push(Block::new(line, command.to_owned(), None)),
+                (Some(first), _) => {
+                    let run = first.starts_with("docs/").then_some(Run::Document);
+                    found.push(Block::new(line, first.to_owned(), run));
+                }
                 (None, Some(said)) => run = Some(said),
                 (None, None) => {
                     return Err(format!("{line}: `{comment}` is not a valid instruction for a block"));
@@ -98,7 +107,11 @@ fn said(comment: &str) -> Option<Run> {
     if let Some(code) = comment.strip_prefix("exits with ") {
         return Some(Run::ToItsEnd { exit_code: code.parse().ok()? });
     }
-    (comment == "until stopped").then_some(Run::UntilStopped)
+    match comment {
+        "until stopped" => Some(Run::UntilStopped),
+        "in each terminal" => Some(Run::InEachTerminal),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -110,7 +123,8 @@ mod tests {
         let text = "<!-- sh: first: quorate up -->\n```sh\na\nb\n```\n```toml\nc\n```\n\
             <!-- sh: exits with 1 -->\n```sh\nd\n```\n<!-- sh: not run: no e -->\n```sh\ne\n```\n\
             ```sh\nquorate serve\n```\n<!-- sh: until stopped -->\n```sh\nx | f\n```\n\
-            ```sh\nquorate chaos effects\n```\n";
+            ```sh\nquorate chaos effects\n```\n<!-- sh: first: docs/g.md -->\n\
+            <!-- sh: in each terminal -->\n```sh\nh\n```\n";
         let found = blocks(text).expect("all is well");
         let found: Vec<_> =
             found.iter().map(|block| (block.line, block.commands.as_str(), block.run.clone())).collect();
@@ -122,6 +136,8 @@ mod tests {
             (17, "quorate serve", Run::UntilStopped),
             (21, "x | f", Run::UntilStopped),
             (24, "quorate chaos effects", Run::ToItsEnd { exit_code: 0 }),
+            (27, "docs/g.md", Run::Document),
+            (29, "h", Run::InEachTerminal),
         ];
         assert_eq!(found, expect);
     }
