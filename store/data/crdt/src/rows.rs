@@ -62,7 +62,7 @@ pub fn register(row: &Bytes) -> Result<Option<(RegisterId, Register)>, TableErro
 /// Rows for a replica that is far behind.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chunk {
-    /// For [`MergedData::merge_rows`].
+    /// For [`crate::MergedData::merge_rows`].
     pub rows: Bytes,
     /// Where the next chunk starts; `None` if this is the last one.
     pub next: Option<Bytes>,
