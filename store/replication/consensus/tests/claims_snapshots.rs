@@ -122,6 +122,18 @@ fn a_machine_ahead_of_its_log_applies_no_entry_twice() {
 }
 
 #[test]
+fn a_restart_keeps_a_log_whose_entries_are_all_compacted() {
+    let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
+    let snapshot = SnapshotMeta { index: LogIndex(2), term: Term(5), configuration };
+    let hard_state = HardState { term: Term(5), vote: None };
+    let mut restored = Restored { hard_state, snapshot, applied: LogIndex(2), ..Restored::default() };
+    restored.compacted_terms.push(LogIndex(2), Term(5));
+    let mut raft = Lone::new(restored);
+    raft.step(Input::Tick);
+    assert!(!raft.effects.iter().any(|effect| matches!(effect, Effect::Append { .. })));
+}
+
+#[test]
 fn a_log_that_does_not_contain_the_snapshot_is_reset() {
     let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
     let check = |terms: &[u64], expect_last, expect_reset| {

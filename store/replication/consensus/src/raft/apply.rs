@@ -32,12 +32,22 @@ pub(super) struct ApplyQueue {
     pub(super) lacks_data: bool,
     /// Computed by the leader.
     pub(super) retention: Retention,
+    /// The argument of [`super::Raft::set_archived`].
+    pub(super) archived: Option<LogIndex>,
 }
 
 impl ApplyQueue {
     pub(super) fn new(applied: LogIndex, lacks_data: bool) -> Self {
         let (in_flight, retention) = Default::default();
-        ApplyQueue { emitted: applied, applied, in_flight, in_flight_bytes: 0, lacks_data, retention }
+        ApplyQueue {
+            emitted: applied,
+            applied,
+            in_flight,
+            in_flight_bytes: 0,
+            archived: None,
+            lacks_data,
+            retention,
+        }
     }
 
     pub(super) fn applied(&self) -> LogIndex {
@@ -68,8 +78,11 @@ impl ApplyQueue {
     /// A snapshot has replaced the state machine.
     pub(super) fn reset(&mut self, index: LogIndex) {
         assert!(index >= self.emitted, "a snapshot is never older than the state machine");
-        *self =
-            ApplyQueue { retention: std::mem::take(&mut self.retention), ..ApplyQueue::new(index, false) };
+        *self = ApplyQueue {
+            retention: std::mem::take(&mut self.retention),
+            archived: self.archived,
+            ..ApplyQueue::new(index, false)
+        };
     }
 }
 

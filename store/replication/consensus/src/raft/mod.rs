@@ -331,7 +331,8 @@ fn restore_log(snapshot: SnapshotMeta, entries: Vec<Entry>, terms: CompactedTerm
     let reaches_snapshot = match entries.iter().find(|entry| entry.index >= snapshot.index) {
         Some(entry) if entry.index == snapshot.index => entry.term == snapshot.term,
         Some(entry) => entry.index == after,
-        None => entries.is_empty() && snapshot.index == LogIndex(0),
+        // A reset would drop the compacted entries that the disk keeps for other members and for the backup.
+        None => entries.is_empty() && (snapshot.index == LogIndex(0) || terms != CompactedTerms::default()),
     };
     let mut log = Log::with_terms(snapshot, terms);
     if reaches_snapshot {

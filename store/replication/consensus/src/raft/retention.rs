@@ -19,6 +19,8 @@ use super::progress::{Progress, ProgressState};
 use super::replication::Sender;
 use quorate_types::{LogIndex, NodeId, bug};
 
+/// Stands for the continuous backup in a [`Need`].
+const BACKUP: NodeId = NodeId(u64::MAX);
 /// A member is stalled after this many times `snapshot_retry` without progress.
 const STALLED_RETRIES: u32 = 30;
 /// The progress of members that catch up is measured over this many times `snapshot_retry`.
@@ -46,6 +48,21 @@ impl Raft {
     #[must_use]
     pub fn retention(&self) -> &Retention {
         &self.apply.retention
+    }
+
+    /// A continuous backup needs the entries after this index, as a member that is behind does. 0: this node does not
+    /// know which ones. `None`: there is no such backup.
+    pub fn set_archived(&mut self, upto: Option<LogIndex>) {
+        self.apply.archived = upto;
+        let need = self.backup_need();
+        self.apply.retention.0.retain(|need| need.member != BACKUP);
+        self.apply.retention.0.extend(need);
+    }
+
+    fn backup_need(&self) -> Option<Need> {
+        bug!(BackupLogDropped, return None);
+        let known = self.apply.retention.of(BACKUP);
+        Some(Need { after: known.after.max(self.apply.archived?), ..known })
     }
 
     /// The members that respond and are catching up. Empty if this node is not the leader.
@@ -86,6 +103,7 @@ impl Raft {
             let after = self.commit.min(self.disk.durable());
             needs.push(Need { member: self.config.id, after, is_stalled: false });
         }
+        needs.extend(self.backup_need());
         self.apply.retention = Retention(needs);
         for to in followers {
             self.send(to, Body::Retain { retention: self.apply.retention.clone() }, out);
