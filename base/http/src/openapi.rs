@@ -101,6 +101,7 @@ fn responses(operation: &Operation, errors: &BTreeSet<ErrorCode>) -> Value {
     for (status, schema) in operation.responses {
         let (kind, schema) = match *schema {
             "events" => ("text/event-stream", "string"),
+            "bytes" => ("application/octet-stream", "string"),
             schema => (if *status < 400 { JSON } else { PROBLEM_JSON }, schema),
         };
         let response = &mut all[status.to_string()];

@@ -11,7 +11,7 @@ pub struct Operation {
     pub summary: &'static str,
     pub parameters: &'static [Parameter],
     pub body: Option<Body>,
-    /// The statuses with a type of their own. The type `events` is a stream of server-sent events.
+    /// The statuses with a type of their own. The type `events` is a stream of server-sent events; `bytes` is binary.
     pub responses: &'static [(u16, &'static str)],
     /// The errors besides those of its whole API.
     pub errors: &'static [ErrorCode],

@@ -169,6 +169,12 @@ bugs! {
     NewTermInMemory, "new-term-in-memory", "With durability in memory, the first entry of a leader does not wait for the disks.";
     BackupUnconfirmed, "backup-unconfirmed", "A backup counts although shards continued to write before the others had reached their barriers.";
     BackupIgnoresPrepared, "backup-ignores-prepared", "A backup lacks the effects that a shard had prepared for a committed transaction.";
+    BackupLogDropped, "backup-log-dropped", "The log drops entries that the continuous backup does not have yet.";
+    BackupWithoutCauses, "backup-without-causes", "A restore stops each shard at the moment, whatever the other shards contain.";
+    BackupBeforeStored, "backup-before-stored", "A continuous backup counts changes that the bucket has refused.";
+    BackupNameReused, "backup-name-reused", "After a timeout, a continuous backup stores other changes under the same name.";
+    BackupExpiredEarly, "backup-expired-early", "A continuous backup deletes an old snapshot that a kept moment needs.";
+    BackupTimeOfUpload, "backup-time-of-upload", "A continuous backup gives changes the time of their upload.";
     VoteBeforeMembership, "vote-before-membership", "A learner gets a vote before it knows that it is a member, so it may delete its data.";
     UnneededElsewhere, "unneeded-elsewhere", "A node without a copy of a group does not notify its removed members that they were removed.";
     FormerMemberPromoted, "former-member-promoted", "A former member gets a vote again without being a learner first, although it may have deleted its data.";

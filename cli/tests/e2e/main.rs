@@ -9,6 +9,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
+mod backups;
 mod caches;
 mod check;
 mod cluster;

@@ -18,7 +18,7 @@ fn arguments(cluster: &Cluster, user: &str, line: &str) -> Vec<String> {
 }
 
 /// Runs the program as `user`, and checks whether it succeeds and what it prints. Returns its standard output.
-fn check(cluster: &Cluster, user: &str, line: &str, succeeds: bool, expect: &str) -> String {
+pub fn check(cluster: &Cluster, user: &str, line: &str, succeeds: bool, expect: &str) -> String {
     let output = run(&arguments(cluster, user, line));
     let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     assert!(
@@ -28,12 +28,12 @@ fn check(cluster: &Cluster, user: &str, line: &str, succeeds: bool, expect: &str
     out
 }
 
-fn root(cluster: &Cluster, line: &str) -> String {
+pub fn root(cluster: &Cluster, line: &str) -> String {
     check(cluster, "root", line, true, "")
 }
 
 /// A Redis client.
-struct Redis(Connection);
+pub struct Redis(Connection);
 
 impl Redis {
     fn connect(cluster: &Cluster, at: usize) -> Redis {
@@ -41,22 +41,26 @@ impl Redis {
     }
 
     /// The node may need a moment to learn of the user.
-    fn log_in(cluster: &Cluster, at: usize, user: &str) -> Redis {
-        let mut redis = Redis::connect(cluster, at);
+    pub fn log_in(cluster: &Cluster, at: usize, user: &str) -> Redis {
+        Redis::log_in_at(cluster.option(at, "--listen-redis"), user)
+    }
+
+    pub fn log_in_at(address: &str, user: &str) -> Redis {
+        let mut redis = Redis(Connection::open(address.parse().unwrap(), Protocol::Resp2));
         redis.until(&format!("AUTH {user} pw"), "OK");
         redis
     }
 
-    fn reply(&mut self, line: &str) -> Reply {
+    pub fn reply(&mut self, line: &str) -> Reply {
         self.0.send_request(&line.split(' ').map(|word| word.replace('~', " ").into()).collect::<Vec<_>>())
     }
 
-    fn check(&mut self, line: &str, expect: &str) {
+    pub fn check(&mut self, line: &str, expect: &str) {
         let reply = format!("{:?}", self.reply(line));
         assert!(reply.contains(expect), "{line}: {reply}");
     }
 
-    fn until(&mut self, line: &str, expect: &str) {
+    pub fn until(&mut self, line: &str, expect: &str) {
         let deadline = Instant::now() + TIMEOUT;
         while !format!("{:?}", self.reply(line)).contains(expect) {
             assert!(Instant::now() < deadline, "{line} never gives {expect}: {:?}", self.reply(line));
@@ -64,7 +68,7 @@ impl Redis {
     }
 }
 
-fn client(cluster: &Cluster, user: &str) -> Client {
+pub fn client(cluster: &Cluster, user: &str) -> Client {
     let mut config = Config::new(cluster.endpoints().split(',').map(str::to_owned));
     (config.user, config.timeout) = (Some(User { name: user.into(), password: "pw".into() }), TIMEOUT);
     Client::connect(config).unwrap()

@@ -15,6 +15,7 @@ import { showShards } from "./shards.js";
  * @property {string | null} severity
  * @property {string} summary
  * @property {{ summary: string }} tolerance
+ * @property {{ from_unix_s: number, until_unix_s: number, gap_end_unix_s: number | null } | null} restorable
  * @property {number} requests_per_s
  * @property {number} keys
  * @property {number} len_bytes
@@ -65,13 +66,16 @@ const row = (...cells) => html("tr", ...cells.map(([kind, ...content]) => tag("t
 /** @param {KeyspaceHealth & KeyspaceRow} keyspace */
 function keyspaceRow(keyspace) {
   const stale = keyspace.staleness_us ? ` Reads are up to ${latency(keyspace.staleness_us)} old.` : "";
+  const kept = keyspace.restorable;
+  const moment = (/** @type {number} */ unix) => new Date(unix * 1000).toLocaleString("sv-SE");
+  const backup = kept ? ` The backup has ${kept.gap_end_unix_s ? "some moments" : "every moment"} from ${moment(kept.from_unix_s)} to ${moment(Math.max(kept.from_unix_s, kept.until_unix_s))}.` : "";
   const omitted = keyspace.uncounted_shards.length;
   const omission = omitted ? ` Its size omits ${counted(omitted, "shard")} whose nodes do not respond.` : "";
   const atLeast = omitted ? "≥ " : "";
   return row(
     ["name", tag("a", { href: `data.html#${encodeURIComponent(keyspace.name)}` }, keyspace.name)],
     ["level", html("span", keyspace.level)],
-    [`state ${look(keyspace.severity)}`, html("span", keyspace.summary), html("small", keyspace.tolerance.summary + stale + omission)],
+    [`state ${look(keyspace.severity)}`, html("span", keyspace.summary), html("small", keyspace.tolerance.summary + stale + omission + backup)],
     ["rate", chart(keyspace.rates), count(keyspace.requests_per_s)],
     ["n", latency(keyspace.median_us)],
     ["n", latency(keyspace.p99_us)],

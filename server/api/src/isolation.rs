@@ -19,13 +19,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Six bytes, so that its base64 does not depend on what follows.
-const SECRET: &str = "secret";
+const SECRET: &str = "covert";
 const KEYSPACES: &str = r#"keyspace = [
     { name = "redis", level = "linearizable", data = "redis" },
     { name = "own", level = "linearizable" },
     { name = "own-cache", level = "linearizable", data = "redis" },
-    { name = "secret", level = "linearizable" },
-    { name = "secret-cache", level = "linearizable", data = "redis", select = 1 },
+    { name = "covert", level = "linearizable" },
+    { name = "covert-cache", level = "linearizable", data = "redis", select = 1 },
 ]"#;
 /// Streams do not end, so a response is complete after this silence.
 const SILENCE: Duration = Duration::from_millis(200);
@@ -124,12 +124,12 @@ impl World {
             for key in ["k", SECRET] {
                 self.client(Some(user)).put(key, SECRET).await.unwrap();
             }
-            let library = r##""#!lua name=secret\nredis.register_function('secret', function() end)""##;
+            let library = r##""#!lua name=covert\nredis.register_function('covert', function() end)""##;
             let lines = format!(
-                "MSET k secret secret 1\r\nFUNCTION LOAD {library}\r\nCLIENT SETNAME secret\r\nSUBSCRIBE k secret"
+                "MSET k covert covert 1\r\nFUNCTION LOAD {library}\r\nCLIENT SETNAME covert\r\nSUBSCRIBE k covert"
             );
             let mut connection = self.send(user, &lines).await;
-            assert!(!until(&mut connection, "secret\r\n:2\r\n").await.contains('-'));
+            assert!(!until(&mut connection, "covert\r\n:2\r\n").await.contains('-'));
             connections.push(connection);
         }
         connections
@@ -260,7 +260,7 @@ async fn listen(world: &World) {
         world
             .redis(
                 user,
-                "SET secret 2\r\nPUBLISH k secret\r\nEVAL \"redis.call('publish', 'k', 'secret')\" 0",
+                "SET covert 2\r\nPUBLISH k covert\r\nEVAL \"redis.call('publish', 'k', 'covert')\" 0",
             )
             .await;
     }

@@ -67,7 +67,9 @@ pub use access::{AuthOptions, AuthOptionsError, JwtKeys, TokenKind};
 pub use connections::Connections;
 pub use copy::{CopyMode, CopyPosition, CopyRequest, CopyResponse};
 pub use counters::Counters;
-pub use http_api::{KeyspaceInfo, KeyspaceList, KeyspacePhase, METRICS, api_sections};
+pub use http_api::{
+    BackupInfo, BackupRequest, KeyspaceInfo, KeyspaceList, KeyspacePhase, METRICS, api_sections,
+};
 pub use initial_root::{Gate, InitialRoot, InitialRootError};
 pub use listener::{ServeError, serve};
 pub use monitor_state::Monitor;

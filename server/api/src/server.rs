@@ -17,6 +17,7 @@ use crate::renewals::Renewals;
 use crate::sagas::NodeRecordStore;
 use crate::slow_log::SlowLog;
 use crate::tls::PeerIdentity;
+use quorate_archive::driver::{Bucket, Settings};
 use quorate_driver::{Handle, Keyspace, RequestOptions, Timing};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::ClusterVersion;
@@ -73,6 +74,8 @@ pub(crate) struct Server {
     pub(crate) command_keys: Arc<CommandKeys>,
     pub(crate) limits: Arc<NodeLimits>,
     pub(crate) overviews: Arc<Overviews>,
+    /// The bucket that restores read, with its connections.
+    pub(crate) bucket: Arc<Mutex<Option<OpenBucket>>>,
     /// The keyspaces with Redis data.
     pub(crate) redis: RedisStore,
     default: Arc<Served>,
@@ -80,6 +83,8 @@ pub(crate) struct Server {
     keyspaces: Arc<Mutex<Keyspaces>>,
     stopping: watch::Sender<bool>,
 }
+
+type OpenBucket = (Settings, Arc<Bucket>);
 
 /// A [generation](Handle::generation), and its keyspaces with etcd keys by name.
 type Keyspaces = (u64, Arc<BTreeMap<String, Arc<Served>>>);
@@ -160,6 +165,7 @@ impl Server {
             idempotency,
             command_keys,
             overviews: Arc::default(),
+            bucket: Arc::default(),
             limits: Arc::default(),
             redis,
             default,

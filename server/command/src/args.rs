@@ -7,7 +7,7 @@ use std::time::Duration;
 use toml::{Table, Value};
 
 const NS_PER_S: u64 = 1_000_000_000;
-const UNITS: [(&str, u64); 7] = [
+const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
     ("us", 1_000),
     ("µs", 1_000),
@@ -15,9 +15,10 @@ const UNITS: [(&str, u64); 7] = [
     ("s", NS_PER_S),
     ("m", 60 * NS_PER_S),
     ("h", 3600 * NS_PER_S),
+    ("d", 86_400 * NS_PER_S),
 ];
 
-/// A duration such as `500ms`, `1.5s` or `1h30m`. This is Go's format, because etcd's flags use it.
+/// A duration such as `500ms`, `1.5s` or `1h30m`. This is Go's format, because etcd's flags use it, and also has days.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
     go_duration(text).ok_or("use a number with a unit: 500ms, 10s, 2m or 1h")
 }

@@ -93,6 +93,7 @@ fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
         severity,
         summary: impact(&refusing),
         tolerance: tolerance(cluster, keyspace),
+        restorable: rules::restorable(cluster, keyspace),
         keys: shards.iter().map(|shard| shard.keys).sum(),
         len_bytes: shards.iter().map(|shard| shard.len_bytes).sum(),
         uncounted_shards: keyspace

@@ -60,6 +60,8 @@ quorate_types::named! {
         OpenFiles = "open-files",
         TooManyConnections = "too-many-connections",
         BackupMissing = "backup-missing",
+        BackupBehind = "backup-behind",
+        BackupGap = "backup-gap",
         RequestsFail = "requests-fail",
     }
 }

@@ -1,6 +1,7 @@
 //! The state of a whole cluster, as every tool shows it.
 
 use crate::finding::{Finding, Severity};
+use crate::status::Restorable;
 use quorate_node::declaration::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -71,6 +72,8 @@ pub struct KeyspaceHealth {
     /// What its clients get at the moment, in one sentence.
     pub summary: String,
     pub tolerance: Tolerance,
+    /// `None` without a continuous backup, or if not all leaders have reported it.
+    pub restorable: Option<Restorable>,
     /// Each key counts once, however many replicas it has.
     pub keys: u64,
     pub len_bytes: u64,

@@ -49,6 +49,8 @@ pub struct NodeStatus {
     pub sagas: SagaStatus,
     /// When it last sent a backup, since its start.
     pub last_backup_unix_s: Option<u64>,
+    /// `None` without a continuous backup.
+    pub backup: Option<BackupStatus>,
     /// The findings that follow from this status alone.
     pub onsets: Vec<Onset>,
 }
@@ -339,4 +341,34 @@ pub struct Onset {
     #[serde(flatten)]
     pub subject: Subject,
     pub unix_s: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupStatus {
+    /// What fails at the moment.
+    pub error: Option<String>,
+    pub keyspaces: Vec<KeyspaceBackup>,
+}
+
+/// The shards of a keyspace that a node backs up.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyspaceBackup {
+    pub name: String,
+    /// Their number; 1 without a leader.
+    pub shards: usize,
+    pub restorable: Option<Restorable>,
+    /// Since when this node should have stored later moments.
+    pub due_unix_s: u64,
+}
+
+/// The moments that the continuous backup has.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Restorable {
+    pub from_unix_s: u64,
+    pub until_unix_s: u64,
+    /// The end of the last gap between them. Without a leader, there is one between any two snapshots.
+    pub gap_end_unix_s: Option<u64>,
 }

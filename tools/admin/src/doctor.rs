@@ -51,7 +51,10 @@ impl Args {
         let survey = block_on(async {
             Ok(Survey::take(&self.connection).await.with_redis_ports(&self.connection).await)
         })?;
-        report.add("backups", machine.backups());
+        // The findings say whether a continuous backup works.
+        if survey.health.keyspaces.iter().all(|keyspace| keyspace.restorable.is_none()) {
+            report.add("backups", machine.backups());
+        }
         match self.json {
             true => print_json(&report.to_json(&survey.health))?,
             false => report.print(&survey.health),

@@ -7,7 +7,6 @@ records the last result. Returns JSON:
   members   number of members that the cluster should have
   before    number of members before this upgrade
   backup    the backup from which the cluster was created
-  restored  whether this upgrade starts the nodes after a restore
 */}}
 {{- define "quorate.members" -}}
 {{- $name := include "quorate.name" . -}}
@@ -64,5 +63,5 @@ records the last result. Returns JSON:
   {{- fail (printf "Remove members before you lower replicaCount from %d to %d. Nothing was changed. Run:%s\nWhen their pods are no longer ready, repeat this command with --set cluster.membersRemoved=true." $before $members $commands) -}}
 {{- end -}}
 
-{{- dict "state" $state "initial" $initial "members" $members "before" $before "backup" $backup "restored" $restored | toJson -}}
+{{- dict "state" $state "initial" $initial "members" $members "before" $before "backup" $backup | toJson -}}
 {{- end -}}

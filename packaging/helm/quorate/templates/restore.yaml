@@ -21,16 +21,4 @@ metadata:
 spec: {{- include "quorate.claim" .Values.persistence | nindent 2 }}
 ---
 {{ include "quorate.job" (dict "context" . "name" "restore" "commands" (list $restore) "volumes" $volumes "retries" 0) }}
-{{- else if $cluster.restored }}
-{{- /* Keyspaces with shards or without a leader are loaded into the running cluster. */}}
-{{- $loads := list }}
-{{- range .Values.keyspaces }}
-  {{- if or .shards .replicas (has .level (list "causal" "eventual")) }}
-    {{- $to := printf "--to=%s:6379" (include "quorate.host" $) }}
-    {{- $loads = append $loads (list "snapshot" "load" (printf "%s/%s.rdb" $backup .name) "--replace" $to) }}
-  {{- end }}
-{{- end }}
-{{- if $loads }}
-{{ include "quorate.job" (dict "context" . "name" "load" "commands" $loads "volumes" $volumes) }}
-{{- end }}
 {{- end }}

@@ -52,6 +52,9 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
             "POST redis/commands",
             "POST redis/alter",
         ],
+        "/v1/backup/*" => {
+            &["POST enable", "GET manifest", "GET objects/../N", "POST load?id=256", "POST load?id=N"]
+        }
         "/v1/*" | "/console/*" => &["GET ", "GET ../../N"],
         "/livez/*" | "/readyz/*" => &["GET ", "GET ?verbose&exclude=N"],
         _ if route.contains(['*', '{']) => panic!("list the extreme requests for {route} here"),

@@ -4,7 +4,7 @@ use super::{CopyError, CopyMode, CopyPosition, Step, bad_position};
 use crate::error;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use quorate_driver::{Freshness, RequestOptions};
+use quorate_driver::{Freshness, Keyspace, RequestOptions};
 use quorate_kv::{
     Command, Copied, Cost, Envelope, KeyRange, KeyValue, RangeRequest, RangeResponse, ReadError, Refusal,
     View,
@@ -37,13 +37,13 @@ pub(super) async fn page(
         (CopyMode::Prepare, _) => {
             // Each lease can still expire in the source, with a revision of its own.
             let revision = Revision(from.revision().0 + from.lease_count() as i64);
-            execute(step, Command::Copy(Copied { revision, ..empty })).await?;
+            execute(step.to, Command::Copy(Copied { revision, ..empty })).await?;
         }
         (_, 0) => {
             let first = BASE64.decode(&at.cursor).map_err(|_| bad_position())?;
             let (copied, last) = differences(step, [&from, &to], &first.into(), empty)?;
             if step.writes && !(copied.pairs.is_empty() && copied.deleted.is_empty()) {
-                execute(step, Command::Copy(copied)).await?;
+                execute(step.to, Command::Copy(copied)).await?;
             }
             let cursor = last.map(|last| BASE64.encode([&last[..], &[0]].concat()));
             return Ok(Some(CopyPosition {
@@ -115,14 +115,14 @@ async fn leases(step: &mut Step<'_>, [from, to]: [&View; 2], empty: &Copied) -> 
         }
     }
     for leases in due.chunks(PAGE_KEYS as usize).filter(|_| step.writes) {
-        execute(step, Command::Copy(Copied { leases: leases.to_vec(), ..empty.clone() })).await?;
+        execute(step.to, Command::Copy(Copied { leases: leases.to_vec(), ..empty.clone() })).await?;
     }
     // The source can end a lease while it is read-only. Without keys, its copy does no harm until it expires.
     Ok(())
 }
 
-async fn execute(step: &Step<'_>, command: Command) -> Result<(), CopyError> {
-    step.to.quota().admit(&step.to.local_view(), &command).map_err(ReadError::from)?;
-    let result = step.to.execute(Envelope::by_node(command), RequestOptions::default()).await?;
+pub(super) async fn execute(to: &Keyspace, command: Command) -> Result<(), CopyError> {
+    to.quota().admit(&to.local_view(), &command).map_err(ReadError::from)?;
+    let result = to.execute(Envelope::by_node(command), RequestOptions::default()).await?;
     Ok(result.outcome.map(drop).map_err(ReadError::from)?)
 }

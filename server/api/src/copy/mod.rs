@@ -9,7 +9,10 @@ mod keys;
 mod redis;
 
 use quorate_driver::{Handle, Keyspace, RequestFailure, audit_name};
+use quorate_kv::Command;
 use quorate_node::declaration::Data;
+use quorate_types::Bytes;
+use quorate_types::codec::decode_whole;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
@@ -128,4 +131,19 @@ pub(crate) async fn step(
 
 fn bad_position() -> CopyError {
     CopyError::Refused("`position` is invalid: use `next` of the last response".to_owned())
+}
+
+/// Executes a request of a [`quorate_backup::Batch`].
+///
+/// # Errors
+/// [`CopyError`].
+pub(crate) async fn load(to: &Keyspace, request: Bytes) -> Result<(), CopyError> {
+    match to.data() {
+        Data::Keys => keys::execute(to, Command::Copy(decode_whole(request).map_err(|_| bad_batch())?)).await,
+        Data::Redis => redis::load(to, request).await,
+    }
+}
+
+fn bad_batch() -> CopyError {
+    CopyError::Refused("the data is invalid: use `quorate backup restore` of the same release".to_owned())
 }

@@ -70,6 +70,20 @@ pub(super) async fn page(
     Ok(if cursor == "0" { part(at.part + 1) } else { Some(CopyPosition { part: at.part, cursor }) })
 }
 
+/// Executes the commands of a restore.
+pub(super) async fn load(keyspace: &Keyspace, request: Bytes) -> Result<(), CopyError> {
+    let parse = |(database, arguments): (u16, Vec<Bytes>)| {
+        let is_valid = database < DATABASES_MAX && !arguments.is_empty();
+        is_valid
+            .then(|| Command::parse(arguments, database).ok())?
+            .filter(|command| !command.spec().may_wait())
+    };
+    let commands =
+        quorate_backup::decode_commands(request).ok().and_then(|all| all.into_iter().map(parse).collect());
+    let to = Database { keyspace, number: 0, quorum: Quorum::default() };
+    to.write(&mut commands.ok_or_else(super::bad_batch)?, &mut 0).await
+}
+
 /// Checks that the clients of `keyspace` can select a database in which `other` has keys.
 fn check_database(
     step: &Step<'_>,

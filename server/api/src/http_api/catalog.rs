@@ -36,6 +36,8 @@ use serde_json::{Map, Value};
 const KEEP_S: u64 = 24 * 3600;
 const KEEP_MAX_S: u64 = 30 * KEEP_S;
 const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
+/// In this time, a continuous backup gets the last writes of a dropped keyspace.
+const BACKUP_KEEP_S: u64 = 10;
 /// The position of a copy contains a key.
 const COPY_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
 
@@ -323,7 +325,7 @@ async fn drop_keyspace(
     Target { name, id }: Target<'_>,
     DropOptions { keep_s }: DropOptions,
 ) -> Result<KeyspaceInfo, Response> {
-    let keep_s = keep_s.unwrap_or(KEEP_S);
+    let mut keep_s = keep_s.unwrap_or(KEEP_S);
     if keep_s > KEEP_MAX_S {
         return Err(invalid("a dropped keyspace keeps its data for at most 30 days: choose a shorter time"));
     }
@@ -334,6 +336,7 @@ async fn drop_keyspace(
     if info.state == KeyspacePhase::Creating {
         return Err(refused(&ChangeRefusal::BeingCreated { name: info.name }));
     } else if was_serving {
+        keep_s = keep_s.max(server.handle.backup_settings().map_or(0, |_| BACKUP_KEEP_S));
         let until_s = server.handle.unix_s() + keep_s;
         let change =
             |all: &Declarations| target.find(all).map(|_| Change::Drop { name: name.into(), until_s });
@@ -397,7 +400,7 @@ async fn swap(
     described(server, server.handle.change_keyspace(change).await)
 }
 
-async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
+pub(super) async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
     match admission::visitor(server, &parts.headers, &parts.extensions).await {
         Visitor::Stranger => Err(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED)),
         visitor => Ok(visitor),
@@ -420,7 +423,7 @@ async fn fresh(server: &Server) -> Result<KeyspaceList, Response> {
 }
 
 /// An empty body stands for an object without fields.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
     let json = serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
     let parsed = json.and_then(|fields| serde_json::from_value(fields.into()));
     parsed.map_err(|error| invalid(&format!("invalid request: {error}")))
@@ -459,7 +462,7 @@ fn invalid(text: &str) -> Response {
     json_error(ErrorCode::InvalidRequest, text)
 }
 
-fn unavailable(failure: RequestFailure) -> Response {
+pub(super) fn unavailable(failure: RequestFailure) -> Response {
     let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
     json_error(ErrorCode::Unavailable, &text)
 }

@@ -5,6 +5,7 @@
 
 mod access;
 mod audit_log;
+mod backup;
 mod catalog;
 mod commands;
 mod console;
@@ -21,6 +22,7 @@ mod siblings;
 mod status;
 mod vars;
 
+pub use backup::{BackupInfo, BackupRequest};
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use metrics::METRICS;
 pub use routes::api_sections;

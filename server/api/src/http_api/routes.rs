@@ -8,7 +8,7 @@ mod pages;
 
 use super::extract::{Authenticated, Node, Page};
 use super::{
-    audit_log, catalog, console, health, keys, leaderboards, locks, metrics, services, status, vars,
+    audit_log, backup, catalog, console, health, keys, leaderboards, locks, metrics, services, status, vars,
 };
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::slow_log;
@@ -55,6 +55,7 @@ pub fn api_sections() -> Vec<Section> {
         quorate_idempotency::api::ROUTES.section(),
         quorate_limits::driver::api::ROUTES.section(),
         catalog::ROUTES.section(),
+        backup::ROUTES.section(),
         pages::ROUTES.section(),
     ]
 }
@@ -65,6 +66,8 @@ pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
     let others = [
         ("/v1/keyspaces", any(catalog::respond)),
         ("/v1/keyspaces/*", any(catalog::respond)),
+        ("/v1/backup", any(backup::respond)),
+        ("/v1/backup/*", any(backup::respond)),
         ("/v1/leaderboards/*", any(leaderboards::respond)),
         ("/v1/sagas", any(services::saga)),
         ("/v1/sagas/*", any(services::saga)),

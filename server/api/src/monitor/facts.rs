@@ -6,10 +6,10 @@ use crate::counters::Method;
 use crate::grpc::Code;
 use crate::sagas::Sagas;
 use crate::server::Server;
-use quorate_driver::{Handle, Keyspace, Member, MemberState, is_exposed};
+use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
 use quorate_health::status::{
-    CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceStatus, MemberStatus, MemoryStatus, PauseStatus,
-    SagaStatus,
+    BackupStatus, CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceBackup, KeyspaceStatus,
+    MemberStatus, MemoryStatus, PauseStatus, Restorable, SagaStatus,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_node::RefusalCause;
@@ -64,7 +64,25 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         },
         certificates: certificates.collect(),
         sagas: options.sagas.as_ref().map(sagas).unwrap_or_default(),
+        backup: handle.backup_progress().map(backup),
         ..NodeStatus::default()
+    }
+}
+
+fn backup(progress: BackupProgress) -> BackupStatus {
+    let of_keyspace = |(name, progress): (String, KeyspaceProgress)| {
+        let seconds = |ms: i64| ms.max(0).unsigned_abs() / 1000;
+        let restorable =
+            progress.windows.first().zip(progress.windows.last()).map(|(first, last)| Restorable {
+                from_unix_s: seconds(first.from_ms + 999),
+                until_unix_s: seconds(last.until_ms),
+                gap_end_unix_s: (first != last).then_some(seconds(last.from_ms + 999)),
+            });
+        KeyspaceBackup { name, shards: progress.shards, restorable, due_unix_s: seconds(progress.due_ms) }
+    };
+    BackupStatus {
+        error: progress.error,
+        keyspaces: progress.keyspaces.into_iter().map(of_keyspace).collect(),
     }
 }
 

@@ -73,13 +73,7 @@ impl Export {
                 let Some(rows) = export.add_rows(chunk, is_first)? else { return Ok(()) };
                 export.add_shard(&*rows, wall_clock_ahead_ms(&*rows)?, is_wanted)
             }
-            Export::WithoutLeaders(export) => {
-                if is_first {
-                    export.drop_rows();
-                }
-                export.add_rows(chunk)?;
-                if is_last { export.end_shard(is_wanted) } else { Ok(()) }
-            }
+            Export::WithoutLeaders(export) => export.add_rows(chunk, is_first, is_last, is_wanted),
         }
     }
 

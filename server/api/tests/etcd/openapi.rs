@@ -12,8 +12,16 @@ use std::path::Path;
 const UPDATE: &str = "UPDATE=1 cargo test -p quorate-api --test etcd openapi";
 const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 /// The examples that do not fit the state that the earlier ones leave, with their errors.
-const REFUSED: &[(&str, &str)] =
-    &[("SwapKeyspace", "keyspace_not_found"), ("MarkStepDone", "conflict"), ("MarkStepNotDone", "conflict")];
+const REFUSED: &[(&str, &str)] = &[
+    ("SwapKeyspace", "keyspace_not_found"),
+    ("MarkStepDone", "conflict"),
+    ("MarkStepNotDone", "conflict"),
+    // This node has no data directory, so it can have no backup.
+    ("EnableBackup", "conflict"),
+    ("GetBackupManifest", "conflict"),
+    ("GetBackupObject", "conflict"),
+    ("LoadRestoredData", "keyspace_not_found"),
+];
 
 /// Whether `value` has this type. Unlike in JSON Schema, an object with listed fields must have no others. So a new
 /// field fails this test until it is described.

@@ -1,5 +1,6 @@
 //! The rules, with their thresholds and sentences. `docs/operating/health.md` describes each one.
 
+mod backups;
 mod members;
 mod network;
 mod refusals;
@@ -11,6 +12,7 @@ mod workload;
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::{Keyspace, Shard};
+pub use backups::restorable;
 pub use members::nobody_responds;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 
@@ -21,13 +23,14 @@ const RECOVER: &str = "quorate snapshot save default.db --keyspace default    # 
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
 /// The last rule looks at the findings of the others.
-const RULES: [Rule; 7] = [
+const RULES: [Rule; 8] = [
     members::check,
     network::check,
     resources::check,
     replication::check,
     workload::check,
     settings::check,
+    backups::check,
     refusals::check,
 ];
 

@@ -14,7 +14,6 @@ const CERTIFICATE_S: u64 = 30 * DAY_S;
 const CLOCK_WRONG_MS: u64 = 1_000;
 /// An upgrade takes less time.
 const UPGRADE_S: u64 = DAY_S;
-const BACKUP_S: u64 = 2 * DAY_S;
 /// A node needs more if many clients connect. It logs a warning below the same limit.
 const OPEN_FILES_MIN: u64 = 8192;
 
@@ -23,7 +22,7 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
         out.extend([certificate(cluster, name, status), open_files(name, status)].into_iter().flatten());
     }
     out.extend(cluster.members.keys().filter_map(|name| clock(cluster, name)));
-    out.extend([versions(cluster), access_control(cluster), backups(cluster)].into_iter().flatten());
+    out.extend([versions(cluster), access_control(cluster)].into_iter().flatten());
 }
 
 fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option<Finding> {
@@ -112,18 +111,5 @@ fn access_control(cluster: &Cluster<'_>) -> Option<Finding> {
             "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable",
             "asks for a password",
         );
-    Some(finding)
-}
-
-/// A node knows only its own backups since its start, so this needs all of them.
-fn backups(cluster: &Cluster<'_>) -> Option<Finding> {
-    let last_s = |status: &NodeStatus| status.last_backup_unix_s.unwrap_or(status.started_unix_s());
-    let known: Option<Vec<u64>> = cluster.members.values().map(|member| member.status.map(last_s)).collect();
-    let due_s = known?.into_iter().max()?.checked_add(BACKUP_S).filter(|due_s| *due_s <= cluster.unix_s)?;
-    let problem = "No node has sent a backup in the last two days.".to_owned();
-    let finding = Finding::new(Kind::BackupMissing, Severity::Warning, problem)
-        .since(due_s)
-        .impact("After a mistake, or the loss of a majority, newer data cannot be restored.")
-        .fix("quorate snapshot save --all DIR", "then find out why the daily backup has failed");
     Some(finding)
 }

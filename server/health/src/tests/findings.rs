@@ -108,10 +108,21 @@ const CASES: &[Case] = &[
     (|world| world.node(2).connections.open_files_max = Some(1024), "note open-files n2"),
     (|world| world.node(2).connections.open = 950, "warning too-many-connections n2"),
     (|world| world.refuse(2, 1, RefusalCause::Connections, (1, 1)), "critical too-many-connections n2"),
+    (|world| (age(world, 3 * DAY_S), back_up(world, 8, None)).0, ""),
+    (|world| back_up(world, 20, None), "warning backup-behind n1"),
+    (|world| back_up(world, 8, Some(NOW_S - 60)), "note backup-gap"),
     (|world| age(world, 3 * DAY_S), "warning backup-missing"),
     (|world| (age(world, 3 * DAY_S), world.node(2).last_backup_unix_s = Some(NOW_S - DAY_S)).0, ""),
     (|world| world.refuse(2, 1, RefusalCause::Overloaded, (90, 5)), "critical requests-fail n2 players"),
 ];
+
+fn back_up(world: &mut World, behind_s: u64, gap_end_unix_s: Option<u64>) {
+    use crate::status::{BackupStatus, KeyspaceBackup, Restorable};
+    let due_unix_s = NOW_S - behind_s;
+    let restorable = Some(Restorable { from_unix_s: 0, until_unix_s: due_unix_s, gap_end_unix_s });
+    let keyspaces = vec![KeyspaceBackup { name: "default".to_owned(), shards: 1, restorable, due_unix_s }];
+    world.node(1).backup = Some(BackupStatus { error: None, keyspaces });
+}
 
 fn killed_after_restart(world: &mut World) {
     world.kill(3, 5);

@@ -27,6 +27,7 @@ layout! {
         8 = LeaseExpire { leases, term },
         9 = Tick,
         11 = Copy(copied),
+        12 = BackupSettings(settings),
         40 = SessionOpen,
         41 = SessionClose { id },
         45 = Auth(change),

@@ -11,6 +11,7 @@ use crate::count_cache::CountCache;
 use crate::envelope::Envelope;
 use crate::event::Event;
 use crate::lease::LeaseIndex;
+use crate::meta::BACKUP_KEY;
 use crate::meta::{self, FORMAT, MetaError};
 use crate::meter::{Cost, Meter};
 use crate::request::{Command, Outcome, Refusal};
@@ -223,6 +224,10 @@ impl Kv {
             Command::LeaseExpire { leases: due, term } => leases.expire(store, due, *term),
             Command::Copy(copied) => copied.apply(store, leases),
             Command::Tick => Ok(Outcome::Done),
+            Command::BackupSettings(settings) => {
+                store.rows.put_unhashed(row::META, Bytes::from_static(BACKUP_KEY), settings.clone());
+                Ok(Outcome::Done)
+            }
             Command::SessionOpen => sessions.begin(store, user, options.sessions_max),
             Command::SessionClose { id } => sessions.close(store, *id),
             Command::Alarm(command) => Ok(alarms.apply(&mut store.rows, *command)?),

@@ -20,6 +20,7 @@ mod alarm_rule;
 mod auth;
 mod auth_apply;
 mod auth_rows;
+mod backup_settings;
 mod codec;
 mod compact;
 mod compare;

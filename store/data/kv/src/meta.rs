@@ -112,3 +112,6 @@ pub(crate) fn configuration_row(configuration: &Bytes) -> (Bytes, Bytes) {
 pub(crate) fn configuration(rows: &dyn Read) -> Result<Bytes, TableError> {
     Ok(rows.get(row::META, CONFIGURATION_KEY)?.unwrap_or_default())
 }
+
+/// The row of [`crate::View::backup_settings`].
+pub(crate) const BACKUP_KEY: &[u8] = b"backup";

@@ -202,6 +202,8 @@ pub enum Command {
     SessionClose { id: SessionId },
     /// Stores pairs of another keyspace, with their revisions.
     Copy(Copied),
+    /// Replaces the [settings of the continuous backup](crate::View::backup_settings).
+    BackupSettings(Bytes),
     /// Raises or ends an alarm.
     Alarm(AlarmCommand),
     /// Changes the list of members.

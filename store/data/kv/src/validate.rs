@@ -41,6 +41,7 @@ pub fn validate(command: &Command) -> Result<(), Refusal> {
         | Command::LeaseExpire { .. }
         | Command::Compact { .. }
         | Command::Tick
+        | Command::BackupSettings(_)
         | Command::SessionOpen
         | Command::SessionClose { .. }
         | Command::Alarm(_) => Ok(()),

@@ -152,6 +152,16 @@ impl Dataset {
         }
     }
 
+    /// The effects that a transaction has when it commits, if `effect` stores it as prepared.
+    #[must_use]
+    pub fn prepared_effects(&self, effect: &Effect) -> Option<Vec<Effect>> {
+        let Change::PutString { key, value, .. } = &effect.change else { return None };
+        let is_prepared = || matches!(Reader::new(key.clone()).read(), Ok(Record::Prepared(_)));
+        let mut prepare = (effect.database == self.transaction_database() && is_prepared())
+            .then(|| Reader::new(value.clone()))?;
+        prepare.read::<Locks>().and_then(|_| decode_effects(&mut prepare)).ok()
+    }
+
     /// Whether a prepared transaction locks any key.
     #[must_use]
     pub fn has_locks(&self) -> bool {

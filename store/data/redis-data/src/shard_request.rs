@@ -44,7 +44,8 @@ pub enum ShardRequest {
     /// Prepares the step of this shard: `Vote`. Unless it `waits`, it does not wait for locks.
     Prepare { id: TransactionId, waits: bool, step: Box<Step>, lock: Option<LockId> },
     /// The coordinator has decided: `Done`, as soon as the transaction is no longer prepared.
-    Finish { id: TransactionId, commits: bool },
+    /// Its log has the decision at or before the index `cause`.
+    Finish { id: TransactionId, commits: bool, cause: LogIndex },
     /// Queries the coordinator: `Decision`.
     Query { id: TransactionId },
 

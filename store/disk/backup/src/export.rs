@@ -11,8 +11,9 @@ use prost::Message;
 use quorate_kv::{Event, EventKind, History, HistoryError, ReadError, Record, View};
 use quorate_table::TableError;
 use quorate_types::Revision;
+use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::{self, BufWriter, Seek};
+use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 
 const BUFFER_LEN_BYTES: usize = 1 << 20;
@@ -62,6 +63,21 @@ pub struct Exported {
     pub file: File,
     /// Its length, a multiple of 4096.
     pub len_bytes: u64,
+}
+
+impl Exported {
+    /// Appends the checksum that a saved file in etcd's format ends with.
+    ///
+    /// # Errors
+    /// [`ExportError::Scratch`].
+    pub fn with_sum(mut self) -> Result<Exported, ExportError> {
+        let mut sum = Sha256::new();
+        io::copy(&mut self.file, &mut sum)?;
+        self.file.write_all(&sum.finalize())?;
+        let len_bytes = self.file.stream_position()?;
+        self.file.rewind()?;
+        Ok(Exported { len_bytes, ..self })
+    }
 }
 
 /// Writes `view` to a file in the directory `scratch`. `keyspace` is the name of the keyspace, unless it is the default

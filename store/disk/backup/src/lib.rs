@@ -14,6 +14,7 @@
 
 mod auth;
 mod backup;
+mod batches;
 pub mod bolt;
 mod export;
 mod file;
@@ -25,6 +26,7 @@ mod status;
 
 pub use auth::{keyspace_permission, permission, role_message};
 pub use backup::{Backup, BackupError, Origin};
+pub use batches::{Batch, ReadBatches, decode_commands, key_batches};
 pub use export::{ExportError, Exported, export};
 pub use file::SUM_LEN_BYTES;
 pub use redis::{MergedExport, ShardsExport, export_redis};

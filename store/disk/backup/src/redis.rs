@@ -93,7 +93,19 @@ impl ShardsExport {
         ahead_ms: i64,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), ExportError> {
-        let mut shard = Dataset::load_chunk(rows, 0, 1)?;
+        self.add_dataset(Dataset::load_chunk(rows, 0, 1)?, ahead_ms, is_wanted)
+    }
+
+    /// The same for a shard in memory.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn add_dataset(
+        &mut self,
+        mut shard: Dataset,
+        ahead_ms: i64,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), ExportError> {
         // All shards have the same functions.
         if self.decided.is_none() {
             write_functions(&mut self.writer, &shard)?;
@@ -135,27 +147,26 @@ impl MergedExport {
         Ok(MergedExport { writer: begin_file(scratch)?, shard: MergedData::new(databases, "causal"), now })
     }
 
-    /// Adds rows of the current shard.
+    /// Adds a chunk of the rows of a shard. The first one replaces all earlier ones. The last one writes the shard.
     ///
     /// # Errors
     /// As above.
-    pub fn add_rows(&mut self, rows: &Bytes) -> Result<(), ExportError> {
-        Ok(self.shard.restore_rows(rows)?)
-    }
-
-    /// Drops the rows of the current shard, so that it can begin again.
-    pub fn drop_rows(&mut self) {
-        self.shard = MergedData::new(self.shard.dataset().databases(), "causal");
-    }
-
-    /// Writes the current shard, and begins the next one.
-    ///
-    /// # Errors
-    /// As above.
-    pub fn end_shard(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), ExportError> {
-        write_dataset(&mut self.writer, self.shard.dataset(), self.now, 0, is_wanted)?;
-        self.drop_rows();
-        Ok(())
+    pub fn add_rows(
+        &mut self,
+        rows: &Bytes,
+        is_first: bool,
+        is_last: bool,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), ExportError> {
+        if is_first {
+            self.shard = MergedData::new(self.shard.dataset().databases(), "causal");
+        }
+        self.shard.restore_rows(rows)?;
+        if is_last {
+            write_dataset(&mut self.writer, self.shard.dataset(), self.now, 0, is_wanted)
+        } else {
+            Ok(())
+        }
     }
 
     /// Ends the file.

@@ -175,8 +175,14 @@ impl Handle {
     /// The Unix time in seconds, by the clocks of most members.
     #[must_use]
     pub fn unix_s(&self) -> u64 {
+        self.unix_ms().max(0).unsigned_abs() / 1000
+    }
+
+    /// The same in milliseconds.
+    #[must_use]
+    pub fn unix_ms(&self) -> i64 {
         let (now, own) = (self.inner.clock.now(), self.inner.clock.unix());
-        self.inner.shared.wall_clocks().common(now, own).unwrap_or(own).0.max(0).unsigned_abs() / 1000
+        self.inner.shared.wall_clocks().common(now, own).unwrap_or(own).0
     }
 
     /// The time since this node has started.

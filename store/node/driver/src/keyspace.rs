@@ -291,6 +291,16 @@ impl Keyspace {
         max_staleness: Duration,
         options: RequestOptions,
     ) -> Result<Arc<View>, RequestFailure> {
+        self.confirm(max_staleness, options).await?;
+        self.check_serving().map(|()| self.local_view())
+    }
+
+    /// Waits until the state machine has applied everything that is older than `max_staleness`.
+    pub(crate) async fn confirm(
+        &self,
+        max_staleness: Duration,
+        options: RequestOptions,
+    ) -> Result<(), RequestFailure> {
         let traced = self.begin_step(options);
         let deadline = self.deadline(options);
         let (waiting, end) = self.node.shared.waiters.register();
@@ -302,7 +312,7 @@ impl Keyspace {
         self.node.shared.meters.read_confirmed(self.node.clock.now().since(requested_at));
         self.end_step(options, "read index", traced, end.as_ref().err().copied());
         match end? {
-            Completion::ReadReady => self.check_serving().map(|()| self.local_view()),
+            Completion::ReadReady => Ok(()),
             Completion::Failed(failure) => Err(failure),
             Completion::Write(_) | Completion::Redis(_) => {
                 unreachable!("the number belongs to a read")

@@ -31,7 +31,9 @@
 mod activity;
 mod actors;
 mod apply_thread;
+mod archiving;
 mod audit;
+mod backup_progress;
 mod bootstrapping;
 mod busy_leader;
 mod catalog;
@@ -97,6 +99,7 @@ mod watch_stream;
 pub use activity::{counted_if, is_counted, without_client};
 pub use actors::help_before_sleep;
 pub use audit::{AuditEvent, AuditKind, AuditLog, AuditRecord, audit_name};
+pub use backup_progress::{BackupProgress, KeyspaceProgress};
 pub use catalog::{ChangeError, Changed};
 pub use clock::set_clock_ahead;
 pub use config::{CrashLoopOptions, NodeConfig, StorageOptions, Timing, node_id};

@@ -14,7 +14,7 @@ use crate::traced::TracedAppend;
 use quorate_consensus::raft::{LogWrite, Retention, WriteId};
 use quorate_node::{Input, LogRequest, PeerMessage};
 use quorate_recovery::Log;
-use quorate_storage::{RetentionLimits, WalError};
+use quorate_storage::{Location, RetentionLimits, WalError};
 use quorate_trace::{SpanValue, micros};
 use quorate_types::{GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 
 /// Maximum number of appends in one sync, so that no append waits too long.
 const MAX_APPENDS_PER_SYNC: usize = 4096;
@@ -48,6 +49,8 @@ pub enum LogJob {
     Compact { group: GroupId, upto: LogIndex, retention: Retention },
     /// Finds entries for a follower, which the maintenance thread then reads.
     Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
+    /// Finds entries for the continuous backup. There is no response if `first` is not written yet.
+    Locate { group: GroupId, first: LogIndex, last: LogIndex, found: oneshot::Sender<Option<Location>> },
     /// Sets how much space the entries for other members may take.
     Limit(RetentionLimits),
     /// A group will write to the log.
@@ -276,7 +279,7 @@ fn write_batch(
                 }
             }
             LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
-            LogJob::Read { group, request, reader } => reads.push((group, request, reader)),
+            LogJob::Read { .. } | LogJob::Locate { .. } => reads.push(job),
             LogJob::Limit(limits) => to.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits)),
             LogJob::Stop => go_on = false,
             LogJob::Open { .. } | LogJob::Barrier { .. } => unreachable!("they are in no batch"),
@@ -306,14 +309,27 @@ fn write_batch(
             }
         }
     }
-    for (group, request, reader) in reads {
-        let location = to.wal().and_then(|wal| wal.locate(group, request.first, request.last));
-        reader.send(MaintenanceJob::ReadLog { group, request, location });
-    }
+    reads.into_iter().for_each(|job| locate(to, job));
     for (group, upto, retention) in compactions {
         to.compact(group, upto, retention)?;
     }
     Ok(go_on)
+}
+
+/// Tells another thread where it can read entries.
+fn locate(log: &mut Log, job: LogJob) {
+    match job {
+        LogJob::Read { group, request, reader } => {
+            let location = log.wal().and_then(|wal| wal.locate(group, request.first, request.last));
+            reader.send(MaintenanceJob::ReadLog { group, request, location });
+        }
+        LogJob::Locate { group, first, last, found } => {
+            if let Some(wal) = log.wal().filter(|wal| first <= wal.last_index(group)) {
+                let _ = found.send(wal.locate(group, first, last));
+            }
+        }
+        _ => unreachable!("it reads nothing"),
+    }
 }
 
 /// Records the spans of durable entries.

@@ -1,5 +1,6 @@
 //! The state of a group that the threads of a node share.
 
+use crate::backup_progress::BackupProgress;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::disk_space::DiskSpace;
@@ -22,7 +23,7 @@ use quorate_redis_data::DatabaseSize;
 use quorate_storage::REPLACE_MEMBER;
 use quorate_table::{MemoryTables, Persist, Tables};
 use quorate_trace::Tracer;
-use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, Time};
+use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, StateHash, Time};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -35,6 +36,8 @@ const PROGRESS_LEN_BYTES: u64 = 64 << 20;
 #[derive(Default)]
 pub struct RedisInfo {
     pub sizes: Vec<DatabaseSize>,
+    /// The last applied entry, and the state hash after it. Only with a leader.
+    pub state: (LogIndex, StateHash),
     pub status: RedisStatus,
     /// Only in a keyspace without a leader.
     pub replica: Option<ReplicaStatus>,
@@ -219,7 +222,7 @@ impl GroupShared {
             }
             Machine::Redis(machine) => {
                 let mut redis = self.redis();
-                redis.status = machine.status();
+                (redis.status, redis.state) = (machine.status(), machine.state());
                 redis.sizes.clear();
                 redis.sizes.extend(machine.database_sizes());
             }
@@ -339,6 +342,8 @@ pub struct NodeShared {
     pub history: History,
     pub monitoring: Monitoring,
     pub links: Links,
+    /// `None` without a continuous backup.
+    pub backup: Mutex<Option<BackupProgress>>,
     /// Access it with [`NodeShared::wall_clocks`].
     wall_clocks: Mutex<WallClocks>,
 }
@@ -377,6 +382,7 @@ impl NodeShared {
             script_memory: ScriptMemory::new(config.memory_meter.clone()),
             history: History::default(),
             monitoring: Monitoring::default(),
+            backup: Mutex::default(),
             links: Links::new(clock.now(), seeds.next_u64()),
             wall_clocks: Mutex::new(WallClocks::new(me, clock.now())),
         }

@@ -1,5 +1,6 @@
 //! Starts the threads of a node, and stops them.
 
+use crate::archiving;
 use crate::catalog::keep_up;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
@@ -36,6 +37,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// Maximum time that a stopping leader waits for a new one.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(800);
@@ -51,6 +53,7 @@ pub struct Running {
     disk: DiskThreads,
     /// Stop the threads that work at intervals.
     stops: Vec<mpsc::Sender<()>>,
+    stop_backup: CancellationToken,
     /// Only with a data directory.
     crash_file: Option<Arc<CrashFile>>,
     threads: Threads,
@@ -227,6 +230,7 @@ impl Running {
             host: host.clone(),
             disk,
             stops: Vec::new(),
+            stop_backup: CancellationToken::new(),
             crash_file,
             threads: threads(),
         };
@@ -251,6 +255,16 @@ impl Running {
         let (node, shared) = (self.handle.inner.clone(), self.handle.inner.shared.clone());
         let maintenance =
             Maintenance::new(node.clone(), self.disk.log.clone(), log.wal().map(|wal| wal.reader()));
+        if let Some(reader) = log.wal().map(|wal| wal.reader()) {
+            let (handle, sender, stop) =
+                (self.handle.clone(), self.disk.log.clone(), self.stop_backup.clone());
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            self.threads.spawn("backup", move || {
+                runtime.block_on(stop.run_until_cancelled(archiving::run(&handle, &sender, reader)));
+                // A network file system can hang.
+                runtime.shutdown_background();
+            })?;
+        }
         let writer = LogWriter::new(log, node.clock, shared.clone());
         self.threads.spawn("log", move || shared_log.run(writer))?;
         self.threads.spawn("tables", move || maintenance.run(&maintenance_jobs))?;
@@ -329,6 +343,7 @@ impl Drop for Running {
         // A change of the catalog completes first, because it waits for the other threads.
         let Some((mut host, catalog)) = self.host.hold().take() else { return };
         let _ = host.members_changed.catalog.try_send(());
+        self.stop_backup.cancel();
         host.executors.stop();
         self.disk.log.stop();
         node.registry.load().shards.values().for_each(|shard| shard.apply.stop());

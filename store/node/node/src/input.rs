@@ -118,6 +118,8 @@ pub enum Input {
     SnapshotStored { group: GroupId, index: LogIndex, sequence: u64 },
     /// Transfer the leadership of a group.
     TransferLeadership { group: GroupId, to: NodeId },
+    /// The progress of the continuous backup, as in [`quorate_consensus::raft::Raft::set_archived`], and its clock.
+    Archived { group: GroupId, upto: Option<LogIndex>, unix_ms: i64 },
     /// The newest list of members. Leaders change the voters of their groups step by step to match it. It also contains
     /// the nodes of new groups and of keyspaces without a leader.
     Members {
@@ -168,6 +170,7 @@ impl Input {
             | Input::SnapshotRead { group, .. }
             | Input::SnapshotStored { group, .. }
             | Input::FromMachine { group, .. }
+            | Input::Archived { group, .. }
             | Input::TransferLeadership { group, .. } => Some(*group),
         }
     }

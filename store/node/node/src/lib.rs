@@ -30,6 +30,7 @@ pub mod plan;
 mod read_rounds;
 mod redis_messages;
 mod replica;
+mod restored;
 mod shard;
 mod staleness;
 mod stall;
@@ -54,8 +55,8 @@ pub use machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, Write
 pub use machine::keys::KeysMachine;
 pub use machine::maintenance::MaintenanceOptions;
 pub use machine::redis::{
-    CONFIRMATION_INTERVAL, EndedScript, EntrySequence, LocalReads, RedisEntry, RedisMachine, RedisOptions,
-    RedisStatus, RestoredRedis, RestoredRedisError, ScriptSupervisor, SoleLeader, WhileBusy, is_deleted,
+    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, LocalReads, RedisEntry,
+    RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, WhileBusy, is_deleted, last_entry,
     wall_clock_ahead_ms,
 };
 pub use machine::snapshot::SnapshotReader;
@@ -68,6 +69,7 @@ pub use redis_messages::{
 };
 pub use replica::status::ReplicaStatus;
 pub use replica::{RecoveredReplica, Replica, ReplicaOptions};
+pub use restored::{RestoredRedis, RestoredRedisError};
 pub use shard::Shard;
 pub use staleness::Staleness;
 pub use stall::StallDetector;

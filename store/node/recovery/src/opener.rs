@@ -40,6 +40,8 @@ pub(crate) struct Opener {
     /// What this run must record about them.
     pub(crate) logs: BTreeMap<GroupId, Gap>,
     pub(crate) turns: HandoverTurns,
+    /// Whether the cluster had a continuous backup when this node stopped.
+    is_backed_up: bool,
 }
 
 impl Opener {
@@ -53,6 +55,7 @@ impl Opener {
             gaps,
             logs: BTreeMap::new(),
             turns: HandoverTurns::default(),
+            is_backed_up: false,
         }
     }
 
@@ -70,12 +73,16 @@ impl Opener {
         seed: &mut impl FnMut() -> u64,
     ) -> Result<(), OpenError> {
         self.plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.on_open(keyspace));
+        let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
         if keyspace.level.has_leader() {
-            for shard in shard_tables::of_groups(&self.engine, keyspace)? {
+            for shard in shard_tables::of_groups(&self.engine, keyspace).map_err(failed)? {
                 shards.groups.push(self.group(keyspace, shard, log, now, seed())?);
             }
         } else {
-            for shard in keyspace.shards().into_iter().zip(shard_tables::of_replicas(&self.engine, keyspace)?)
+            for shard in keyspace
+                .shards()
+                .into_iter()
+                .zip(shard_tables::of_replicas(&self.engine, keyspace).map_err(failed)?)
             {
                 shards.replicas.push(self.replica(keyspace, shard, log, now, seed())?);
             }
@@ -152,7 +159,11 @@ impl Opener {
         self.plan.raft.validate()?;
         let config = self.plan.raft.clone().one_of(keyspace.shard_count().into());
         restored.compacted_terms = self.compacted_terms.remove(&id).unwrap_or_default();
-        let raft = Raft::new(config, restored, now(), seed);
+        let mut raft = Raft::new(config, restored, now(), seed);
+        if let Machine::Keys(machine) = &machine {
+            self.is_backed_up |= machine.view().backup_settings().is_ok_and(|settings| !settings.is_empty());
+        }
+        raft.set_archived((self.is_backed_up && had_log).then_some(LogIndex(0)));
         log.wal().into_iter().for_each(|wal| wal.retain(id, raft.retention().clone()));
         let mut group = Group::new(id, raft);
         group.set_up(keyspace, self.turns.clone());

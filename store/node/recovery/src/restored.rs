@@ -10,13 +10,14 @@
 //! rejects the directory.
 
 use crate::plan::Plan;
+use crate::shard_tables;
 use quorate_consensus::raft::{Configuration, HardState, LogWrite, SnapshotMeta};
 use quorate_kv::Kv;
 use quorate_membership::Members;
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations, Keyspace};
 use quorate_storage::{DataDir, DataDirError, Disk, Identity, Wal, WalError, WalOptions};
 use quorate_table::{Engine, TableError, Tables};
-use quorate_types::{ClusterId, GroupId, LogIndex, Revision, RowHash, StateHash, Term};
+use quorate_types::{ClusterId, LogIndex, Revision, RowHash, StateHash, Term};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -51,8 +52,8 @@ pub enum RestoredData {
     Redis(StateHash),
 }
 
-/// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each of the `keyspaces`,
-/// which must have a leader and no shards, into empty tables. They are among the
+/// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each of the `keyspaces`
+/// into the empty tables of its shards. They are among the
 /// `declarations`, which become the catalog. The other keyspaces are empty when the node starts. For
 /// `open_engine`, see [`crate::open`]. Returns the results of `fill` in the same order.
 ///
@@ -67,7 +68,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
     disk: &Arc<dyn Disk>,
     path: &Path,
     open_engine: impl FnOnce(&Path) -> Result<Arc<dyn Engine>, TableError>,
-    mut fill: impl FnMut(&Keyspace, Box<dyn Tables>) -> Result<(RestoredData, T), E>,
+    mut fill: impl FnMut(&Keyspace, Vec<Box<dyn Tables>>) -> Result<(RestoredData, T), E>,
 ) -> Result<Vec<T>, RestoreError<E>> {
     let mut data_dir = DataDir::open(disk.as_ref(), path)?;
     if data_dir.identity().is_some() {
@@ -79,9 +80,9 @@ pub fn restore<T, E: std::error::Error + 'static>(
     // The catalog needs the default keyspace, even if that has no backup.
     let empty = keyspaces.iter().all(|keyspace| keyspace.id != DEFAULT_GROUP).then_some(default);
     for keyspace in keyspaces.iter().chain(empty) {
-        let tables = engine.open(&group(keyspace).0.to_string())?;
+        let mut tables = shard_tables::opened(&engine, keyspace)?;
         let mut data = if empty == Some(keyspace) {
-            let mut kv = Kv::open(tables).expect("new tables are empty");
+            let mut kv = Kv::open(tables.remove(0)).expect("new tables are empty");
             kv.apply(RESTORED.0, RESTORED.1, None)?;
             RestoredData::Keys(kv)
         } else {
@@ -112,8 +113,9 @@ pub fn restore<T, E: std::error::Error + 'static>(
         hard_state: Some(HardState { term, vote: None }),
         entries: Vec::new(),
     };
-    for keyspace in keyspaces.iter().chain(empty) {
-        wal.append(group(keyspace), &write)?;
+    let with_leaders = keyspaces.iter().chain(empty).filter(|keyspace| keyspace.level.has_leader());
+    for group in with_leaders.flat_map(Keyspace::shards) {
+        wal.append(group, &write)?;
     }
     wal.sync()?;
     wal.close()?;
@@ -124,11 +126,6 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let identity = Identity { cluster, node: plan.me, name, bootstrap };
     data_dir.establish(disk.as_ref(), &identity)?;
     Ok(filled)
-}
-
-fn group(keyspace: &Keyspace) -> GroupId {
-    let [group] = keyspace.shards()[..] else { unreachable!("the keyspace has no shards") };
-    group
 }
 
 /// The sum of these rows identifies the cluster of all members that start with this state. These accept only each

@@ -1,10 +1,9 @@
 //! The tables of each shard. The shards of a keyspace share one space, because each space needs files, buffers and
 //! threads.
 
-use crate::OpenError;
 use quorate_node::TableSpace;
 use quorate_node::declaration::Keyspace;
-use quorate_table::{Engine, ShardEngine, ShardedTables, Tables};
+use quorate_table::{Engine, ShardEngine, ShardedTables, TableError, Tables};
 use quorate_types::GroupId;
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ pub(crate) struct Shard {
 }
 
 /// The shards of a keyspace with a leader.
-pub(crate) fn of_groups(engine: &Arc<dyn Engine>, keyspace: &Keyspace) -> Result<Vec<Shard>, OpenError> {
+pub(crate) fn of_groups(engine: &Arc<dyn Engine>, keyspace: &Keyspace) -> Result<Vec<Shard>, TableError> {
     let shards = keyspace.shards();
     if !keyspace.is_sharded() {
         let shard =
@@ -36,11 +35,11 @@ pub(crate) fn of_groups(engine: &Arc<dyn Engine>, keyspace: &Keyspace) -> Result
 pub(crate) fn of_replicas(
     engine: &Arc<dyn Engine>,
     keyspace: &Keyspace,
-) -> Result<Vec<Box<dyn Tables>>, OpenError> {
+) -> Result<Vec<Box<dyn Tables>>, TableError> {
     let shards = keyspace.shards();
     match keyspace.is_sharded() {
         true => sharded(engine, keyspace, &shards),
-        false => Ok(vec![open(engine, keyspace, shards[0])?]),
+        false => Ok(vec![engine.open(&keyspace.id.0.to_string())?]),
     }
 }
 
@@ -48,12 +47,18 @@ fn sharded(
     engine: &Arc<dyn Engine>,
     keyspace: &Keyspace,
     shards: &[GroupId],
-) -> Result<Vec<Box<dyn Tables>>, OpenError> {
-    let all = ShardedTables::new(open(engine, keyspace, shards[0])?);
+) -> Result<Vec<Box<dyn Tables>>, TableError> {
+    let all = ShardedTables::new(engine.open(&keyspace.id.0.to_string())?);
     Ok((0..=u8::MAX).zip(shards).map(|(number, _)| all.shard(number)).collect())
 }
 
-fn open(engine: &Arc<dyn Engine>, keyspace: &Keyspace, id: GroupId) -> Result<Box<dyn Tables>, OpenError> {
-    let tables = engine.open(&id.0.to_string());
-    tables.map_err(|source| OpenError::Tables { keyspace: keyspace.name.clone(), source })
+/// The open tables of each shard of any keyspace.
+pub(crate) fn opened(
+    engine: &Arc<dyn Engine>,
+    keyspace: &Keyspace,
+) -> Result<Vec<Box<dyn Tables>>, TableError> {
+    match keyspace.level.has_leader() {
+        true => of_groups(engine, keyspace)?.iter().map(|shard| shard.space.open()).collect(),
+        false => of_replicas(engine, keyspace),
+    }
 }

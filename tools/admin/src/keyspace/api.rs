@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::{Method, Request, header};
 use quorate_api::{CopyRequest, CopyResponse, KeyspaceInfo, KeyspaceList};
 use quorate_client::User;
@@ -20,13 +21,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change consists of several requests of the node, each with a time limit of its own.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const RESPONSE_LEN_MAX_BYTES: usize = 16 << 20;
+/// An object of a backup can contain the largest value.
+const RESPONSE_LEN_MAX_BYTES: usize = 1 << 30;
 
 /// A client for all endpoints. It sends the password each time, because a token could expire during a long wait.
 pub(crate) struct Api {
     client: HttpClient,
     endpoints: Vec<String>,
-    /// The endpoint that has responded last.
+    /// The endpoint that is tried first.
     first: Cell<usize>,
     has_tls: bool,
     login: Option<String>,
@@ -34,7 +36,7 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(super) fn new(connection: &ConnectionArgs) -> Result<Api, Failure> {
+    pub(crate) fn new(connection: &ConnectionArgs) -> Result<Api, Failure> {
         Api::at(connection, connection.endpoints())
     }
 
@@ -54,7 +56,7 @@ impl Api {
     }
 
     /// The newest catalog.
-    pub(super) async fn list(&self) -> Result<KeyspaceList, Failure> {
+    pub(crate) async fn list(&self) -> Result<KeyspaceList, Failure> {
         self.get("/v1/keyspaces?fresh").await
     }
 
@@ -75,7 +77,7 @@ impl Api {
     }
 
     /// Sends a change to a path below `/v1/keyspaces`.
-    pub(super) async fn post(&self, path: &str, body: &Value) -> Result<KeyspaceInfo, Failure> {
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<KeyspaceInfo, Failure> {
         self.send(&format!("/v1/keyspaces{path}"), Some(body)).await
     }
 
@@ -94,18 +96,44 @@ impl Api {
         self.post(&format!("/{}/alter?id={}", was.name, was.id), settings).await
     }
 
-    /// Tries one node after another, until one responds or may have made the change.
-    async fn send<T: DeserializeOwned>(&self, path: &str, body: Option<&Value>) -> Result<T, Failure> {
-        let (method, limit) = body.map_or((Method::GET, READ_TIMEOUT), |_| (Method::POST, CHANGE_TIMEOUT));
+    /// A `GET`, or with a body, a `POST`.
+    pub(crate) async fn send<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, Failure> {
+        let limit = if body.is_some() { CHANGE_TIMEOUT } else { READ_TIMEOUT };
+        let response = self
+            .exchange(path, body.map(|body| body.to_string().into()), limit, self.endpoints.len())
+            .await?;
+        serde_json::from_slice(&response)
+            .map_err(|error| Failure::new(format!("this release cannot read the response: {error}")))
+    }
+
+    /// The same with bytes. A body goes to only one node.
+    pub(crate) async fn send_bytes(&self, path: &str, body: Option<Bytes>) -> Result<Bytes, Failure> {
+        let nodes = if body.is_some() { 1 } else { self.endpoints.len() };
+        self.exchange(path, body, CHANGE_TIMEOUT, nodes).await
+    }
+
+    /// Tries up to this many nodes, until one responds or may have made the change.
+    async fn exchange(
+        &self,
+        path: &str,
+        body: Option<Bytes>,
+        limit: Duration,
+        nodes: usize,
+    ) -> Result<Bytes, Failure> {
+        let method = if body.is_some() { Method::POST } else { Method::GET };
         let limit = self.timeout.unwrap_or(limit);
         let mut last = String::new();
-        for at in (self.first.get()..self.endpoints.len()).chain(0..self.first.get()) {
+        for at in (self.first.get()..self.endpoints.len()).chain(0..self.first.get()).take(nodes) {
             let endpoint = &self.endpoints[at];
             let mut request = Request::builder().method(&method).uri(url(endpoint, path, self.has_tls));
             if let Some(login) = &self.login {
                 request = request.header(header::AUTHORIZATION, login);
             }
-            let request = request.body(body.map(Value::to_string).unwrap_or_default().into());
+            let request = request.body(body.clone().unwrap_or_default());
             let request = request.map_err(|error| Failure::Usage(format!("{endpoint}: {error}")))?;
             let client = self.client.for_endpoint(endpoint);
             let (may_be_done, error) = match client.send(request, limit, RESPONSE_LEN_MAX_BYTES).await {
@@ -122,6 +150,7 @@ impl Api {
                 Err(error) => (matches!(error, HttpError::Lost(_)), error.to_string()),
             };
             last = format!("{endpoint}: {error}");
+            self.first.set((at + 1) % self.endpoints.len());
             if may_be_done && body.is_some() {
                 let text = format!("{last}; `quorate keyspace list` shows whether the change was made");
                 return Err(Failure::OutcomeUnknown(text));
@@ -130,10 +159,9 @@ impl Api {
         Err(Failure::Unreachable(format!("{last}; `quorate status` shows which nodes respond")))
     }
 
-    fn read<T: DeserializeOwned>(&self, response: &quorate_http::Response) -> Result<T, Failure> {
+    fn read(&self, response: &quorate_http::Response) -> Result<Bytes, Failure> {
         match response.status().as_u16() {
-            200..=299 => serde_json::from_slice(response.body())
-                .map_err(|error| Failure::new(format!("this release cannot read the response: {error}"))),
+            200..=299 => Ok(response.body().clone()),
             401 if self.login.is_some() => Err(Failure::new("the user name or the password is wrong")),
             401 => Err(Failure::new("authentication is required: use --user")),
             _ => Err(Failure::new(error_in(response))),

@@ -10,6 +10,7 @@ mod swap;
 
 pub(crate) use api::Api;
 use clap::Subcommand;
+pub(crate) use pair::repeated;
 use quorate_api::KeyspaceInfo;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
@@ -72,7 +73,7 @@ impl Args {
     }
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     let rule = "use 1 to 63 lowercase letters, digits and '-', and start with a letter";
     is_name(text).then(|| text.to_owned()).ok_or(rule)
 }

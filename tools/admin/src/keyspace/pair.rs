@@ -49,7 +49,7 @@ impl<'a> Pair<'a> {
 }
 
 /// Sends a request that is safe to repeat, until a node responds or [`RETRY_TIMEOUT`] is over.
-pub(super) async fn repeated<T>(send: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) async fn repeated<T>(send: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let started = Instant::now();
     loop {
         match send().await {

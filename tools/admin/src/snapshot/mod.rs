@@ -3,7 +3,7 @@
 pub(super) mod deadlines;
 pub(super) mod load;
 pub(super) mod redis_file;
-mod restore;
+pub(crate) mod restore;
 mod retention;
 mod save;
 mod status;
@@ -15,7 +15,7 @@ use quorate_node::declaration::Data;
 /// The declarations of all keyspaces, in the same directory as their backups.
 pub(super) const KEYSPACES_FILE: &str = "keyspaces.toml";
 
-/// Save, inspect, restore and load backups
+/// Save, inspect, restore and load files in the formats of etcd and Redis
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot save backup.db
@@ -47,7 +47,7 @@ impl Args {
 }
 
 /// The name of a keyspace's backup in a directory from `quorate snapshot save --all`.
-fn file_name(keyspace: &str, data: Data) -> String {
+pub(crate) fn file_name(keyspace: &str, data: Data) -> String {
     match data {
         Data::Keys => format!("{keyspace}.db"),
         Data::Redis => format!("{keyspace}.rdb"),

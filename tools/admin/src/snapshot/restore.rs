@@ -37,18 +37,8 @@ pub(crate) struct Args {
     /// from `quorate snapshot save --all`
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Name of the new cluster; choose one that was never used before
-    #[arg(long)]
-    cluster_token: String,
-    /// Name of this node in the new cluster
-    #[arg(long, default_value = "n1")]
-    name: String,
-    /// Data directory to create; it must not contain data [default: quorate-data/NAME]
-    #[arg(long)]
-    data: Option<PathBuf>,
-    /// All members of the new cluster with their peer addresses, comma-separated [default: this node alone]
-    #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]
-    cluster: Option<BTreeMap<String, String>>,
+    #[command(flatten)]
+    node: NewNode,
     /// Restore into this keyspace; for several files, one for each, comma-separated [default: those that were saved]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     keyspace: Vec<String>,
@@ -70,6 +60,23 @@ pub(crate) struct Args {
     skip_hash_check: bool,
 }
 
+/// The node whose data directory is created.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct NewNode {
+    /// Name of the new cluster; choose one that was never used before
+    #[arg(long)]
+    cluster_token: String,
+    /// Name of this node in the new cluster
+    #[arg(long, default_value = "n1")]
+    name: String,
+    /// Data directory to create; it must not contain data [default: quorate-data/NAME]
+    #[arg(long)]
+    data: Option<PathBuf>,
+    /// All members of the new cluster with their peer addresses, comma-separated [default: this node alone]
+    #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]
+    cluster: Option<BTreeMap<String, String>>,
+}
+
 /// Where the data of a keyspace comes from.
 enum Source {
     Keys(Backup),
@@ -88,28 +95,29 @@ type Sources = BTreeMap<String, (Keyspace, Source)>;
 
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let (sources, later, declarations) = if let Some(dir) = self.whole_cluster() {
+        let (sources, declarations) = if let Some(dir) = self.whole_cluster() {
             self.directory(dir)?
         } else {
             let sources = self.listed()?;
             let declarations =
                 Declarations::of(sources.values().map(|(keyspace, _)| keyspace.clone()).collect());
-            (sources, Vec::new(), declarations.map_err(|error| stopped(&error))?)
+            (sources, declarations.map_err(|error| stopped(&error))?)
         };
-        let dir = self.data.clone().unwrap_or_else(|| PathBuf::from("quorate-data").join(&self.name));
+        let dir = self.node.dir();
         let keyspaces: Vec<Keyspace> =
             sources.keys().filter_map(|name| declarations.get(name)).cloned().collect();
-        let config = NodeConfig { declarations, ..self.config(&dir)? };
+        let config = NodeConfig { declarations, ..self.node.config()? };
         let (index, term) = RESTORED;
-        let reports = restore(&config, &keyspaces, |keyspace, tables| match &sources[&keyspace.name].1 {
+        let reports = restore(&config, &keyspaces, |keyspace, mut tables| match &sources[&keyspace.name].1 {
             Source::Keys(backup) => {
                 let upto = self.revision.map(Revision);
-                let (kv, filled) =
-                    backup.fill(tables, upto, self.bump(), index, term).map_err(|error| stopped(&error))?;
+                let (kv, filled) = backup
+                    .fill(tables.remove(0), upto, self.bump(), index, term)
+                    .map_err(|error| stopped(&error))?;
                 Ok((RestoredData::Keys(kv), Report::Keys(filled)))
             }
             Source::Redis(file) => {
-                let mut data = RestoredRedis::new(tables);
+                let mut data = RestoredRedis::new(keyspace, tables);
                 let key_counts = redis_file::restore(file, &mut data)?;
                 let state = data.finish(index, term);
                 let state = state.map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
@@ -130,13 +138,6 @@ impl Args {
             "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data, --cluster and \
              --cluster-token"
         );
-        for file in later {
-            println!(
-                "once the cluster is running: quorate snapshot load {} --to HOST:PORT, with --cacert and --user if \
-                 the cluster needs them (a keyspace with shards or without a leader)",
-                file.display()
-            );
-        }
         Ok(())
     }
 
@@ -153,9 +154,8 @@ impl Args {
         self.bump_revision.or(self.whole_cluster().map(|_| CLUSTER_BUMP)).filter(|bump| *bump > 0)
     }
 
-    /// The keyspaces in a directory from `quorate snapshot save --all`, and the files for those without a leader or
-    /// with shards, which need a running cluster.
-    fn directory(&self, dir: &Path) -> Result<(Sources, Vec<PathBuf>, Declarations), Failure> {
+    /// The keyspaces in a directory from `quorate snapshot save --all`.
+    fn directory(&self, dir: &Path) -> Result<(Sources, Declarations), Failure> {
         if self.revision.is_some() || !self.keyspace.is_empty() {
             return Err(Failure::Usage(
                 "--revision, --keyspace: these need single files, not a directory".into(),
@@ -166,20 +166,16 @@ impl Args {
             fs::read_to_string(&path).map_err(|source| Failure::File { path: path.clone(), source })?;
         let declared = Declarations::parse(&text);
         let declared = declared.map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
-        let (mut sources, mut later) = (Sources::new(), Vec::new());
+        let mut sources = Sources::new();
         for keyspace in declared.iter() {
             let file = dir.join(file_name(&keyspace.name, keyspace.data));
-            if !keyspace.level.has_leader() || keyspace.is_sharded() {
-                later.push(file);
-                continue;
-            }
             let source = match keyspace.data {
                 Data::Keys => Source::Keys(self.open(&file)?),
                 Data::Redis => Source::Redis(file),
             };
             sources.insert(keyspace.name.clone(), (keyspace.clone(), source));
         }
-        Ok((sources, later, declared))
+        Ok((sources, declared))
     }
 
     /// The keyspaces in the given files.
@@ -223,8 +219,29 @@ impl Args {
         backup.check_revision(self.revision.map(Revision)).map_err(|error| stopped(&error))?;
         Ok(backup)
     }
+}
 
-    fn config(&self, dir: &Path) -> Result<NodeConfig, Failure> {
+impl NewNode {
+    /// Restores a directory with a file for each keyspace, and their declarations.
+    pub(crate) fn restore(self, dir: &Path) -> Result<(), Failure> {
+        let (keyspace, revision, bump_revision, mark_compacted, skip_hash_check) = Default::default();
+        Args {
+            files: vec![dir.to_path_buf()],
+            node: self,
+            keyspace,
+            revision,
+            bump_revision,
+            mark_compacted,
+            skip_hash_check,
+        }
+        .run()
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.data.clone().unwrap_or_else(|| PathBuf::from("quorate-data").join(&self.name))
+    }
+
+    pub(crate) fn config(&self) -> Result<NodeConfig, Failure> {
         let alone = || BTreeMap::from([(self.name.clone(), String::new())]);
         let cluster = self.cluster.clone().unwrap_or_else(alone);
         if !cluster.contains_key(&self.name) {
@@ -240,7 +257,7 @@ impl Args {
             name: self.name.clone(),
             cluster_token: self.cluster_token.clone(),
             members: cluster.iter().map(member).collect(),
-            data_dir: Some(dir.to_path_buf()),
+            data_dir: Some(self.dir()),
             ..NodeConfig::default()
         })
     }

@@ -173,6 +173,7 @@ fn is_for_sessions(command: &Command) -> bool {
         | Command::Members(_)
         | Command::Auth(_)
         | Command::Copy(_)
+        | Command::BackupSettings(_)
         | Command::SessionOpen
         | Command::SessionClose { .. } => false,
     }

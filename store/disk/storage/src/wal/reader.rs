@@ -158,6 +158,11 @@ impl WalReader {
         self.indexes.clear();
     }
 
+    /// The same for a reader that follows the end of the log.
+    pub fn keep_last_index(&mut self) {
+        self.indexes.drain(..self.indexes.len().saturating_sub(1));
+    }
+
     /// Makes the last index that of the segment of `location`.
     fn update_index(&mut self, Location { sequence, end, .. }: Location) -> Result<(), WalError> {
         let known = self.indexes.iter().position(|index| index.sequence == sequence);

@@ -54,6 +54,8 @@ pub struct Group {
     /// Log time minus this node's time, in ns. The leader of this term knows it after its machine has applied an
     /// entry of the term.
     pub(crate) clock_offset_ns: Option<(Term, i64)>,
+    /// A time of this node and the wall clock then, while there is a continuous backup.
+    wall_clock: Option<(Time, i64)>,
     /// The content of the last [`Effect::CompactLog`].
     compacted: (LogIndex, Retention),
     retry_at: Option<Time>,
@@ -86,6 +88,7 @@ impl Group {
             disk_failed: false,
             applied_term: Term(0),
             clock_offset_ns: None,
+            wall_clock: None,
             compacted,
             retry_at: None,
             sweep_at: None,
@@ -197,6 +200,7 @@ impl Group {
             Input::InformRemoved { id, .. } => {
                 self.raft_step(now, raft::Input::InformRemoved { id }, out);
             }
+            Input::Archived { upto, unix_ms, .. } => self.on_archived(now, upto, unix_ms, out),
             Input::Members { list } => self.on_members(now, &list, out),
             Input::Unreachable { members } => self.on_unreachable(now, members, out),
             Input::Stalled { duration } => self.raft_step(now, raft::Input::Stalled { duration }, out),
@@ -207,10 +211,11 @@ impl Group {
     fn on_requests(
         &mut self,
         now: Time,
-        writes: Vec<WriteRequest>,
+        mut writes: Vec<WriteRequest>,
         reads: Vec<ReadRequest>,
         out: &mut Vec<Effect>,
     ) {
+        writes.iter_mut().for_each(|write| write.envelope.unix_ms = self.unix_ms(now));
         let refusal = |this: &Self, require_leader: bool| {
             if this.checkpoints.has_diverged() {
                 Some(RequestFailure::Corrupt)
@@ -411,8 +416,19 @@ impl Group {
         }
         let id = ProposalId { origin: self.me, sequence: NO_WAITER };
         let log_time_ns = self.log_time_ns(now).unwrap_or(0);
-        let command = Envelope { id, log_time_ns, ..Envelope::by_node(command) }.encode();
+        let command =
+            Envelope { id, log_time_ns, unix_ms: self.unix_ms(now), ..Envelope::by_node(command) }.encode();
         self.raft_step(now, raft::Input::Propose { proposals: vec![Proposal { id, command }] }, out);
+    }
+
+    fn on_archived(&mut self, now: Time, upto: Option<LogIndex>, unix_ms: i64, out: &mut Vec<Effect>) {
+        self.wall_clock = upto.map(|_| (now, unix_ms));
+        self.raft.set_archived(upto);
+        self.compact_log(out);
+    }
+
+    fn unix_ms(&self, now: Time) -> Option<i64> {
+        self.wall_clock.map(|(at, unix_ms)| unix_ms + now.since(at).as_millis() as i64)
     }
 
     fn on_durable(&mut self, now: Time, index: LogIndex, out: &mut Vec<Effect>) {

@@ -25,6 +25,8 @@ mod rows;
 pub mod status;
 mod wall_clock;
 
+pub(crate) use rows::{RESTORED_DOT, write_restored};
+
 use crate::crash_loop::EntryGuard;
 use crate::forwarded::fail;
 use crate::input::{Effect, Input, InvalidMessage};

@@ -34,7 +34,8 @@ impl Replica {
         let (known, me) = (self.core.replicas(), self.core.replica().node);
         let has_left =
             known.is_known() && replicas.epoch > known.epoch && replicas.since(me) != known.since(me);
-        if has_left && self.is_member {
+        let is_restored = !known.is_known() && self.core.version().get(super::RESTORED_DOT.replica).is_some();
+        if has_left && self.is_member || is_restored && !replicas.current.contains_key(&me) {
             return self.leave(now, replicas.epoch, out);
         }
         self.feed(now, leaderless::Input::Replicas(replicas), out);

@@ -8,7 +8,7 @@ use quorate_crdt::{MergedData, TABLES, rows_since};
 use quorate_leaderless::{Fetch, Leaderless, Record, Recovered, Replicas, RequestId, Rows};
 use quorate_table::{Batch, Direction, Persist, Read, Snapshot, TableError, TableId, Tables};
 use quorate_types::codec::{self, Codec, DecodeError, Write, decode_whole};
-use quorate_types::{Bytes, LogIndex, NodeId, Time, VersionVector};
+use quorate_types::{Bytes, Dot, LogIndex, NodeId, ReplicaId, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -356,6 +356,24 @@ pub fn check_merged(record: &Record, stored: &Stored) -> Result<(), TableError> 
         }
         _ => Ok(()),
     }
+}
+
+/// Precedes the updates that a restore writes. No node has their origin.
+pub(crate) const RESTORED_DOT: Dot =
+    Dot { replica: ReplicaId { node: NodeId(u64::MAX), incarnation: 1 }, sequence: 0 };
+
+/// Writes the changed rows of restored data, which has the updates up to `last`.
+pub(crate) fn write_restored(
+    tables: &mut dyn Tables,
+    data: &mut MergedData,
+    last: Dot,
+) -> Result<(), TableError> {
+    let (mut batch, mut stored) = (Batch::new(), Stored { clock: data.clock().last(), ..Stored::default() });
+    stored.version.raise(last.replica, last.sequence);
+    data.stage(&mut batch);
+    write_stored(tables, batch, &stored)?;
+    data.release();
+    Ok(())
 }
 
 fn write_stored(tables: &mut dyn Tables, mut batch: Batch, stored: &Stored) -> Result<(), TableError> {

@@ -1,9 +1,9 @@
 //! How the log carries the effects of Redis commands.
 //!
 //! ```text
-//! ┌──────┬──────────────────────────────────────┬───────────────┬──────────────────────────────┬─────────┐
-//! │ kind │ varint: ms since 1970, never earlier │ varint: epoch │ varint: number in this epoch │ effects │
-//! └──────┴──────────────────────────────────────┴───────────────┴──────────────────────────────┴─────────┘
+//! ┌──────┬──────────────────────────────────────┬───────────────┬──────────────────────────────┬───────┬─────────┐
+//! │ kind │ varint: ms since 1970, never earlier │ varint: epoch │ varint: number in this epoch │ stamp │ effects │
+//! └──────┴──────────────────────────────────────┴───────────────┴──────────────────────────────┴───────┴─────────┘
 //! ```
 //!
 //! Effects were computed on data that contained the effects of all earlier entries. So an entry is valid only if it
@@ -11,6 +11,7 @@
 //! a leader learns that one of its entries was not appended to the log, it begins a new epoch. Entries that it had
 //! proposed after the lost one may be in the log, and are void on every replica.
 
+use super::causes::Causes;
 use quorate_redis_data::{Effect, UnixMs, decode_effects, encode_effects};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, bug, layout};
@@ -56,49 +57,70 @@ pub struct EntrySequence {
 
 impl EntrySequence {
     /// Whether this entry is valid after `last`.
-    pub(crate) fn follows(self, last: EntrySequence) -> bool {
+    #[must_use]
+    pub fn follows(self, last: EntrySequence) -> bool {
         let is_next = self.epoch == last.epoch && self.number == last.number + 1;
         bug!(EntryAfterGapApplied, return true);
         is_next || (self.epoch > last.epoch && self.number == 1)
     }
 }
 
+/// What a restore needs to know about an entry.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct EntryStamp {
+    /// How far the wall clock of the leader was ahead of [`RedisEntry::at`].
+    pub ahead_ms: i64,
+    /// Those that no earlier entry may have.
+    pub causes: Causes,
+}
+
+layout! { struct EntryStamp { ahead_ms, causes } }
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct RedisEntry {
     /// When the commands were executed.
     pub at: UnixMs,
     pub sequence: EntrySequence,
+    pub stamp: EntryStamp,
     pub effects: Vec<Effect>,
 }
 
-pub(crate) fn encode(kind: EntryKind, at: UnixMs, sequence: EntrySequence, effects: &[Effect]) -> Bytes {
+pub(crate) fn encode(
+    kind: EntryKind,
+    at: UnixMs,
+    sequence: EntrySequence,
+    stamp: &EntryStamp,
+    effects: &[Effect],
+) -> Bytes {
     let mut out = Vec::with_capacity(HEAD_LEN_BYTES + EFFECT_LEN_BYTES * effects.len());
     kind.encode(&mut out);
     out.put_signed(at.0);
     out.put_varint(sequence.epoch);
     out.put_varint(sequence.number);
+    stamp.encode(&mut out);
     encode_effects(effects, &mut out);
     Bytes::from(out)
 }
 
 /// Decodes everything before the effects.
-fn head(reader: &mut Reader) -> Result<(EntryKind, UnixMs, EntrySequence), DecodeError> {
+fn head(reader: &mut Reader) -> Result<(EntryKind, RedisEntry), DecodeError> {
     let (kind, at) = (reader.read()?, UnixMs(reader.signed()?));
-    Ok((kind, at, EntrySequence { epoch: reader.varint()?, number: reader.varint()? }))
+    let sequence = EntrySequence { epoch: reader.varint()?, number: reader.varint()? };
+    Ok((kind, RedisEntry { at, sequence, stamp: reader.read()?, effects: Vec::new() }))
 }
 
-/// The kind and the position of an entry, without decoding its effects.
+/// An entry and its kind, without decoding its effects.
 ///
 /// # Errors
 /// [`DecodeError`] if [`encode`] did not write it.
-pub(crate) fn peek(bytes: &Bytes) -> Result<(EntryKind, EntrySequence), DecodeError> {
-    head(&mut Reader::new(bytes.clone())).map(|(kind, _, sequence)| (kind, sequence))
+pub(crate) fn peek(bytes: &Bytes) -> Result<(EntryKind, RedisEntry), DecodeError> {
+    head(&mut Reader::new(bytes.clone()))
 }
 
 /// The same entry without its effects. `None` if it is not a valid entry.
 pub(crate) fn without_effects(bytes: &Bytes) -> Option<Bytes> {
-    let (kind, at, sequence) = head(&mut Reader::new(bytes.clone())).ok()?;
-    Some(encode(kind, at, sequence, &[]))
+    let (kind, entry) = peek(bytes).ok()?;
+    Some(encode(kind, entry.at, entry.sequence, &entry.stamp, &[]))
 }
 
 impl RedisEntry {
@@ -117,31 +139,38 @@ impl RedisEntry {
     /// [`DecodeError`] for anything else.
     pub fn decode(command: Bytes) -> Result<RedisEntry, DecodeError> {
         let mut reader = Reader::new(command);
-        let (_, at, sequence) = head(&mut reader)?;
+        let (_, entry) = head(&mut reader)?;
         let effects = decode_effects(&mut reader)?;
         reader.finish()?;
-        Ok(RedisEntry { at, sequence, effects })
+        Ok(RedisEntry { effects, ..entry })
+    }
+
+    /// Everything but the effects. `None` if it is not a valid entry.
+    #[must_use]
+    pub fn peek(command: &Bytes) -> Option<RedisEntry> {
+        peek(command).ok().map(|(_, entry)| entry)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{EntryKind, EntrySequence, RedisEntry, encode, peek};
+    use super::{Causes, EntryKind, EntrySequence, EntryStamp, RedisEntry, encode, peek};
     use quorate_redis_data::{Change, Effect, UnixMs};
-    use quorate_types::Bytes;
+    use quorate_types::{Bytes, LogIndex};
 
     #[test]
     fn entries_can_be_decoded() {
         let effects = vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
         let at = EntrySequence { epoch: 300, number: 7 };
-        let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, effects };
+        let stamp = EntryStamp { ahead_ms: -3, causes: Causes([(2, LogIndex(900))].into()) };
+        let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, stamp, effects };
         let kinds =
             [EntryKind::Plain, EntryKind::Synced, EntryKind::Barrier(300), EntryKind::EndBarrier(300)];
         for (kind, first) in kinds.into_iter().zip(3..) {
-            let bytes = encode(kind, entry.at, at, &entry.effects);
+            let bytes = encode(kind, entry.at, at, &entry.stamp, &entry.effects);
             assert!(bytes[0] == first && RedisEntry::is_one(&bytes));
             assert_eq!(RedisEntry::needs_disk(&bytes), kind != EntryKind::Plain);
-            assert_eq!(peek(&bytes), Ok((kind, at)));
+            assert_eq!(peek(&bytes), Ok((kind, RedisEntry { effects: Vec::new(), ..entry.clone() })));
             for len in 0..bytes.len() {
                 assert!(RedisEntry::decode(bytes.slice(..len)).is_err(), "truncated at {len}");
             }

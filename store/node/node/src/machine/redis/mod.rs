@@ -10,19 +10,19 @@
 //! | `outcomes` | gives members the outcomes of their requests, if the leader was lost |
 //! | `rows` | writes the data to tables about once a second; the log contains everything since then |
 //! | `backups` | keeps the rows of a shard for a backup |
-//! | `restored` | writes data from a backup to the tables of a new cluster |
+//! | `causes` | records what the data depends on in other shards, for restores |
 //! | `replicated_clock` | the time that commands are executed with |
 //!
 //! In the Raft group, `group::redis` handles this machine's messages, and `group::forwarding` forwards requests to the
 //! leader.
 
 mod backups;
+mod causes;
 mod entry;
 mod local_reads;
 mod outcomes;
 mod replicated_clock;
 mod reply_limit;
-mod restored;
 mod rows;
 mod script_supervisor;
 mod sole_leader;
@@ -32,13 +32,14 @@ mod transactions;
 mod used_keys;
 mod waiters;
 
+pub use causes::Causes;
 pub(crate) use entry::without_effects;
-pub use entry::{EntrySequence, RedisEntry};
+pub use entry::{EntrySequence, EntryStamp, RedisEntry};
 pub use local_reads::LocalReads;
 pub(crate) use outcomes::take_senders;
 pub(crate) use reply_limit::FORWARDED_LEN_MAX_BYTES;
-pub use restored::{RestoredRedis, RestoredRedisError};
-pub use rows::{is_deleted, wall_clock_ahead_ms};
+pub(crate) use rows::restored_rows;
+pub use rows::{is_deleted, last_entry, wall_clock_ahead_ms};
 pub use script_supervisor::{CONFIRMATION_INTERVAL, EndedScript, ScriptSupervisor, WhileBusy};
 pub use sole_leader::SoleLeader;
 pub use status::RedisStatus;

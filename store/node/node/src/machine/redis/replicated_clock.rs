@@ -89,7 +89,7 @@ impl ReplicatedClock {
     }
 
     /// The wall clock, if it is known.
-    fn unix(&self, now: Time) -> Option<UnixMs> {
+    pub fn unix(&self, now: Time) -> Option<UnixMs> {
         self.offset_ms.map(|offset_ms| UnixMs(ms(now).saturating_add(offset_ms)))
     }
 

@@ -3,13 +3,14 @@
 //! The log makes data durable. The tables only follow it, so that the log can be compacted and a restart has little to
 //! apply again. Changes are collected and written together: ten updates of one member are one row.
 
+use super::causes::Causes;
 use super::entry::{EntryKind, EntrySequence};
 use super::replicated_clock::Moment;
 use crate::stored_configuration::{keep, kept_configuration};
 use quorate_consensus::raft::SnapshotMeta;
 use quorate_redis_data::{Dataset, UnixMs};
 use quorate_table::{Batch, Read, TableError, TableId};
-use quorate_types::codec::{DecodeError, Reader, Write};
+use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, LogIndex, Term, Time};
 use std::time::Duration;
 
@@ -103,21 +104,22 @@ pub(super) struct Position {
     /// The last valid entry with effects.
     pub last: EntrySequence,
     pub moment: Moment,
+    pub causes: Causes,
     /// Whether the data was deleted here, because other nodes keep the group. A snapshot of the leader brings it back.
     pub is_deleted: bool,
 }
 
 impl Position {
+    fn initial(at: SnapshotMeta) -> Position {
+        let (last, causes) = Default::default();
+        Position { at, last, moment: Moment::NONE, causes, is_deleted: false }
+    }
+
     /// # Errors
     /// [`TableError`] if the row cannot be read or is damaged.
     pub fn read(tables: &dyn Read) -> Result<Position, TableError> {
         let Some(row) = tables.get(TABLE, POSITION)? else {
-            return Ok(Position {
-                at: SnapshotMeta::default(),
-                last: EntrySequence::default(),
-                moment: Moment::NONE,
-                is_deleted: false,
-            });
+            return Ok(Position::initial(SnapshotMeta::default()));
         };
         let position = Position::decode(row).map_err(|error| TableError::Corrupt {
             detail: format!("the position of Redis data: {error}").into(),
@@ -141,6 +143,7 @@ impl Position {
         }
         row.put_signed(moment.at.0);
         row.put_signed(moment.unix.0);
+        self.causes.encode(&mut row);
         row.extend_from_slice(&keep(&at.configuration));
         row.into()
     }
@@ -150,8 +153,15 @@ impl Position {
         let (index, term) = (LogIndex(row.varint()?), Term(row.varint()?));
         let last = EntrySequence { epoch: row.varint()?, number: row.varint()? };
         let moment = Moment { at: UnixMs(row.signed()?), unix: UnixMs(row.signed()?) };
+        let causes = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();
-        Ok(Position { at: SnapshotMeta { index, term, configuration }, last, moment, is_deleted: false })
+        Ok(Position {
+            at: SnapshotMeta { index, term, configuration },
+            last,
+            moment,
+            causes,
+            is_deleted: false,
+        })
     }
 }
 
@@ -171,4 +181,18 @@ pub fn is_deleted(tables: &dyn Read) -> Result<bool, TableError> {
 pub fn wall_clock_ahead_ms(tables: &dyn Read) -> Result<i64, TableError> {
     let Moment { at, unix } = Position::read(tables)?.moment;
     Ok(if unix.0 == 0 { 0 } else { unix.0.saturating_sub(at.0) })
+}
+
+/// The last valid entry that these rows contain, and the causes of all of them.
+///
+/// # Errors
+/// [`TableError`] if the rows cannot be read or are damaged.
+pub fn last_entry(tables: &dyn Read) -> Result<(EntrySequence, Causes), TableError> {
+    Position::read(tables).map(|position| (position.last, position.causes))
+}
+
+/// The changed rows of data that has no log yet, as the state after the entry with this index and term.
+pub(crate) fn restored_rows(dataset: &mut Dataset, index: LogIndex, term: Term) -> Batch {
+    let position = Position::initial(SnapshotMeta { index, term, ..SnapshotMeta::default() });
+    Rows::default().stage(Time(0), dataset, &position, u64::MAX)
 }

@@ -89,7 +89,8 @@ impl SpeculativeReplica {
                 bug!(PrepareInMemory, batch.kind = EntryKind::Plain);
                 ShardResponse::Vote(replies.map_or_else(Vote::Rejected, Vote::Prepared))
             }
-            ShardRequest::Finish { id, commits } => {
+            ShardRequest::Finish { id, commits, cause } => {
+                self.causes.on_message(id.coordinator, *cause);
                 let effects = self.dataset.finish(*id, *commits);
                 bug!(
                     FinishUnconfirmed,
@@ -186,11 +187,15 @@ impl SpeculativeReplica {
         response: Result<RedisResponse, RequestFailure>,
         out: &mut Vec<MachineEffect>,
     ) {
+        let cause = response.as_ref().map(|response| response.seen).unwrap_or_default();
+        if let Some(shard) = self.coordinator.receiver_of(number) {
+            self.causes.on_message(shard, cause);
+        }
         match response.map(|response| response.body) {
             Ok(ShardResponse::Decision { decision: Decision::Undecided, .. }) => {}
             Ok(ShardResponse::Decision { id, decision }) => {
                 coverage_points::PREPARE_RESOLVED.reach();
-                let body = ShardRequest::Finish { id, commits: decision == Decision::Commit };
+                let body = ShardRequest::Finish { id, commits: decision == Decision::Commit, cause };
                 self.queue.push_first(RedisRequest::new(
                     Origin::Shard(self.group, UNNUMBERED),
                     body,
@@ -240,7 +245,10 @@ impl SpeculativeReplica {
     fn act(&mut self, actions: Vec<Action>, out: &mut Vec<MachineEffect>) {
         for action in actions {
             match action {
-                Action::Send { shard, number, body, deadline } => {
+                Action::Send { shard, number, mut body, deadline } => {
+                    if let ShardRequest::Finish { cause, .. } = &mut body {
+                        *cause = self.causes.synced;
+                    }
                     let Some(&group) = self.shard_groups.get(shard) else { continue };
                     let requests = vec![RedisRequest::new(Origin::Shard(self.group, number), body, deadline)];
                     out.push(MachineEffect::ToNode(Input::Redis {

@@ -183,7 +183,9 @@ impl SpeculativeReplica {
             if count > 0 {
                 batch.effects.push(outcomes::effect(self.dataset.library_database(), &batch.responses));
             }
-            let entry = entry::encode(batch.kind, at, self.in_flight.next_sequence(), &batch.effects);
+            let ahead_ms = self.clock.unix(now).map_or(0, |unix| unix.0.saturating_sub(at.0));
+            let stamp = entry::EntryStamp { ahead_ms, causes: self.causes.heard.clone() };
+            let entry = entry::encode(batch.kind, at, self.in_flight.next_sequence(), &stamp, &batch.effects);
             if entry.len() > ENTRY_LEN_MAX_BYTES {
                 return self.split(batch, out);
             }
@@ -526,7 +528,11 @@ mod tests {
         assert_eq!(leader.request(now, 1, &[b"DBSIZE"]), []);
         assert_eq!(leader.request(now, 2, &[b"SET", b"b", b"1"]), [(2, Reply::OK)]);
         assert_eq!(prepare(&mut leader, 2, b"c"), [(9, Reply::text("Vote(Locked)"))]);
-        leader.send(now, other, ShardRequest::Finish { id: id(1), commits: true });
+        leader.send(
+            now,
+            other,
+            ShardRequest::Finish { id: id(1), commits: true, cause: quorate_types::LogIndex(0) },
+        );
         assert_eq!(leader.work(now), [(9, Reply::text("Done")), (1, Reply::Integer(2))]);
     }
 
@@ -750,7 +756,11 @@ mod tests {
         assert_eq!(leader.request(now, 1, &[b"GET", b"b"]), [(1, Reply::Null)]);
         assert_eq!(leader.request(now, 2, &[b"EVAL", b"return redis.call('GET', 'a')", b"0"]), []);
         assert_eq!(leader.request(now, 3, &[b"GETDEL", b"b"]), []);
-        leader.send(now, other, ShardRequest::Finish { id, commits: true });
+        leader.send(
+            now,
+            other,
+            ShardRequest::Finish { id, commits: true, cause: quorate_types::LogIndex(0) },
+        );
         let expect = [(7, Reply::text("Done")), (2, Reply::Bulk("1".into())), (3, Reply::Null)];
         assert_eq!(leader.work(now), expect);
     }
@@ -956,7 +966,11 @@ mod tests {
         });
         locked.send(now, other, ShardRequest::Prepare { id, waits: false, step, lock: None });
         locked.work(now);
-        locked.send(later, other, ShardRequest::Finish { id, commits: true });
+        locked.send(
+            later,
+            other,
+            ShardRequest::Finish { id, commits: true, cause: quorate_types::LogIndex(0) },
+        );
         read_last(&mut locked, b"a");
     }
 

@@ -43,6 +43,7 @@ mod storage;
 mod tracking;
 
 use super::RedisOptions;
+use super::causes::CauseTracker;
 use super::entry::{self, EntryKind, RedisEntry};
 use super::outcomes::KeptResponses;
 use super::replicated_clock::ReplicatedClock;
@@ -87,6 +88,7 @@ pub(crate) struct SpeculativeReplica {
     waiters: Waiters,
     coordinator: Coordinator,
     participant: Participant,
+    causes: CauseTracker,
     /// The Raft group of each shard. Empty if the keyspace is not sharded.
     shard_groups: Arc<[GroupId]>,
     durability: Durability,
@@ -109,7 +111,7 @@ impl SpeculativeReplica {
         position: Position,
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
-        let Position { at, last, moment, is_deleted } = position;
+        let Position { at, last, moment, causes, is_deleted } = position;
         let RedisOptions { group, databases, eviction, shard, local_reads, sole_leader, rng, .. } = options;
         let mut dataset = Dataset::load(tables, databases)?;
         dataset.set_eviction(eviction);
@@ -128,6 +130,7 @@ impl SpeculativeReplica {
             waiters: Waiters::new(),
             coordinator: Coordinator::new(shard.as_ref().map_or(0, |(number, _)| *number)),
             participant: Participant::default(),
+            causes: CauseTracker::new(causes, at.index),
             shard_groups: shard.map(|(_, groups)| groups).unwrap_or_default(),
             durability: options.durability,
             kept_responses: KeptResponses::new(options.me, options.is_placed),
@@ -266,6 +269,7 @@ impl SpeculativeReplica {
     /// An entry without Redis effects was applied.
     pub fn on_other(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
         self.enter(index, term, out);
+        self.causes.synced = index;
         self.report_applied(None);
     }
 
@@ -290,7 +294,11 @@ impl SpeculativeReplica {
     /// Applies the effects of the entry that was entered last, unless the data contains them.
     fn apply(&mut self, now: Time, command: &Bytes) -> Result<Option<EntryKind>, DecodeError> {
         let (index, term) = self.applied();
-        let (kind, sequence) = entry::peek(command)?;
+        let (kind, RedisEntry { sequence, stamp, .. }) = entry::peek(command)?;
+        self.causes.on_entry(&stamp.causes);
+        if kind != EntryKind::Plain {
+            self.causes.synced = index;
+        }
         match self.in_flight.commit(sequence) {
             Committed::Own => {
                 self.kept_responses.note_own();
@@ -393,7 +401,7 @@ impl SpeculativeReplica {
         position: Position,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
-        let Position { at, last, moment, is_deleted } = position;
+        let Position { at, last, moment, causes, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
         let (databases, interest) = (self.dataset.databases(), self.dataset.interest().cloned());
         let (eviction, meter) = (self.dataset.eviction(), self.dataset.memory_meter().cloned());
@@ -411,6 +419,7 @@ impl SpeculativeReplica {
         self.clock.follow(now, moment.at, at.term);
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
+        self.causes = CauseTracker::new(causes, at.index);
         self.kept_responses.skip_entries();
         self.report_outcomes(out);
         // The snapshot also contains entries of the current term, whose requests have no outcome yet.
@@ -508,8 +517,13 @@ mod tests {
             replica.on_role(term, true, &mut Vec::new());
         }
         replica.work(now, &mut Vec::new());
-        let old =
-            entry::encode(EntryKind::Plain, UnixMs(STOPPED + 20), EntrySequence { epoch: 1, number: 1 }, &[]);
+        let old = entry::encode(
+            EntryKind::Plain,
+            UnixMs(STOPPED + 20),
+            EntrySequence { epoch: 1, number: 1 },
+            &entry::EntryStamp::default(),
+            &[],
+        );
         replica.on_entry(now, LogIndex(1), Term(1), old, &mut Vec::new()).unwrap();
         replica.work(now, &mut Vec::new());
         replica

@@ -11,9 +11,15 @@ impl SpeculativeReplica {
     pub fn respond(
         &self,
         origin: Origin,
-        response: Result<RedisResponse, RequestFailure>,
+        mut response: Result<RedisResponse, RequestFailure>,
         out: &mut Vec<MachineEffect>,
     ) {
+        if let Ok(RedisResponse { body, seen }) = &mut response
+            && matches!(body, ShardResponse::Vote(_) | ShardResponse::Decision { .. } | ShardResponse::Done)
+        {
+            // Another shard logs this index as a cause, so no power failure may lose its entry.
+            *seen = self.causes.synced.min(*seen);
+        }
         out.push(match origin {
             Origin::Here(sequence) => MachineEffect::Respond { sequence, response },
             Origin::Shard(group, number) => {

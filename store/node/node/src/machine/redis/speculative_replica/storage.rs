@@ -70,7 +70,7 @@ impl SpeculativeReplica {
 
     fn position(&self, now: Time, at: SnapshotMeta) -> Position {
         let (last, moment) = (self.in_flight.last(), self.clock.moment(now));
-        Position { at, last, moment, is_deleted: self.rows.is_deleted() }
+        Position { at, last, moment, causes: self.causes.logged.clone(), is_deleted: self.rows.is_deleted() }
     }
 
     /// The rows that replace all others when this node deletes its copy.

@@ -7,7 +7,7 @@ use quorate_redis_data::{
     CrossShardTransaction, Dataset, Decision, Refusal, ShardRequest, ShardResponse, Step, TransactionId, Vote,
 };
 use quorate_resp::Reply;
-use quorate_types::{RequestFailure, Term, Time, bug};
+use quorate_types::{LogIndex, RequestFailure, Term, Time, bug};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -100,6 +100,11 @@ pub(in super::super) struct Coordinator {
 fn transaction(request: &RedisRequest) -> &CrossShardTransaction {
     let ShardRequest::Coordinate(transaction) = &request.body else { unreachable!("it is no transaction") };
     transaction
+}
+
+/// The replica sets the cause when it sends this request.
+fn finish(id: TransactionId, commits: bool) -> ShardRequest {
+    ShardRequest::Finish { id, commits, cause: LogIndex(0) }
 }
 
 /// Accepts the replies of a shard, unless one of them aborts the transaction.
@@ -228,13 +233,13 @@ impl Coordinator {
     /// Notifies the shards that have prepared. If that gets lost, they query the outcome.
     fn send_aborts(&mut self, now: Time, attempt: &Attempt, out: &mut Vec<Action>) {
         for shard in attempt.prepared.keys() {
-            self.send(
-                *shard,
-                ShardRequest::Finish { id: attempt.id, commits: false },
-                now + MESSAGE_TIMEOUT,
-                out,
-            );
+            self.send(*shard, finish(attempt.id, false), now + MESSAGE_TIMEOUT, out);
         }
+    }
+
+    /// The shard that got the request with this number, if its response matters.
+    pub fn receiver_of(&self, number: u64) -> Option<usize> {
+        self.sent.get(&number).map(|sent| sent.shard)
     }
 
     /// Another shard has responded to the request with this number.
@@ -355,8 +360,7 @@ impl Coordinator {
         };
         let shards = self.unfinished.remove(&id).map_or_else(all, |unfinished| unfinished.shards);
         for shard in shards.iter().copied() {
-            let number =
-                self.send(shard, ShardRequest::Finish { id, commits: true }, now + MESSAGE_TIMEOUT, out);
+            let number = self.send(shard, finish(id, true), now + MESSAGE_TIMEOUT, out);
             self.sent.insert(number, Sent { id, shard, origin: None, until: now + 2 * MESSAGE_TIMEOUT });
         }
         bug!(DecisionForgottenEarly, _ = self.finished.insert(id));
@@ -393,7 +397,7 @@ impl Coordinator {
         }
         bug!(AbortAfterDecision, {
             for (_, id) in self.decided.clone() {
-                self.send(0, ShardRequest::Finish { id, commits: false }, now + MESSAGE_TIMEOUT, out);
+                self.send(0, finish(id, false), now + MESSAGE_TIMEOUT, out);
             }
         });
     }

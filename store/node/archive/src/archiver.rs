@@ -1,0 +1,324 @@
+//! Backs up the shards that one node leads.
+//!
+//! A round stores the new entries of each shard, and then one manifest for all of them. Snapshots are stored beside
+//! that, one at a time. Each round also checks that one listed object still exists.
+//!
+//! **Invariant:** entries leave the log, and objects are deleted, only after a stored manifest no longer needs them.
+
+use crate::history::{self, History, Span};
+use crate::interface::{Confirmed, Effect, Input, Job, JobId, Outcome, Policy, Round};
+use crate::manifest::Manifest;
+use crate::writer::ShardWriter;
+use quorate_membership::{CatalogEntry, KeyspaceState};
+use quorate_table::TableError;
+use quorate_types::codec::Codec;
+use quorate_types::{GroupId, Rng, Term};
+use std::collections::BTreeMap;
+
+/// How many shards store a segment at the same time. This limits the memory.
+const SEGMENTS_MAX: usize = 4;
+/// The manifests of the other nodes are read after this many rounds, and in each one while a keyspace has no moment.
+const REFRESH_ROUNDS: u64 = 16;
+/// Snapshots are given up after this many rounds without progress, because they keep old rows on the disk.
+const STALLED_ROUNDS: u64 = 32;
+
+pub struct Archiver {
+    /// What the bucket is known to list.
+    published: Manifest,
+    writers: BTreeMap<GroupId, ShardWriter>,
+    jobs: BTreeMap<JobId, Purpose>,
+    last_job: u64,
+    policy: Policy,
+    round: u64,
+    /// The last round that has a manifest.
+    manifest_round: u64,
+    /// The last rounds in which a snapshot has made progress, and has failed.
+    progress_round: u64,
+    paused_round: u64,
+    /// The last round in which a deletion has failed.
+    undeleted_round: u64,
+    /// The name of the next manifest. Two names take turns until a write fails, because that one can still arrive.
+    slot: u64,
+    /// Whether the last manifest could not be read or written. Until one can, nothing else is tried.
+    is_blocked: bool,
+    /// For each shard, the number below which all objects are deleted.
+    deleted: BTreeMap<GroupId, u64>,
+    /// The last error, and its round.
+    error: Option<(u64, String)>,
+    rng: Rng,
+}
+
+enum Purpose {
+    /// These shards wait for the history that earlier leaders have written.
+    ReadManifests(Vec<Confirmed>),
+    WriteManifest(Manifest),
+    Log(GroupId, Term),
+    /// With the id of the snapshot.
+    Snapshot(GroupId, u64),
+    Delete(GroupId, u64),
+    Check(GroupId, u64, String),
+}
+
+impl Archiver {
+    /// `rng` must differ between all archivers of a backup.
+    #[must_use]
+    pub fn new(mut rng: Rng) -> Archiver {
+        Archiver {
+            published: Manifest::default(),
+            writers: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            last_job: 0,
+            policy: Policy::default(),
+            round: 0,
+            manifest_round: 0,
+            progress_round: 0,
+            paused_round: 0,
+            undeleted_round: 0,
+            slot: rng.next_u64(),
+            is_blocked: false,
+            deleted: BTreeMap::new(),
+            error: None,
+            rng,
+        }
+    }
+
+    /// What can be restored. It is up to date for the shards that this node leads.
+    #[must_use]
+    pub fn published(&self) -> &Manifest {
+        &self.published
+    }
+
+    /// What fails at the moment.
+    #[must_use]
+    pub fn error(&self) -> Option<&str> {
+        let current = self.error.as_ref().filter(|(round, _)| self.is_blocked || round + 2 > self.round);
+        current.map(|(_, text)| text.as_str())
+    }
+
+    /// Processes one input, and appends the effects to `out`. It can read a part of a snapshot from the tables.
+    pub fn step(&mut self, now_ms: i64, input: Input, out: &mut Vec<Effect>) {
+        match input {
+            Input::Round(round) => self.on_round(now_ms, round, out),
+            Input::Done(id, result) => {
+                let outcome = result.map_err(|text| self.error = Some((self.round, text))).ok();
+                let purpose = self.jobs.remove(&id).expect("each job ends once");
+                self.on_done(purpose, outcome, out);
+            }
+        }
+        self.writers.values_mut().for_each(|writer| writer.finish_snapshot(now_ms));
+        if !self.is_blocked {
+            self.store_logs(out);
+            self.store_snapshot(out);
+            self.write_manifest(out);
+            self.delete_expired(out);
+        }
+    }
+
+    fn run(&mut self, purpose: Purpose, job: Job, out: &mut Vec<Effect>) {
+        self.last_job += 1;
+        self.jobs.insert(JobId(self.last_job), purpose);
+        out.push(Effect::Run(JobId(self.last_job), job));
+    }
+
+    fn running(&self, is_meant: fn(&Purpose) -> bool) -> usize {
+        self.jobs.values().filter(|purpose| is_meant(purpose)).count()
+    }
+
+    fn note(&mut self, done: Result<(), TableError>) {
+        if let Err(error) = done {
+            self.error = Some((self.round, error.to_string()));
+        }
+    }
+
+    fn on_round(
+        &mut self,
+        now_ms: i64,
+        Round { policy, members, led, confirmed }: Round,
+        out: &mut Vec<Effect>,
+    ) {
+        (self.policy, self.round) = (policy, self.round + 1);
+        self.writers.retain(|group, writer| led.get(group) == Some(&writer.term()));
+        if self.round > self.progress_round + STALLED_ROUNDS {
+            self.writers.values_mut().for_each(|writer| *writer.upload() = None);
+            self.progress_round = self.round;
+        }
+        let (known, new): (Vec<_>, Vec<_>) =
+            confirmed.into_iter().partition(|one| self.writers.contains_key(&one.group));
+        let is_over = |history: &&History| {
+            members.catalog.is_purged(history.group)
+                && history.spans.iter().all(|span| span.until_ms < now_ms - policy.keep_ms)
+        };
+        // Only a node that reaches a majority knows the time.
+        let over =
+            self.published.shards.values().find(is_over).filter(|_| !known.is_empty() && !self.is_blocked);
+        if let Some(group) = over.map(|history| history.group) {
+            self.delete(group, u64::MAX, out);
+        }
+        known.into_iter().for_each(|one| self.on_confirmed(one, out));
+        self.check_one(out);
+        let lacks_moment = |(id, entry): (&GroupId, &CatalogEntry)| {
+            let has_one =
+                |group| self.published.shards.get(&group).is_some_and(|known| !known.windows().is_empty());
+            entry.state == KeyspaceState::Serving
+                && !entry.groups(*id).filter(|group| entry.has_leader || group == id).all(has_one)
+        };
+        let must_read = members.catalog.keyspaces.iter().any(lacks_moment)
+            || !new.is_empty()
+            || self.is_blocked
+            || self.round % REFRESH_ROUNDS == 1;
+        if must_read && self.running(|purpose| matches!(purpose, Purpose::ReadManifests(_))) == 0 {
+            self.run(Purpose::ReadManifests(new), Job::ReadManifests, out);
+        }
+    }
+
+    fn check_one(&mut self, out: &mut Vec<Effect>) {
+        let turn = self.round as usize % self.writers.len().max(1);
+        if !self.is_blocked
+            && self.running(|purpose| matches!(purpose, Purpose::Check(..))) == 0
+            && let Some((&group, writer)) = self.writers.iter_mut().nth(turn)
+            && let Some((number, name)) = writer.sample()
+        {
+            self.run(Purpose::Check(group, number, name.clone()), Job::Check { name }, out);
+        }
+    }
+
+    fn on_confirmed(&mut self, confirmed: Confirmed, out: &mut Vec<Effect>) {
+        let history = || self.published.shards.get(&confirmed.group).cloned().unwrap_or_default();
+        let new = || ShardWriter::new(history(), confirmed.clone(), self.rng.fork());
+        let writer = self.writers.entry(confirmed.group).or_insert_with(new);
+        let done = writer.on_confirmed(confirmed, &self.policy, out);
+        self.note(done);
+    }
+
+    fn on_done(&mut self, purpose: Purpose, outcome: Option<Outcome>, out: &mut Vec<Effect>) {
+        match (purpose, outcome) {
+            (Purpose::ReadManifests(new), Some(Outcome::Manifest(read))) => {
+                self.is_blocked = false;
+                self.published.merge(read);
+                for one in new {
+                    if self.published.shards.get(&one.group).is_none_or(|known| known.version.0 <= one.term) {
+                        self.on_confirmed(one, out);
+                    }
+                }
+            }
+            (Purpose::WriteManifest(written), Some(_)) => {
+                self.slot ^= 1;
+                for (group, history) in &written.shards {
+                    let archived = |span: &Span| Effect::Archived { group: *group, upto: span.last.index };
+                    out.extend(history.spans.last().map(archived));
+                }
+                self.published.merge(written);
+            }
+            (Purpose::ReadManifests(_), _) => self.is_blocked = true,
+            (Purpose::WriteManifest(_), None) => (self.is_blocked, self.slot) = (true, self.rng.next_u64()),
+            (Purpose::Log(group, term), outcome) => {
+                let writer = self.writers.get_mut(&group).filter(|writer| writer.term() == term);
+                let done = writer.map_or(Ok(()), |writer| writer.on_log_done(outcome, out));
+                self.note(done);
+            }
+            (Purpose::Snapshot(group, id), outcome) => {
+                *if outcome.is_some() { &mut self.progress_round } else { &mut self.paused_round } =
+                    self.round;
+                if let Some(writer) = self.writers.get_mut(&group) {
+                    writer.upload().take_if(|upload| upload.snapshot.id == id && !upload.on_done(outcome));
+                }
+            }
+            (Purpose::Check(group, number, name), Some(Outcome::Missing)) => {
+                self.error =
+                    Some((self.round, format!("the object {name} is missing, so a new snapshot follows")));
+                self.writers.entry(group).and_modify(|writer| writer.on_lost(number, name));
+            }
+            (Purpose::Check(..), _) => {}
+            (Purpose::Delete(group, u64::MAX), Some(_)) => {
+                self.published.shards.remove(&group);
+                self.deleted.remove(&group);
+            }
+            (Purpose::Delete(group, below), Some(_)) => _ = self.deleted.insert(group, below),
+            (Purpose::Delete(..), None) => self.undeleted_round = self.round,
+        }
+    }
+
+    /// The shard that is furthest behind comes first.
+    fn store_logs(&mut self, out: &mut Vec<Effect>) {
+        let room = SEGMENTS_MAX.saturating_sub(self.running(|purpose| matches!(purpose, Purpose::Log(..))));
+        let mut writers: Vec<_> = self.writers.iter_mut().collect();
+        writers.sort_by_key(|(_, writer)| {
+            (!writer.has_segment(), writer.history().spans.last().map(|span| span.until_ms))
+        });
+        let jobs = writers.into_iter().filter_map(|(group, writer)| {
+            Some((Purpose::Log(*group, writer.term()), writer.log_job(&self.policy)?))
+        });
+        for (purpose, job) in jobs.take(room).collect::<Vec<_>>() {
+            self.run(purpose, job, out);
+        }
+    }
+
+    fn store_snapshot(&mut self, out: &mut Vec<Effect>) {
+        if self.paused_round == self.round
+            || self.running(|purpose| matches!(purpose, Purpose::Snapshot(..))) > 0
+        {
+            return;
+        }
+        let uploads =
+            self.writers.iter_mut().filter_map(|(group, writer)| Some((*group, writer.upload().as_mut()?)));
+        // Ids are random, so a snapshot that always fails does not always come first.
+        let next = uploads
+            .filter(|(_, one)| !one.is_complete())
+            .max_by_key(|(_, one)| (one.has_begun(), one.snapshot.id));
+        let Some((group, upload)) = next else {
+            self.progress_round = self.round;
+            return;
+        };
+        let (purpose, job) =
+            (Purpose::Snapshot(group, upload.snapshot.id), upload.job(group, self.policy.object_len_bytes));
+        let done = job.map(|job| self.run(purpose, job, out));
+        self.note(done);
+    }
+
+    /// Writes the manifest of a round when its segments are stored, or else when the next round begins.
+    fn write_manifest(&mut self, out: &mut Vec<Effect>) {
+        let is_busy =
+            self.running(|purpose| matches!(purpose, Purpose::Log(..) | Purpose::ReadManifests(_))) > 0;
+        let round = self.round - u64::from(is_busy);
+        let is_writing = self.running(|purpose| matches!(purpose, Purpose::WriteManifest(_))) > 0;
+        if round <= self.manifest_round || is_writing || self.writers.is_empty() {
+            return;
+        }
+        self.manifest_round = round;
+        let own = Manifest {
+            shards: self
+                .writers
+                .iter_mut()
+                .map(|(group, writer)| (*group, writer.publish(self.slot)))
+                .collect(),
+        };
+        let mut all = self.published.clone();
+        all.merge(own.clone());
+        let job = Job::WriteManifest { slot: self.slot, content: all.encoded().into() };
+        self.run(Purpose::WriteManifest(own), job, out);
+    }
+
+    fn delete_expired(&mut self, out: &mut Vec<Effect>) {
+        let mut firsts = self
+            .writers
+            .keys()
+            .filter_map(|group| Some((*group, self.published.shards.get(group)?.first_number())));
+        if let Some((group, first)) =
+            firsts.find(|(group, first)| self.deleted.get(group).unwrap_or(&0) < first)
+        {
+            self.delete(group, first, out);
+        }
+    }
+
+    fn delete(&mut self, group: GroupId, below: u64, out: &mut Vec<Effect>) {
+        if self.undeleted_round < self.round
+            && self.running(|purpose| matches!(purpose, Purpose::Delete(..))) == 0
+        {
+            self.run(
+                Purpose::Delete(group, below),
+                Job::Delete { before: history::prefix(group, below) },
+                out,
+            );
+        }
+    }
+}

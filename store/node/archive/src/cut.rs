@@ -1,0 +1,93 @@
+//! Finds the log index at which each shard stops for a moment.
+//!
+//! Each shard first stops before its first entry from that moment or later. Then entries are left out whose
+//! [causes](Causes) are not included, until none is left. With exact clocks, there are none.
+//!
+//! **Invariant:** the result is a consistent cut: it has a step of a transaction only together with all earlier steps.
+
+use crate::history::Span;
+use crate::segment::{Segment, redis_head};
+use crate::source::{Objects, ReadError};
+use quorate_node::Causes;
+use quorate_types::{LogIndex, bug};
+
+/// The end of the included entries of a shard.
+struct End<'a> {
+    objects: Objects<'a>,
+    span: &'a Span,
+    /// The segment that `entries` are from.
+    number: u64,
+    /// The entry before that segment with all causes up to there, and then the included ones.
+    entries: Vec<(LogIndex, Causes)>,
+}
+
+/// The last included entry of each shard.
+pub(crate) fn find(shards: &[Objects<'_>], at_ms: i64) -> Result<Vec<LogIndex>, ReadError> {
+    let mut ends = shards.iter().map(|objects| End::at(*objects, at_ms)).collect::<Result<Vec<_>, _>>()?;
+    loop {
+        let cut: Vec<LogIndex> = ends.iter().map(End::index).collect();
+        bug!(BackupWithoutCauses, return Ok(cut));
+        ends.iter_mut().try_for_each(|end| end.retreat(&cut))?;
+        if ends.iter().map(End::index).eq(cut.iter().copied()) {
+            return Ok(cut);
+        }
+    }
+}
+
+impl<'a> End<'a> {
+    fn at(objects: Objects<'a>, at_ms: i64) -> Result<End<'a>, ReadError> {
+        let span = objects.history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
+        let base =
+            span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= at_ms).ok_or(ReadError::NotCovered)?;
+        let mut end =
+            End { objects, span, number: base.number, entries: vec![(base.index, base.causes.clone())] };
+        // Searches the first segment that completes the moment, or else the last one.
+        let (mut low, mut high) = (base.number, span.end.saturating_sub(1));
+        while low < high {
+            let middle = low.midpoint(high);
+            match objects.segment(middle) {
+                Ok(segment) if segment.until_ms < at_ms || segment.last() < base.index => low = middle + 1,
+                Err(error) if !error.is_damage() => return Err(error),
+                // A damaged segment matters only if no earlier one completes the moment.
+                _ => high = middle,
+            }
+        }
+        if low < span.end {
+            let mut segment = match objects.segment(low) {
+                Err(error) if error.is_damage() && at_ms <= base.complete_ms => return Ok(end),
+                segment => segment?,
+            };
+            segment.entries.retain(|(stamp_ms, entry)| *stamp_ms < at_ms || entry.index <= base.index);
+            end.enter(low, segment);
+        }
+        Ok(end)
+    }
+
+    fn enter(&mut self, number: u64, segment: Segment) {
+        let causes = |entry| redis_head(entry).map(|head| head.stamp.causes).unwrap_or_default();
+        let entries = segment.entries.iter().map(|(_, entry)| (entry.index, causes(entry)));
+        (self.number, self.entries) =
+            (number, [(segment.after, segment.causes)].into_iter().chain(entries).collect());
+    }
+
+    fn index(&self) -> LogIndex {
+        self.entries.last().expect("the first one is never removed").0
+    }
+
+    /// Leaves out the entries from the first one on that has a cause outside of `cut`.
+    fn retreat(&mut self, cut: &[LogIndex]) -> Result<(), ReadError> {
+        let is_outside =
+            |causes: &Causes| causes.0.iter().any(|(shard, index)| cut.get(*shard) < Some(index));
+        let oldest = &self.span.snapshots[0];
+        while let Some(first) = self.entries.iter().position(|(_, causes)| is_outside(causes)) {
+            if self.entries[first].0 <= oldest.index {
+                return Err(ReadError::TooEarly);
+            } else if first > 0 {
+                self.entries.truncate(first);
+            } else {
+                self.enter(self.number - 1, self.objects.segment(self.number - 1)?);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,327 @@
+//! Reads and writes the objects of one backup.
+//!
+//! **Invariant:** a manifest is written only while the object `cluster` names this backup.
+
+use super::s3;
+use super::seal::{self, Seal};
+use super::settings::Destination;
+use crate::manifest::Manifest;
+use crate::source::ObjectError;
+use futures_util::{StreamExt, TryStreamExt, future, stream};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
+use quorate_types::codec::{Codec, decode_whole};
+use quorate_types::{Bytes, Lock, NodeId, layout};
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::Mutex;
+use std::time::Duration;
+
+const CLAIM: &str = "cluster";
+/// Nothing can be read without the claim, so there are two copies.
+const CLAIMS: [&str; 2] = [CLAIM, "cluster-copy"];
+const MANIFESTS: &str = "manifests";
+/// The time limit of any call, also on a network file system that hangs.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// A manifest is abandoned if it is this much older than the newest one.
+const ABANDONED_S: i64 = 3600;
+const CONCURRENT_READS: usize = 8;
+/// Shorter keys could be guessed.
+const KEY_LEN_MIN: usize = 32;
+/// The claim must be readable without the key.
+const UNSEALED: Seal = Seal { id: 0, secret: None };
+
+pub struct Bucket {
+    url: String,
+    store: Box<dyn ObjectStore>,
+    root: Path,
+    seal: Seal,
+    /// Manifests that were read, and that their nodes no longer write.
+    abandoned: Mutex<Vec<String>>,
+}
+
+/// The content of the object `cluster`.
+struct Claim {
+    cluster: String,
+    /// A random number.
+    id: u64,
+    is_encrypted: bool,
+    /// An empty object, which shows whether a key is the right one.
+    proof: Bytes,
+}
+
+layout! { struct Claim = 1 { cluster, id, is_encrypted, proof } }
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum BucketError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("cannot access {url}: {reason}")]
+    Unreachable { url: String, reason: String },
+    #[error("{0} has no backup: the object `cluster` is missing. A directory must be shared by all nodes")]
+    NoBackup(String),
+    #[error("the object `cluster` in {0} is damaged: it was cut or altered")]
+    Damaged(String),
+    #[error("{0} has the backup of another cluster: choose another path")]
+    OtherCluster(String),
+    #[error("the backup in {0} is encrypted: name its key with --key-file")]
+    NeedsKey(String),
+    #[error("the key is wrong for the backup in {0}: no moment can be restored without the right one")]
+    WrongKey(String),
+    #[error("the backup in {0} is not encrypted: use it without a key, or choose another path")]
+    NeedsNoKey(String),
+}
+
+impl Bucket {
+    /// The backup with this id. It sends no request.
+    ///
+    /// # Errors
+    /// [`BucketError::Invalid`].
+    pub fn new(destination: &Destination, id: u64) -> Result<Bucket, BucketError> {
+        let url = destination.url.trim_end_matches('/');
+        let invalid = |reason: &dyn ToString| BucketError::Invalid(format!("{url}: {}", reason.to_string()));
+        let is_word = |text: &str| {
+            !text.is_empty()
+                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        };
+        let is_url = |text: &str| {
+            text.parse::<http::Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
+        };
+        if destination.key.as_ref().is_some_and(|key| key.len() < KEY_LEN_MIN) {
+            return Err(invalid(
+                &"the key needs at least 32 characters: create one with `openssl rand -hex 32`",
+            ));
+        } else if !destination.endpoint.as_deref().is_none_or(is_url) {
+            return Err(invalid(&"the endpoint must be a URL that begins with http:// or https://"));
+        } else if ![&destination.region, &destination.access_key_id]
+            .into_iter()
+            .flatten()
+            .all(|text| is_word(text))
+        {
+            return Err(invalid(&"the region or the access key has an invalid character"));
+        }
+        let (store, path): (Box<dyn ObjectStore>, &str) =
+            match url.strip_prefix("s3://").map(|rest| rest.split_once('/').unwrap_or((rest, ""))) {
+                Some((bucket, path)) if is_word(bucket) => {
+                    (Box::new(s3::open(bucket, destination).map_err(|error| invalid(&error))?), path)
+                }
+                None if url.starts_with('/') => (Box::new(LocalFileSystem::new().with_fsync(true)), url),
+                _ => return Err(invalid(&"use s3://BUCKET/PATH, or the absolute path of a directory")),
+            };
+        let root = Path::parse(path).map_err(|error| invalid(&error))?;
+        Ok(Bucket {
+            url: url.to_owned(),
+            store,
+            root,
+            seal: Seal { id, secret: destination.key.clone() },
+            abandoned: Mutex::default(),
+        })
+    }
+
+    /// An existing backup of any cluster, for reading.
+    ///
+    /// # Errors
+    /// [`BucketError`].
+    pub async fn open(destination: &Destination) -> Result<Bucket, BucketError> {
+        let mut bucket = Bucket::new(destination, 0)?;
+        bucket.adopt(&bucket.read_claim().await?)?;
+        Ok(bucket)
+    }
+
+    /// Reserves a destination for `cluster`, unless that has it already. Returns the id of the backup.
+    ///
+    /// # Errors
+    /// [`BucketError`]. No existing backup was changed.
+    pub async fn claim(destination: &Destination, cluster: &str) -> Result<u64, BucketError> {
+        let mut bucket = Bucket::new(destination, xxhash_rust::xxh3::xxh3_64(&seal::random()))?;
+        match bucket.read_claim().await {
+            Err(BucketError::NoBackup(url)) if !bucket.manifest_names().await?.is_empty() => {
+                return Err(BucketError::OtherCluster(url));
+            }
+            Err(BucketError::NoBackup(_)) => bucket.write_claim(cluster).await?,
+            found => drop(found?),
+        }
+        let claim = bucket.read_claim().await?;
+        if claim.cluster != cluster {
+            return Err(BucketError::OtherCluster(bucket.url));
+        }
+        bucket.adopt(&claim)?;
+        for name in CLAIMS {
+            if bucket.read_copy(name).await.is_err() {
+                bucket
+                    .call(
+                        bucket.store.put(&bucket.path(name), UNSEALED.close(CLAIM, &claim.encoded()).into()),
+                    )
+                    .await?;
+            }
+        }
+        Ok(claim.id)
+    }
+
+    async fn write_claim(&self, cluster: &str) -> Result<(), BucketError> {
+        if self.url.starts_with('/') {
+            // Only the user of the nodes may read a new directory. If this fails, so does the next step.
+            let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.url);
+        }
+        let (id, is_encrypted, proof) =
+            (self.seal.id, self.seal.secret.is_some(), self.seal.close(CLAIM, &[]).into());
+        let object =
+            UNSEALED.close(CLAIM, &Claim { cluster: cluster.to_owned(), id, is_encrypted, proof }.encoded());
+        let put = async {
+            match self.store.put_opts(&self.path(CLAIM), object.into(), PutMode::Create.into()).await {
+                Err(Error::AlreadyExists { .. }) => Ok(()),
+                other => other.map(drop),
+            }
+        };
+        self.call(put).await
+    }
+
+    async fn read_claim(&self) -> Result<Claim, BucketError> {
+        match self.read_copy(CLAIMS[0]).await {
+            Err(lost @ (BucketError::NoBackup(_) | BucketError::Damaged(_))) => {
+                self.read_copy(CLAIMS[1]).await.or(Err(lost))
+            }
+            read => read,
+        }
+    }
+
+    async fn read_copy(&self, name: &str) -> Result<Claim, BucketError> {
+        let object = self.get_sealed(name).await?.ok_or_else(|| BucketError::NoBackup(self.url.clone()))?;
+        let claim = UNSEALED.open(CLAIM, object.into()).and_then(|content| decode_whole(content).ok());
+        claim.ok_or_else(|| BucketError::Damaged(self.url.clone()))
+    }
+
+    fn adopt(&mut self, claim: &Claim) -> Result<(), BucketError> {
+        self.seal.id = claim.id;
+        let error = match (claim.is_encrypted, &self.seal.secret) {
+            (true, None) => BucketError::NeedsKey,
+            (false, Some(_)) => BucketError::NeedsNoKey,
+            _ if self.seal.open(CLAIM, claim.proof.to_vec()).is_none() => BucketError::WrongKey,
+            _ => return Ok(()),
+        };
+        Err(error(self.url.clone()))
+    }
+
+    /// Checks that the destination still has this backup.
+    ///
+    /// # Errors
+    /// [`BucketError`]; the same for all other methods.
+    pub async fn check_claim(&self) -> Result<(), BucketError> {
+        let is_ours = self.read_claim().await?.id == self.seal.id;
+        if is_ours { Ok(()) } else { Err(BucketError::OtherCluster(self.url.clone())) }
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.root.parts().chain(Path::from(name).parts()).collect()
+    }
+
+    async fn call<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, BucketError> {
+        let reason = match tokio::time::timeout(TIMEOUT, call).await {
+            Ok(Ok(done)) => return Ok(done),
+            Ok(Err(error)) => error.to_string().split_whitespace().collect::<Vec<_>>().join(" "),
+            Err(_) => "it does not respond".to_owned(),
+        };
+        Err(BucketError::Unreachable { url: self.url.clone(), reason })
+    }
+
+    async fn get_sealed(&self, name: &str) -> Result<Option<Bytes>, BucketError> {
+        let get = async {
+            match self.store.get(&self.path(name)).await {
+                Err(Error::NotFound { .. }) => Ok(None),
+                found => found?.bytes().await.map(Some),
+            }
+        };
+        self.call(get).await
+    }
+
+    /// The verified content of an object.
+    pub async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
+        let object =
+            self.get_sealed(name).await.map_err(|error| ObjectError::Unreachable(error.to_string()))?;
+        self.seal.open(name, object.ok_or(ObjectError::Missing)?.into()).ok_or(ObjectError::Damaged)
+    }
+
+    pub async fn exists(&self, name: &str) -> Result<bool, BucketError> {
+        let head = async {
+            match self.store.head(&self.path(name)).await {
+                Err(Error::NotFound { .. }) => Ok(false),
+                found => found.map(|_| true),
+            }
+        };
+        self.call(head).await
+    }
+
+    pub async fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        let object = self.seal.close(name, &content);
+        drop(content);
+        self.call(self.store.put(&self.path(name), object.into())).await.map(drop)
+    }
+
+    /// `content` must include the last result of [`Bucket::read_manifests`], because it replaces abandoned manifests.
+    pub async fn write_manifest(&self, node: NodeId, slot: u64, content: Bytes) -> Result<(), BucketError> {
+        let (name, abandoned) =
+            (format!("{MANIFESTS}/{node}-{slot:016x}"), std::mem::take(&mut *self.abandoned.hold()));
+        self.check_claim().await?;
+        self.put(&name, content).await?;
+        for other in abandoned.iter().filter(|other| **other != name) {
+            // Another node may have been faster. Otherwise, the next read finds it again.
+            let _ = self.call(self.store.delete(&self.path(other))).await;
+        }
+        Ok(())
+    }
+
+    /// With the Unix times of their last changes, in seconds.
+    async fn manifest_names(&self) -> Result<Vec<(String, i64)>, BucketError> {
+        let listed = self.store.list(Some(&self.path(MANIFESTS))).map_ok(|one| {
+            (
+                format!("{MANIFESTS}/{}", one.location.filename().unwrap_or_default()),
+                one.last_modified.timestamp(),
+            )
+        });
+        self.call(listed.try_filter(|(name, _)| future::ready(slot_of(name).is_some())).try_collect()).await
+    }
+
+    /// The merged manifests of all nodes, and the names of manifests and claims that are damaged or missing.
+    pub async fn read_manifests(&self) -> Result<(Manifest, Vec<String>), BucketError> {
+        let (mut merged, mut damaged) = (Manifest::default(), Vec::new());
+        let names = self.manifest_names().await?;
+        let read = |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
+        let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
+        while let Some((object, name)) = objects.next().await {
+            let Some(object) = object? else { continue };
+            match self.seal.open(&name, object.into()).and_then(|content| decode_whole(content).ok()) {
+                Some(manifest) => merged.merge(manifest),
+                None => damaged.push(name),
+            }
+        }
+        for name in CLAIMS {
+            let is_lost =
+                matches!(self.read_copy(name).await, Err(BucketError::NoBackup(_) | BucketError::Damaged(_)));
+            damaged.extend(is_lost.then(|| name.to_owned()));
+        }
+        let mut missing = merged.recent_slots(ABANDONED_S * 1000 / 2);
+        missing.retain(|slot| names.iter().all(|(name, _)| slot_of(name) != Some(*slot)));
+        damaged.extend(missing.iter().map(|slot| format!("{MANIFESTS}/*-{slot:016x}")));
+        let newest_s = names.iter().map(|(_, at_s)| *at_s).max().unwrap_or_default();
+        let abandoned = names.into_iter().filter(|(_, at_s)| *at_s < newest_s - ABANDONED_S);
+        *self.abandoned.hold() = abandoned.map(|(name, _)| name).collect();
+        Ok((merged, damaged))
+    }
+
+    /// Deletes the objects in the folder of `before` that sort before it.
+    pub async fn delete(&self, before: &str) -> Result<(), BucketError> {
+        let (folder, end) = (self.path(before.rsplit_once('/').unwrap_or_default().0), self.path(before));
+        let names = self.store.list(Some(&folder)).map_ok(|object| object.location);
+        let deleted =
+            self.store.delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());
+        // Another node can delete the same objects.
+        let deleted = deleted.filter(|one| future::ready(!matches!(one, Err(Error::NotFound { .. }))));
+        self.call(deleted.try_for_each(|_| future::ok(()))).await
+    }
+}
+
+/// `None` if the object is no manifest.
+fn slot_of(name: &str) -> Option<u64> {
+    let (_, slot) = name.split_once('-').filter(|(_, slot)| slot.len() == 16)?;
+    u64::from_str_radix(slot, 16).ok()
+}

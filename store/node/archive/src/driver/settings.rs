@@ -1,0 +1,48 @@
+//! The settings of a continuous backup. They have secrets, so they have no `Debug`.
+
+use crate::interface::Policy;
+use serde::{Deserialize, Serialize};
+
+/// The usual maximum size of an object before compression.
+const OBJECT_LEN_BYTES: usize = 2 << 20;
+
+/// Where a backup is, and how to get access.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Destination {
+    /// `s3://BUCKET/PATH`, or the absolute path of a directory.
+    pub url: String,
+    /// These four replace the usual variables of AWS in the environment of the process.
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+    pub access_key_id: Option<String>,
+    pub secret_access_key: Option<String>,
+    /// The secret that the objects are encrypted with.
+    pub key: Option<String>,
+}
+
+/// What the default keyspace stores for all nodes.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    pub destination: Destination,
+    /// The result of [`super::Bucket::claim`].
+    pub id: u64,
+    /// For how long a moment can be restored.
+    pub keep_s: u32,
+    /// The time between two snapshots of a keyspace without a leader.
+    pub interval_s: u32,
+    /// When these settings were made. Each shard gets a snapshot then.
+    pub enabled_ms: i64,
+}
+
+impl Settings {
+    #[must_use]
+    pub fn policy(&self) -> Policy {
+        Policy {
+            keep_ms: i64::from(self.keep_s) * 1000,
+            interval_ms: i64::from(self.interval_s) * 1000,
+            requested_ms: self.enabled_ms,
+            object_len_bytes: OBJECT_LEN_BYTES,
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! What the bucket has of one shard.
+//!
+//! **Invariant:** a name never gets two contents. An upload that has timed out can still arrive, so the next one has
+//! another writer id.
+
+use quorate_node::Causes;
+use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The objects of a shard, or of a whole keyspace without a leader.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct History {
+    pub(crate) group: GroupId,
+    /// The term of the leader that has written this, and a counter. The highest version is the valid one.
+    pub(crate) version: (Term, u64),
+    /// The newest declaration of the keyspace. Only the first shard has it.
+    pub(crate) declaration: String,
+    /// All names that the keyspace has had.
+    pub(crate) names: BTreeSet<String>,
+    /// Oldest first. There are gaps between them.
+    pub(crate) spans: Vec<Span>,
+    /// The writer id of the segments from each number on.
+    pub(crate) writers: BTreeMap<u64, u64>,
+    /// The slot of the manifest that has first listed this version.
+    pub(crate) slot: u64,
+    /// The numbers and names of listed objects that were found to be missing.
+    pub lost: BTreeMap<u64, String>,
+}
+
+/// A part of the log without a gap.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Span {
+    /// Oldest first. Empty until the first one is complete.
+    pub snapshots: Vec<Snapshot>,
+    /// The number of the next segment.
+    pub end: u64,
+    pub last: Position,
+    /// Of all entries up to `last`.
+    pub causes: Causes,
+    /// The state hash at `last`, if it is known.
+    pub hash: Option<StateHash>,
+    /// The span has every write that was acknowledged before this time.
+    pub until_ms: i64,
+    /// The size of all its segments, including deleted ones.
+    pub logged_bytes: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Snapshot {
+    /// The segments from this one on have all later entries.
+    pub number: u64,
+    pub id: u64,
+    pub parts: u64,
+    pub len_bytes: u64,
+    /// It has nothing that was written after this time.
+    pub at_ms: i64,
+    /// If the shard was idle after it: it has everything that was acknowledged before this time. Otherwise 0.
+    pub complete_ms: i64,
+    pub index: LogIndex,
+    pub revision: Revision,
+    pub causes: Causes,
+    /// [`Span::logged_bytes`] when it began.
+    pub logged_bytes: u64,
+}
+
+/// A log entry.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Position {
+    pub index: LogIndex,
+    pub term: Term,
+}
+
+/// Moments that can be restored, including both ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Window {
+    pub from_ms: i64,
+    pub until_ms: i64,
+}
+
+layout! {
+    struct History { group, version, declaration, names, spans, writers, slot, lost }
+    struct Span { snapshots, end, last, causes, hash, until_ms, logged_bytes }
+    struct Snapshot { number, id, parts, len_bytes, at_ms, complete_ms, index, revision, causes, logged_bytes }
+    struct Position { index, term }
+}
+
+impl Window {
+    #[must_use]
+    pub fn contains(self, at_ms: i64) -> bool {
+        (self.from_ms..=self.until_ms).contains(&at_ms)
+    }
+
+    /// The moments that are in each of the lists.
+    pub fn common(lists: impl Iterator<Item = Vec<Window>>) -> Vec<Window> {
+        let both = |one: &Window, other: &Window| {
+            let (from_ms, until_ms) = (one.from_ms.max(other.from_ms), one.until_ms.min(other.until_ms));
+            (from_ms <= until_ms).then_some(Window { from_ms, until_ms })
+        };
+        let common = lists.reduce(|ones, others| {
+            ones.iter().flat_map(|one| others.iter().filter_map(|other| both(one, other))).collect()
+        });
+        common.unwrap_or_default()
+    }
+}
+
+impl Span {
+    pub fn window(&self) -> Option<Window> {
+        let from_ms = self.snapshots.first()?.at_ms;
+        (from_ms <= self.until_ms).then_some(Window { from_ms, until_ms: self.until_ms })
+    }
+}
+
+impl History {
+    /// Oldest first. Without a leader, each snapshot is a window of one moment.
+    #[must_use]
+    pub fn windows(&self) -> Vec<Window> {
+        self.spans.iter().filter_map(Span::window).collect()
+    }
+
+    pub(crate) fn span_at(&self, at_ms: i64) -> Option<&Span> {
+        self.spans.iter().rfind(|span| span.window().is_some_and(|window| window.contains(at_ms)))
+    }
+
+    pub(crate) fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
+        self.spans.iter().flat_map(|span| &span.snapshots)
+    }
+
+    /// The size of all objects before compression.
+    pub(crate) fn len_bytes(&self) -> u64 {
+        let logged = |span: &Span| Some(span.logged_bytes - span.snapshots.first()?.logged_bytes);
+        self.snapshots().map(|snapshot| snapshot.len_bytes).chain(self.spans.iter().filter_map(logged)).sum()
+    }
+
+    /// Begins a span after a gap. It replaces a last one that nothing can be restored from.
+    pub(crate) fn begin_span(&mut self, span: Span) {
+        let end = self.spans.last().map_or(0, |last| last.end + 1);
+        self.spans.pop_if(|last| last.window().is_none());
+        self.spans.push(Span { end, ..span });
+    }
+
+    /// Forgets what only moments before `horizon_ms` need.
+    pub(crate) fn expire(&mut self, horizon_ms: i64) {
+        let base_of = |span: &Span| {
+            bug!(BackupExpiredEarly, return span.snapshots.iter().position(|one| one.at_ms > horizon_ms));
+            span.snapshots.iter().rposition(|snapshot| snapshot.at_ms <= horizon_ms.min(span.until_ms))
+        };
+        let base = self.spans.iter().enumerate().rev().find_map(|(at, span)| Some((at, base_of(span)?)));
+        let Some((span, snapshot)) = base else { return };
+        self.spans.drain(..span);
+        self.spans[0].snapshots.drain(..snapshot);
+        self.lost = self.lost.split_off(&self.first_number());
+        if let Some((&first, _)) = self.writers.range(..=self.first_number()).next_back() {
+            self.writers.retain(|number, _| *number >= first);
+        }
+    }
+
+    /// Nothing needs the objects with lower numbers.
+    pub(crate) fn first_number(&self) -> u64 {
+        self.snapshots().next().map_or(0, |snapshot| snapshot.number)
+    }
+
+    pub(crate) fn segment_name(&self, number: u64) -> String {
+        let writer = self.writers.range(..=number).next_back().map_or(0, |(_, writer)| *writer);
+        format!("{}-{writer:016x}.log", prefix(self.group, number))
+    }
+}
+
+impl Snapshot {
+    pub fn part_name(&self, group: GroupId, part: u64) -> String {
+        format!("{}-{:016x}-{part}.snapshot", prefix(group, self.number), self.id)
+    }
+}
+
+/// How the names of the objects with this number begin. Those with lower numbers sort before it.
+pub(crate) fn prefix(group: GroupId, number: u64) -> String {
+    format!("shards/{}/{number:020}", group.0)
+}

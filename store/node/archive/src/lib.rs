@@ -1,0 +1,47 @@
+//! Continuous backups, and restores to a moment.
+//!
+//! **Problem:** replication copies mistakes, too. Undoing one needs the data as it was just before.
+//!
+//! **Idea:** the leader of each shard stores a snapshot from time to time, and the committed log every few seconds.
+//! Each node also stores a [`Manifest`], which lists these objects. A restore loads a snapshot, and applies the log up
+//! to the moment (ADR 45).
+//!
+//! **Invariant:** a restore to a moment in a [`Window`] has every write that was acknowledged before it, as far as the
+//! clocks are right. It never has half of a transaction, whatever the clocks show.
+//!
+//! ```text
+//! cluster, cluster-copy                   which cluster writes here
+//! manifests/NODE-SLOT                     the newest manifests of a node
+//! shards/GROUP/NUMBER-ID.log              a segment of the log
+//! shards/GROUP/NUMBER-ID-PART.snapshot    a part of the snapshot that precedes the segment NUMBER
+//! ```
+//!
+//! All times are milliseconds since 1970.
+
+#![forbid(unsafe_code)]
+
+mod archiver;
+mod cut;
+pub mod driver;
+mod history;
+mod interface;
+mod key_log;
+mod manifest;
+mod reader;
+mod replay;
+mod segment;
+mod source;
+#[cfg(test)]
+mod tests;
+mod upload;
+mod writer;
+
+pub use archiver::Archiver;
+pub use history::{History, Position, Window};
+pub use interface::{Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round, ShardState};
+pub use key_log::KeyChange;
+pub use manifest::{ArchivedKeyspace, Manifest};
+pub use reader::Reader;
+pub use replay::Restored;
+pub use segment::Part;
+pub use source::{ObjectError, ReadError, Source};

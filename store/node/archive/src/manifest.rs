@@ -1,0 +1,105 @@
+//! The list of everything that can be restored.
+//!
+//! Each node writes its own manifest, so no two nodes write one object, and the bucket needs no conditional writes. It
+//! repeats what the node has read about other shards. So the loss of a manifest loses only the newest moments.
+
+use crate::history::{History, Window};
+use crate::source::ReadError;
+use quorate_node::declaration::Keyspace;
+use quorate_types::{GroupId, layout};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Manifest {
+    pub shards: BTreeMap<GroupId, History>,
+}
+
+layout! { struct Manifest = 1 { shards } }
+
+/// What a backup has of a keyspace. The cluster may have dropped or renamed it since.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ArchivedKeyspace {
+    /// The newest one.
+    pub declaration: Keyspace,
+    /// All names that it has had.
+    pub names: BTreeSet<String>,
+    /// The moments that all its shards have, oldest first.
+    pub windows: Vec<Window>,
+    /// Each of its shards has a snapshot from this time or later.
+    pub snapshot_ms: Option<i64>,
+    /// The size of its objects before compression.
+    pub len_bytes: u64,
+}
+
+impl ArchivedKeyspace {
+    /// The moment that a restore to `at_ms` shows. Without a leader, this is that of the last snapshot before.
+    #[must_use]
+    pub fn moment_for(&self, at_ms: i64) -> Option<i64> {
+        let last = self.last_moment(at_ms)?;
+        (last == at_ms || !self.declaration.level.has_leader()).then_some(last)
+    }
+
+    /// The last moment up to `at_ms` that can be restored.
+    #[must_use]
+    pub fn last_moment(&self, at_ms: i64) -> Option<i64> {
+        let window = self.windows.iter().rfind(|window| window.from_ms <= at_ms)?;
+        Some(window.until_ms.min(at_ms))
+    }
+}
+
+/// The groups that have a history for `keyspace`.
+pub(crate) fn groups(keyspace: &Keyspace) -> Vec<GroupId> {
+    if keyspace.level.has_leader() { keyspace.shards() } else { vec![keyspace.id] }
+}
+
+impl Manifest {
+    /// Keeps the newer history of each shard.
+    pub fn merge(&mut self, other: Manifest) {
+        for (group, history) in other.shards {
+            if self.shards.get(&group).is_none_or(|known| known.version < history.version) {
+                self.shards.insert(group, history);
+            }
+        }
+    }
+
+    /// The slots that the histories come from, as far as they are at most this much older than the newest one.
+    pub(crate) fn recent_slots(&self, age_ms: i64) -> BTreeSet<u64> {
+        let all = || {
+            self.shards.values().filter_map(|history| Some((history.spans.last()?.until_ms, history.slot)))
+        };
+        let (newest_ms, _) = all().max().unwrap_or_default();
+        all().filter(|(until_ms, _)| *until_ms >= newest_ms - age_ms).map(|(_, slot)| slot).collect()
+    }
+
+    /// False if an error concerns an object that has expired since.
+    #[must_use]
+    pub fn still_needs(&self, error: &ReadError) -> bool {
+        let ReadError::Object { group, number, .. } = error else { return true };
+        self.shards.get(group).is_some_and(|history| history.first_number() <= *number)
+    }
+
+    /// All keyspaces, by id.
+    pub fn keyspaces(&self) -> impl Iterator<Item = ArchivedKeyspace> {
+        self.shards.keys().filter_map(|id| self.keyspace(*id))
+    }
+
+    #[must_use]
+    pub fn keyspace(&self, id: GroupId) -> Option<ArchivedKeyspace> {
+        let first = self.shards.get(&id)?;
+        let declaration = Keyspace { id, ..serde_json::from_str(&first.declaration).ok()? };
+        let shards: Vec<_> = groups(&declaration).iter().map(|group| self.shards.get(group)).collect();
+        Some(ArchivedKeyspace {
+            declaration,
+            names: first.names.clone(),
+            snapshot_ms: shards
+                .iter()
+                .map(|shard| Some((*shard)?.snapshots().next_back()?.at_ms))
+                .min()
+                .flatten(),
+            windows: Window::common(
+                shards.iter().map(|shard| shard.map(History::windows).unwrap_or_default()),
+            ),
+            len_bytes: shards.into_iter().flatten().map(History::len_bytes).sum(),
+        })
+    }
+}

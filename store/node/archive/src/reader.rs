@@ -1,0 +1,179 @@
+//! Restores, searches and verifies one keyspace of a backup. Nothing here changes the backup or a cluster.
+
+use crate::cut;
+use crate::history::{History, Snapshot, Span};
+use crate::key_log::{self, KeyChange, RedisLog};
+use crate::manifest::{self, Manifest};
+use crate::replay::{Replay, Restored};
+use crate::segment::Part;
+use crate::source::{ObjectError, Objects, ReadError, Source};
+use quorate_kv::Kv;
+use quorate_node::declaration::{Data, Keyspace};
+use quorate_types::{LogIndex, Revision};
+
+/// All methods fail with a [`ReadError`].
+pub struct Reader<'a> {
+    keyspace: &'a Keyspace,
+    shards: Vec<Objects<'a>>,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(
+        source: &'a dyn Source,
+        manifest: &'a Manifest,
+        keyspace: &'a Keyspace,
+    ) -> Result<Reader<'a>, ReadError> {
+        let objects = |group| Some(Objects { source, history: manifest.shards.get(&group)? });
+        let shards = manifest::groups(keyspace).into_iter().map(objects).collect::<Option<_>>();
+        Ok(Reader { keyspace, shards: shards.ok_or(ReadError::NotCovered)? })
+    }
+
+    /// About how much a restore to this moment reads at most.
+    #[must_use]
+    pub fn len_bytes(&self, at_ms: i64) -> u64 {
+        let of_shard = |objects: &Objects<'_>| {
+            let span = objects.history.span_at(at_ms)?;
+            let base = span.snapshots.iter().rposition(|snapshot| snapshot.at_ms <= at_ms)?;
+            let end = span.snapshots.get(base + 1).map_or(span.logged_bytes, |next| next.logged_bytes);
+            Some(span.snapshots[base].len_bytes + end - span.snapshots[base].logged_bytes)
+        };
+        self.shards.iter().filter_map(of_shard).sum()
+    }
+
+    /// The shards of a keyspace with a leader at a moment, with their last entries. The last shard comes first, as
+    /// [`quorate_redis_data::Dataset::finish_all`] needs them. Each one is read when the caller takes it.
+    pub fn shards_at(
+        &self,
+        at_ms: i64,
+    ) -> Result<impl Iterator<Item = Result<(LogIndex, Restored), ReadError>>, ReadError> {
+        let cut = cut::find(&self.shards, at_ms)?;
+        Ok(self.shards.iter().zip(cut).rev().map(move |(objects, upto)| {
+            let span = objects.history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
+            let replay = self.load(*objects, span, |snapshot| snapshot.index <= upto)?;
+            Ok((upto, replay.run(span, upto, None, &mut |_, _| {})?))
+        }))
+    }
+
+    /// A keyspace with etcd keys at a revision.
+    pub fn keys_at(&self, revision: Revision) -> Result<Kv, ReadError> {
+        let (objects, fits) = (self.shards[0], |snapshot: &Snapshot| snapshot.revision <= revision);
+        let span = objects.history.spans.iter().rfind(|span| span.snapshots.iter().any(fits));
+        let span = span.ok_or(ReadError::NotCovered)?;
+        match self.load(objects, span, fits)?.run(span, span.last.index, Some(revision), &mut |_, _| {})? {
+            Restored::Keys(kv) if kv.revision() == revision => Ok(kv),
+            _ => Err(ReadError::NotCovered),
+        }
+    }
+
+    /// Loads the newest intact snapshot that `fits`.
+    fn load(
+        &self,
+        objects: Objects<'a>,
+        span: &'a Span,
+        fits: impl Fn(&Snapshot) -> bool,
+    ) -> Result<Replay<'a>, ReadError> {
+        let mut last_error = None;
+        for snapshot in span.snapshots.iter().rev().filter(|snapshot| fits(snapshot)) {
+            last_error.iter().for_each(|error| objects.source.on_fallback(error));
+            match Replay::load(objects, snapshot, self.keyspace.data) {
+                Err(error) if error.is_damage() => last_error = Some(error),
+                loaded => return loaded,
+            }
+        }
+        Err(last_error.unwrap_or(ReadError::NotCovered))
+    }
+
+    /// The snapshot of this moment, of a keyspace without a leader.
+    pub fn parts_at(&self, at_ms: i64) -> Result<impl Iterator<Item = Result<Part, ReadError>>, ReadError> {
+        let span = self.shards[0].history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
+        Ok(self.shards[0].parts(&span.snapshots[0]))
+    }
+
+    /// The last moment before a damaged object, and the first one after it that does not need it. These moments can
+    /// have other damage.
+    #[must_use]
+    pub fn moments_around(&self, error: &ReadError) -> (Option<i64>, Option<i64>) {
+        let ReadError::Object { name, group, number, .. } = error else { return (None, None) };
+        let Some(objects) = self.shards.iter().find(|objects| objects.history.group == *group) else {
+            return (None, None);
+        };
+        let history: &History = objects.history;
+        let before = history.spans.iter().rev().find_map(|span| {
+            let window = span.window()?;
+            if span.end < *number {
+                return Some(window.until_ms);
+            }
+            let intact =
+                (span.snapshots[0].number..*number).rev().find_map(|earlier| objects.segment(earlier).ok());
+            let idle = span.snapshots.iter().filter(|one| one.number <= *number && name.ends_with(".log"));
+            idle.map(|snapshot| snapshot.complete_ms)
+                .chain(intact.map(|segment| segment.until_ms))
+                .max()
+                .filter(|at_ms| window.contains(*at_ms))
+        });
+        (
+            before,
+            history.snapshots().find(|snapshot| snapshot.number > *number).map(|snapshot| snapshot.at_ms),
+        )
+    }
+
+    /// Passes the flushes and the changes of `key` since a time to `found`, in a keyspace with a leader. It can pass
+    /// some older ones.
+    pub fn log(
+        &self,
+        key: Option<&[u8]>,
+        since_ms: i64,
+        found: &mut dyn FnMut(KeyChange),
+    ) -> Result<(), ReadError> {
+        // A shard that is empty logs no flush.
+        let own = key.map(|key| self.keyspace.shard_map().of(key));
+        for objects in &self.shards[own.map_or(0..self.shards.len(), |own| own..own + 1)] {
+            for span in objects.history.spans.iter().filter(|span| span.until_ms >= since_ms) {
+                let base = span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= since_ms);
+                let Some(base) = base.or(span.snapshots.first()) else { continue };
+                if self.keyspace.data == Data::Keys {
+                    Replay::load(*objects, base, Data::Keys)?.run(
+                        span,
+                        span.last.index,
+                        None,
+                        &mut |at_ms, events| {
+                            key_log::of_revision(at_ms, events, key).into_iter().for_each(&mut *found);
+                        },
+                    )?;
+                    continue;
+                }
+                let mut log = RedisLog::new(key);
+                for segment in objects.segments(base.number..span.end) {
+                    segment?.entries.iter().for_each(|(at_ms, entry)| log.read(*at_ms, entry, found));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores each snapshot of a keyspace with a leader, and applies the log up to the next one, which must have the
+    /// same state. Returns the first error after each snapshot.
+    #[must_use]
+    pub fn verify(&self) -> Vec<ReadError> {
+        let mut errors = Vec::new();
+        for (objects, span) in
+            self.shards.iter().flat_map(|one| one.history.spans.iter().map(|span| (*one, span)))
+        {
+            let mut reached = None;
+            for (position, snapshot) in span.snapshots.iter().enumerate() {
+                let upto = span.snapshots.get(position + 1).map_or(span.last.index, |next| next.index);
+                let replayed = Replay::load(objects, snapshot, self.keyspace.data).and_then(|replay| {
+                    if reached.is_some_and(|hash| hash != replay.data.state_hash()) {
+                        return Err(objects.part_error(snapshot, 0, ObjectError::WrongHash));
+                    }
+                    replay.run(span, upto, None, &mut |_, _| {})
+                });
+                reached = replayed.map(|data| data.state_hash()).map_err(|error| errors.push(error)).ok();
+                if errors.last().is_some_and(|error| !error.is_damage()) {
+                    return errors;
+                }
+            }
+        }
+        errors
+    }
+}

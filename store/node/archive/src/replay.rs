@@ -1,0 +1,165 @@
+//! Loads a snapshot of a shard, and applies the log after it.
+//!
+//! **Invariant:** the result is compared with each state hash that the leader has stored on the way.
+
+use crate::history::{Snapshot, Span};
+use crate::source::{ObjectError, Objects, ReadError};
+use quorate_consensus::raft::{Entry, Payload};
+use quorate_kv::{Envelope, Event, Kv};
+use quorate_node::declaration::{DATABASES_MAX, Data};
+use quorate_node::{EntrySequence, RedisEntry, last_entry, wall_clock_ahead_ms};
+use quorate_redis_data::Dataset;
+use quorate_table::{SnapshotError, SnapshotWriter, TableError};
+use quorate_types::{LogIndex, Revision, StateHash};
+use std::collections::BTreeMap;
+
+/// Changes of etcd keys are committed when they have this size.
+const BATCH_LEN_BYTES: usize = 16 << 20;
+/// The number of compacted rows that are removed at a time.
+const COMPACTED_ROWS: usize = 10_000;
+
+/// The data of a shard at a log index.
+pub enum Restored {
+    Keys(Kv),
+    /// The wall clock was `ahead_ms` ahead of the time that its keys expire by.
+    Redis {
+        dataset: Dataset,
+        ahead_ms: i64,
+    },
+}
+
+impl Restored {
+    #[must_use]
+    pub fn state_hash(&self) -> StateHash {
+        match self {
+            Restored::Keys(kv) => kv.state_hash(),
+            Restored::Redis { dataset, .. } => dataset.state_hash(),
+        }
+    }
+}
+
+pub(crate) struct Replay<'a> {
+    pub data: Restored,
+    objects: Objects<'a>,
+    snapshot: &'a Snapshot,
+    applied: LogIndex,
+    last: EntrySequence,
+    /// The times of the revisions that are not committed yet.
+    times_ms: BTreeMap<Revision, i64>,
+}
+
+impl<'a> Replay<'a> {
+    pub fn load(objects: Objects<'a>, snapshot: &'a Snapshot, data: Data) -> Result<Replay<'a>, ReadError> {
+        let damaged = |part| objects.part_error(snapshot, part, ObjectError::Damaged);
+        let mut rows = SnapshotWriter::new(objects.source.tables(data)?);
+        for (number, part) in (0..).zip(objects.parts(snapshot)) {
+            rows.store(&part?.rows).map_err(|error| match error {
+                SnapshotError::Tables(error) => error.into(),
+                _ => damaged(number),
+            })?;
+        }
+        let tables = rows.finish().map_err(|_| damaged(0))?;
+        let (last, _) = last_entry(&*tables)?;
+        let data = match data {
+            Data::Keys => Restored::Keys(Kv::open(tables).map_err(|_| damaged(0))?),
+            Data::Redis => {
+                let dataset = Dataset::load(&*tables, DATABASES_MAX).map_err(|_| damaged(0))?;
+                Restored::Redis { dataset, ahead_ms: wall_clock_ahead_ms(&*tables)? }
+            }
+        };
+        Ok(Replay { data, objects, snapshot, applied: snapshot.index, last, times_ms: BTreeMap::new() })
+    }
+
+    /// Applies the entries of `span` up to the index `upto`, or until the store has `revision`. `observe` gets the
+    /// changes of each revision, with its time.
+    pub fn run(
+        mut self,
+        span: &Span,
+        upto: LogIndex,
+        revision: Option<Revision>,
+        observe: &mut dyn FnMut(i64, &[Event]),
+    ) -> Result<Restored, ReadError> {
+        let is_done = |replay: &Replay<'_>| {
+            replay.applied >= upto
+                || matches!(&replay.data, Restored::Keys(kv) if revision.is_some_and(|at| kv.revision() >= at))
+        };
+        let (objects, numbers) = (self.objects, self.snapshot.number..span.end);
+        let mut segments = numbers.clone().zip(objects.segments(numbers));
+        while !is_done(&self) {
+            let Some((number, segment)) = segments.next() else {
+                return Err(objects.segment_error(span.end.saturating_sub(1), ObjectError::Damaged));
+            };
+            let segment = segment?;
+            if segment.after > self.applied {
+                return Err(objects.segment_error(number, ObjectError::Damaged));
+            }
+            for (at_ms, entry) in &segment.entries {
+                if entry.index > self.applied && !is_done(&self) {
+                    self.apply(*at_ms, entry)?;
+                    self.commit(BATCH_LEN_BYTES, observe)?;
+                }
+            }
+            if self.differs(segment.last(), segment.hash) {
+                return Err(objects.segment_error(number, ObjectError::WrongHash));
+            }
+        }
+        self.commit(0, observe)?;
+        if self.differs(span.last.index, span.hash) {
+            return Err(objects.part_error(self.snapshot, 0, ObjectError::WrongHash));
+        }
+        Ok(self.data)
+    }
+
+    fn differs(&self, index: LogIndex, hash: Option<StateHash>) -> bool {
+        self.applied == index && hash.is_some_and(|hash| hash != self.data.state_hash())
+    }
+
+    /// As on a replica, an entry that cannot be decoded changes nothing.
+    fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<(), TableError> {
+        self.applied = entry.index;
+        match &mut self.data {
+            Restored::Keys(kv) => {
+                let envelope = match &entry.payload {
+                    Payload::Command(command) => Envelope::decode(command.clone()).ok(),
+                    _ => None,
+                };
+                kv.apply_for(false, entry.index, entry.term, envelope.as_ref())?;
+                self.times_ms.entry(kv.revision()).or_insert(at_ms);
+            }
+            Restored::Redis { dataset, ahead_ms } => {
+                if let Some(entry) = redis_entry(entry).filter(|entry| entry.sequence.follows(self.last)) {
+                    (self.last, *ahead_ms) = (entry.sequence, entry.stamp.ahead_ms);
+                    dataset.apply_all(entry.at, &entry.effects);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits the changes of etcd keys, if they have at least this size.
+    fn commit(&mut self, len_bytes: usize, observe: &mut dyn FnMut(i64, &[Event])) -> Result<(), TableError> {
+        let Restored::Keys(kv) = &mut self.data else { return Ok(()) };
+        if kv.pending_len_bytes() < len_bytes {
+            return Ok(());
+        }
+        let times_ms = std::mem::take(&mut self.times_ms);
+        for events in kv.commit()?.events.chunk_by(|one, next| one.revision() == next.revision()) {
+            let (_, at_ms) =
+                times_ms.range(events[0].revision()..).next().expect("an entry has made the revision");
+            observe(*at_ms, events);
+        }
+        while kv.has_garbage() {
+            kv.compact_slice(COMPACTED_ROWS)?;
+            kv.commit()?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn redis_entry(entry: &Entry) -> Option<RedisEntry> {
+    if let Payload::Command(command) = &entry.payload {
+        RedisEntry::decode(command.clone()).ok()
+    } else {
+        None
+    }
+}

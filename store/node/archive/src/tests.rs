@@ -1,0 +1,282 @@
+//! One shard with etcd keys, and a bucket in memory. The simulator tests shards, failovers and timeouts.
+
+use crate::driver::{Bucket, BucketError, Destination};
+use crate::{
+    Archiver, Confirmed, Effect, Input, Job, LogRead, Manifest, ObjectError, Outcome, Policy, ReadError,
+    Reader, Restored, Round, ShardState, Source,
+};
+use quorate_consensus::raft::{Entry, Payload};
+use quorate_kv::{Command, Envelope, Kv, PutRequest};
+use quorate_node::declaration::{Data, Keyspace};
+use quorate_table::{MemoryTables, TableError, Tables};
+use quorate_types::codec::decode_whole;
+use quorate_types::{Bytes, NodeId, Rng, Term};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const ROUND_MS: i64 = 1000;
+const POLICY: Policy = Policy { keep_ms: 32_000, interval_ms: 0, requested_ms: 0, object_len_bytes: 256 };
+
+struct World {
+    archiver: Archiver,
+    keyspace: Keyspace,
+    kv: Kv,
+    log: Vec<Entry>,
+    term: Term,
+    now_ms: i64,
+    objects: BTreeMap<String, Bytes>,
+    is_bucket_gone: bool,
+}
+
+impl Source for World {
+    fn read(&self, names: Vec<String>) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
+        Box::new(names.into_iter().map(|name| self.objects.get(&name).cloned().ok_or(ObjectError::Missing)))
+    }
+
+    fn tables(&self, _: Data) -> Result<Box<dyn Tables>, TableError> {
+        Ok(Box::new(MemoryTables::new()))
+    }
+
+    fn on_fallback(&self, _: &ReadError) {}
+}
+
+impl World {
+    fn after(rounds: usize) -> World {
+        let mut world = World {
+            archiver: Archiver::new(Rng::new(1)),
+            keyspace: Keyspace::plain("default", Data::Keys),
+            kv: Kv::open(Box::new(MemoryTables::new())).unwrap(),
+            log: Vec::new(),
+            term: Term(1),
+            now_ms: 0,
+            objects: BTreeMap::new(),
+            is_bucket_gone: false,
+        };
+        world.run(rounds);
+        world
+    }
+
+    fn write(&mut self, command: Command) {
+        let (index, envelope) =
+            (self.kv.applied().0.next(), Envelope { unix_ms: Some(self.now_ms + 500), ..command.into() });
+        self.kv.apply(index, self.term, Some(&envelope)).unwrap().outcome.unwrap();
+        self.log.push(Entry { index, term: self.term, payload: Payload::Command(envelope.encode()) });
+    }
+
+    /// Adds one key in the middle of each round.
+    fn run(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            self.write(Command::Put(PutRequest {
+                key: self.now_ms.to_string().into(),
+                ..PutRequest::default()
+            }));
+            self.now_ms += ROUND_MS;
+            let (group, term, keyspace) = (self.keyspace.id, self.term, Arc::new(self.keyspace.clone()));
+            let state = Some(ShardState::of_view(&self.kv.commit().unwrap().view));
+            let confirmed = vec![Confirmed {
+                group,
+                term,
+                keyspace,
+                began_ms: self.now_ms,
+                ended_ms: self.now_ms,
+                state,
+            }];
+            let round =
+                Round { policy: POLICY, members: Arc::default(), led: [(group, term)].into(), confirmed };
+            let mut effects = Vec::new();
+            self.archiver.step(self.now_ms, Input::Round(round), &mut effects);
+            while let Some(effect) = effects.pop() {
+                if let Effect::Run(id, job) = effect {
+                    let result = self.execute(job);
+                    self.archiver.step(self.now_ms, Input::Done(id, result), &mut effects);
+                }
+            }
+        }
+    }
+
+    fn execute(&mut self, job: Job) -> Result<Outcome, String> {
+        match job {
+            Job::ReadLog { first, .. } => {
+                let entries = self.log.iter().skip_while(|entry| entry.index != first).take(2);
+                return Ok(Outcome::Log(LogRead::Entries(entries.cloned().collect())));
+            }
+            _ if self.is_bucket_gone => return Err("gone".to_owned()),
+            Job::ReadManifests => return Ok(Outcome::Manifest(self.manifest())),
+            Job::WriteManifest { content, .. } => _ = self.objects.insert("manifest".to_owned(), content),
+            Job::Put { name, content } => assert_eq!(self.objects.insert(name, content), None),
+            Job::Delete { before } => self.objects.retain(|name, _| name == "manifest" || *name >= before),
+            Job::Check { name } if !self.objects.contains_key(&name) => return Ok(Outcome::Missing),
+            Job::Check { .. } => {}
+            Job::ReadRows { .. } => unreachable!("it has a leader"),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn manifest(&self) -> Manifest {
+        self.objects.get("manifest").map(|content| decode_whole(content.clone()).unwrap()).unwrap_or_default()
+    }
+
+    fn windows_s(&self) -> Vec<(i64, i64)> {
+        let windows = self.manifest().shards[&self.keyspace.id].windows();
+        windows.iter().map(|window| (window.from_ms / 1000, window.until_ms / 1000)).collect()
+    }
+
+    fn with_reader<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
+        read(&Reader::new(self, &self.manifest(), &self.keyspace).unwrap())
+    }
+
+    fn keys_at(&self, at_ms: i64) -> Result<u64, ReadError> {
+        let (_, Restored::Keys(kv)) = self.with_reader(|reader| reader.shards_at(at_ms)?.next().unwrap())?
+        else {
+            unreachable!()
+        };
+        Ok(kv.view().key_count())
+    }
+
+    fn check_all_moments(&self) {
+        for second in self.windows_s().into_iter().flat_map(|(from, until)| from..until) {
+            let counts = [500, 501].map(|ms| self.keys_at(second * 1000 + ms).unwrap());
+            assert_eq!(counts, [second as u64, second as u64 + 1]);
+        }
+        assert!(self.with_reader(|reader| reader.verify()).is_empty());
+    }
+}
+
+#[test]
+fn old_objects_are_deleted_and_all_kept_moments_stay() {
+    let world = World::after(100);
+    assert_eq!(world.windows_s(), [(65, 100)]);
+    world.check_all_moments();
+    assert_eq!(world.objects.keys().filter(|name| name.ends_with(".log")).count(), 36);
+}
+
+#[test]
+fn an_outage_leaves_a_gap_only_if_the_log_is_gone() {
+    for (keeps_log, expect) in [(true, &[(1, 15)][..]), (false, &[(1, 5), (11, 15)])] {
+        let mut world = World::after(5);
+        world.is_bucket_gone = true;
+        world.run(5);
+        assert_eq!(world.archiver.error(), Some("gone"));
+        world.log.retain(|_| keeps_log);
+        (world.archiver, world.term, world.is_bucket_gone) = (Archiver::new(Rng::new(2)), Term(2), false);
+        world.run(5);
+        assert_eq!(world.windows_s(), expect);
+        world.check_all_moments();
+    }
+}
+
+#[test]
+fn a_log_that_is_always_too_short_does_not_fill_the_bucket() {
+    let mut world = World::after(5);
+    let counts = [5, 20].map(|rounds| {
+        for _ in 0..rounds {
+            world.write(Command::Tick);
+            world.log.clear();
+            world.run(1);
+        }
+        world.objects.len()
+    });
+    assert_eq!(counts[0], counts[1]);
+    world.run(4);
+    assert_eq!(world.windows_s(), [(1, 5), (32, 34)]);
+}
+
+#[test]
+fn a_log_that_has_lost_stored_entries_gets_a_new_snapshot() {
+    let (mut world, shorter) = (World::after(8), World::after(7));
+    (world.kv, world.log, world.term) = (shorter.kv, shorter.log, Term(2));
+    world.run(4);
+    assert_eq!(world.windows_s(), [(1, 8), (9, 12)]);
+    assert_eq!([8000, 12_000].map(|at_ms| world.keys_at(at_ms).unwrap()), [8, 11]);
+}
+
+#[test]
+fn each_missing_object_is_named_with_the_moments_around_it() {
+    let mut world = World::after(20);
+    for (name, content) in world.objects.clone().into_iter().skip(1) {
+        world.objects.remove(&name);
+        let error = world.with_reader(|reader| reader.verify()).remove(0);
+        assert!(error.to_string().contains(&name), "{error}");
+        let (before, after) = world.with_reader(|reader| reader.moments_around(&error));
+        assert!(before.into_iter().chain(after).all(|at_ms| world.keys_at(at_ms).is_ok()), "{name}");
+        assert!(name.ends_with(".snapshot") || world.keys_at(before.unwrap() + 1).is_err(), "{name}");
+        world.objects.insert(name, content);
+    }
+}
+
+#[test]
+fn a_new_snapshot_follows_when_objects_disappear() {
+    let mut world = World::after(5);
+    world.objects.clear();
+    world.run(1);
+    assert!(world.archiver.error().unwrap().contains("is missing"));
+    world.run(3);
+    assert_eq!(
+        (world.keys_at(9000).unwrap(), world.manifest().shards[&world.keyspace.id].lost.len()),
+        (9, 1)
+    );
+}
+
+#[tokio::test]
+async fn a_missing_manifest_or_claim_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let to = Destination { url: dir.path().to_str().unwrap().to_owned(), ..Destination::default() };
+    let (world, bucket) =
+        (World::after(3), Bucket::new(&to, Bucket::claim(&to, "one").await.unwrap()).unwrap());
+    let slot = world.manifest().shards[&world.keyspace.id].slot;
+    for (node, slot) in [(1, slot), (2, 7)] {
+        bucket.write_manifest(NodeId(node), slot, world.objects["manifest"].clone()).await.unwrap();
+    }
+    std::fs::write(dir.path().join("manifests/notes.txt"), "").unwrap();
+    assert_eq!(bucket.read_manifests().await, Ok((world.manifest(), Vec::new())));
+    for name in ["cluster", &format!("manifests/1-{slot:016x}")] {
+        std::fs::remove_file(dir.path().join(name)).unwrap();
+    }
+    let lost = vec!["cluster".to_owned(), format!("manifests/*-{slot:016x}")];
+    assert_eq!(Bucket::open(&to).await.unwrap().read_manifests().await, Ok((world.manifest(), lost)));
+}
+
+#[test]
+fn a_log_that_leads_to_another_state_is_noticed() {
+    let mut world = World::after(3);
+    world.write(Command::Put(PutRequest { key: "key".into(), ..PutRequest::default() }));
+    world.log.last_mut().unwrap().payload = Payload::NoOp;
+    world.run(1);
+    assert!(matches!(world.keys_at(4000), Err(ReadError::Object { error: ObjectError::WrongHash, .. })));
+}
+
+#[test]
+fn the_settings_are_in_no_object() {
+    let mut world = World::after(2);
+    world.write(Command::BackupSettings("secret".into()));
+    world.run(20);
+    assert_eq!(world.kv.view().backup_settings().unwrap(), "secret");
+    assert!(!world.objects.values().any(|content| content.windows(6).any(|bytes| bytes == b"secret")));
+    world.check_all_moments();
+}
+
+#[tokio::test]
+async fn a_path_belongs_to_one_cluster_and_one_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = dir.path().join("a b/new").to_str().unwrap().to_owned();
+    let with = |key: Option<&str>| Destination {
+        url: url.clone(),
+        key: key.map(|key| key.repeat(32)),
+        ..Destination::default()
+    };
+    let id = Bucket::claim(&with(Some("a")), "one").await.unwrap();
+    assert_eq!(Bucket::claim(&with(Some("a")), "one").await, Ok(id));
+    assert_eq!(Bucket::claim(&with(Some("a")), "two").await, Err(BucketError::OtherCluster(url.clone())));
+    assert_eq!(Bucket::open(&with(Some("b"))).await.err(), Some(BucketError::WrongKey(url.clone())));
+    assert_eq!(Bucket::open(&with(None)).await.err(), Some(BucketError::NeedsKey(url.clone())));
+    let bucket = Bucket::new(&with(Some("a")), id).unwrap();
+    let names = ["shards/1/01.log", "shards/1/02-a.log", "shards/10/01.log"];
+    for name in names {
+        bucket.put(name, "content".into()).await.unwrap();
+    }
+    bucket.delete("shards/1/02").await.unwrap();
+    for (name, is_kept) in names.into_iter().zip([false, true, true]) {
+        assert_eq!(bucket.get(name).await.is_ok(), is_kept, "{name}");
+    }
+    assert_eq!(bucket.get("../new/cluster").await, Err(ObjectError::Missing));
+}

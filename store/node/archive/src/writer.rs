@@ -1,0 +1,312 @@
+//! Continues the history of one shard, for one term of its leader.
+//!
+//! **Invariant:** the history lists an object only after the bucket has stored it.
+
+use crate::history::{History, Position, Snapshot, Span};
+use crate::interface::{Confirmed, Effect, Job, LogRead, Outcome, Policy, ShardState};
+use crate::segment::{self, Segment};
+use crate::upload::Upload;
+use quorate_consensus::raft::Entry;
+use quorate_node::last_entry;
+use quorate_table::TableError;
+use quorate_types::codec::Codec;
+use quorate_types::{Bytes, Rng, Term, bug};
+
+/// Data that changes gets a snapshot at least this often.
+const SNAPSHOT_AGE_MAX_MS: i64 = 86_400_000;
+/// It gets one earlier if its log since the last one is larger than that snapshot and than this, so that a restore is
+/// fast.
+const LOG_LEN_BYTES: u64 = 64 << 20;
+/// The same holds after this many segments.
+const SEGMENTS_MAX: u64 = 4096;
+/// A shard keeps at most this many of those snapshots.
+const SNAPSHOTS_MAX: i64 = 256;
+/// If the clock is set back by more than this, a new span begins.
+const CLOCK_STEP_MAX_MS: i64 = 60_000;
+
+pub(crate) struct ShardWriter {
+    history: History,
+    /// The state that the backup should reach.
+    target: Confirmed,
+    log: LogState,
+    /// Whether the local log is known to continue the history. It does not after a loss of acknowledged writes.
+    is_checked: bool,
+    upload: Option<Upload>,
+    /// When an object was last found to be missing. A later snapshot does not need it.
+    lost_ms: i64,
+    rng: Rng,
+}
+
+enum LogState {
+    Ready,
+    Reading,
+    /// A segment waits for its upload. The span will be like this afterwards, except for its snapshots.
+    Built(Bytes, Span),
+    Storing(Span),
+    /// Until the next round.
+    Paused,
+}
+
+impl ShardWriter {
+    /// Continues what earlier leaders have stored. It needs [`ShardWriter::on_confirmed`] next.
+    pub fn new(history: History, target: Confirmed, rng: Rng) -> ShardWriter {
+        let history = History { group: target.group, version: (target.term, history.version.1), ..history };
+        let mut writer = ShardWriter {
+            history,
+            target,
+            log: LogState::Ready,
+            is_checked: false,
+            upload: None,
+            lost_ms: 0,
+            rng,
+        };
+        writer.renew_id();
+        writer
+    }
+
+    pub fn term(&self) -> Term {
+        self.target.term
+    }
+
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// The next version of the history, for a manifest.
+    pub fn publish(&mut self, slot: u64) -> History {
+        self.history.slot = slot;
+        self.history.version.1 += 1;
+        self.history.clone()
+    }
+
+    fn renew_id(&mut self) {
+        let next = self.history.spans.last().map_or(0, |span| span.end);
+        self.history.writers.insert(next, self.rng.next_u64());
+    }
+
+    fn span(&mut self) -> &mut Span {
+        self.history.spans.last_mut().expect("the first round has begun one")
+    }
+
+    pub fn on_confirmed(
+        &mut self,
+        target: Confirmed,
+        policy: &Policy,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), TableError> {
+        if target.group == target.keyspace.id {
+            self.history.declaration = serde_json::json!(*target.keyspace).to_string();
+            self.history.names.insert(target.keyspace.name.clone());
+        }
+        self.target = target;
+        let now_ms = self.target.ended_ms;
+        // The margin lets a restore to the oldest moment finish.
+        self.history.expire(now_ms - policy.keep_ms - policy.keep_ms / 16);
+        let Some(state) = self.target.state.clone() else {
+            let is_recent = |last: &Snapshot| {
+                last.at_ms >= policy.requested_ms.max(self.lost_ms)
+                    && (now_ms - last.at_ms).abs() < policy.interval_ms
+            };
+            if self.upload.is_none() && !self.history.snapshots().next_back().is_some_and(is_recent) {
+                self.history.begin_span(Span::default());
+                let snapshot =
+                    Snapshot { number: self.span().end, id: self.rng.next_u64(), ..Snapshot::default() };
+                self.upload = Some(Upload::new(snapshot, None));
+            }
+            return Ok(());
+        };
+        if matches!(self.log, LogState::Ready | LogState::Paused) {
+            self.log = LogState::Ready;
+            let continues =
+                |span: &Span| span.last.index <= state.applied && span.until_ms <= now_ms + CLOCK_STEP_MAX_MS;
+            if !self.history.spans.last().is_some_and(continues) {
+                return self.begin_span(&state, out);
+            }
+        }
+        if self.upload.is_none()
+            && state.stored.at.index >= self.span().last.index
+            && self.needs_snapshot(policy)
+        {
+            self.begin_snapshot(&state)?;
+        }
+        Ok(())
+    }
+
+    fn needs_snapshot(&mut self, policy: &Policy) -> bool {
+        let requested_ms = policy.requested_ms.max(self.lost_ms);
+        let (now_ms, span) = (self.target.ended_ms, self.span());
+        let Some(last) = span.snapshots.last() else { return span.until_ms > 0 };
+        let is_long = span.logged_bytes - last.logged_bytes >= last.len_bytes.max(LOG_LEN_BYTES)
+            || span.end - last.number >= SEGMENTS_MAX;
+        let age_max_ms = (policy.keep_ms / if is_long { SNAPSHOTS_MAX } else { 2 }).min(SNAPSHOT_AGE_MAX_MS);
+        let is_requested = (last.at_ms + 1..=now_ms).contains(&requested_ms);
+        is_requested || span.last.index > last.index && now_ms - last.at_ms >= age_max_ms
+    }
+
+    /// Continues with the content of the tables, at the start or after a gap.
+    fn begin_span(&mut self, state: &ShardState, out: &mut Vec<Effect>) -> Result<(), TableError> {
+        let (group, (_, causes)) = (self.history.group, last_entry(&*state.stored.rows)?);
+        let before = self.history.spans.last().and_then(Span::window);
+        let is_repeated = before.is_none() && !self.history.spans.is_empty();
+        out.extend(before.map(|window| Effect::Gap { group, since_ms: window.until_ms }));
+        out.push(Effect::Archived { group, upto: state.stored.at.index });
+        self.history.begin_span(Span { last: state.stored_at(), causes, ..Span::default() });
+        (self.is_checked, self.upload) = (true, None);
+        // If the log is too short for even one round, snapshots would only fill the bucket. So the log comes first.
+        if is_repeated { Ok(()) } else { self.begin_snapshot(state) }
+    }
+
+    fn begin_snapshot(&mut self, state: &ShardState) -> Result<(), TableError> {
+        let snapshot = Snapshot {
+            number: self.span().end,
+            id: self.rng.next_u64(),
+            at_ms: self.target.ended_ms,
+            index: state.stored.at.index,
+            revision: state.revision,
+            causes: last_entry(&*state.stored.rows)?.1,
+            logged_bytes: self.span().logged_bytes,
+            ..Snapshot::default()
+        };
+        self.upload = Some(Upload::new(snapshot, Some(state.stored.rows.clone())));
+        Ok(())
+    }
+
+    /// Whether a segment waits in memory.
+    pub fn has_segment(&self) -> bool {
+        matches!(self.log, LogState::Built(..))
+    }
+
+    /// The next job for the log, if there is one. Its result goes to [`ShardWriter::on_log_done`].
+    pub fn log_job(&mut self, policy: &Policy) -> Option<Job> {
+        let (state, span) = (self.target.state.as_ref()?, self.history.spans.last_mut()?);
+        match &mut self.log {
+            LogState::Ready if self.is_checked && span.last.index >= state.applied => {
+                (span.until_ms, span.hash) = (span.until_ms.max(self.target.began_ms), Some(state.hash));
+                let uploading = self.upload.as_mut().map(|upload| &mut upload.snapshot);
+                for snapshot in span.snapshots.last_mut().into_iter().chain(uploading) {
+                    if snapshot.index == span.last.index {
+                        snapshot.complete_ms = span.until_ms;
+                    }
+                }
+                self.log = LogState::Paused;
+                None
+            }
+            LogState::Ready => {
+                self.log = LogState::Reading;
+                let first = if self.is_checked { span.last.index.next() } else { span.last.index };
+                let (group, max_bytes) = (self.target.group, policy.object_len_bytes);
+                Some(Job::ReadLog { group, first, last: state.applied, max_bytes })
+            }
+            LogState::Built(content, next) => {
+                let (content, number) = (std::mem::take(content), span.end);
+                self.log = LogState::Storing(std::mem::take(next));
+                Some(Job::Put { name: self.history.segment_name(number), content })
+            }
+            LogState::Reading | LogState::Storing(_) | LogState::Paused => None,
+        }
+    }
+
+    /// `None`: the job has failed.
+    pub fn on_log_done(
+        &mut self,
+        mut outcome: Option<Outcome>,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), TableError> {
+        bug!(BackupBeforeStored, outcome = outcome.or(Some(Outcome::Done)));
+        match (std::mem::replace(&mut self.log, LogState::Paused), outcome) {
+            (LogState::Reading, Some(Outcome::Log(LogRead::Entries(entries)))) => {
+                self.on_entries(entries, out)?;
+            }
+            (LogState::Storing(next), Some(_)) => {
+                let span = self.span();
+                *span = Span { snapshots: std::mem::take(&mut span.snapshots), ..next };
+                self.log = LogState::Ready;
+            }
+            (LogState::Storing(_), None) => {
+                bug!(BackupNameReused, return Ok(()));
+                self.renew_id();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_entries(&mut self, mut entries: Vec<Entry>, out: &mut Vec<Effect>) -> Result<(), TableError> {
+        let state = self.target.state.clone().expect("only shards with a leader have a log");
+        let continues = match (std::mem::replace(&mut self.is_checked, true), entries.is_empty()) {
+            (true, is_empty) => !is_empty,
+            // The log keeps only the later entries for the backup.
+            (false, true) => true,
+            (false, false) => entries.remove(0).term == self.span().last.term,
+        };
+        if !continues {
+            // The log may lack the entries after these tables, too. So reading continues in the next round.
+            return self.begin_span(&state, out);
+        }
+        self.log = if entries.is_empty() { LogState::Ready } else { self.build(entries, &state) };
+        Ok(())
+    }
+
+    fn build(&mut self, entries: Vec<Entry>, state: &ShardState) -> LogState {
+        let (ended_ms, span) = (self.target.ended_ms, self.span());
+        let mut next =
+            Span { snapshots: Vec::new(), end: span.end + 1, causes: span.causes.clone(), ..*span };
+        let stamp = |mut entry: Entry| {
+            let mut at_ms = segment::prepare(&mut entry, &mut next.causes).unwrap_or_default();
+            bug!(BackupTimeOfUpload, at_ms = ended_ms);
+            // An entry was committed between the last round without it and this one, whatever its clock has shown.
+            next.until_ms = at_ms.min(ended_ms).max(next.until_ms);
+            next.last = Position { index: entry.index, term: entry.term };
+            (next.until_ms, entry)
+        };
+        let entries = entries.into_iter().map(stamp).collect();
+        next.hash = (next.last.index == state.applied).then_some(state.hash);
+        if next.hash.is_some() {
+            next.until_ms = next.until_ms.max(self.target.began_ms);
+        }
+        let (until_ms, hash, span) = (next.until_ms, next.hash, self.span());
+        let content =
+            Segment { after: span.last.index, causes: span.causes.clone(), entries, until_ms, hash }
+                .encoded();
+        next.logged_bytes += content.len() as u64;
+        LogState::Built(content.into(), next)
+    }
+
+    /// The number and the name of a random object that the newest moment needs, unless a new snapshot will replace it.
+    pub fn sample(&mut self) -> Option<(u64, String)> {
+        let span = self.history.spans.last().filter(|_| self.upload.is_none())?;
+        let snapshot = span.snapshots.last()?;
+        let drawn = self.rng.below((snapshot.parts + span.end - snapshot.number).max(1));
+        Some(match drawn.checked_sub(snapshot.parts) {
+            Some(later) => (snapshot.number + later, self.history.segment_name(snapshot.number + later)),
+            None => (snapshot.number, snapshot.part_name(self.history.group, drawn)),
+        })
+    }
+
+    pub fn on_lost(&mut self, number: u64, name: String) {
+        self.history.lost.insert(number, name);
+        self.lost_ms = self.target.ended_ms + 1;
+    }
+
+    /// The snapshot that is being stored.
+    pub fn upload(&mut self) -> &mut Option<Upload> {
+        &mut self.upload
+    }
+
+    /// Lists a snapshot once its parts and the log up to it are stored.
+    pub fn finish_snapshot(&mut self, now_ms: i64) {
+        let (Some(span), has_log) = (self.history.spans.last_mut(), self.target.state.is_some()) else {
+            return;
+        };
+        let is_logged =
+            |upload: &Upload| !has_log || self.is_checked && upload.snapshot.index <= span.last.index;
+        let Some(upload) = self.upload.take_if(|upload| upload.is_complete() && is_logged(upload)) else {
+            return;
+        };
+        let mut snapshot = upload.snapshot;
+        if !has_log {
+            (snapshot.at_ms, span.until_ms) = (now_ms, now_ms);
+        }
+        span.snapshots.push(snapshot);
+    }
+}

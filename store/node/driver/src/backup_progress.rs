@@ -1,0 +1,22 @@
+//! How far the continuous backup of this node has come.
+
+use quorate_archive::Window;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Default, Debug)]
+pub struct BackupProgress {
+    /// What fails at the moment.
+    pub error: Option<String>,
+    /// The keyspaces that this node backs up shards of, by name.
+    pub keyspaces: BTreeMap<String, KeyspaceProgress>,
+}
+
+#[derive(Clone, Debug)]
+pub struct KeyspaceProgress {
+    /// The number of these shards.
+    pub shards: usize,
+    /// The moments that all of them have.
+    pub windows: Vec<Window>,
+    /// Since when they should have had later moments, in milliseconds since 1970.
+    pub due_ms: i64,
+}

@@ -1,0 +1,299 @@
+//! Reads a backup, directly or through a node, and restores its keyspaces into temporary files.
+
+use super::moment::{self, show};
+use super::options::{Context, failed};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use indicatif::ProgressBar;
+use quorate_api::BackupInfo;
+use quorate_archive::driver::{Bucket, Destination};
+use quorate_archive::{ArchivedKeyspace, Manifest, ObjectError, ReadError, Reader, Restored, Source};
+use quorate_backup::{ExportError, Exported, MergedExport, ShardsExport};
+use quorate_command::failure::Failure;
+use quorate_command::output::progress_line;
+use quorate_kv::Kv;
+use quorate_node::declaration::{
+    DATABASES_MAX, DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace,
+};
+use quorate_redis_data::UnixMs;
+use quorate_storage::{DiskEngine, TableOptions};
+use quorate_table::{Engine, MemoryTables, TableError, Tables};
+use quorate_types::codec::decode_whole;
+use std::cell::Cell;
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+const CONCURRENT_READS: usize = 8;
+/// How long a command waits for the backup to get a moment that has just passed.
+const CATCH_UP: Duration = Duration::from_secs(12);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// As on a leader, a smaller difference of the wall clock does not change expiries.
+const SAME_CLOCK_MS: i64 = 500;
+
+pub(super) struct Archive<'a> {
+    context: &'a Context,
+    /// `None` if a node reads the objects.
+    bucket: Option<Bucket>,
+    /// Without a cluster, it has no settings.
+    pub info: BackupInfo,
+    pub manifest: Manifest,
+    pub damaged_manifests: Vec<String>,
+    pub progress: ProgressBar,
+    spaces: Cell<u64>,
+    engine: DiskEngine,
+    scratch: TempDir,
+}
+
+/// A restored keyspace.
+pub(super) enum Content {
+    Keys(Kv),
+    /// A dump file.
+    Redis(Exported),
+}
+
+impl<'a> Archive<'a> {
+    /// Without a destination, this is the backup of the cluster.
+    pub fn open(context: &'a Context, destination: Option<Destination>) -> Result<Archive<'a>, Failure> {
+        let (bucket, info) = match destination {
+            None => (None, context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?),
+            Some(from) => {
+                let bucket = context.runtime.block_on(Bucket::open(&from)).map_err(failed)?;
+                let (url, encrypted) = (Some(from.url), from.key.is_some());
+                (Some(bucket), BackupInfo { url, encrypted, unix_ms: moment::now(), ..BackupInfo::default() })
+            }
+        };
+        if info.url.is_none() {
+            return Err(Failure::new(
+                "the cluster has no continuous backup: start one with `quorate backup enable`, or read an earlier one with --from",
+            ));
+        }
+        let scratch = TempDir::with_prefix("quorate-restore-")?;
+        let engine =
+            DiskEngine::new(&scratch.path().join("tables"), TableOptions::default()).map_err(failed)?;
+        let (progress, (manifest, damaged_manifests, spaces)) =
+            (progress_line("{msg} [{bar:30}] {bytes}"), Default::default());
+        let mut archive =
+            Archive { context, bucket, info, manifest, damaged_manifests, progress, spaces, engine, scratch };
+        archive.refresh()?;
+        for name in &archive.damaged_manifests {
+            eprintln!("warning: the object {name} is missing or damaged, so the newest moments may be lost");
+        }
+        Ok(archive)
+    }
+
+    pub fn refresh(&mut self) -> Result<(), Failure> {
+        let Context { runtime, api, .. } = self.context;
+        (self.manifest, self.damaged_manifests) = match &self.bucket {
+            Some(bucket) => runtime.block_on(bucket.read_manifests()).map_err(failed)?,
+            None => decode_whole(runtime.block_on(api.send_bytes("/v1/backup/manifest", None))?)
+                .map_err(failed)?,
+        };
+        Ok(())
+    }
+
+    pub fn is_of_cluster(&self) -> bool {
+        self.bucket.is_none()
+    }
+
+    pub fn scratch(&self) -> &Path {
+        self.scratch.path()
+    }
+
+    /// Shows the progress of a new step.
+    pub fn begin(&self, step: String, len_bytes: u64) {
+        self.progress.reset();
+        self.progress.set_length(len_bytes);
+        self.progress.set_message(step);
+    }
+
+    /// Waits a few seconds for a moment that the running backup is about to get.
+    pub fn catch_up(&mut self, name: &str, at_ms: i64) -> Result<(), Failure> {
+        let recent_ms = self.info.unix_ms - CATCH_UP.as_millis() as i64;
+        let lacks_it = |keyspace: ArchivedKeyspace| {
+            (keyspace.names.contains(name) || keyspace.declaration.id == DEFAULT_GROUP)
+                && keyspace.declaration.level.has_leader()
+                && keyspace.windows.last().is_none_or(|last| (recent_ms..at_ms).contains(&last.until_ms))
+        };
+        let is_near = at_ms.abs_diff(self.info.unix_ms) < CATCH_UP.as_millis() as u64;
+        self.wait_while(|manifest| is_near && manifest.keyspaces().any(lacks_it))
+    }
+
+    /// Waits a few seconds at most, and only for the running backup.
+    pub fn wait_while(&mut self, is_behind: impl Fn(&Manifest) -> bool) -> Result<(), Failure> {
+        let started = Instant::now();
+        while self.is_of_cluster() && started.elapsed() < CATCH_UP && is_behind(&self.manifest) {
+            std::thread::sleep(POLL_INTERVAL);
+            self.refresh()?;
+        }
+        Ok(())
+    }
+
+    /// All keyspaces that have had this name, oldest first. There is at least one.
+    pub fn all_named(&self, name: &str) -> Result<Vec<ArchivedKeyspace>, Failure> {
+        let all: Vec<_> =
+            self.manifest.keyspaces().filter(|keyspace| keyspace.names.contains(name)).collect();
+        if all.is_empty() {
+            return Err(Failure::new(format!(
+                "the backup has no keyspace {name}: `quorate backup status` lists what it has"
+            )));
+        }
+        Ok(all)
+    }
+
+    /// The keyspace that had this name at a moment.
+    pub fn find(&self, name: &str, at_ms: i64) -> Result<ArchivedKeyspace, Failure> {
+        let mut all = self.all_named(name)?;
+        if all.iter().any(|keyspace| keyspace.last_moment(at_ms).is_some()) {
+            all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
+            // Only the catalog knows when a name has changed hands.
+            let catalog = (all.len() > 1).then(|| self.catalog(at_ms)).transpose()?;
+            let id = catalog.and_then(|catalog| Some(catalog.get(name)?.id));
+            all.sort_by_key(|keyspace| Some(keyspace.declaration.id) == id);
+        } else {
+            all.truncate(1);
+        }
+        Ok(all.pop().expect("there is at least one"))
+    }
+
+    /// The keyspaces at the last moment up to this one.
+    pub fn catalog(&self, at_ms: i64) -> Result<Declarations, Failure> {
+        let default = self.manifest.keyspace(DEFAULT_GROUP).filter(|default| !default.windows.is_empty());
+        let default = default.ok_or_else(|| Failure::new(unlisted(DEFAULT_KEYSPACE)))?;
+        let (_, Content::Keys(kv)) = self.restore(&default, default.last_moment(at_ms).unwrap_or(at_ms))?
+        else {
+            unreachable!("the default keyspace has keys")
+        };
+        Declarations::of_catalog(&kv.view().members().catalog).map_err(failed)
+    }
+
+    pub fn reader<'b>(&'b self, keyspace: &'b Keyspace) -> Result<Reader<'b>, ReadError> {
+        Reader::new(self, &self.manifest, keyspace)
+    }
+
+    /// A keyspace at a moment, and the moment that it shows.
+    pub fn restore(&self, keyspace: &ArchivedKeyspace, at_ms: i64) -> Result<(i64, Content), Failure> {
+        let Some(shown_ms) = keyspace.moment_for(at_ms) else {
+            let next = keyspace.windows.iter().map(|window| window.from_ms).find(|from_ms| *from_ms > at_ms);
+            let (name, others) =
+                (&keyspace.declaration.name, alternatives(keyspace.last_moment(at_ms), next));
+            return Err(Failure::new(format!(
+                "the backup of keyspace {name} does not have {}. {others}",
+                show(at_ms)
+            )));
+        };
+        let content = self.read_at(&keyspace.declaration, shown_ms);
+        Ok((shown_ms, content.map_err(|error| Failure::new(self.explain(keyspace, &error)))?))
+    }
+
+    pub fn read_at(&self, keyspace: &Keyspace, at_ms: i64) -> Result<Content, ReadError> {
+        let unwritten = |error: ExportError| TableError::Io { detail: error.to_string().into() };
+        let reader = self.reader(keyspace)?;
+        self.begin(format!("reading {}", keyspace.name), reader.len_bytes(at_ms));
+        if !keyspace.level.has_leader() {
+            let mut file =
+                MergedExport::new(DATABASES_MAX, UnixMs(at_ms), self.scratch()).map_err(unwritten)?;
+            for part in reader.parts_at(at_ms)? {
+                part.map(|part| file.add_rows(&part.rows, part.is_first, part.is_last, &|| true))?
+                    .map_err(unwritten)?;
+            }
+            return Ok(Content::Redis(file.finish().map_err(unwritten)?));
+        }
+        let mut file = ShardsExport::new(UnixMs(at_ms), self.scratch()).map_err(unwritten)?;
+        for shard in reader.shards_at(at_ms)? {
+            match shard?.1 {
+                Restored::Keys(kv) => return Ok(Content::Keys(kv)),
+                Restored::Redis { dataset, ahead_ms } => {
+                    let ahead_ms = if ahead_ms.abs() < SAME_CLOCK_MS { 0 } else { ahead_ms };
+                    file.add_dataset(dataset, ahead_ms, &|| true).map_err(unwritten)?;
+                }
+            }
+        }
+        Ok(Content::Redis(file.finish().map_err(unwritten)?))
+    }
+
+    /// Describes an error. After damage, it finds the last moment before it by restoring that.
+    pub fn explain(&self, keyspace: &ArchivedKeyspace, error: &ReadError) -> String {
+        let declaration = &keyspace.declaration;
+        let text = format!("keyspace {}: {error}", declaration.name);
+        let Some(reader) = self.reader(declaration).ok().filter(|_| error.is_damage()) else { return text };
+        let (mut before, after) = reader.moments_around(error);
+        while let Some(at_ms) = before.and_then(|at_ms| keyspace.last_moment(at_ms)) {
+            match self.read_at(declaration, at_ms) {
+                Ok(_) => return format!("{text}. {}", alternatives(Some(at_ms), after)),
+                Err(error) if error.is_damage() => {
+                    before = reader.moments_around(&error).0.map(|other| other.min(at_ms - 1));
+                }
+                Err(_) => return text,
+            }
+        }
+        format!("{text}. {}", alternatives(None, after))
+    }
+
+    /// Writes a file as `quorate snapshot save` does. It appears only when it is complete.
+    pub fn save(&self, content: Content, keyspace: &str, path: &Path) -> Result<(), Failure> {
+        let mut exported = match content {
+            Content::Redis(exported) => exported,
+            Content::Keys(kv) => {
+                quorate_backup::export(&kv.view(), Some(keyspace), kv.log_time_ns(), self.scratch(), &|| true)
+                    .and_then(Exported::with_sum)
+                    .map_err(failed)?
+            }
+        };
+        let mut write = || {
+            let mut file =
+                tempfile::NamedTempFile::new_in(std::path::absolute(path)?.parent().unwrap_or(path))?;
+            std::io::copy(&mut exported.file, &mut file)?;
+            file.flush().and_then(|()| file.as_file().sync_all())?;
+            Ok(file.persist_noclobber(path).map(drop)?)
+        };
+        write().map_err(|source| Failure::File { path: path.to_path_buf(), source })
+    }
+
+    async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
+        if let Some(bucket) = &self.bucket {
+            return bucket.get(&name).await;
+        }
+        let path = format!("/v1/backup/objects/{name}");
+        let body = crate::keyspace::repeated(async || self.context.api.send_bytes(&path, None).await).await;
+        let content = body.and_then(|body| decode_whole::<Option<Bytes>>(body).map_err(failed));
+        content.map_err(|failure| ObjectError::Unreachable(failure.to_string()))?.ok_or(ObjectError::Missing)
+    }
+}
+
+pub(super) fn unlisted(keyspace: &str) -> String {
+    format!(
+        "keyspace {keyspace}: no manifest lists a moment. Its first snapshot is not complete, or objects in manifests/ are missing"
+    )
+}
+
+fn alternatives(before: Option<i64>, after: Option<i64>) -> String {
+    let before = before.map_or("No earlier moment can be restored".to_owned(), |at_ms| {
+        format!("The last moment before it that can be restored is {}", show(at_ms))
+    });
+    before + &after.map(|at_ms| format!(". The next one is {}", show(at_ms))).unwrap_or_default()
+}
+
+impl Source for Archive<'_> {
+    fn read(&self, names: Vec<String>) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
+        let mut objects = stream::iter(names).map(|name| self.get(name)).buffered(CONCURRENT_READS);
+        let objects = std::iter::from_fn(move || self.context.runtime.block_on(objects.next()));
+        Box::new(objects.inspect(|object| {
+            self.progress.inc(object.as_ref().map_or(0, |content| content.len() as u64));
+        }))
+    }
+
+    /// Only the last tables with etcd keys may be in use.
+    fn tables(&self, data: Data) -> Result<Box<dyn Tables>, TableError> {
+        if data == Data::Redis {
+            return Ok(Box::new(MemoryTables::new()));
+        }
+        self.engine.remove(&|_| true)?;
+        self.engine.open(&self.spaces.replace(self.spaces.get() + 1).to_string())
+    }
+
+    fn on_fallback(&self, error: &ReadError) {
+        self.progress.suspend(|| eprintln!("warning: {error}; the restore begins with an older snapshot"));
+    }
+}

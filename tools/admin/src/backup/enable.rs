@@ -1,0 +1,93 @@
+//! `quorate backup enable` and `disable`.
+
+use super::archive::{Archive, POLL_INTERVAL};
+use super::options::{Access, Context};
+use super::status;
+use crate::keyspace::repeated;
+use quorate_api::{BackupInfo, BackupRequest};
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_types::GroupId;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const KEEP_S: u32 = 7 * 86_400;
+const INTERVAL_S: u32 = 3600;
+/// Within this time, each node has tried the new settings, and reported the result.
+const REPORT_TIME: Duration = Duration::from_secs(3);
+
+/// Start backing up to a bucket or a directory, or change the settings
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate backup enable s3://backups/production --keep 7d
+  quorate backup enable s3://backups/production --s3-endpoint https://s3.example.com --key-file backup.key
+  quorate backup enable /mnt/backups
+
+All nodes must see the same directory. If AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are set here, the cluster stores them. Otherwise, each node uses its own environment, or the role of its instance or pod. Keep a copy of the key outside of the cluster.
+
+Each call needs the key and the credentials again, and takes new snapshots.")]
+pub(crate) struct Args {
+    /// s3://BUCKET/PATH, or a directory
+    url: String,
+    /// For how long a moment can be restored; at least 30s [default: as before, or 7d]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    keep: Option<Duration>,
+    /// Time between two snapshots of a causal or eventual keyspace; at most 20,000 can be kept
+    /// [default: as before, or 1h]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    interval: Option<Duration>,
+    /// Do not wait for the first snapshots
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    access: Access,
+}
+
+impl Args {
+    pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
+        let Context { runtime, api, .. } = context;
+        let begun: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
+        let (keep_s, interval_s) =
+            if begun.url.is_some() { (begun.keep_s, begun.interval_s) } else { (KEEP_S, INTERVAL_S) };
+        let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
+        let (keep_s, interval_s) =
+            (self.keep.map_or(keep_s, seconds), self.interval.map_or(interval_s, seconds));
+        let request =
+            json!(BackupRequest { destination: self.access.destination(&self.url)?, keep_s, interval_s });
+        runtime
+            .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/enable", Some(&request)).await))?;
+        let (mut archive, started) = (Archive::open(context, None)?, Instant::now());
+        let (mut is_done, mut is_announced) = (self.no_wait, false);
+        while !is_done || !self.no_wait && started.elapsed() < REPORT_TIME {
+            std::thread::sleep(POLL_INTERVAL);
+            archive.refresh()?;
+            is_done =
+                runtime.block_on(repeated(async || api.list().await))?.keyspaces.iter().all(|keyspace| {
+                    let stored = archive.manifest.keyspace(GroupId(keyspace.id));
+                    stored.and_then(|stored| stored.snapshot_ms.min(stored.last_moment(i64::MAX)))
+                        >= Some(begun.unix_ms)
+                });
+            if started.elapsed() < REPORT_TIME {
+                continue;
+            } else if let Some(problem) = context.problems().iter().find(|problem| problem.contains(": ")) {
+                return Err(Failure::new(format!(
+                    "{problem} The backup is enabled, and the nodes keep trying"
+                )));
+            } else if !is_done && !std::mem::replace(&mut is_announced, true) {
+                eprintln!("waiting for the first snapshots; the backup continues if you press Ctrl-C");
+            }
+        }
+        status::print(context, &archive, &[])
+    }
+}
+
+pub(super) fn disable(context: &Context) -> Result<(), Failure> {
+    let Context { runtime, api, .. } = context;
+    let before: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
+    runtime
+        .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/disable", Some(&json!({}))).await))?;
+    let text = before.url.as_ref().map_or("the cluster has no continuous backup".to_owned(), |url| {
+        format!("the backup has stopped; its objects stay, and can be read with --from {url}")
+    });
+    context.print(&text, &json!({ "url": before.url }))
+}

@@ -1,0 +1,137 @@
+//! `quorate backup log`: finds the moment of a mistake.
+
+use super::archive::Archive;
+use super::moment::{self, show};
+use super::options::{Context, Origin};
+use quorate_archive::KeyChange;
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_columns, print_json};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+/// The flushes of several shards and databases are shown as one if they are this close.
+const SAME_FLUSH_MS: i64 = 1000;
+
+/// List when a keyspace was flushed, and when a key was changed or deleted
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate backup log redis
+  quorate backup log redis --key cart:17
+  quorate backup log default --key /config/limits --since '3d ago'
+
+A restore to a listed time shows the data just before that change. With etcd keys and without --key, the list has the revisions that deleted several keys.")]
+pub(crate) struct Args {
+    /// A linearizable or sequential keyspace
+    keyspace: String,
+    /// Also list the changes of this key, in any database
+    #[arg(long)]
+    key: Option<OsString>,
+    /// Only changes from this time on
+    #[arg(long, value_name = "TIME", default_value = "1d ago", value_parser = moment::parse)]
+    since: i64,
+    /// Only changes before this time
+    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    until: Option<i64>,
+    /// List at most this many changes: the newest ones
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+    /// Private key of the client certificate; other commands call it --key
+    #[arg(id = "client_key", long = "cert-key", global = true, env = "QUORATE_KEY", value_name = "FILE")]
+    #[arg(requires = "client_cert", help_heading = "TLS")]
+    _client_key: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    origin: Origin,
+}
+
+impl Args {
+    pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
+        let mut archive = Archive::open(context, self.origin.destination()?)?;
+        archive.catch_up(&self.keyspace, self.until.unwrap_or(archive.info.unix_ms))?;
+        let (changes, has_more) = self.search(&archive)?;
+        archive.progress.finish_and_clear();
+        if has_more {
+            eprintln!("there are earlier changes: use --until or --limit");
+        }
+        if context.json {
+            let all = changes.iter().map(|&(KeyChange { at_ms, kind, database, revision }, ref name)| {
+                let (revision, deleted) = revision.map(|(revision, deleted)| (revision.0, deleted)).unzip();
+                json!({ "at": show(at_ms), "unix_ms": at_ms, "change": kind, "keyspace": name, "database": database, "revision": revision, "deleted_keys": deleted })
+            });
+            return Ok(print_json(&all.collect::<serde_json::Value>())?);
+        } else if changes.is_empty() {
+            eprintln!(
+                "the backup has no such change since {}; --since searches further back",
+                show(self.since)
+            );
+        }
+        let is_mixed = changes.iter().any(|(_, name)| *name != self.keyspace);
+        let row = |(change, name): &(KeyChange, String)| {
+            let place = match (change.database, change.revision) {
+                (Some(database), _) => format!("database {database}"),
+                (None, Some((revision, deleted @ 2..))) => {
+                    format!("revision {revision}, which deleted {deleted} keys")
+                }
+                (None, Some((revision, _))) => format!("revision {revision}"),
+                (None, None) => "several databases".to_owned(),
+            };
+            [
+                show(change.at_ms),
+                change.kind.to_owned(),
+                place,
+                if is_mixed { format!("in what is now {name}") } else { String::new() },
+            ]
+        };
+        print_columns(&changes.iter().map(row).collect::<Vec<_>>());
+        Ok(())
+    }
+
+    /// The newest changes, oldest first, with the current names of their keyspaces, and whether there are more.
+    fn search(&self, archive: &Archive<'_>) -> Result<(Vec<(KeyChange, String)>, bool), Failure> {
+        let mut keyspaces = archive.all_named(&self.keyspace)?;
+        keyspaces.retain(|keyspace| keyspace.declaration.level.has_leader());
+        if keyspaces.is_empty() {
+            let name = &self.keyspace;
+            return Err(Failure::new(format!(
+                "keyspace {name} has no leader, so its backup has only snapshots: see `quorate backup status`"
+            )));
+        }
+        let (mut newest, mut count, mut has_more) =
+            (BTreeMap::<(i64, u64), (KeyChange, String)>::new(), 0, false);
+        let mut add = |mut change: KeyChange, name: &str| {
+            if !(self.since..self.until.unwrap_or(i64::MAX)).contains(&change.at_ms) {
+                return;
+            } else if change.kind == "flushed" {
+                let mut near =
+                    newest.range((change.at_ms - SAME_FLUSH_MS, 0)..(change.at_ms + SAME_FLUSH_MS, 0));
+                let same = near
+                    .next_back()
+                    .filter(|(_, (other, of))| other.kind == change.kind && of == name)
+                    .map(|(key, _)| *key);
+                if let Some((other, _)) = same.and_then(|key| newest.remove(&key)) {
+                    change.at_ms = change.at_ms.min(other.at_ms);
+                    change.database.take_if(|own| Some(*own) != other.database);
+                }
+            }
+            count += 1;
+            newest.insert((change.at_ms, count), (change, name.to_owned()));
+            has_more |= newest.len() > self.limit as usize && newest.pop_first().is_some();
+        };
+        for keyspace in &keyspaces {
+            for gap in keyspace.windows.windows(2).filter(|pair| pair[1].from_ms > self.since) {
+                eprintln!(
+                    "warning: the backup has a gap from {} to {}",
+                    show(gap[0].until_ms),
+                    show(gap[1].from_ms)
+                );
+            }
+            archive.begin(format!("searching {}", self.keyspace), keyspace.len_bytes);
+            let key = self.key.as_ref().map(|key| key.as_encoded_bytes());
+            let done = archive.reader(&keyspace.declaration).and_then(|reader| {
+                reader.log(key, self.since, &mut |change| add(change, &keyspace.declaration.name))
+            });
+            done.map_err(|error| Failure::new(archive.explain(keyspace, &error)))?;
+        }
+        Ok((newest.into_values().collect(), has_more))
+    }
+}

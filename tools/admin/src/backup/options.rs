@@ -1,0 +1,121 @@
+//! What all commands of `quorate backup` share.
+
+use crate::keyspace::Api;
+use quorate_archive::driver::Destination;
+use quorate_command::connection::ConnectionArgs;
+use quorate_command::failure::Failure;
+use quorate_command::output::print_json;
+use quorate_health::{Health, Kind};
+use std::path::PathBuf;
+use tokio::runtime::Runtime;
+
+pub(super) struct Context {
+    pub runtime: Runtime,
+    pub api: Api,
+    pub json: bool,
+}
+
+impl Context {
+    pub fn new(connection: &ConnectionArgs, json: bool) -> Result<Context, Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(Context { runtime, api: Api::new(connection)?, json })
+    }
+
+    pub fn print(&self, text: &str, json: &serde_json::Value) -> Result<(), Failure> {
+        if self.json {
+            return Ok(print_json(json)?);
+        }
+        println!("{text}");
+        Ok(())
+    }
+
+    /// Why the backup is behind or fails, according to the nodes.
+    pub fn problems(&self) -> Vec<String> {
+        let findings = self
+            .runtime
+            .block_on(self.api.get::<Health>("/v1/health"))
+            .into_iter()
+            .flat_map(|health| health.findings);
+        findings.filter(|finding| finding.kind == Kind::BackupBehind).map(|finding| finding.problem).collect()
+    }
+}
+
+pub(super) fn failed(error: impl std::error::Error) -> Failure {
+    Failure::new(error.to_string())
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Access {
+    /// File with the key that the backup is encrypted with, such as the output of `openssl rand -hex 32`
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// URL of an S3 server other than Amazon's [default: $AWS_ENDPOINT_URL]
+    #[arg(long, value_name = "URL")]
+    s3_endpoint: Option<String>,
+    /// Region of the bucket [default: $AWS_REGION, or us-east-1]
+    #[arg(long, value_name = "NAME")]
+    s3_region: Option<String>,
+}
+
+impl Access {
+    pub fn destination(&self, url: &str) -> Result<Destination, Failure> {
+        let read = |path: &PathBuf| {
+            std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.clone(), source })
+        };
+        let key = self.key_file.as_ref().map(read).transpose()?.map(|key| key.trim().to_owned());
+        let url = url.strip_prefix("file://").unwrap_or(url);
+        if !url.contains("://") {
+            let mut path = PathBuf::new();
+            for part in std::path::absolute(url)?.components() {
+                if part == std::path::Component::ParentDir {
+                    _ = path.pop();
+                } else {
+                    path.push(part);
+                }
+            }
+            return Ok(Destination {
+                url: path.to_string_lossy().into_owned(),
+                key,
+                ..Destination::default()
+            });
+        }
+        let variable = |names: &[&str]| {
+            names.iter().find_map(|name| std::env::var(name).ok().filter(|text| !text.is_empty()))
+        };
+        // Temporary credentials would expire on the nodes.
+        let lasting = |name| variable(&[name]).filter(|_| variable(&["AWS_SESSION_TOKEN"]).is_none());
+        Ok(Destination {
+            url: url.to_owned(),
+            endpoint: self
+                .s3_endpoint
+                .clone()
+                .or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])),
+            region: self.s3_region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
+            access_key_id: lasting("AWS_ACCESS_KEY_ID"),
+            secret_access_key: lasting("AWS_SECRET_ACCESS_KEY"),
+            key,
+        })
+    }
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Origin {
+    /// Read the backup at s3://BUCKET/PATH or in a directory [default: that of the cluster, through a node]
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    #[command(flatten)]
+    access: Access,
+}
+
+impl Origin {
+    /// `None` for the backup of the cluster.
+    pub fn destination(&self) -> Result<Option<Destination>, Failure> {
+        let Access { key_file, s3_endpoint, s3_region } = &self.access;
+        if self.from.is_none() && (key_file.is_some() || s3_endpoint.is_some() || s3_region.is_some()) {
+            return Err(Failure::Usage(
+                "--key-file and --s3-* need --from: the cluster has its own settings".to_owned(),
+            ));
+        }
+        self.from.as_ref().map(|url| self.access.destination(url)).transpose()
+    }
+}

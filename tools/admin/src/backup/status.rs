@@ -1,0 +1,94 @@
+//! `quorate backup status`.
+
+use super::archive::Archive;
+use super::moment::show;
+use super::options::{Context, Origin};
+use quorate_archive::{ArchivedKeyspace, Window};
+use quorate_command::failure::Failure;
+use quorate_command::output::{counted, print_columns, print_json};
+use quorate_health::text::{bytes, time};
+use serde_json::json;
+
+/// Show which moments can be restored
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate backup status
+  quorate backup status --from s3://backups/production --json
+
+The exit code is 1 if the backup of the cluster is off, fails or is behind. Sizes are before compression.")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    origin: Origin,
+}
+
+impl Args {
+    pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
+        let destination = self.origin.destination()?;
+        let problems = if destination.is_none() { context.problems() } else { Vec::new() };
+        problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
+        print(context, &Archive::open(context, destination)?, &problems)?;
+        if problems.is_empty() { Ok(()) } else { Err(Failure::new("the backup is behind or fails")) }
+    }
+}
+
+pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String]) -> Result<(), Failure> {
+    let (info, mut keyspaces) = (&archive.info, archive.manifest.keyspaces().collect::<Vec<_>>());
+    keyspaces.sort_by(|one, other| one.declaration.name.cmp(&other.declaration.name));
+    let lost: Vec<&String> =
+        archive.manifest.shards.values().flat_map(|history| history.lost.values()).collect();
+    for name in &lost {
+        eprintln!(
+            "warning: the object {name} was missing; `quorate backup verify` shows which listed moments are lost"
+        );
+    }
+    if context.json {
+        let window = |&Window { from_ms, until_ms }: &Window| json!({ "from": show(from_ms), "until": show(until_ms), "from_unix_ms": from_ms, "until_unix_ms": until_ms });
+        let keyspaces = keyspaces.iter().map(|ArchivedKeyspace { declaration, names, windows, len_bytes, .. }| {
+            let windows: Vec<_> = windows.iter().map(window).collect();
+            json!({ "name": declaration.name, "id": declaration.id.0, "names": names, "windows": windows, "len_bytes": len_bytes })
+        });
+        let mut all = json!(info);
+        (all["keyspaces"], all["problems"]) = (keyspaces.collect(), json!(problems));
+        all["lost_objects"] = json!(lost);
+        return Ok(print_json(&all)?);
+    }
+    let kept = if archive.is_of_cluster() {
+        format!(", kept for {}", time(u64::from(info.keep_s) * 1000))
+    } else {
+        String::new()
+    };
+    let encrypted = if info.encrypted { "encrypted" } else { "not encrypted" };
+    println!("backup in {}: {encrypted}{kept}\n", info.url.as_deref().unwrap_or_default());
+    let head = ["KEYSPACE", "FROM", "UNTIL", "MOMENTS", "SIZE", ""].map(str::to_owned);
+    print_columns(&[head].into_iter().chain(keyspaces.iter().flat_map(rows)).collect::<Vec<_>>());
+    Ok(())
+}
+
+fn rows(
+    ArchivedKeyspace { declaration, names, windows, len_bytes, .. }: &ArchivedKeyspace,
+) -> Vec<[String; 6]> {
+    let row = |from: String, until: String, moments: &str| {
+        [String::new(), from, until, moments.to_owned(), String::new(), String::new()]
+    };
+    let all = |window: &Window| row(show(window.from_ms), show(window.until_ms), "all");
+    let mut rows = match windows.first().zip(windows.last()) {
+        None => vec![row("-".to_owned(), "-".to_owned(), "none yet")],
+        Some((first, last)) if !declaration.level.has_leader() => {
+            vec![row(
+                show(first.from_ms),
+                show(last.until_ms),
+                &counted(windows.len(), "snapshot", "snapshots"),
+            )]
+        }
+        Some((first, _)) => {
+            let later = |pair: &[Window]| {
+                [row(show(pair[0].until_ms), show(pair[1].from_ms), "none: a gap"), all(&pair[1])]
+            };
+            [all(first)].into_iter().chain(windows.windows(2).flat_map(later)).collect()
+        }
+    };
+    let earlier: Vec<_> =
+        names.iter().filter(|name| **name != declaration.name).map(|name| format!("was {name}")).collect();
+    (rows[0][0], rows[0][4], rows[0][5]) = (declaration.name.clone(), bytes(*len_bytes), earlier.join(", "));
+    rows
+}
