@@ -52,10 +52,12 @@ pub fn check_checkers(root: &Path) -> Result<(), String> {
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..5000";
 /// The names and arguments of these simulations. All guarantees must hold, and the coverage points must be reached. Few
-/// seeds have shards by themselves, so the second one requires commits and aborts across them.
-pub const SMOKE: [(&str, &[&str]); 2] = [
+/// seeds have shards by themselves, so the second one requires commits and aborts across them. The third one
+/// restores moments from a continuous backup.
+pub const SMOKE: [(&str, &[&str]); 3] = [
     ("smoke", &["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"]),
     ("sharded", &["sim", "--seeds", "0..300", "--redis=true", "--sharded=true", "--require-coverage=shards"]),
+    ("backup", &["sim", "--seeds", "0..60", "--redis=true", "--sharded=true", "--backup"]),
 ];
 
 /// Runs the simulations for every change, with `binary`.

@@ -35,6 +35,8 @@ quorate_types::named! {
         SyncBeforeSend = "a node syncs its votes and entries before it acknowledges them",
         /// Acknowledged writes are never lost.
         Durability = "acknowledged writes are never lost",
+        /// Each listed moment can be restored, with the writes before it, and without half a transaction.
+        Backup = "a continuous backup restores each moment that it lists",
         /// A request is applied at most once, and never if the response said that it failed.
         ExactlyOnce = "a request is applied at most once, and not at all if it was rejected",
         /// A response contains the log index, revision and result of its request.

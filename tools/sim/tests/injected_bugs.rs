@@ -32,6 +32,7 @@ struct Hunt {
     leaderless: bool,
     sharded: bool,
     broken_link: bool,
+    backup: bool,
     catalog: bool,
     faults: &'static [FaultClass],
     workloads: &'static [Workload],
@@ -48,6 +49,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         leaderless: false,
         sharded: false,
         broken_link: false,
+        backup: false,
         catalog: false,
         faults: &[],
         workloads: &[],
@@ -86,6 +88,10 @@ const fn with_new_members(bug: Bug, seeds: u64, nodes: u64) -> Hunt {
 /// Searches in shards that are stored on only three of the nodes.
 const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
     Hunt { sharded: true, nodes: Some(5), new_members: 2, ..on_redis(bug, seeds) }
+}
+
+const fn with_backup(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { backup: true, ..cross_shard(bug, seeds) }
 }
 
 const fn with_broken_link(bug: Bug, seeds: u64) -> Hunt {
@@ -236,6 +242,12 @@ const HUNTS: &[Hunt] = &[
     on_replicas(Bug::OwnClockTrusted, 50),
     Hunt { sharded: true, faults: &[F::Clog], ..on_replicas(Bug::LateRequestExecuted, 400) },
     on_moving_replicas(Bug::LeftDataKept, 200),
+    with_backup(Bug::BackupLogDropped, 200),
+    with_backup(Bug::BackupWithoutCauses, 200),
+    with_backup(Bug::BackupBeforeStored, 200),
+    with_backup(Bug::BackupNameReused, 200),
+    with_backup(Bug::BackupExpiredEarly, 200),
+    with_backup(Bug::BackupTimeOfUpload, 200),
     with_broken_link(Bug::OneWayLinkTrusted, 50),
     with_broken_link(Bug::LostRequestsForgotten, 50),
     with_changes(Bug::CatalogUnsynced, 400),
@@ -367,6 +379,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         learners,
         detours: Some(false),
         broken_link: Some(hunt.broken_link),
+        backup: hunt.backup,
         catalog: Some(hunt.catalog),
         ..DrawOptions::default()
     };

@@ -34,7 +34,7 @@ const NARROWER: [(&str, &[&str]); 8] = [
 
 /// Folders and crates that are pure. They may use each other and the listed libraries, none of which does any I/O. The
 /// module `driver` of such a crate is not pure, so the crate may use other libraries, too.
-const PURE: [&str; 15] = [
+const PURE: [&str; 16] = [
     "base/types",
     "base/resp",
     "base/table",
@@ -43,6 +43,7 @@ const PURE: [&str; 15] = [
     "store/data",
     "store/node/router",
     "store/node/node",
+    "store/node/archive",
     "services/record-store",
     "services/limits",
     "services/resilience",

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 5] = ["new_members", "redis", "leaderless", "sharded", "workload"];
+const PRODUCT_ONLY: [&str; 6] = ["backup", "new_members", "redis", "leaderless", "sharded", "workload"];
 const ALL: &str = "all";
 const NONE: &str = "none";
 
@@ -40,6 +40,9 @@ pub(super) struct Drawn {
     /// Whether eventual keyspaces and linearizable Redis data are sharded [default: random]
     #[arg(long, value_name = "BOOL")]
     sharded: Option<bool>,
+    /// Back up continuously to a bucket that fails, and restore moments from it
+    #[arg(long)]
+    backup: bool,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -124,7 +127,7 @@ impl Drawn {
         }
         let options =
             DrawOptions { nodes, new_members, redis, leaderless, sharded, ..DrawOptions::default() };
-        Ok(DrawOptions { faults, workloads, protocol, liars, ..options })
+        Ok(DrawOptions { faults, workloads, protocol, liars, backup: self.backup, ..options })
     }
 
     /// The arguments that run this seed again.
@@ -148,6 +151,9 @@ impl Drawn {
             if let Some(requested) = requested {
                 again += &format!(" {flag} {requested}");
             }
+        }
+        if self.backup {
+            again += " --backup";
         }
         for (flag, names) in [("--faults", &self.faults), ("--workload", &self.workload)] {
             if let Some(names) = names {

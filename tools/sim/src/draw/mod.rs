@@ -100,6 +100,8 @@ pub struct DrawOptions {
     pub detours: Option<bool>,
     /// Whether the only fault is one broken link, whose clients must be served again soon. Needs three nodes.
     pub broken_link: Option<bool>,
+    /// Whether the cluster has a continuous backup. No seed has one by itself.
+    pub backup: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
@@ -127,6 +129,7 @@ impl Default for DrawOptions {
             catalog: None,
             detours: None,
             broken_link: None,
+            backup: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -153,9 +156,20 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
                 lost_disk::add(seed, &mut scenario);
             }
             catalog::add(seed, options, &mut scenario);
+            if options.backup {
+                add_backup(seed, &mut scenario.settings);
+            }
             scenario
         }),
     }
+}
+
+/// In three of four runs, the log has room for everything that the backup lacks.
+fn add_backup(seed: u64, settings: &mut crate::scenario::Settings) {
+    // A restore uses the limit of production.
+    (settings.backup, settings.sessions_max) = (true, quorate_kv::SESSIONS_MAX as u64);
+    let kib = &mut settings.bounds.log_retention_kib;
+    *kib = if seed % 4 == 3 { (*kib).max(1) } else { crate::scenario::Bounds::AMPLE_LOG_KIB };
 }
 
 fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {

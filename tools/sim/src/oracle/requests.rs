@@ -77,7 +77,7 @@ impl Requests {
             );
             return broken(Invariant::ExactlyOnce, description);
         }
-        let as_sent = Envelope { log_time_ns: 0, ..envelope.clone() };
+        let as_sent = Envelope { log_time_ns: 0, unix_ms: None, ..envelope.clone() };
         if as_sent != open.envelope {
             let description = format!(
                 "Request {request} was sent as {:?}, but entry {index} contains {as_sent:?}.",

@@ -30,6 +30,7 @@ impl Default for Settings {
             stalls: false,
             failure_detector: false,
             detours: false,
+            backup: false,
         }
     }
 }

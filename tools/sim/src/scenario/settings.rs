@@ -46,6 +46,9 @@ pub struct Settings {
     /// Whether the nodes route around broken links, and refuse requests while they are cut off, as in production.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub detours: bool,
+    /// Whether the cluster has a continuous backup, in a bucket that fails from time to time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backup: bool,
 }
 
 /// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a slow one.
@@ -115,4 +118,9 @@ pub struct ClockSettings {
 
 pub(super) fn is_zero(number: &u64) -> bool {
     *number == 0
+}
+
+impl Bounds {
+    /// No run writes a log of this size.
+    pub const AMPLE_LOG_KIB: u64 = 1 << 20;
 }

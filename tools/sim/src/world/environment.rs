@@ -14,12 +14,15 @@ use crate::violation::Invariant;
 use quorate_consensus::raft::Entry;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{GroupId, NodeId, Time};
+use std::collections::BTreeMap;
 
 pub struct Environment {
     pub scenario: Scenario,
     pub keyspaces: Keyspaces,
     pub timeline: Timeline,
     pub checks: Checks,
+    /// The entries of each group, and when a node has first applied them. Only with a continuous backup.
+    pub applied: BTreeMap<GroupId, Vec<(Time, Entry)>>,
 }
 
 impl Environment {
@@ -27,7 +30,13 @@ impl Environment {
     pub fn new(scenario: Scenario, trace: Trace) -> Environment {
         let keyspaces = Keyspaces::of(&scenario);
         let timeline = Timeline::new(Noise(scenario.noise), scenario.hosts(), trace);
-        Environment { checks: Checks::new(&scenario, &keyspaces), scenario, keyspaces, timeline }
+        Environment {
+            checks: Checks::new(&scenario, &keyspaces),
+            scenario,
+            keyspaces,
+            timeline,
+            applied: BTreeMap::new(),
+        }
     }
 
     #[must_use]
@@ -56,6 +65,12 @@ impl Environment {
     pub fn on_apply(&mut self, id: NodeId, group: GroupId, entry: &Entry) {
         let now = self.now();
         self.oracle(group).on_apply(now, id, entry);
+        if self.scenario.settings.backup {
+            let log = self.applied.entry(group).or_default();
+            log.extend(
+                log.last().is_none_or(|(_, last)| last.index < entry.index).then(|| (now, entry.clone())),
+            );
+        }
         if group == DEFAULT_GROUP && self.catalog_changes() {
             self.checks.follow_catalog(now, &self.scenario, &mut self.keyspaces);
         }

@@ -39,6 +39,10 @@ pub enum Event {
     ChangeKeyspace { change: usize, attempt: u64, proposal: Option<u64> },
     /// A client has something to do.
     Clients,
+    /// The bucket stores an object, even if its node has stopped waiting.
+    Upload { name: String, content: Bytes },
+    /// Some moments of the continuous backup are restored.
+    CheckBackup,
 }
 
 /// A node between one start and the next.
@@ -97,6 +101,10 @@ pub enum Local {
     BarrierPassed,
     /// The timer of the clients that cache values.
     Caches,
+    /// The continuous backup ends a round, and begins the next one.
+    BackupRound,
+    /// A job of the continuous backup ends.
+    BackupJob { id: quorate_archive::JobId, job: quorate_archive::Job, fails: bool },
     /// A client receives a message of its watch stream.
     Watched { client: u64, stream: StreamId, message: WatchMessage },
 }

@@ -4,6 +4,7 @@ use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
 use super::requests::Requests;
+use super::restores::FIRST_CONFIRMATION;
 use super::{Event, Local, MS, World, caches, coverage_points, descriptions};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
@@ -80,6 +81,8 @@ impl World {
             }
             Local::FollowCatalog => self.follow_catalog(id),
             Local::BarrierPassed => self.on_barrier_passed(id),
+            Local::BackupRound => self.on_backup_round(id),
+            Local::BackupJob { id: job_id, job, fails } => self.on_backup_job(id, job_id, job, fails),
             Local::Caches => self.tick_caches(id),
             Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
         }
@@ -180,9 +183,7 @@ impl World {
             }
             Effect::ReadReady { group, sequences, staleness } => {
                 host.up().machine(group).staleness = staleness;
-                for sequence in sequences {
-                    self.kv(id).on_readable(sequence);
-                }
+                sequences.into_iter().for_each(|sequence| self.on_readable(id, group, sequence));
             }
             Effect::Fail { sequence, failure } => self.on_failure(id, sequence, failure),
             Effect::Respond { sequence, response } if caches::is_read(sequence) => {
@@ -220,9 +221,18 @@ impl World {
         }
     }
 
+    fn on_readable(&mut self, id: NodeId, group: GroupId, sequence: u64) {
+        match sequence >= FIRST_CONFIRMATION {
+            true => self.on_backup_confirmed(id, group, sequence),
+            false => self.kv(id).on_readable(sequence),
+        }
+    }
+
     /// Passes the failure of a request to its sender.
     fn on_failure(&mut self, id: NodeId, sequence: u64, failure: RequestFailure) {
-        if caches::is_read(sequence) {
+        if sequence >= FIRST_CONFIRMATION {
+            // The shard misses this round of the backup.
+        } else if caches::is_read(sequence) {
             self.on_cache_read(id, sequence, None);
         } else if Requests::is_of_redis(sequence) {
             self.redis().on_response(sequence, Err(failure));

@@ -7,6 +7,7 @@ use super::noise::Topic;
 use super::{MS, coverage_points};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
+use quorate_archive::LogRead;
 use quorate_consensus::raft::{LogWrite, WriteId};
 use quorate_node::{Input, LogRequest, PeerMessage};
 use quorate_recovery::Log;
@@ -261,6 +262,20 @@ impl LogWorker {
     /// The role of this node in `group` has changed.
     pub fn on_role(&mut self, group: GroupId) {
         self.snapshots.retain(|(other, _), _| *other != group);
+    }
+
+    /// Reads entries for a continuous backup, as the driver does.
+    pub fn read_for_backup(
+        &mut self,
+        group: GroupId,
+        first: LogIndex,
+        last: LogIndex,
+        max_bytes: usize,
+    ) -> LogRead {
+        let wal = self.log.as_mut().and_then(Log::wal).filter(|wal| first <= wal.last_index(group));
+        let Some((wal, reader)) = wal.zip(self.reader.as_mut()) else { return LogRead::Unwritten };
+        let read = wal.locate(group, first, last).map(|location| reader.read(location, max_bytes));
+        LogRead::Entries(read.and_then(Result::ok).unwrap_or_default())
     }
 
     /// Reads entries for a follower. Checks that those after its snapshot are there, unless the limit was reached.

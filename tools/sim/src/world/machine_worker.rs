@@ -8,6 +8,7 @@ use super::noise::Topic;
 use super::{MS, coverage_points};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
+use quorate_archive::ShardState;
 use quorate_kv::{Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_node::{
@@ -87,6 +88,16 @@ impl MachineWorker {
     #[must_use]
     pub fn view(&self) -> &Arc<View> {
         &self.view
+    }
+
+    /// The state for a continuous backup, unless the state machine has failed.
+    #[must_use]
+    pub fn state(&self) -> Option<ShardState> {
+        let Machine::Redis(machine) = self.machine.as_ref()? else {
+            return Some(ShardState::of_view(&self.view));
+        };
+        let (applied, hash) = machine.state();
+        Some(ShardState { applied, hash, stored: self.stored.clone(), revision: quorate_types::Revision(0) })
     }
 
     /// The last entry whose effects are in the tables.

@@ -11,6 +11,7 @@
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
+mod archiving;
 mod backup;
 mod broken_link;
 mod caches;
@@ -41,6 +42,7 @@ mod operator;
 mod probes;
 mod redis;
 mod requests;
+mod restores;
 mod routers;
 mod running;
 mod sessions;
@@ -81,6 +83,7 @@ pub struct World {
     faults: ActiveFaults,
     requests: Requests,
     sessions: Sessions,
+    backups: restores::Backups,
     healed_at: Option<Time>,
     counts: Counts,
 }
@@ -97,6 +100,7 @@ impl World {
             faults: ActiveFaults::default(),
             requests: Requests::new(scenario),
             sessions: Sessions::default(),
+            backups: restores::Backups::default(),
             healed_at: None,
             counts: Counts::default(),
             env,
@@ -119,6 +123,9 @@ impl World {
         for (change, planned) in self.env.scenario.catalog.iter().enumerate() {
             let event = Event::ChangeKeyspace { change, attempt: 0, proposal: None };
             self.env.timeline.schedule(1000 * planned.at_us, event);
+        }
+        if self.env.scenario.settings.backup {
+            self.env.timeline.schedule(0, Event::CheckBackup);
         }
         self.requests.schedule_clients(&mut self.env);
     }
@@ -192,6 +199,8 @@ impl World {
             Event::ChangeKeyspace { change, attempt, proposal } => {
                 self.change_keyspace(change, attempt, proposal);
             }
+            Event::Upload { name, content } => _ = self.backups.objects.insert(name, content),
+            Event::CheckBackup => self.backups.check(&mut self.env),
             Event::Clients => self.requests.on_timer(&mut self.env),
         }
     }

@@ -9,7 +9,7 @@ use quorate_types::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64);
 
-pub const TOPICS: usize = Topic::Catalog as usize + 1;
+pub const TOPICS: usize = Topic::Backup as usize + 1;
 
 /// The subject of a decision.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,8 @@ pub enum Topic {
     Cache,
     /// When a node follows the catalog, and the seeds of its new shards.
     Catalog,
+    /// The requests to the bucket of a continuous backup, its outages, and the moments that are restored.
+    Backup,
 }
 
 impl Noise {

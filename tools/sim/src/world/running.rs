@@ -10,6 +10,7 @@ use super::links::Links;
 use super::log_worker::LogWorker;
 use super::machine_worker::MachineWorker;
 use super::noise::Topic;
+use super::restores::NodeBackup;
 use super::suspicions::Suspicions;
 use super::timeline::Timeline;
 use super::{MS, coverage_points};
@@ -53,6 +54,7 @@ pub struct Running {
     pub confirmed_at: Option<Time>,
     pub connections: Connections,
     pub caches: Option<Caches>,
+    pub backup: Option<NodeBackup>,
     owner: Incarnation,
     /// The state machine of each Raft group.
     machines: BTreeMap<GroupId, MachineWorker>,
@@ -100,6 +102,7 @@ impl Running {
             confirmed_at: None,
             connections: Connections::new(owner),
             caches: None,
+            backup: None,
         }
     }
 

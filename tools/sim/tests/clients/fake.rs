@@ -117,6 +117,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         stalls: false,
         failure_detector: false,
         detours: false,
+        backup: false,
     };
     Scenario {
         format: FORMAT,
