@@ -16,7 +16,11 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 26] = [
+pub const INTEROP_TESTS: [Trial; 27] = [
+    Trial {
+        name: "backup",
+        about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
+    },
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",

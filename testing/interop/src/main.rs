@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod chaos_clients;
 mod chart;
 mod cluster;
@@ -41,7 +42,8 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 26] = [
+const COMMANDS: [(&str, Run); 27] = [
+    ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
     ("console", console::run),

@@ -105,7 +105,7 @@ def attack(part, url, tags, token=None, fixed={}, without=[], phases="examples,c
     command += ["--max-examples", str(options.examples), "--seed", str(options.seed), "--request-timeout", "90"]
     command += ["--suppress-health-check", "all", "--generation-database", "none", "--continue-on-failure"]
     # The stream has no end.
-    command += [f"--exclude-operation-id={name}" for name in ["StreamOverview", *without]]
+    command += [f"--exclude-operation-id={name}" for name in ["StreamOverview", "EnableBackup", *without]]
     command += [f"--include-tag={tag}" for tag in tags]
     command += ["--header", f"Authorization: Bearer {token}"] if token else []
     if subprocess.run([*command, "--report-har-path", "requests.har"]).returncode:
@@ -191,7 +191,7 @@ def main():
         prepare(f"http://{sidecar}")
         attack(f"sidecar on {name}", f"http://{sidecar}", [])
     # It comes last, because it can drop what the others need.
-    attack("catalog", url, ["Keyspaces"], log_in("root"))
+    attack("catalog", url, ["Keyspaces", "Backups"], log_in("root"))
 
 
 with stack:
