@@ -36,6 +36,7 @@ mod element_move;
 mod fan_out;
 mod interface;
 mod leaderboard;
+mod leaderboard_commands;
 mod optimistic;
 mod pipeline;
 mod plan;

@@ -10,9 +10,10 @@ use crate::batch::Batch;
 use crate::context::Context;
 use crate::fan_out::Outcome;
 use crate::leaderboard::Leaderboard;
+use crate::leaderboard_commands::may_continue;
 use crate::plan;
 use crate::transaction::Transaction;
-use quorate_redis_data::{Command, Group, Spread};
+use quorate_redis_data::{Command, Spread};
 use quorate_resp::Reply;
 use quorate_types::{RequestFailure, bug};
 use std::collections::VecDeque;
@@ -23,7 +24,7 @@ pub(crate) struct Pipeline {
     left: VecDeque<Command>,
     outcomes: Vec<Outcome>,
     has_failed: bool,
-    /// The commands of the last batch that concern a leaderboard, with their positions.
+    /// The commands of the last batch that may concern a leaderboard, with their positions.
     leaderboards: VecDeque<(usize, Command)>,
     running: Option<Running>,
 }
@@ -107,7 +108,7 @@ impl Pipeline {
             }
         });
         let all = (self.outcomes.len()..).zip(&commands);
-        let leaderboards = all.filter(|(_, command)| command.spec().group == Group::Leaderboard);
+        let leaderboards = all.filter(|(_, command)| may_continue(command, shards.is_sharded));
         self.leaderboards = leaderboards.map(|(position, command)| (position, command.clone())).collect();
         Some(Running::Batch(Batch::new(context, commands)))
     }

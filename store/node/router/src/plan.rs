@@ -2,8 +2,9 @@
 
 use crate::context::unexpected;
 use crate::fan_out::{self, Scope};
+use crate::leaderboard_commands::may_continue;
 use crate::shard_map::ShardMap;
-use quorate_redis_data::{Command, Group, ShardResponse, Spread, Watched};
+use quorate_redis_data::{Command, ShardResponse, Spread, Watched};
 use quorate_resp::Reply;
 use quorate_types::bug;
 
@@ -23,7 +24,7 @@ pub(crate) enum Plan {
 /// The shard that executes these commands without any help, if there is one.
 pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize> {
     // Its players can be in several sorted sets, even without shards.
-    if commands.iter().any(|command| command.spec().group == Group::Leaderboard) {
+    if commands.iter().any(|command| may_continue(command, shards.is_sharded)) {
         return None;
     }
     if !shards.is_sharded {

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The keys `b`, `bar`, `foo` and `a` are in the shards 0, 1, 2 and 3.
-const SHARDED: ShardMap = ShardMap { count: 4, is_sharded: true, have_leaders: true };
+pub(crate) const SHARDED: ShardMap = ShardMap { count: 4, is_sharded: true, have_leaders: true };
 const LEADERLESS: ShardMap = ShardMap { have_leaders: false, ..SHARDED };
 const UNSHARDED: ShardMap = ShardMap { count: 1, is_sharded: false, have_leaders: true };
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Outcome = Result<ShardResponse, RequestFailure>;
 
-fn commands(lines: &str) -> Vec<Command> {
+pub(crate) fn commands(lines: &str) -> Vec<Command> {
     let parse = |line: &str| line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     lines.split("; ").map(|line| Command::parse(parse(line), 0).unwrap()).collect()
 }

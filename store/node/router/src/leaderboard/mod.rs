@@ -7,17 +7,22 @@
 //! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by a round trip, so a
 //! rank is exact unless other players pass this score meanwhile.
 
+mod page;
 mod rows;
+mod sorted_set;
+#[cfg(test)]
+mod tests;
 
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::coverage_points;
 use crate::fan_out::{Outcome, all_replies, items};
 use crate::rank_histogram::{LeaderboardId, RankHistogram, count};
-use quorate_redis_data::{Command, Spread};
+use page::Page;
+use quorate_redis_data::{Command, Group, Spread};
 use quorate_resp::{Double, Reply, double_text, parse_double, parse_integer};
 use quorate_types::{Bytes, bug};
-use std::collections::BTreeSet;
+use sorted_set::SetQuery;
 use std::task::{Poll, ready};
 
 /// The maximum number of rows that a shard returns at once.
@@ -45,8 +50,9 @@ enum Query {
     DropShards,
     DropRules,
     /// Each shard returns the scores of the players at these positions.
-    Add(Vec<Vec<usize>>),
-    Remove,
+    Scores(Vec<Vec<usize>>),
+    /// Each shard returns a number of players.
+    Sum,
     /// The score of a player.
     Score,
     /// The number of players before this score.
@@ -61,13 +67,12 @@ enum Query {
     Info,
     /// The scores for a histogram, to estimate the rank of this one.
     Steps(Double),
+    Set(SetQuery),
 }
 
-/// A request for the ranks from `from` to `end`. Each shard returns `limit` rows.
+/// `LB.TOP`, with its options except `FROM`.
 struct Top {
-    from: usize,
-    end: usize,
-    limit: usize,
+    page: Page,
     options: Vec<Bytes>,
 }
 
@@ -114,9 +119,9 @@ impl Leaderboard {
                 let (once, pairs) =
                     arguments[2..].split_at(if arguments[2].eq_ignore_ascii_case(b"once") { 2 } else { 0 });
                 let (positions, commands) = self.to_owners("lb.add", once, pairs, 2);
-                Next::Send(Query::Add(positions), commands)
+                Next::Send(Query::Scores(positions), commands)
             }
-            "lb.rem" => Next::Send(Query::Remove, self.to_owners("lb.rem", &[], &arguments[2..], 1).1),
+            "lb.rem" => Next::Send(Query::Sum, self.to_owners("lb.rem", &[], &arguments[2..], 1).1),
             "lb.rank" | "lb.around" => self.score()?,
             "lb.ahead" => self.to_all(Query::Ahead, "lb.ahead", &arguments[2..]),
             "lb.top" => self.top(self.first_top()?),
@@ -132,6 +137,7 @@ impl Leaderboard {
                     }
                 }
             }
+            _ if self.command.spec().group == Group::SortedSet => sorted_set::begin(self),
             name => {
                 let names =
                     self.spread.shards.iter().map(|name| format!("'{}'", String::from_utf8_lossy(name)));
@@ -164,7 +170,7 @@ impl Leaderboard {
                 return Ok(Next::Send(Query::DropRules, vec![self.command_for(name, "del", &[])]));
             }
             Query::DropRules => replies.remove(0),
-            Query::Add(positions) => {
+            Query::Scores(positions) => {
                 let mut scores = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
                 for (positions, reply) in positions.into_iter().zip(replies) {
                     positions
@@ -174,7 +180,7 @@ impl Leaderboard {
                 }
                 Reply::Array(scores)
             }
-            Query::Remove => Reply::count(replies.iter().map(count).sum()),
+            Query::Sum => Reply::count(replies.iter().map(count).sum()),
             Query::Score => match items(replies.remove(0)).get(1) {
                 Some(Reply::Double(score)) => {
                     let rest =
@@ -195,7 +201,11 @@ impl Leaderboard {
                 let Standing { ahead, players } = Standing::sum(&standings(replies));
                 Reply::Array(vec![Reply::count(ahead), Reply::count(players)])
             }
-            Query::Top(top) => return Ok(self.on_top(top, replies)),
+            Query::Top(mut top) => match top.page.select(replies)? {
+                Some(rows) => rows::listed(rows, top.page.ranks.start + 1),
+                None => return Ok(self.top(top)),
+            },
+            Query::Set(query) => return sorted_set::on_replies(self, query, replies),
             Query::Around { ahead } => return self.on_neighbors(ahead, replies),
             Query::Info => info(replies),
             Query::Steps(score) => {
@@ -210,9 +220,14 @@ impl Leaderboard {
         self.command.spec().name == "lb.around"
     }
 
-    /// The player of `LB.RANK` or `LB.AROUND`.
+    /// The player of a command that is about one.
     fn player(&self) -> &Bytes {
         &self.command.arguments()[2]
+    }
+
+    /// The shard of that player.
+    fn own_shard(&self) -> &Bytes {
+        &self.spread.shards[self.shard_of(self.player())]
     }
 
     /// The options of `LB.RANK`, `LB.AROUND`, `LB.TOP` or `LB.ESTIMATE`.
@@ -275,8 +290,7 @@ impl Leaderboard {
             rows_wanted(&self.command.arguments()[3])?;
         }
         let rest = [std::slice::from_ref(self.player()), self.options()].concat();
-        let shard = &self.spread.shards[self.shard_of(self.player())];
-        Ok(Next::Send(Query::Score, vec![self.command_for(shard, "lb.rank", &rest)]))
+        Ok(Next::Send(Query::Score, vec![self.command_for(self.own_shard(), "lb.rank", &rest)]))
     }
 
     fn first_top(&self) -> Result<Top, Reply> {
@@ -290,26 +304,15 @@ impl Leaderboard {
                 "ERR a leaderboard with SHARDS is listed only up to rank 100000: use LB.AROUND for other ranks",
             ));
         }
-        // Usually, each shard has about as many of these players as the others.
-        Ok(Top { from, end, limit: (2 * end / self.spread.shards.len() + 10).min(end), options })
+        Ok(Top {
+            page: Page::near_start(from - 1..end, self.spread.is_lowest_best, self.spread.shards.len()),
+            options,
+        })
     }
 
     fn top(&self, top: Top) -> Next {
-        let rest = [&[Bytes::from(top.limit.to_string())][..], &top.options].concat();
+        let rest = [&[Bytes::from(top.page.windows()[0].end.to_string())][..], &top.options].concat();
         self.to_all(Query::Top(top), "lb.top", &rest)
-    }
-
-    fn on_top(&self, top: Top, replies: Vec<Reply>) -> Next {
-        let (Top { from, end, limit, .. }, shards) =
-            (&top, replies.into_iter().map(items).collect::<Vec<_>>());
-        let full = shards.iter().filter(|rows| rows.len() == *limit && limit < end);
-        let last: BTreeSet<Bytes> = full.filter_map(|rows| rows::player(rows.last()?)).collect();
-        let rows = rows::merged(shards.into_iter(), self.spread.is_lowest_best);
-        // If all rows of a shard are in the list, its next ones may be, too.
-        if rows.iter().take(*end).any(|row| last.contains(&row.player)) {
-            return self.top(Top { limit: (4 * limit).min(*end), ..top });
-        }
-        Next::Done(rows::listed(rows, from - 1..*end, *from))
     }
 
     /// Requests the players around a place in each shard. The nearest players overall are among them.
@@ -330,7 +333,7 @@ impl Leaderboard {
 
     fn on_neighbors(&mut self, ahead: usize, replies: Vec<Reply>) -> Result<Next, Reply> {
         let count = rows_wanted(&self.command.arguments()[3])?;
-        let rows = rows::merged(replies.into_iter().map(items), self.spread.is_lowest_best);
+        let rows = rows::merged(replies.into_iter().map(rows::read), self.spread.is_lowest_best);
         let Some(place) = rows.iter().position(|row| row.player == self.player()) else {
             // The player has moved away since the request for its rank.
             self.around_tries += 1;
@@ -339,7 +342,7 @@ impl Leaderboard {
         };
         let start = place.saturating_sub(count);
         let first_rank = (ahead + 1).saturating_sub(place - start).max(1);
-        Ok(Next::Done(rows::listed(rows, start..place + count + 1, first_rank)))
+        Ok(Next::Done(rows::listed(rows.into_iter().take(place + count + 1).skip(start), first_rank)))
     }
 }
 
