@@ -228,6 +228,12 @@ bugs! {
     DroppedDataDeleted, "dropped-data-deleted", "A node deletes the tables of a keyspace that can still be undropped.";
     PurgedTablesKept, "purged-tables-kept", "A node keeps the tables of a purged keyspace.";
     KeyspaceIdReused, "keyspace-id-reused", "A new keyspace gets the id of one that was purged.";
+    // Repair.
+    MarkedInOutage, "marked-in-outage", "A member is marked as dead although a third of the members are silent.";
+    MarkedAfterOutage, "marked-after-outage", "The last member that returns from a large outage is marked as dead at once.";
+    MarkedWithoutRoom, "marked-without-room", "A member is marked as dead although the others have no room for its replicas.";
+    ShardsShrink, "shards-shrink", "A dead member loses replicas that no other member can take.";
+    MarkNeverEnds, "mark-never-ends", "A member stays marked as dead although it responds again.";
     // Tables.
     TombstonesDroppedEarly, "tombstones-dropped-early", "A merge removes tombstones although older files contain their rows.";
     GarbageIgnored, "garbage-ignored", "Replaced and deleted rows start no merge, so their files stay.";

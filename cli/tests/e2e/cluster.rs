@@ -40,9 +40,14 @@ impl Cluster {
 
     /// The same, with more arguments for `quorate serve`.
     pub async fn with(arguments: &[&str]) -> Self {
+        Cluster::of(NODES, arguments).await
+    }
+
+    /// The same, with another number of nodes.
+    pub async fn of(count: usize, arguments: &[&str]) -> Self {
         let turn = take_turn();
         let dir = tempfile::tempdir().unwrap();
-        let peers: Vec<String> = (0..NODES).map(|_| free_address()).collect();
+        let peers: Vec<String> = (0..count).map(|_| free_address()).collect();
         let named = peers.iter().enumerate().map(|(at, peer)| format!("{}={peer}", name(at)));
         let members = named.collect::<Vec<_>>().join(",");
         let node = |at| {
@@ -54,7 +59,7 @@ impl Cluster {
             let arguments = [&all[..], &own, arguments].concat().into_iter().map(filled).collect();
             Node { endpoint, arguments, log: dir.path().join(name(at) + ".log"), process: None }
         };
-        let nodes = (0..NODES).map(node).collect();
+        let nodes = (0..count).map(node).collect();
         let mut cluster = Cluster { nodes, _dir: dir, _turn: turn };
         cluster.start_all();
         cluster.leader().await;
@@ -137,7 +142,7 @@ impl Cluster {
     async fn agreed_leader(&self) -> Option<usize> {
         let mut leader = None;
         let mut own = None;
-        for at in (0..NODES).filter(|at| self.nodes[*at].process.is_some()) {
+        for at in (0..self.nodes.len()).filter(|at| self.nodes[*at].process.is_some()) {
             let status = self.client(&[at], STATUS_TIMEOUT).status().await.ok()?;
             let member = status.header.as_ref()?.member_id;
             if status.leader == 0 || leader.is_some_and(|leader| leader != status.leader) {

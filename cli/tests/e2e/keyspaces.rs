@@ -49,7 +49,7 @@ fn redis(cluster: &Cluster, at: usize, database: u16, line: &str) -> String {
     }
 }
 
-fn wait_until(what: &str, is_true: impl Fn() -> bool) {
+pub fn wait_until(what: &str, is_true: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !is_true() {
         assert!(Instant::now() < deadline, "never true: {what}");
@@ -58,7 +58,7 @@ fn wait_until(what: &str, is_true: impl Fn() -> bool) {
 }
 
 /// Repeats a command while the node is busy or elects a leader.
-fn expect(cluster: &Cluster, at: usize, database: u16, line: &str, expect: &str) {
+pub fn expect(cluster: &Cluster, at: usize, database: u16, line: &str, expect: &str) {
     wait_until(&format!("{line} gives {expect} on node {at}"), || {
         redis(cluster, at, database, line).contains(expect)
     });

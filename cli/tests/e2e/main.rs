@@ -38,6 +38,7 @@ mod process;
 mod production;
 mod proxy;
 mod redis_files;
+mod repair;
 mod sagas;
 mod secured;
 mod serve;

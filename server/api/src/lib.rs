@@ -52,6 +52,7 @@ mod overviews;
 mod passwords;
 mod redis;
 mod renewals;
+mod repair;
 mod request_body;
 mod request_trace;
 mod response;

@@ -87,6 +87,7 @@ async fn accept(
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
     let server = Server::new(handle, options, &mut tasks);
     tasks.spawn(monitor::observe(server.clone()));
+    tasks.spawn(crate::repair::run(server.clone()));
     let permits = server.options.port_connections();
     let silent = permits.silent();
     let mut connections = JoinSet::new();

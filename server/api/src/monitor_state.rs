@@ -1,7 +1,9 @@
 //! What the ports of a node share of its [monitor](crate::monitor).
 
 use quorate_health::{Finding, Health, NodeStatus, Tracker};
-use quorate_types::Lock;
+use quorate_membership::Withheld;
+use quorate_types::{Lock, NodeId};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
@@ -12,6 +14,9 @@ pub struct Monitor {
     pub(crate) tracker: Mutex<Tracker>,
     /// Held by the port that observes the node.
     pub(crate) observing: tokio::sync::Mutex<()>,
+    /// Held by the port that drives the repair.
+    pub(crate) repairing: tokio::sync::Mutex<()>,
+    pub(crate) withheld: Mutex<BTreeMap<NodeId, Withheld>>,
     pub(crate) collected: tokio::sync::Mutex<Option<Arc<Collected>>>,
     /// Finding this out can take long, because it resolves names.
     pub(crate) is_exposed: OnceLock<bool>,

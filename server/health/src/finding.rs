@@ -43,6 +43,7 @@ quorate_types::named! {
         MemberCatchingUp = "member-catching-up",
         NoLeader = "no-leader",
         TooFewReplicas = "too-few-replicas",
+        RepairWithheld = "repair-withheld",
         RegionHoldsMajority = "region-holds-majority",
         ClientsPaused = "clients-paused",
         HotShard = "hot-shard",

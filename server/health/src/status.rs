@@ -67,6 +67,24 @@ impl NodeStatus {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
+    /// How much more data fits in 80 % of its memory and of its `maxmemory`, and in half of its spare disk space.
+    #[must_use]
+    pub fn room_bytes(&self) -> u64 {
+        let resident = self.memory.resident_bytes.unwrap_or(0);
+        let left = |limit: Option<u64>, used| limit.map(|limit| (limit / 5 * 4).saturating_sub(used));
+        let limits = [
+            left(self.memory.limit_bytes, resident),
+            left(self.memory.max_bytes, resident.saturating_sub(self.evictable_bytes())),
+            self.disk.free_bytes.map(|free| free.saturating_sub(self.disk.reserve_bytes) / 2),
+        ];
+        limits.into_iter().flatten().min().unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        let replicas = self.keyspaces.iter().flat_map(|of| &of.shards).filter_map(|of| of.replica.as_ref());
+        replicas.filter(|replica| replica.can_evict).map(|replica| replica.len_bytes).sum()
+    }
+
     pub(crate) fn started_unix_s(&self) -> u64 {
         self.unix_s.saturating_sub(self.uptime_ms / 1000)
     }
@@ -97,6 +115,10 @@ pub struct MemberStatus {
     pub supported_cluster_version: u32,
     /// Whether the failure detector reaches it neither directly nor through others.
     pub is_suspected: bool,
+    /// Whether it is marked as dead, so that other members get its shards.
+    pub is_dead: bool,
+    /// Only the leader of the default keyspace knows it.
+    pub repair_withheld: Option<RepairWithheld>,
     /// The time since its last message arrived directly, or since the start. 0 for the reporting node.
     pub silent_ms: u64,
     /// The node that relays messages to it.
@@ -106,6 +128,15 @@ pub struct MemberStatus {
     pub round_trip_us: Option<u64>,
     /// Compared with the clocks of most members.
     pub clock_ahead_ms: Option<i64>,
+}
+
+/// Why shards stay on a member that has been silent for longer than `--repair-after`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(tag = "reason", rename_all = "kebab-case")]
+pub enum RepairWithheld {
+    Outage,
+    TooFewNodes,
+    NoRoom { node: String },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -21,6 +21,10 @@ pub struct MaintenanceArgs {
     /// keeps everything [default: 1h, or 10000 revisions]
     #[arg(long, value_name = "TIME|NUMBER")]
     pub auto_compaction_retention: Option<String>,
+    /// Copy the shards of a member to other members when it has not responded for this long; 0 turns this off
+    /// [default: 10m]
+    #[arg(long, value_name = "TIME")]
+    pub repair_after: Option<String>,
 }
 
 impl MaintenanceArgs {
@@ -36,8 +40,15 @@ impl MaintenanceArgs {
         Ok(MaintenanceOptions {
             quota: Quota { len_bytes },
             auto_compaction: auto_compaction(mode, retention)?,
+            repair_after: repair_after(self.repair_after.as_deref().unwrap_or("10m"))?,
         })
     }
+}
+
+fn repair_after(text: &str) -> Result<Option<Duration>, Failure> {
+    let bad = |_| Failure::new(format!("--repair-after: {text:?} is not a time, such as 10m, or 0"));
+    let after = if text == "0" { Duration::ZERO } else { duration(text).map_err(bad)? };
+    Ok(Some(after).filter(|after| !after.is_zero()))
 }
 
 fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Failure> {

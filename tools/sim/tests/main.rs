@@ -12,5 +12,6 @@ mod members;
 mod oracle;
 mod page;
 mod protocols;
+mod repair;
 mod shrink;
 mod world;

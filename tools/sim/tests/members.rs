@@ -17,7 +17,7 @@ use quorate_table::MemoryTables;
 use quorate_types::{LogIndex, NodeId, Term, Time};
 
 /// A cluster with three initial and two new members, a client that writes at node 2, and an operator.
-fn with(changes: &[(u64, u64, ApiCall)], faults: Vec<Fault>) -> Scenario {
+pub fn with(changes: &[(u64, u64, ApiCall)], faults: Vec<Fault>) -> Scenario {
     let write = |n: u64| (300_000 + 20_000 * n, 1, 2, ApiCall::Put { key: 1, value: n + 1 });
     let changes = changes.iter().map(|(at_ms, node, call)| (1_000 * at_ms, 2, *node, call.clone()));
     let mut calls: Vec<(u64, u64, u64, ApiCall)> = (0..100).map(write).chain(changes).collect();

@@ -13,7 +13,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 6] = ["backup", "new_members", "redis", "leaderless", "sharded", "workload"];
+const PRODUCT_ONLY: [&str; 7] =
+    ["backup", "repair", "new_members", "redis", "leaderless", "sharded", "workload"];
 const ALL: &str = "all";
 const NONE: &str = "none";
 
@@ -43,6 +44,9 @@ pub(super) struct Drawn {
     /// Back up continuously to a bucket that fails, and restore moments from it
     #[arg(long)]
     backup: bool,
+    /// Silence a member for so long that it is marked as dead, and its shards move
+    #[arg(long)]
+    repair: bool,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -127,7 +131,15 @@ impl Drawn {
         }
         let options =
             DrawOptions { nodes, new_members, redis, leaderless, sharded, ..DrawOptions::default() };
-        Ok(DrawOptions { faults, workloads, protocol, liars, backup: self.backup, ..options })
+        Ok(DrawOptions {
+            faults,
+            workloads,
+            protocol,
+            liars,
+            backup: self.backup,
+            repair: self.repair,
+            ..options
+        })
     }
 
     /// The arguments that run this seed again.
@@ -151,6 +163,9 @@ impl Drawn {
             if let Some(requested) = requested {
                 again += &format!(" {flag} {requested}");
             }
+        }
+        if self.repair {
+            again += " --repair";
         }
         if self.backup {
             again += " --backup";

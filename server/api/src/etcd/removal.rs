@@ -92,6 +92,10 @@ impl<'a> Removal<'a> {
             return (!self.remaining.has_quorum(|voter| stays(voter) && known.is_voter(voter)))
                 .then(Vec::new);
         };
+        if known.voters().is_empty() && self.list.dead.contains(&self.id) {
+            // The shard has no leader, so it may not have left the dead members.
+            return Some(self.list.dead.iter().copied().collect());
+        }
         // A node without a copy learns the voters only from the leader.
         let placed = Configuration::of_voters(placement.nodes.iter().copied().collect());
         let members = if known.voters().is_empty() { &placed } else { known };

@@ -9,12 +9,14 @@ use crate::server::Server;
 use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
 use quorate_health::status::{
     BackupStatus, CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceBackup, KeyspaceStatus,
-    MemberStatus, MemoryStatus, PauseStatus, Restorable, SagaStatus,
+    MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
+use quorate_membership::{Members, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::Store;
+use quorate_types::Lock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -53,7 +55,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
             has_reads: handle.pubsub().pause_left(true).is_some(),
         }),
         is_exposed: options.monitor.is_exposed.get() == Some(&true),
-        members: of_members(handle, members, &names),
+        members: of_members(server, members, default.members(), &names),
         keyspaces: handle.keyspaces().map(of_keyspace).collect(),
         disk: disk(handle),
         memory: memory(server),
@@ -86,7 +88,8 @@ fn backup(progress: BackupProgress) -> BackupStatus {
     }
 }
 
-fn of_members(handle: &Handle, members: Vec<Member>, names: &Names) -> Vec<MemberStatus> {
+fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Names) -> Vec<MemberStatus> {
+    let (handle, withheld) = (&server.handle, server.options.monitor.withheld.hold().clone());
     let (health, clocks_ahead_ms) = (handle.member_health(), handle.clocks_ahead_ms());
     let (shutdowns, traffic) = (handle.member_shutdowns(), handle.meters().traffic.by_peer());
     let links = handle.links();
@@ -104,6 +107,12 @@ fn of_members(handle: &Handle, members: Vec<Member>, names: &Names) -> Vec<Membe
             supported_cluster_version: member.version.0,
             is_suspected: health.get(&member.id).is_some_and(|health| health.state != MemberState::Alive)
                 || link.is_some_and(|link| link.via.is_none() && link.silent_for >= UNREACHABLE),
+            is_dead: list.dead.contains(&member.id),
+            repair_withheld: withheld.get(&member.id).map(|reason| match reason {
+                Withheld::Outage => RepairWithheld::Outage,
+                Withheld::TooFewNodes => RepairWithheld::TooFewNodes,
+                Withheld::NoRoom(id) => RepairWithheld::NoRoom { node: names.of(*id) },
+            }),
             silent_ms: link.map_or(0, |link| ms(link.silent_for)),
             via: link.and_then(|link| link.via).map(|id| names.of(id)),
             shut_down_ms: shutdowns.get(&member.id).copied().map(ms),

@@ -99,11 +99,16 @@ fn absence(finding: Finding, cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], 
 }
 
 fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
-    let problem = format!("{name} has not responded for {}.", time(member.silent_ms));
-    let finding = Finding::new(Kind::NodeDown, Severity::Warning, problem)
+    let marked = if member.listed.is_dead { ", and is marked as dead" } else { "" };
+    let problem = format!("{name} has not responded for {}{marked}.", time(member.silent_ms));
+    let mut finding = Finding::new(Kind::NodeDown, Severity::Warning, problem)
         .node(name)
         .since(cluster.ago(member.silent_ms))
         .fix("systemctl restart quorate", format!("on {name}; if it runs, repair its network"));
+    if member.listed.is_dead {
+        let advice = "if you do not need it any more: it still counts toward the size of the majority";
+        finding = finding.fix(format!("quorate member remove {name}"), advice);
+    }
     absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name])
 }
 

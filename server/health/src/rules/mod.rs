@@ -4,6 +4,7 @@ mod backups;
 mod members;
 mod network;
 mod refusals;
+mod repair;
 mod replication;
 mod resources;
 mod settings;
@@ -23,11 +24,12 @@ const RECOVER: &str = "quorate snapshot save default.db --keyspace default    # 
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
 /// The last rule looks at the findings of the others.
-const RULES: [Rule; 8] = [
+const RULES: [Rule; 9] = [
     members::check,
     network::check,
     resources::check,
     replication::check,
+    repair::check,
     workload::check,
     settings::check,
     backups::check,

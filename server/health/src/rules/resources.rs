@@ -80,8 +80,7 @@ fn disk_speed(cluster: &Cluster<'_>, name: &str, disk: &DiskStatus) -> Option<Fi
 fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {
     let (memory, limited) = (&status.memory, names(keyspaces, Keyspace::needs_memory));
     let resident = memory.resident_bytes.unwrap_or(0);
-    let replicas = status.keyspaces.iter().flat_map(|of| &of.shards).filter_map(|of| of.replica.as_ref());
-    let evictable: u64 = replicas.filter(|replica| replica.can_evict).map(|replica| replica.len_bytes).sum();
+    let evictable = status.evictable_bytes();
     let max = memory.max_bytes.filter(|_| !limited.is_empty());
     let raise = |finding: Finding| {
         let command = format!("redis-cli config set maxmemory {}", resident.saturating_add(resident / 2));

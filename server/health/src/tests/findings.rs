@@ -1,7 +1,7 @@
 //! Each fault gives its finding, and no other.
 
 use super::{GB, NOW_S, PLAYERS, World, name};
-use crate::status::{CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause};
+use crate::status::{CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause, RepairWithheld};
 use crate::{Kind, Unreached, assess};
 use quorate_node::declaration::MemorySize;
 use std::collections::BTreeSet;
@@ -18,6 +18,13 @@ const CASES: &[Case] = &[
     (|world| world.stop(3, 0), "note node-restarting n3"),
     (|world| world.stop(3, 100), "note node-restarting n3"),
     (|world| world.stop(3, 130), "warning node-down n3"),
+    (
+        |world| {
+            world.kill(3, 700);
+            world.node(1).members[2].repair_withheld = Some(RepairWithheld::TooFewNodes);
+        },
+        "warning node-down n3; warning repair-withheld n3",
+    ),
     (killed_after_restart, "warning node-down n3"),
     (just_restarted, "note member-catching-up n3 default"),
     (|world| world.statuses.truncate(1), ""),

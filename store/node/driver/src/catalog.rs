@@ -342,7 +342,10 @@ fn has_lease(number: u16, keyspace: &declaration::Keyspace) -> bool {
 
 impl Keyspace {
     /// Executes a change of the list that the node makes itself. It does not count as a request of a client.
-    async fn execute_own(&self, command: MemberCommand) -> Result<Result<(), Refusal>, RequestFailure> {
+    ///
+    /// # Errors
+    /// [`RequestFailure`].
+    pub async fn execute_own(&self, command: MemberCommand) -> Result<Result<(), Refusal>, RequestFailure> {
         let envelope = Envelope::by_node(Command::Members(command));
         Ok(self.execute_traced(envelope, RequestOptions::default()).await?.outcome.map(drop))
     }

@@ -210,6 +210,12 @@ impl Handle {
         self.inner.config.maintenance.auto_compaction
     }
 
+    /// See [`MaintenanceOptions::repair_after`](crate::MaintenanceOptions::repair_after).
+    #[must_use]
+    pub fn repair_after(&self) -> Option<Duration> {
+        self.inner.config.maintenance.repair_after
+    }
+
     /// The data directory; `None` if all data is in memory.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

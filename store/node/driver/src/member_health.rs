@@ -1,6 +1,6 @@
 //! Which other members respond: the failure detector, driven by the executor of the default keyspace.
 //!
-//! **Invariant:** the result is for operators. No decision about data depends on it.
+//! **Invariant:** the result is advice. No guarantee depends on it.
 
 use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState, Message};
 use quorate_types::{NodeId, Time};

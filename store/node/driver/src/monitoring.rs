@@ -5,7 +5,7 @@
 //! **Idea:** a front end publishes the status of its node, as bytes that this crate does not read. A node requests the
 //! statuses of the others only while somebody wants to see them.
 //!
-//! **Invariant:** no decision about data depends on these messages, and each of them may be lost.
+//! **Invariant:** no guarantee depends on these messages, and each of them may be lost.
 
 use quorate_node::PeerMessage;
 use quorate_types::codec::Codec;

@@ -24,6 +24,7 @@ layout! {
         67 = Keyspaces(change),
         68 = Confirm { id, version },
         69 = Arrived { id, group, epoch },
+        70 = Mark { id, is_dead },
         71 = Abandon { id },
     }
     struct ClusterVersion(number)
@@ -116,6 +117,7 @@ mod tests {
         check(&arrived, &[&[69, 0xac, 0x02, 5, 7]]);
         check(&MemberCommand::Add { member: member.clone() }, &[&[61], &encoded]);
         check(&MemberCommand::Remove { id }, &[&[62, 0xac, 0x02]]);
+        check(&MemberCommand::Mark { id, is_dead: true }, &[&[70, 0xac, 0x02, 1]]);
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);

@@ -37,6 +37,9 @@ pub enum MemberCommand {
     /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has. They start again,
     /// empty, on other members. Then the member can be removed.
     Abandon { id: NodeId },
+    /// Sets or ends the mark of a [dead](crate::Members::dead) member. Does nothing if a third of the members would be
+    /// marked.
+    Mark { id: NodeId, is_dead: bool },
     /// Changes where a member's peers reach it.
     Update { id: NodeId, peer_urls: Vec<String> },
     /// Gives a learner a vote.
@@ -127,6 +130,7 @@ impl MemberCommand {
             | MemberCommand::Arrived { .. }
             | MemberCommand::Remove { .. }
             | MemberCommand::Abandon { .. }
+            | MemberCommand::Mark { .. }
             | MemberCommand::Promote { .. } => Ok(()),
         }
     }

@@ -10,6 +10,7 @@
 //! - [`Catalog`] is the part of the list that says which keyspaces there are.
 //! - [`Members::replicas`] says which members store the data of leaderless keyspaces.
 //! - [`Members::placement`] says which members hold a group, if not all do.
+//! - [`Repair`] marks silent members as dead, so that others get their replicas.
 //! - [`MembershipReconciler`] changes the Raft configuration of a group until it matches the list.
 //! - [`PreferredLeader`] moves the leadership of a group to the member that should have it.
 //! - [`KnownMembers`] is what one node knows of the members: which nodes it accepts messages from, and whether it was
@@ -24,6 +25,7 @@ mod catalog_rules;
 mod codec;
 mod command;
 mod coverage_points;
+mod dead_members;
 mod even_placement;
 pub mod failure_detector;
 mod group_placement;
@@ -34,6 +36,7 @@ mod member;
 mod preferred_leader;
 mod reconciler;
 mod removal;
+mod repair;
 mod row;
 mod rules;
 mod version;
@@ -48,5 +51,6 @@ pub use list::{GroupPlacement, InitialVoters, Members};
 pub use member::{Member, is_same_address};
 pub use preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;
+pub use repair::{Capacity, Repair, Withheld};
 pub use row::{DamagedRow, ROW_PREFIX};
 pub use version::{ClusterVersion, TooOld};

@@ -15,6 +15,8 @@ pub struct Members {
     pub present: BTreeMap<NodeId, Member>,
     /// Removed members as they were last: a group may still need their votes while it changes its configuration.
     pub removed: BTreeMap<NodeId, Member>,
+    /// The members that [`crate::Repair`] has marked. Others get their replicas.
+    pub dead: BTreeSet<NodeId>,
     /// Drawn at random when the initial members were recorded. It distinguishes this cluster from others that were
     /// started with the same names.
     pub bootstrap_id: u64,
@@ -136,7 +138,7 @@ impl Members {
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
         let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
-            place_evenly(candidates, shards, &can_hold);
+            place_evenly(&self.without_dead(candidates, shards, &can_hold), shards, &can_hold);
         }
         shards.into_iter().map(|shard| (shard.group, shard.nodes)).collect()
     }

@@ -7,6 +7,7 @@
 //! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | count, node*)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
+//! "member/d"                 count, dead member*; absent if there is none
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
 
@@ -25,6 +26,8 @@ const REPLICAS: &[u8] = b"r";
 /// The tags of the rows of [`Members::catalog`].
 const KEYSPACE: &[u8] = b"k";
 const CATALOG: &[u8] = b"c";
+/// The tag of the row of [`Members::dead`].
+const DEAD: &[u8] = b"d";
 
 /// A row that [`Members::rows_unlike`] cannot have written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +48,8 @@ impl Members {
             put_attributes(&mut row, member);
             (key(&member.id.0.to_be_bytes()), row.into())
         });
+        let is_unlike = self.dead != other.dead && !self.dead.is_empty();
+        let members = members.chain(is_unlike.then(|| (key(DEAD), self.dead.encoded().into())));
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
             let mut row = initial.first_candidate.encoded();
             initial.voters.encode(&mut row);
@@ -96,6 +101,10 @@ impl Members {
             let (first_candidate, voters) = (reader.read()?, reader.read()?);
             let placement = if reader.remaining() == 0 { None } else { some::decode(&mut reader)? };
             self.groups.insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
+            return reader.finish();
+        }
+        if suffix == DEAD {
+            self.dead = reader.read()?;
             return reader.finish();
         }
         if suffix == CATALOG {

@@ -56,6 +56,10 @@ impl Members {
                 list.member(*id)?;
                 return if list.abandon(*id) { Ok(list) } else { Err(MemberRefusal::LastReplica) };
             }
+            MemberCommand::Mark { id, is_dead } => {
+                list.member(*id)?;
+                list.mark(*id, *is_dead);
+            }
             MemberCommand::Update { id, peer_urls } => {
                 list.member(*id)?.peer_urls.clone_from(peer_urls);
                 self.check_urls(*id, peer_urls)?;
@@ -96,6 +100,7 @@ impl Members {
             coverage_points::LEARNER_REMOVED.reach();
         }
         self.present.remove(&id);
+        self.dead.remove(&id);
         self.removed.insert(id, member);
         Ok(())
     }

@@ -44,6 +44,7 @@ mod operations;
 mod partitions;
 mod protocol;
 mod redis;
+mod repair;
 mod settings;
 mod timing;
 
@@ -102,6 +103,8 @@ pub struct DrawOptions {
     pub broken_link: Option<bool>,
     /// Whether the cluster has a continuous backup. No seed has one by itself.
     pub backup: bool,
+    /// Whether silent members are marked as dead, so that their shards move. No seed has that by itself.
+    pub repair: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
@@ -130,6 +133,7 @@ impl Default for DrawOptions {
             detours: None,
             broken_link: None,
             backup: false,
+            repair: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -149,6 +153,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.faulty_ms != Some(0), "a run needs a duration");
     match options.protocol {
         Some(protocol) => protocol::draw(seed, protocol, options),
+        None if options.repair => repair::add(seed, draw(seed, &repair::options(seed, options))),
         None => links::broken_link(seed, options).unwrap_or_else(|| {
             let mut scenario = draw_product(seed, options);
             scenario.settings.detours = links::has_detours(seed, options);

@@ -31,6 +31,8 @@ impl Default for Settings {
             failure_detector: false,
             detours: false,
             backup: false,
+            repair_after_ms: 0,
+            full_nodes: Vec::new(),
         }
     }
 }

@@ -40,7 +40,7 @@ pub struct Settings {
     /// stall afterwards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stalls: bool,
-    /// Whether the nodes run the failure detector. Only sharded keyspaces without a leader use its results.
+    /// Whether the nodes run the failure detector. The repair and sharded keyspaces without a leader use it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failure_detector: bool,
     /// Whether the nodes route around broken links, and refuse requests while they are cut off, as in production.
@@ -49,6 +49,12 @@ pub struct Settings {
     /// Whether the cluster has a continuous backup, in a bucket that fails from time to time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
+    /// A member that is silent for this long is marked as dead. 0: never. It needs the failure detector.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub repair_after_ms: u64,
+    /// The nodes that have no room for the shards of a dead member.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub full_nodes: Vec<u64>,
 }
 
 /// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a slow one.

@@ -52,7 +52,7 @@ impl Environment {
     /// Whether this run has membership changes.
     #[must_use]
     pub fn members_change(&self) -> bool {
-        self.scenario.new_members > 0
+        self.scenario.new_members > 0 || self.scenario.settings.repair_after_ms > 0
     }
 
     /// Whether an operator changes keyspaces in this run.

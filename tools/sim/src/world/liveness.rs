@@ -112,7 +112,13 @@ impl<'a> LivenessCheck<'a> {
                 *present == members.configuration(*group)
             };
             let lost = lost.filter(|lost| members.present.contains_key(lost));
-            if listed.is_some() && lost.is_none() && moving == 0 && present.iter().all(is_as_listed) {
+            let dead = &members.dead;
+            if listed.is_some()
+                && lost.is_none()
+                && moving == 0
+                && dead.is_empty()
+                && present.iter().all(is_as_listed)
+            {
                 return listed.iter().flat_map(Configuration::members).collect();
             }
             if env.checks.violation().is_some() || lost.is_some_and(|lost| members.is_last_replica(lost)) {
@@ -120,7 +126,7 @@ impl<'a> LivenessCheck<'a> {
             }
             if self.until >= deadline {
                 let description = format!(
-                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, and {moving} sets of data are still moving"
+                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, {dead:?} are marked as dead, and {moving} sets of data are still moving"
                 );
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();

@@ -148,6 +148,7 @@ impl World {
         }
         if self.env.records_members() {
             self.publish_version(id);
+            self.repair(id);
             self.keep_up_catalog(id);
         }
         if self.env.checks.has_shards() {

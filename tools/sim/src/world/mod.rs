@@ -41,6 +41,7 @@ pub(crate) mod noise;
 mod operator;
 mod probes;
 mod redis;
+mod repair;
 mod requests;
 mod restores;
 mod routers;

@@ -15,13 +15,14 @@ use super::suspicions::Suspicions;
 use super::timeline::Timeline;
 use super::{MS, coverage_points};
 use crate::violation::Invariant;
-use quorate_membership::{KnownMembers, Members};
+use quorate_membership::{KnownMembers, Members, Repair};
 use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard, WallClocks};
 use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// 1 of this many timers is late, by at most `LATE_TICK_MAX_NS`.
 const LATE_TICK_CHANCE: u64 = 16;
@@ -41,6 +42,7 @@ pub struct Running {
     pub clocks: WallClocks,
     /// Only if the scenario has the failure detector.
     pub suspicions: Option<Suspicions>,
+    pub repair: Repair,
     /// Only if the scenario has detours.
     pub links: Option<Links>,
     /// When the node last published its version.
@@ -86,6 +88,7 @@ impl Running {
             informed: Arc::default(),
             clocks,
             suspicions: None,
+            repair: Repair::new(Some(Duration::from_millis(env.scenario.settings.repair_after_ms))),
             links: None,
             published_at: None,
             log: LogWorker::new(

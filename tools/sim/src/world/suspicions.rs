@@ -33,6 +33,11 @@ impl Suspicions {
         self.step(now, has_changed.then_some(Input::SetMembers { members }).into_iter().chain([Input::Tick]))
     }
 
+    #[must_use]
+    pub fn suspected(&self) -> &BTreeSet<NodeId> {
+        &self.reported
+    }
+
     /// The suspected members, if they have changed since the last call.
     pub fn take_changed(&mut self) -> Option<Arc<BTreeSet<NodeId>>> {
         let is_suspected = |id: &NodeId| *id != self.me && self.detector.state(*id) != MemberState::Alive;

@@ -118,6 +118,8 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         failure_detector: false,
         detours: false,
         backup: false,
+        repair_after_ms: 0,
+        full_nodes: Vec::new(),
     };
     Scenario {
         format: FORMAT,

@@ -21,6 +21,9 @@ pub struct MaintenanceOptions {
     pub quota: Quota,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
+    /// After this long without a response, other members get the replicas of a member. `None`: never. It needs the
+    /// front end of `quorate-api`, which knows the capacities of the members.
+    pub repair_after: Option<Duration>,
 }
 
 pub(crate) struct Maintenance {

@@ -1,0 +1,46 @@
+//! Runs in which a member is silent for so long that its shards move.
+
+use super::DrawOptions;
+use crate::scenario::{Direction, Fault, FaultKind, Scenario, Target};
+use quorate_types::Rng;
+
+/// The seed of this module's random stream.
+const OWN: u64 = 0x7265_7061_6972_2121;
+/// Enough for the failure detector, a mark, and its end.
+const FAULTY_MS: u64 = 8_000;
+
+/// The options for the rest of the scenario. As with other moves, no disk is damaged.
+pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
+    DrawOptions {
+        repair: false,
+        nodes: given.nodes.or(Some(4 + seed % 2)),
+        // The faults are then those that moves must survive.
+        new_members: given.new_members.or(Some(1)),
+        redis: given.redis.or(Some(true)),
+        sharded: given.sharded.or(Some(true)),
+        leaderless: given.leaderless.or(Some(seed % 4 < 2)),
+        broken_link: Some(false),
+        faulty_ms: given.faulty_ms.or(Some(FAULTY_MS)),
+        faults: given.faults.iter().copied().filter(|class| !class.harms_disks()).collect(),
+        ..given.clone()
+    }
+}
+
+pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
+    let (mut rng, faulty_us) = (Rng::new(seed ^ OWN), 1000 * scenario.faulty_ms);
+    (scenario.settings.failure_detector, scenario.settings.repair_after_ms) = (true, rng.between(100, 1_000));
+    scenario.core = (1..=scenario.hosts()).collect();
+    if let Some(redis) = &mut scenario.redis {
+        redis.replicas = redis.shards.map(|_| 3);
+    }
+    let target = Target::Node(1 + rng.below(scenario.nodes));
+    let kind = match rng.below(3) {
+        0 => FaultKind::Crash { target, after_effects: 0, power: false },
+        1 => FaultKind::Pause { target },
+        _ => FaultKind::Isolate { target, direction: Direction::Both },
+    };
+    let (at_us, for_us) = (rng.below(faulty_us / 4), rng.between(faulty_us / 4, 3 * faulty_us / 4));
+    scenario.faults.push(Fault { at_us, for_us, kind });
+    scenario.faults.sort_by_key(|fault| fault.at_us);
+    scenario
+}
