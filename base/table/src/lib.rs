@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod areas;
 mod batch;
 mod files;
 mod lagging;

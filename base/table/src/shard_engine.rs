@@ -1,100 +1,148 @@
-//! The tables of one shard, which a snapshot can replace.
+//! The tables of one shard, which a snapshot can replace, and a split can divide.
 //!
-//! **Problem:** a replica that is far behind gets new tables from its leader. But the shards of a keyspace share
-//! their tables, so a shard cannot replace them as a whole. **Idea:** each shard has two areas. Its rows are in one of
-//! them, and a snapshot is collected in the other one. A single row says which area is current.
+//! **Problem:** the shards of a keyspace share their tables, so a shard cannot replace them as a whole. **Idea:** new
+//! rows are collected in another [area](crate::areas), and one commit makes it the current one.
 //!
-//! **Invariant:** after a crash, the shard has its old rows or all new ones.
-//!
-//! ```text
-//! key    =  shard u8 | area u8 | the key
-//! area 0    has one row in table 30, `current`: the number of the current area, 1 or 2
-//! ```
+//! **Invariant:** after a crash, a shard has its old rows or all new ones. A split has stored both halves or none.
 
-use crate::{Batch, Direction, Engine, ShardedTables, TableError, TableId, Tables};
-use quorate_types::{Bytes, Lock};
-use std::ops::Bound;
-use std::sync::Mutex;
+use crate::areas::{Area, Areas, Purpose};
+use crate::{Batch, Direction, Engine, ShardedTables, TableError, Tables};
+use quorate_types::bug;
+use std::ops::{Bound, Range};
 
-const TABLE: TableId = TableId(30);
-const CURRENT: &[u8] = b"current";
-const AREAS: [u8; 2] = [1, 2];
 /// How many rows are deleted together.
 const BATCH_ROWS: usize = 1_000;
 
 /// The tables of one shard. It ignores the names of spaces.
+#[derive(Clone)]
 pub struct ShardEngine {
-    areas: ShardedTables,
-    /// The area that says which one is current.
-    current: Mutex<Box<dyn Tables>>,
+    all: ShardedTables,
+    shard: u8,
 }
 
 impl ShardEngine {
-    /// `shard` is the result of [`ShardedTables::shard`].
     #[must_use]
-    pub fn new(shard: Box<dyn Tables>) -> ShardEngine {
-        let areas = ShardedTables::new(shard);
-        ShardEngine { current: Mutex::new(areas.shard(0)), areas }
+    pub fn new(all: &ShardedTables, shard: u8) -> ShardEngine {
+        ShardEngine { all: all.clone(), shard }
     }
 
-    /// The number of the current area, and that of the other one.
-    fn areas(&self) -> Result<(u8, u8), TableError> {
-        let [first, second] = AREAS;
-        match self.current.hold().get(TABLE, CURRENT)?.as_deref() {
-            None | Some([1]) => Ok((first, second)),
-            Some([2]) => Ok((second, first)),
-            Some(other) => {
-                Err(TableError::Corrupt { detail: format!("{other:?} is not an area of a shard").into() })
+    /// Commits `own`, and in the same batch offers shard `child` its first tables: the `pages` of this shard, with the
+    /// changes in `rows`. Returns false if there is no offer, because the child has replaced its tables before.
+    ///
+    /// # Errors
+    /// As [`Tables::commit`].
+    pub fn split(
+        &self,
+        mut own: Batch,
+        child: u8,
+        pages: Range<u64>,
+        rows: Batch,
+    ) -> Result<bool, TableError> {
+        bug!(SplitInTwoBatches, {
+            let mut tables = self.all.shard(self.shard);
+            tables.commit(std::mem::take(&mut own))?;
+            tables.persist_handle().persist()?;
+        });
+        let mut is_offered = false;
+        self.all.change(|areas| {
+            let parent = areas.current(self.shard);
+            let mut batches = vec![(parent, own)];
+            is_offered = [Purpose::Current, Purpose::Offered]
+                .iter()
+                .all(|purpose| areas.find(child, *purpose).is_none());
+            bug!(OfferOverData, is_offered = true);
+            if is_offered {
+                let mut area =
+                    Area { purpose: Purpose::Offered, ..areas.0.entry(parent).or_default().clone() };
+                area.borrowed.push((parent, pages.end));
+                area.drop_pages_before(pages.start);
+                batches.push((areas.add(child, area), rows));
             }
-        }
+            batches
+        })?;
+        Ok(is_offered)
     }
 
-    /// The tables of an area without rows.
-    fn cleared(&self, area: u8) -> Result<Box<dyn Tables>, TableError> {
-        let mut tables = self.areas.shard(area);
-        let rows = tables.snapshot();
-        for table in rows.tables() {
-            let mut batch = Batch::new();
-            for (position, row) in
-                rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward).enumerate()
-            {
-                batch.delete(table, row?.0);
-                if position % BATCH_ROWS == BATCH_ROWS - 1 {
-                    tables.commit(std::mem::take(&mut batch))?;
-                }
+    /// Replaces the tables by those that a split has offered, durably. `None` if there is no offer.
+    ///
+    /// # Errors
+    /// As [`Engine::promote`].
+    pub fn accept_offer(&self) -> Result<Option<Box<dyn Tables>>, TableError> {
+        let offer = self.all.inspect(|areas| areas.find(self.shard, Purpose::Offered));
+        offer.map(|_| self.switch_to(Purpose::Offered)).transpose()
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Areas)) -> Result<(), TableError> {
+        self.all.change(|areas| {
+            change(areas);
+            Vec::new()
+        })
+    }
+
+    /// Makes the area with this purpose the current one.
+    fn switch_to(&self, purpose: Purpose) -> Result<Box<dyn Tables>, TableError> {
+        self.change(|areas| {
+            areas.set(Some(areas.current(self.shard)), Purpose::Obsolete);
+            areas.set(areas.find(self.shard, purpose), Purpose::Current);
+            areas.set(areas.find(self.shard, Purpose::Offered), Purpose::Obsolete);
+        })?;
+        let tables = self.all.shard(self.shard);
+        bug!(
+            OfferUnsynced,
+            if purpose == Purpose::Offered {
+                return Ok(tables);
             }
-            if !batch.is_empty() {
-                tables.commit(batch)?;
-            }
-        }
+        );
+        tables.persist_handle().persist()?;
+        self.clear_obsolete()?;
         Ok(tables)
     }
+
+    fn discard_staged(&self) -> Result<(), TableError> {
+        self.change(|areas| areas.set(areas.find(self.shard, Purpose::Staged), Purpose::Obsolete))?;
+        self.clear_obsolete()
+    }
+
+    fn clear_obsolete(&self) -> Result<(), TableError> {
+        while let Some(area) = self.all.inspect(|areas| areas.find(self.shard, Purpose::Obsolete)) {
+            clear(&mut *self.all.area(area))?;
+            self.change(|areas| drop(areas.0.remove(&area)))?;
+        }
+        Ok(())
+    }
+}
+
+fn clear(tables: &mut dyn Tables) -> Result<(), TableError> {
+    let (rows, mut batch) = (tables.snapshot(), Batch::new());
+    for table in rows.tables() {
+        for row in rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+            batch.delete(table, row?.0);
+            if batch.len() == BATCH_ROWS {
+                tables.commit(std::mem::take(&mut batch))?;
+            }
+        }
+    }
+    if batch.is_empty() { Ok(()) } else { tables.commit(batch) }
 }
 
 impl Engine for ShardEngine {
     fn open(&self, _: &str) -> Result<Box<dyn Tables>, TableError> {
-        let (current, other) = self.areas()?;
         // A crash may have left rows there.
-        self.cleared(other)?;
-        Ok(self.areas.shard(current))
+        self.discard_staged()?;
+        Ok(self.all.shard(self.shard))
     }
 
     fn stage(&self, _: &str) -> Result<Box<dyn Tables>, TableError> {
-        self.cleared(self.areas()?.1)
+        self.discard_staged()?;
+        let mut id = 0;
+        self.change(|areas| {
+            id = areas.add(self.shard, Area { purpose: Purpose::Staged, ..Area::default() });
+        })?;
+        Ok(self.all.area(id))
     }
 
-    fn promote(&self, _: &str, staged: Box<dyn Tables>) -> Result<Box<dyn Tables>, TableError> {
-        let (old, new) = self.areas()?;
-        {
-            let mut current = self.current.hold();
-            let mut batch = Batch::new();
-            batch.put(TABLE, Bytes::from_static(CURRENT), Bytes::copy_from_slice(&[new]));
-            current.commit(batch)?;
-            // Earlier commits are durable before this one.
-            current.persist_handle().persist()?;
-        }
-        self.cleared(old)?;
-        Ok(staged)
+    fn promote(&self, _: &str, _: Box<dyn Tables>) -> Result<Box<dyn Tables>, TableError> {
+        self.switch_to(Purpose::Staged)
     }
 
     /// The rows of a shard are deleted with the space of its keyspace.
@@ -128,8 +176,8 @@ mod tests {
 
     /// Opens the shards 7 and 255 after a crash.
     fn open(engine: &LaggingEngine) -> [ShardEngine; 2] {
-        let all = ShardedTables::new(engine.open("all").expect("memory"));
-        [7, 255].map(|shard| ShardEngine::new(all.shard(shard)))
+        let all = ShardedTables::open(engine.open("all").expect("memory"), &[TABLE]).expect("memory");
+        [7, 255].map(|shard| ShardEngine::new(&all, shard))
     }
 
     #[test]
@@ -150,6 +198,37 @@ mod tests {
             assert_eq!(rows(&*tables[1]), (BATCH_ROWS + 1, Bytes::from_static(b"old")));
         }
         assert!(before.get(TABLE, &1_usize.to_be_bytes()).expect("memory").is_some(), "readers continue");
+    }
+
+    #[test]
+    fn a_shared_page_stays_until_no_shard_needs_it() {
+        let engine = LaggingEngine::new();
+        let [parent, _] = open(&engine);
+        let deletes = |pages: std::ops::Range<u64>| {
+            let mut batch = Batch::new();
+            pages.for_each(|page| batch.delete(TABLE, page.to_be_bytes().to_vec().into()));
+            batch
+        };
+        put(&mut *parent.open("").expect("memory"), 10, b"page");
+        assert!(parent.split(deletes(0..4), 255, 0..10, deletes(0..1)).expect("memory"));
+        // Opening the space again ends its earlier users, as a restart does.
+        let check = |of_parent: usize, of_child: usize, stored: usize| {
+            assert_eq!(rows(&*engine.open("all").expect("memory")).0, stored);
+            let shards = open(&engine);
+            assert_eq!(
+                shards.each_ref().map(|shard| rows(&*shard.open("").expect("memory")).0),
+                [of_parent, of_child]
+            );
+            shards
+        };
+        let [_, child] = check(6, 0, 9);
+        child.accept_offer().expect("memory").expect("an offer").commit(deletes(1..6)).expect("memory");
+        let [parent, _] = check(6, 4, 6);
+        let _ = parent.promote("", parent.stage("").expect("memory")).expect("memory");
+        let [parent, child] = check(0, 4, 4);
+        assert!(!parent.split(Batch::new(), 255, 0..0, Batch::new()).expect("memory"), "the child has data");
+        child.open("").expect("memory").commit(deletes(6..10)).expect("memory");
+        check(0, 0, 0);
     }
 
     #[test]

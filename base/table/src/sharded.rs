@@ -1,7 +1,7 @@
 //! Several sets of tables in one space.
 //!
 //! **Problem:** a keyspace with many shards would need a database for each, with its own files, buffers and threads.
-//! **Idea:** all shards use the same tables, and the number of the shard comes before each key.
+//! **Idea:** all shards use the same tables, and the [area](crate::areas) of the shard comes before each key.
 //!
 //! **Invariant:** a shard sees only its own rows. [`Tables::len_bytes`] covers all shards. So does making rows durable:
 //! if several shards want that, the first one does it for the others.
@@ -9,19 +9,22 @@
 //! **Invariant:** a snapshot of a shard keeps no old files until that shard commits again. Otherwise, each idle shard
 //! would keep a copy of all other shards on disk.
 
+use crate::areas::{self, Area, AreaId, Areas};
 use crate::{
     Batch, Bounds, Change, Direction, Persist, Read, Row, Rows, Snapshot, TableError, TableId, Tables,
 };
+use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 /// The maximum number of rows that an iterator reads at a time.
-const PAGE_ROWS: usize = 1_000;
+const READ_ROWS: usize = 1_000;
 /// An iterator reads fewer rows at a time if they reach this size.
-const PAGE_LEN_BYTES: usize = 256 << 10;
+const READ_LEN_BYTES: usize = 256 << 10;
 
 /// Tables that several shards share.
 #[derive(Clone)]
@@ -29,49 +32,123 @@ pub struct ShardedTables(Arc<All>);
 
 struct All {
     tables: Mutex<Box<dyn Tables>>,
+    /// The tables whose rows are pages.
+    page_tables: &'static [TableId],
+    /// It is locked before `tables`, and during each commit.
+    areas: Mutex<Areas>,
+    /// The number of the last commit of each shard.
+    last_commits: Mutex<BTreeMap<u8, u64>>,
     /// How many commits there were. It grows while `tables` is locked.
     commits: AtomicU64,
     /// The number of durable commits; `None` as long as rows of an earlier process may not be durable.
     durable: Mutex<Option<u64>>,
-    /// For each shard, the snapshot of the state after its last commit, if it is in use.
-    snapshots: Mutex<BTreeMap<u8, Weak<ShardSnapshot>>>,
+    /// For each area, the snapshot of the state after its last commit, if it is in use.
+    snapshots: Mutex<BTreeMap<AreaId, Weak<ShardSnapshot>>>,
 }
 
 impl ShardedTables {
-    #[must_use]
-    pub fn new(tables: Box<dyn Tables>) -> ShardedTables {
-        let (tables, commits) = (Mutex::new(tables), AtomicU64::new(0));
-        ShardedTables(Arc::new(All {
+    /// The rows in `page_tables` never change. Their keys are numbers of 8 bytes, big-endian, which ascend over all of
+    /// these tables. They are deleted in this order.
+    ///
+    /// # Errors
+    /// [`TableError`] if the tables cannot be read.
+    pub fn open(
+        tables: Box<dyn Tables>,
+        page_tables: &'static [TableId],
+    ) -> Result<ShardedTables, TableError> {
+        let (areas, tables) = (Mutex::new(Areas::read(&*tables)?), Mutex::new(tables));
+        let (commits, last_commits, durable, snapshots) = Default::default();
+        Ok(ShardedTables(Arc::new(All {
             tables,
+            page_tables,
+            areas,
+            last_commits,
             commits,
-            durable: Mutex::new(None),
-            snapshots: Mutex::default(),
-        }))
+            durable,
+            snapshots,
+        })))
     }
 
     /// The tables of a shard. There must be only one user of each shard.
     #[must_use]
     pub fn shard(&self, number: u8) -> Box<dyn Tables> {
-        Box::new(ShardTables { all: self.0.clone(), number, last_commit: Arc::default() })
+        self.area(self.inspect(|areas| areas.current(number)))
+    }
+
+    pub(crate) fn area(&self, id: AreaId) -> Box<dyn Tables> {
+        Box::new(ShardTables { all: self.0.clone(), id })
+    }
+
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&Areas) -> T) -> T {
+        read(&self.0.areas.hold())
+    }
+
+    /// Changes the areas, and commits this together with the batches that `change` returns.
+    pub(crate) fn change(
+        &self,
+        change: impl FnOnce(&mut Areas) -> Vec<(AreaId, Batch)>,
+    ) -> Result<(), TableError> {
+        self.0.commit(|areas| change(areas.to_mut()))
+    }
+}
+
+impl All {
+    /// The number of a row that is a page.
+    fn page(&self, table: TableId, key: &[u8]) -> Option<u64> {
+        key.try_into().ok().filter(|_| self.page_tables.contains(&table)).map(u64::from_be_bytes)
+    }
+
+    /// The key of a row of area `id` in the tables of all shards.
+    fn locate(&self, id: AreaId, area: impl FnOnce() -> Area, table: TableId, key: &[u8]) -> Option<Bytes> {
+        Some(prefixed(self.page(table, key).map_or(Some(id), |page| area().holder(id, page))?, key))
+    }
+
+    fn commit(
+        &self,
+        batches: impl FnOnce(&mut Cow<'_, Areas>) -> Vec<(AreaId, Batch)>,
+    ) -> Result<(), TableError> {
+        let mut before = self.areas.hold();
+        let (mut areas, mut all, mut changed) = (Cow::Borrowed(&*before), Batch::new(), Vec::new());
+        for (id, batch) in batches(&mut areas) {
+            changed.push(id);
+            for change in batch {
+                let deleted = self.page(change.table, &change.key).filter(|_| change.value.is_none());
+                if let Some(holder) = deleted.map_or(Some(id), |page| areas.to_mut().release(id, page)) {
+                    all.push(Change { key: prefixed(holder, &change.key), ..change });
+                }
+            }
+        }
+        let areas = if let Cow::Owned(areas) = areas { Some(areas) } else { None };
+        changed.extend(areas.iter().flat_map(|areas| areas.write(&before, &mut all)));
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let mut tables = self.tables.hold();
+        for snapshot in changed.iter().filter_map(|id| self.snapshots.hold().remove(id)?.upgrade()) {
+            snapshot.frozen.get_or_init(|| tables.snapshot());
+        }
+        tables.commit(all)?;
+        let number = self.commits.fetch_add(1, Ordering::AcqRel) + 1;
+        self.last_commits.hold().extend(changed.into_iter().map(|id| (id as u8, number)));
+        areas.into_iter().for_each(|areas| *before = areas);
+        Ok(())
     }
 }
 
 struct ShardTables {
     all: Arc<All>,
-    number: u8,
-    /// The number of its last commit.
-    last_commit: Arc<AtomicU64>,
+    id: AreaId,
 }
 
 struct ShardPersist {
     all: Arc<All>,
-    last_commit: Arc<AtomicU64>,
+    shard: u8,
 }
 
 impl Persist for ShardPersist {
     fn persist(&self) -> Result<(), TableError> {
         let mut durable = self.all.durable.hold();
-        if Some(self.last_commit.load(Ordering::Acquire)) <= *durable {
+        if Some(self.all.last_commits.hold().get(&self.shard).copied().unwrap_or(0)) <= *durable {
             return Ok(());
         }
         let (commits, persist) = {
@@ -96,15 +173,23 @@ impl Persist for ShardPersist {
 
 struct ShardSnapshot {
     all: Arc<All>,
-    number: u8,
+    id: AreaId,
+    area: Area,
     /// The tables before the next commit of the shard. Until that commit, the newest tables have the same rows.
     frozen: OnceLock<Arc<dyn Snapshot>>,
     /// Other shards can add tables, but the result of [`Snapshot::tables`] must not change.
     tables: OnceLock<Vec<TableId>>,
 }
 
-fn prefixed(number: u8, key: &[u8]) -> Bytes {
-    [&[number], key].concat().into()
+fn prefixed(area: AreaId, key: &[u8]) -> Bytes {
+    let mut all = Vec::with_capacity(prefix_len(area) + key.len());
+    area.encode(&mut all);
+    all.extend_from_slice(key);
+    all.into()
+}
+
+fn prefix_len(area: AreaId) -> usize {
+    area.max(1).ilog2() as usize / 7 + 1
 }
 
 impl ShardSnapshot {
@@ -113,29 +198,56 @@ impl ShardSnapshot {
         let tables = self.all.tables.hold();
         self.frozen.get().cloned().unwrap_or_else(|| tables.snapshot())
     }
+
+    fn iterate(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'static> {
+        let rows = self.rows();
+        if !self.all.page_tables.contains(&table) {
+            return Box::new(Cursor::new(rows, self.id, table, keys, direction));
+        }
+        let part = |(area, pages): (AreaId, std::ops::Range<u64>)| {
+            let [start, end] = [pages.start, pages.end].map(u64::to_be_bytes);
+            let is_within = |bounds: Bounds<'_>, key: &[u8]| RangeBounds::<[u8]>::contains(&bounds, key);
+            let from = if is_within((keys.0, Bound::Unbounded), &start) {
+                Bound::Included(&start[..])
+            } else {
+                keys.0
+            };
+            let to =
+                if is_within((Bound::Unbounded, keys.1), &end) { Bound::Excluded(&end[..]) } else { keys.1 };
+            Cursor::new(rows.clone(), area, table, (from, to), direction)
+        };
+        let mut parts: Vec<Cursor> = self.area.pages(self.id).map(part).collect();
+        if direction == Direction::Backward {
+            parts.reverse();
+        }
+        Box::new(parts.into_iter().flatten())
+    }
 }
 
 impl Read for ShardSnapshot {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        self.rows().get(table, &prefixed(self.number, key))
+        let key = self.all.locate(self.id, || self.area.clone(), table, key);
+        key.map_or(Ok(None), |key| self.rows().get(table, &key))
     }
 
     fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
-        Box::new(Pages::new(self.rows(), self.number, table, keys, direction))
+        self.iterate(table, keys, direction)
     }
 }
 
 impl Snapshot for ShardSnapshot {
     fn tables(&self) -> Vec<TableId> {
-        self.tables.get_or_init(|| self.rows().tables()).clone()
+        let all = self.tables.get_or_init(|| self.rows().tables());
+        all.iter().copied().filter(|table| *table != areas::TABLE).collect()
     }
 }
 
-/// Rows of one shard, from a snapshot that belongs to the iterator.
-struct Pages {
+/// Rows of one area, from a snapshot that belongs to the iterator.
+struct Cursor {
+    area: AreaId,
     snapshot: Arc<dyn Snapshot>,
     table: TableId,
-    /// The remaining range, with the number of the shard.
+    /// The remaining range, with the area.
     from: Bound<Bytes>,
     to: Bound<Bytes>,
     direction: Direction,
@@ -143,33 +255,38 @@ struct Pages {
     is_last: bool,
 }
 
-impl Pages {
+impl Cursor {
     fn new(
         snapshot: Arc<dyn Snapshot>,
-        number: u8,
+        area: AreaId,
         table: TableId,
         (from, to): Bounds<'_>,
         direction: Direction,
-    ) -> Pages {
+    ) -> Cursor {
         let from = match from {
-            Bound::Unbounded => Bound::Included(prefixed(number, &[])),
-            from => from.map(|key| prefixed(number, key)),
+            Bound::Unbounded => Bound::Included(prefixed(area, &[])),
+            from => from.map(|key| prefixed(area, key)),
         };
-        let to = match (to, number.checked_add(1)) {
-            (Bound::Unbounded, Some(next)) => Bound::Excluded(prefixed(next, &[])),
-            (to, _) => to.map(|key| prefixed(number, key)),
+        let to = match to {
+            Bound::Unbounded => {
+                // The last byte of a varint is below 128.
+                let mut after = area.encoded();
+                after[prefix_len(area) - 1] += 1;
+                Bound::Excluded(after.into())
+            }
+            to => to.map(|key| prefixed(area, key)),
         };
-        Pages { snapshot, table, from, to, direction, page: Vec::new().into_iter(), is_last: false }
+        Cursor { area, snapshot, table, from, to, direction, page: Vec::new().into_iter(), is_last: false }
     }
 
-    fn read_page(&mut self) {
+    fn read_more(&mut self) {
         let (from, to) = (self.from.as_ref().map(|key| &key[..]), self.to.as_ref().map(|key| &key[..]));
         let (mut page, mut len_bytes) = (Vec::new(), 0);
         self.is_last = true;
         for row in self.snapshot.range(self.table, (from, to), self.direction) {
             len_bytes += row.as_ref().map_or(0, |(key, value)| key.len() + value.len());
             page.push(row);
-            if page.len() == PAGE_ROWS || len_bytes >= PAGE_LEN_BYTES {
+            if page.len() == READ_ROWS || len_bytes >= READ_LEN_BYTES {
                 self.is_last = false;
                 break;
             }
@@ -185,57 +302,51 @@ impl Pages {
     }
 }
 
-impl Iterator for Pages {
+impl Iterator for Cursor {
     type Item = Result<Row, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.page.len() == 0 && !self.is_last {
-            self.read_page();
+            self.read_more();
         }
-        Some(self.page.next()?.map(|(key, value)| (key.slice(1..), value)))
+        Some(self.page.next()?.map(|(key, value)| (key.slice(prefix_len(self.area)..), value)))
+    }
+}
+
+impl ShardTables {
+    fn view(&self) -> ShardSnapshot {
+        let (area, (frozen, tables)) = (self.all.areas.hold().get(self.id), Default::default());
+        ShardSnapshot { all: self.all.clone(), id: self.id, area, frozen, tables }
     }
 }
 
 impl Read for ShardTables {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        self.all.tables.hold().get(table, &prefixed(self.number, key))
+        let key = self.all.locate(self.id, || self.all.areas.hold().get(self.id), table, key);
+        key.map_or(Ok(None), |key| self.all.tables.hold().get(table, &key))
     }
 
     fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
-        Box::new(Pages::new(self.all.tables.hold().snapshot(), self.number, table, keys, direction))
+        self.view().iterate(table, keys, direction)
     }
 }
 
 impl Tables for ShardTables {
     fn commit(&mut self, batch: Batch) -> Result<(), TableError> {
-        let mut all = Batch::new();
-        for change in batch {
-            all.push(Change { key: prefixed(self.number, &change.key), ..change });
-        }
-        let mut tables = self.all.tables.hold();
-        let snapshot = self.all.snapshots.hold().remove(&self.number);
-        if let Some(snapshot) = snapshot.as_ref().and_then(Weak::upgrade) {
-            snapshot.frozen.get_or_init(|| tables.snapshot());
-        }
-        tables.commit(all)?;
-        let number = self.all.commits.fetch_add(1, Ordering::AcqRel) + 1;
-        self.last_commit.store(number, Ordering::Release);
-        Ok(())
+        self.all.commit(|_| vec![(self.id, batch)])
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
+        let view = self.view();
         let mut snapshots = self.all.snapshots.hold();
-        let known = snapshots.entry(self.number).or_default();
-        let snapshot = known.upgrade().unwrap_or_else(|| {
-            let (frozen, tables) = Default::default();
-            Arc::new(ShardSnapshot { all: self.all.clone(), number: self.number, frozen, tables })
-        });
+        let known = snapshots.entry(self.id).or_default();
+        let snapshot = known.upgrade().unwrap_or_else(|| Arc::new(view));
         *known = Arc::downgrade(&snapshot);
         snapshot
     }
 
     fn persist_handle(&self) -> Arc<dyn Persist> {
-        Arc::new(ShardPersist { all: self.all.clone(), last_commit: self.last_commit.clone() })
+        Arc::new(ShardPersist { all: self.all.clone(), shard: self.id as u8 })
     }
 
     fn len_bytes(&self) -> u64 {
@@ -249,7 +360,7 @@ impl Tables for ShardTables {
 
 #[cfg(test)]
 mod tests {
-    use super::{PAGE_ROWS, ShardedTables};
+    use super::{READ_ROWS, ShardedTables};
     use crate::{Batch, Direction, Engine, LaggingEngine, MemoryTables, TableId, Tables};
     use quorate_types::Bytes;
     use std::ops::Bound;
@@ -264,10 +375,10 @@ mod tests {
 
     #[test]
     fn a_shard_sees_its_own_rows() {
-        let all = ShardedTables::new(Box::new(MemoryTables::new()));
+        let all = ShardedTables::open(Box::new(MemoryTables::new()), &[]).expect("new tables");
         let mut shards = [1, 254, 255].map(|number| all.shard(number));
         let key = |number: usize| Bytes::from(number.to_be_bytes().to_vec());
-        let count = 2 * PAGE_ROWS;
+        let count = 2 * READ_ROWS;
         put(&mut *shards[0], (0..2).map(key), b"first");
         put(&mut *shards[1], (0..count).map(key), b"second");
         put(&mut *shards[2], (0..2).map(key), b"third");
@@ -292,7 +403,7 @@ mod tests {
     #[test]
     fn what_one_shard_makes_durable_is_durable_for_all() {
         let engine = LaggingEngine::new();
-        let all = ShardedTables::new(engine.open("all").expect("memory"));
+        let all = ShardedTables::open(engine.open("all").expect("memory"), &[]).expect("new tables");
         let mut shards = [1, 2].map(|number| all.shard(number));
         let key = || std::iter::once(Bytes::from_static(b"key"));
         let handles = [0, 1].map(|shard| shards[shard].persist_handle());

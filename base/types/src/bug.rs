@@ -260,6 +260,29 @@ bugs! {
     OtherDriverIgnored, "other-driver-ignored", "Steps that another driver may have called count as not called.";
     KeyPerAttempt, "key-per-attempt", "Each attempt of a step has an idempotency key of its own.";
     LockIgnored, "lock-ignored", "A saga starts although another one holds its lock.";
+    // Splits.
+    ChildNotOpened, "child-not-opened", "A node opens a new shard only if it has a replica of it.";
+    ChildWithInitialVoters, "child-with-initial-voters", "A shard that a split creates also starts as an empty group.";
+    SplitWhileLocked, "split-while-locked", "A shard splits although a prepared transaction locks keys that move.";
+    EvaluatesDuringSplit, "evaluates-during-split", "A leader executes requests while its split is in flight.";
+    SplitInMemory, "split-in-memory", "A split is acknowledged before it is on disk.";
+    ChildWithOldMembers, "child-with-old-members", "A new shard gets the members that its parent had when it last wrote rows.";
+    SplitInTwoBatches, "split-in-two-batches", "The two halves of a split are stored one after the other.";
+    ChildWithoutCounters, "child-without-counters", "A new shard counts versions and incarnations from the start.";
+    OfferOverData, "offer-over-data", "A new shard takes the state of its split although it has a later one.";
+    OfferUnsynced, "offer-unsynced", "A new shard starts its log before its first state is durable.";
+    AppendsHeldForever, "appends-held-forever", "An empty replica of a new shard waits for its parent without a limit.";
+    SnapshotSkipsSplit, "snapshot-skips-split", "A leader sends snapshots from after a split that is not complete.";
+    SharedPageDeleted, "shared-page-deleted", "A shard deletes a page that another one needs.";
+    RangeNotLoaded, "range-not-loaded", "A shard loads the keys of the other half from shared pages.";
+    RangeUnchecked, "range-unchecked", "A leader executes requests for a range that it no longer has.";
+    RangeCheckedEarly, "range-checked-early", "A follower does not check the range again after a read has waited.";
+    RoutedByCatalog, "routed-by-catalog", "Routers use a boundary before its split has happened.";
+    ExecutedWriteRefused, "executed-write-refused", "A split refuses requests that were executed, and wait for their response.";
+    MovedCommandsReordered, "moved-commands-reordered", "Commands that a split has refused are sent again in another order.";
+    WaitersStayAfterSplit, "waiters-stay-after-split", "Blocked clients keep waiting in a shard that no longer has their keys.";
+    OwnStepUnchecked, "own-step-unchecked", "A coordinator executes its own step although its range has changed.";
+    WatchSurvivesSplit, "watch-survives-split", "A transaction that is planned again after a split forgets its watched keys.";
     // Distributed transactions.
     AbortByAbsence, "abort-by-absence", "A sweeper rolls back because there is no decision, instead of recording one first.";
     PrepareBeforeRecord, "prepare-before-record", "A database may prepare before the store knows the transaction.";

@@ -22,6 +22,7 @@ pub mod layout;
 mod lock;
 mod named_enum;
 mod rng;
+mod shard_set;
 mod time;
 mod trace;
 
@@ -39,5 +40,6 @@ pub use id::{
 };
 pub use lock::Lock;
 pub use rng::Rng;
+pub use shard_set::{BUCKETS, ShardSet};
 pub use time::Time;
 pub use trace::{SpanId, TraceContext, TraceId};

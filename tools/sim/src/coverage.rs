@@ -72,7 +72,17 @@ pub fn of_shards() -> impl Iterator<Item = &'static str> {
         "node: a shard queried the outcome of a transaction that it had prepared",
         "node: a backup read the rows of a shard as they were at its barrier",
     ];
-    quorate_router::COVERAGE_POINTS.iter().map(|point| point.0).chain(of_nodes)
+    quorate_router::COVERAGE_POINTS
+        .iter()
+        .map(|point| point.0)
+        .filter(|name| !needs_splits(name))
+        .chain(of_nodes)
+}
+
+/// Whether only a campaign with splits reaches this coverage point.
+#[must_use]
+pub fn needs_splits(name: &str) -> bool {
+    name.starts_with("split: ")
 }
 
 #[cfg(test)]

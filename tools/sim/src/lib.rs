@@ -47,7 +47,7 @@ pub mod trace;
 pub mod violation;
 mod world;
 
-pub use coverage::{BEYOND, COVERAGE_POINTS, RARE, of_shards as coverage_of_shards};
+pub use coverage::{BEYOND, COVERAGE_POINTS, RARE, needs_splits, of_shards as coverage_of_shards};
 pub use outcome::{Counts, Outcome};
 pub use run::run;
 pub use scenario::Scenario;

@@ -33,6 +33,7 @@ struct Hunt {
     sharded: bool,
     broken_link: bool,
     backup: bool,
+    splits: bool,
     catalog: bool,
     faults: &'static [FaultClass],
     workloads: &'static [Workload],
@@ -50,10 +51,15 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         sharded: false,
         broken_link: false,
         backup: false,
+        splits: false,
         catalog: false,
         faults: &[],
         workloads: &[],
     }
+}
+
+const fn in_splits(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { splits: true, sharded: true, ..on_redis(bug, seeds) }
 }
 
 const fn on_redis(bug: Bug, seeds: u64) -> Hunt {
@@ -121,6 +127,28 @@ const READS: &[Workload] = &[W::Register, W::CompareAndSet];
 /// The limits are about four times what is needed today, so that harmless changes of the random choices do not break
 /// the test.
 const HUNTS: &[Hunt] = &[
+    in_splits(Bug::ChildNotOpened, 1000),
+    in_splits(Bug::ChildWithInitialVoters, 1000),
+    in_splits(Bug::SplitWhileLocked, 1000),
+    in_splits(Bug::EvaluatesDuringSplit, 1000),
+    in_splits(Bug::SplitInMemory, 1000),
+    in_splits(Bug::ChildWithOldMembers, 1000),
+    in_splits(Bug::SplitInTwoBatches, 1000),
+    in_splits(Bug::ChildWithoutCounters, 1000),
+    in_splits(Bug::OfferOverData, 1000),
+    in_splits(Bug::OfferUnsynced, 1000),
+    in_splits(Bug::AppendsHeldForever, 1000),
+    in_splits(Bug::SnapshotSkipsSplit, 1000),
+    in_splits(Bug::SharedPageDeleted, 1000),
+    in_splits(Bug::RangeNotLoaded, 1000),
+    in_splits(Bug::RangeUnchecked, 1000),
+    in_splits(Bug::RangeCheckedEarly, 1000),
+    in_splits(Bug::RoutedByCatalog, 1000),
+    in_splits(Bug::ExecutedWriteRefused, 1000),
+    in_splits(Bug::MovedCommandsReordered, 1000),
+    in_splits(Bug::WaitersStayAfterSplit, 1000),
+    in_splits(Bug::OwnStepUnchecked, 1000),
+    in_splits(Bug::WatchSurvivesSplit, 1000),
     anywhere(Bug::VoteWithoutPersisting, 20),
     anywhere(Bug::VoteTwice, 200),
     anywhere(Bug::VoteForShorterLog, 200),
@@ -380,6 +408,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         detours: Some(false),
         broken_link: Some(hunt.broken_link),
         backup: hunt.backup,
+        splits: hunt.splits,
         catalog: Some(hunt.catalog),
         ..DrawOptions::default()
     };

@@ -159,6 +159,8 @@ impl Campaign<'_> {
         let needs_shards = |name: &str| quorate_sim::coverage_of_shards().any(|other| other == name);
         let is_demanded = |name: &&str| match self.args.require_coverage {
             None => false,
+            Some(RequiredCoverage::Splits) => quorate_sim::needs_splits(name),
+            Some(_) if quorate_sim::needs_splits(name) => false,
             Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name) && !needs_shards(name),
             Some(RequiredCoverage::Shards) => needs_shards(name),
             Some(RequiredCoverage::All) => true,

@@ -13,8 +13,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 7] =
-    ["backup", "repair", "new_members", "redis", "leaderless", "sharded", "workload"];
+const PRODUCT_ONLY: [&str; 8] =
+    ["backup", "repair", "splits", "new_members", "redis", "leaderless", "sharded", "workload"];
 const ALL: &str = "all";
 const NONE: &str = "none";
 
@@ -47,6 +47,9 @@ pub(super) struct Drawn {
     /// Silence a member for so long that it is marked as dead, and its shards move
     #[arg(long)]
     repair: bool,
+    /// Split the shards of a Redis keyspace while its clients work
+    #[arg(long)]
+    splits: bool,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -138,6 +141,7 @@ impl Drawn {
             liars,
             backup: self.backup,
             repair: self.repair,
+            splits: self.splits,
             ..options
         })
     }
@@ -166,6 +170,9 @@ impl Drawn {
         }
         if self.repair {
             again += " --repair";
+        }
+        if self.splits {
+            again += " --splits";
         }
         if self.backup {
             again += " --backup";

@@ -105,6 +105,8 @@ enum RequiredCoverage {
     Usual,
     /// Situations in keyspaces with several leaders, for `--redis true --sharded true`.
     Shards,
+    /// Those that need --splits
+    Splits,
     /// All of these, and the rare ones.
     All,
 }

@@ -59,7 +59,8 @@ impl<'a> Removal<'a> {
         for keyspace in handle.keyspaces() {
             let Some(declared) = declarations.get(keyspace.name()) else { continue };
             let mut numbers = Vec::new();
-            for (number, shard) in keyspace.shards().enumerate() {
+            for shard in keyspace.shards() {
+                let number = shard.number();
                 let status = shard.status().borrow().clone();
                 let lacking = match declared.level {
                     Level::Causal => None,

@@ -21,17 +21,17 @@ use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_backup::Exported;
 use quorate_consensus::raft;
 use quorate_driver::{BackupFailure, Handle, Keyspace};
-use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level, slots};
+use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
 use quorate_node::{RedisStatus, RefusalCause, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
-use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched};
+use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched, slots_of};
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory, Node,
     ServeError, Session, ShardInfo, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
-use quorate_types::{Bytes, GroupId, NodeId};
+use quorate_types::{Bytes, GroupId, NodeId, ShardSet};
 use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -416,8 +416,10 @@ impl Store for RedisStore {
         let (keyspace, all) = (&self.shown(database), self.current());
         let has_leader = keyspace.level().has_leader();
         let shards = visible_shards(keyspace);
+        let numbers: ShardSet =
+            shards.iter().map(|status| (status.group.0 - keyspace.id().0) as usize).collect();
         let shard = |(shard, status): (usize, &ShardStatus)| ShardInfo {
-            slots: slots(shard, shards.len()),
+            slots: slots_of(numbers.buckets(shard)),
             leader: self.inner.leader(status).map(|id| id.0),
             replicas: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
         };
@@ -447,7 +449,7 @@ impl Store for RedisStore {
             position: shards.iter().map(|status| status.applied.0).sum(),
             term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),
             nodes: self.inner.nodes(keyspace, &shards),
-            shards: shards.iter().enumerate().map(shard).collect(),
+            shards: numbers.iter().zip(&shards).map(shard).collect(),
             databases,
             lookups,
             evicted: total(|status| status.evicted),

@@ -22,11 +22,11 @@ pub(super) async fn own_shards(
     }
     let find = async {
         let mut own = Vec::new();
-        for (number, shard) in keyspace.shards().enumerate() {
+        for shard in keyspace.shards() {
             let mut status = shard.status();
             let led = status.wait_for(|status| status.leader.is_some()).await;
             if led.map_err(|_| RequestFailure::NoLeader)?.leader == Some(handle.node_id()) {
-                own.push(number);
+                own.push(shard.number());
             }
         }
         Ok(Some(own))

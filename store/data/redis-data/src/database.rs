@@ -16,6 +16,8 @@ use bytes::Bytes;
 use std::mem::replace;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The number of databases that clients cannot select.
+pub(crate) const HIDDEN_DATABASES: usize = 3;
 /// The number of counters for missing keys.
 const ABSENT_COUNTERS: usize = 1024;
 

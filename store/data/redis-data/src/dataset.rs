@@ -25,7 +25,7 @@ use crate::write_limits::{MemoryMeter, WriteLimits};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_table::{Batch, Read, TableError};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 /// About how much memory an effect needs until it is committed, without its content: in lists and in the undo log.
@@ -119,6 +119,38 @@ impl Dataset {
     /// [`TableError`] if a page cannot be read or is damaged. Then no page is freed.
     pub fn sweep(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
         self.state.sweep(tables, spare_bytes)
+    }
+
+    /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts. The
+    /// time does not depend on their number. Both halves need the [pages](Dataset::page_numbers) so far, until they
+    /// have written their rows again. It cannot be undone, and neither can anything before it.
+    #[must_use]
+    pub fn split_off(&mut self, at: u8) -> Dataset {
+        Dataset::of(self.state.split_off(at))
+    }
+
+    /// Whether a prepared transaction locks a key in a bucket from `at` on.
+    #[must_use]
+    pub fn has_locks_from(&self, at: u8) -> bool {
+        self.state.prepared_transactions().lock_from(at)
+    }
+
+    /// The buckets that no split has given to another shard.
+    #[must_use]
+    pub fn buckets(&self) -> Range<u16> {
+        self.state.pages().buckets()
+    }
+
+    /// The keys of its rows in [`PAGE_TABLES`](crate::PAGE_TABLES).
+    #[must_use]
+    pub fn page_numbers(&self) -> Range<u64> {
+        self.state.pages().numbers()
+    }
+
+    /// Whether it still has pages from before a split.
+    #[must_use]
+    pub fn shares_pages(&self) -> bool {
+        self.state.pages().are_shared()
     }
 
     /// Applies an effect.

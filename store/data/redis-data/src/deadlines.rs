@@ -79,6 +79,16 @@ impl Deadlines {
         }
     }
 
+    /// Removes the buckets from `at` on, and returns them.
+    pub(crate) fn split_off(&mut self, at: u8) -> Deadlines {
+        let take = |(number, bucket)| if number < at { BTreeSet::new() } else { std::mem::take(bucket) };
+        let buckets: Vec<_> = (0..=u8::MAX).zip(&mut self.buckets).map(take).collect();
+        let (kept, firsts) = self.firsts.iter().partition(|(_, bucket)| *bucket < at);
+        let len = buckets.iter().map(BTreeSet::len).sum();
+        (self.firsts, self.len, self.counted) = (kept, self.len - len, Cell::default());
+        Deadlines { buckets, firsts, len, counted: Cell::default() }
+    }
+
     /// The positions with a deadline before `now_ms`, in arbitrary order.
     pub(crate) fn before(&self, now_ms: i64) -> impl Iterator<Item = Position> {
         let buckets = self.firsts.iter().take_while(move |(first, _)| first.at_ms() < now_ms);

@@ -10,19 +10,21 @@ use crate::deadlines::{DEADLINE_BYTES, Deadlines};
 use crate::entry::{Position, Record, UnixMs};
 use crate::incarnation::Incarnation;
 use crate::name_table::{self, NameTable, Named};
-use crate::slot::{SLOTS, slot};
+use crate::slot::bucket as bucket_of;
 use crate::usage::Usage;
 use crate::value::{Body, Opened, Value, digest};
 use quorate_types::StateHash;
 
-const BUCKETS: usize = 256;
+const BUCKETS: usize = quorate_types::BUCKETS as usize;
+/// The bits of a cursor of `SCAN` from this one on are a bucket.
+pub const CURSOR_BUCKET_SHIFT: u32 = 32;
 
 /// The keys of a database.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     incarnation: Incarnation,
     /// Empty until the first key is added. A bucket is allocated with its first key.
-    buckets: Vec<Option<Box<NameTable<Record>>>>,
+    buckets: Vec<Option<Box<Bucket>>>,
     /// The number of keys in each bucket, together so that a random key is found quickly.
     lens: Vec<u32>,
     len: usize,
@@ -32,6 +34,14 @@ pub(crate) struct Keys {
     memory_bytes: usize,
     /// The size of the strings whose rows must be written. Replaced ones may count, too.
     unwritten_len_bytes: usize,
+}
+
+/// The keys of a bucket, and its part of the sums.
+#[derive(Clone, Default, Debug)]
+struct Bucket {
+    table: NameTable<Record>,
+    hash: u128,
+    memory_bytes: usize,
 }
 
 /// Where a missing key belongs.
@@ -84,10 +94,6 @@ impl Share {
     }
 }
 
-fn bucket_of(name: &[u8]) -> u8 {
-    (usize::from(slot(name)) / (usize::from(SLOTS) / BUCKETS)) as u8
-}
-
 impl Keys {
     pub(crate) fn new(incarnation: Incarnation) -> Keys {
         let (buckets, lens, len, deadlines, field_deadlines, hash, memory_bytes, unwritten_len_bytes) =
@@ -129,10 +135,14 @@ impl Keys {
     }
 
     fn table(&self, bucket: u8) -> Option<&NameTable<Record>> {
-        self.buckets.get(usize::from(bucket))?.as_deref()
+        Some(&self.buckets.get(usize::from(bucket))?.as_ref()?.table)
     }
 
     fn table_mut(&mut self, bucket: u8) -> &mut NameTable<Record> {
+        &mut self.bucket_mut(bucket).table
+    }
+
+    fn bucket_mut(&mut self, bucket: u8) -> &mut Bucket {
         if self.buckets.is_empty() {
             (self.buckets, self.lens) = (vec![None; BUCKETS], vec![0; BUCKETS]);
         }
@@ -141,11 +151,13 @@ impl Keys {
 
     /// The buckets that are allocated, with their numbers.
     fn tables(&self) -> impl Iterator<Item = (u8, &NameTable<Record>)> {
-        (0..=u8::MAX).zip(&self.buckets).filter_map(|(number, table)| Some((number, table.as_deref()?)))
+        (0..=u8::MAX)
+            .zip(&self.buckets)
+            .filter_map(|(number, bucket)| Some((number, &bucket.as_ref()?.table)))
     }
 
     fn tables_mut(&mut self) -> impl Iterator<Item = &mut NameTable<Record>> {
-        self.buckets.iter_mut().flatten().map(|table| &mut **table)
+        self.buckets.iter_mut().flatten().map(|bucket| &mut bucket.table)
     }
 
     #[inline]
@@ -181,9 +193,10 @@ impl Keys {
 
     /// As [`NameTable::walk`]. A cursor is a bucket, and a cursor in it.
     pub(crate) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(&'a Record)) -> u64 {
-        let (first, mut seen) = ((cursor >> 32) as u8, 0);
+        let (first, mut seen) = ((cursor >> CURSOR_BUCKET_SHIFT) as u8, 0);
         for (bucket, table) in self.tables().filter(|(bucket, table)| *bucket >= first && table.len() > 0) {
-            let (start, from) = (u64::from(bucket) << 32, if bucket == first { cursor as u32 } else { 0 });
+            let (start, from) =
+                (u64::from(bucket) << CURSOR_BUCKET_SHIFT, if bucket == first { cursor as u32 } else { 0 });
             if seen >= count.max(1) {
                 return start;
             }
@@ -205,8 +218,13 @@ impl Keys {
 
     /// The key at `position` has another share.
     fn count(&mut self, position: Position, old: &Share, new: &Share) {
-        old.row.iter().for_each(|row| self.hash.remove_item(row));
-        new.row.iter().for_each(|row| self.hash.add_item(row));
+        let mut difference = StateHash::default();
+        old.row.iter().for_each(|row| difference.remove_item(row));
+        new.row.iter().for_each(|row| difference.add_item(row));
+        let bucket = self.bucket_mut(position.bucket);
+        bucket.hash = bucket.hash.wrapping_add(difference.0);
+        bucket.memory_bytes = bucket.memory_bytes + new.memory_bytes - old.memory_bytes;
+        self.hash.0 = self.hash.0.wrapping_add(difference.0);
         self.memory_bytes = self.memory_bytes + new.memory_bytes - old.memory_bytes;
         self.reindex(position, old.expiries_ms, new.expiries_ms);
     }
@@ -283,6 +301,27 @@ impl Keys {
         record
     }
 
+    /// Removes the buckets from `at` on, and returns them. It reads no key.
+    pub(crate) fn split_off(&mut self, at: u8) -> Keys {
+        let mut upper = Keys::new(self.incarnation);
+        for (number, place) in (0..=u8::MAX).zip(&mut self.buckets).skip(at.into()) {
+            let Some(bucket) = place.take() else { continue };
+            upper.len += bucket.table.len();
+            upper.hash.0 = upper.hash.0.wrapping_add(bucket.hash);
+            upper.memory_bytes += bucket.memory_bytes;
+            *upper.bucket_mut(number) = *bucket;
+            upper.lens[usize::from(number)] = std::mem::take(&mut self.lens[usize::from(number)]);
+        }
+        self.len -= upper.len;
+        self.hash.0 = self.hash.0.wrapping_sub(upper.hash.0);
+        self.memory_bytes -= upper.memory_bytes;
+        Keys {
+            deadlines: self.deadlines.split_off(at),
+            field_deadlines: self.field_deadlines.split_off(at),
+            ..upper
+        }
+    }
+
     /// The same as [`NameTable::carry`], including the parts of values.
     pub(crate) fn carry(&mut self, generation: u64, capacity: &mut usize) {
         for table in self.tables_mut() {
@@ -328,7 +367,7 @@ impl Keys {
     pub(crate) fn save(&mut self, generation: u64, mut each: impl FnMut(&mut Body) -> bool) {
         self.unwritten_len_bytes = 0;
         self.tables_mut().for_each(|table| table.save(generation, |record| each(&mut record.body)));
-        self.buckets.iter_mut().for_each(|bucket| drop(bucket.take_if(|table| table.len() == 0)));
+        self.buckets.iter_mut().for_each(|bucket| drop(bucket.take_if(|bucket| bucket.table.len() == 0)));
     }
 
     /// As [`NameTable::settle`].

@@ -95,8 +95,10 @@ pub use entry::{UnixMs, Version};
 pub use evaluate::{Evaluated, Outcome, Transaction};
 pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
 pub use inspect::{DatabaseSize, Held};
+pub use keys::CURSOR_BUCKET_SHIFT;
 pub use locks::TransactionId;
 pub use number::{add_decimals, parse_score};
+pub use pages::TABLES as PAGE_TABLES;
 pub use permit::Denial;
 pub use prefetch::TOGETHER;
 pub use read_counter::elements_read;
@@ -108,7 +110,7 @@ pub use rows::{COVERAGE_POINTS, TABLES};
 pub use shard_request::{
     BarrierRequest, CrossShardTransaction, Decision, DryRun, LockId, ShardRequest, ShardResponse, Step, Vote,
 };
-pub use slot::{SLOTS, has_tag, slot};
+pub use slot::{SLOTS, bucket, has_tag, slot, slots_of};
 pub use spec::{Group, Spec};
 pub use table::{commands, find};
 pub use undo::Savepoint;

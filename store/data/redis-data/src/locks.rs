@@ -162,6 +162,11 @@ impl PreparedTransactions {
         self.of_all.is_some()
     }
 
+    /// Whether a key in a bucket from `at` on is locked.
+    pub(crate) fn lock_from(&self, at: u8) -> bool {
+        self.lock_all() || self.locks.keys().any(|key| crate::bucket(key) >= at)
+    }
+
     /// Whether any prepared transaction writes a key.
     pub(crate) fn write_any(&self) -> bool {
         self.lock_all() || self.locks.values().any(|lock| lock.is_written)

@@ -3,11 +3,13 @@
 use crate::incarnation::Incarnation;
 use bytes::Bytes;
 use quorate_table::{Batch, TableId};
-use quorate_types::codec::{DecodeError, Reader, Write};
+use quorate_types::BUCKETS;
+use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::coverage_point::CoveragePoint;
+use std::ops::Range;
 
 /// The tables for even and odd generations. They are separate so that the tables can drop a generation completely.
-pub(crate) const TABLES: [TableId; 2] = [TableId(24), TableId(25)];
+pub const TABLES: [TableId; 2] = [TableId(24), TableId(25)];
 
 pub(crate) const GENERATION_COMPLETE: CoveragePoint =
     CoveragePoint("dataset: a generation of rows took the place of the one before");
@@ -61,6 +63,10 @@ pub(crate) struct Pages {
     loaded_len_bytes: u64,
     /// How many of the oldest pages the next call removes, and whether the page after them must stay.
     swept: (u64, bool),
+    /// The pages before this one are from before a split, and also have keys of other shards.
+    shared_before: u64,
+    /// The buckets whose rows count. `None`: there was no split.
+    buckets: Option<(u16, u16)>,
 }
 
 /// The sizes that decide whether rows are written again.
@@ -94,6 +100,27 @@ pub(crate) struct Row {
 impl Pages {
     pub(crate) fn generation(&self) -> u64 {
         self.generation
+    }
+
+    pub(crate) fn buckets(&self) -> Range<u16> {
+        self.buckets.map_or(0..BUCKETS, |(start, end)| start..end)
+    }
+
+    /// The numbers of the pages that are not deleted.
+    pub(crate) fn numbers(&self) -> Range<u64> {
+        self.oldest..self.next
+    }
+
+    pub(crate) fn are_shared(&self) -> bool {
+        self.oldest < self.shared_before
+    }
+
+    /// The same pages for the buckets from `at` on. The data of both halves needs `memory_bytes`.
+    pub(crate) fn split_off(&mut self, at: u8, memory_bytes: u64) -> Pages {
+        let Range { start, end } = self.buckets();
+        self.complete_memory_bytes.get_or_insert(memory_bytes);
+        (self.shared_before, self.buckets) = (self.next, Some((start, at.into())));
+        Pages { buckets: Some((at.into(), end)), ..self.clone() }
     }
 
     /// Whether the generation before the newest may contain current rows.
@@ -132,7 +159,7 @@ impl Pages {
         let is_complete = !self.needs_older && self.oldest == self.first;
         // Without a change, another generation would be no smaller.
         let has_changed = self.began_with_memory_bytes != Some(memory_bytes);
-        self.len_bytes > limit + OLD_MAX_BYTES && is_complete && has_changed
+        is_complete && (self.len_bytes > limit + OLD_MAX_BYTES && has_changed || self.are_shared())
     }
 
     /// Whether old rows wait to be written again, and the disk has space for all of them.
@@ -203,6 +230,7 @@ impl Pages {
             [self.generation, self.oldest, self.first, self.next, self.len_bytes, self.complete_len_bytes];
         numbers.into_iter().for_each(|number| out.put_varint(number));
         out.put_bool(self.needs_older);
+        (self.shared_before, self.buckets).encode(out);
     }
 
     /// Reads what [`Pages::put`] wrote.
@@ -215,10 +243,15 @@ impl Pages {
             len_bytes: input.varint()?,
             complete_len_bytes: input.varint()?,
             needs_older: input.bool()?,
+            shared_before: input.varint()?,
+            buckets: input.read()?,
             ..Pages::default()
         };
-        let is_sane =
-            pages.oldest <= pages.first && pages.first <= pages.next && pages.len_bytes < u64::MAX / 4;
+        let is_sane = pages.oldest <= pages.first
+            && pages.first <= pages.next
+            && pages.len_bytes < u64::MAX / 4
+            && pages.shared_before <= pages.next
+            && !pages.buckets().is_empty();
         let pages = Pages { loaded_len_bytes: pages.len_bytes, ..pages };
         if is_sane { Ok(pages) } else { Err(DecodeError::Invalid { field: "pages" }) }
     }

@@ -1,5 +1,6 @@
 //! Why a shard has not executed a transaction or a script.
 
+use crate::Step;
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -14,6 +15,9 @@ pub enum Refusal {
     MissingKeys(Vec<(u16, Bytes)>),
     /// This shard does not have the script with this SHA-1. Another one may have it.
     MissingScript(Bytes),
+    /// The range of a shard has another end than the request assumes. `returned` has the content of a request with
+    /// commands or a transaction, so that routers need not keep a copy of each one.
+    Moved { range_end: u16, returned: Box<Step> },
     /// Any other reason, as the reply for the client.
     Error(Reply),
 }
@@ -29,12 +33,14 @@ impl Refusal {
                  them. Declare its keys, or put the same {tag} into their names",
             ),
             Refusal::MissingScript(_) => Reply::error(NO_SCRIPT),
+            Refusal::Moved { .. } => Reply::error("TRYAGAIN nothing was done: the shard was split"),
             Refusal::Error(error) => error,
         }
     }
 
     pub(crate) fn len_bytes(&self) -> usize {
         match self {
+            Refusal::Moved { returned, .. } => returned.len_bytes(),
             Refusal::Changed => 0,
             Refusal::MissingKeys(keys) => keys.iter().map(|(_, key)| key.len()).sum(),
             Refusal::MissingScript(name) => name.len(),

@@ -42,7 +42,7 @@ layout! {
         3 = Read { barrier, reader, chunk },
         4 = End { backup },
     }
-    struct CrossShardTransaction { steps, aborts_on_error, lock }
+    struct CrossShardTransaction { shards, steps, aborts_on_error, lock }
     struct Step { watched, commands }
     struct LockId(number)
     struct CacheShare(millionths)
@@ -71,6 +71,7 @@ layout! {
         2 = MissingKeys(keys),
         3 = MissingScript(name),
         4 = Error(error as one_reply),
+        5 = Moved { range_end, returned },
     }
     enum Vote: "vote" {
         1 = Prepared(replies as replies),
@@ -311,6 +312,7 @@ mod tests {
             Request::Session { seen: version(), request: Box::new(Request::Commands(commands())) },
             Request::ReadRows { backup: u64::MAX, chunk: 300 },
             Request::Coordinate(Box::new(CrossShardTransaction {
+                shards: quorate_types::ShardSet::ONE,
                 steps: [(255, step()), (3, Step::default())].into(),
                 aborts_on_error: true,
                 lock: Some(LockId(u64::MAX)),

@@ -9,7 +9,7 @@ use crate::request::Watched;
 use crate::spec::Group;
 use bytes::Bytes;
 use quorate_resp::Reply;
-use quorate_types::{LogIndex, VersionVector};
+use quorate_types::{LogIndex, ShardSet, VersionVector};
 use std::collections::BTreeMap;
 
 /// The approximate encoded size of the numbers of a watched key.
@@ -69,6 +69,8 @@ pub struct LockId(pub u64);
 /// A transaction that a router has split among its shards.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CrossShardTransaction {
+    /// All shards of the keyspace, as far as the router knows them.
+    pub shards: ShardSet,
     /// By the numbers of the shards.
     pub steps: BTreeMap<usize, Step>,
     /// Whether nothing is done if any command fails.
@@ -167,7 +169,7 @@ pub enum Decision {
 }
 
 impl Step {
-    fn len_bytes(&self) -> usize {
+    pub(crate) fn len_bytes(&self) -> usize {
         watched_len_bytes(&self.watched) + commands_len_bytes(&self.commands)
     }
 }
@@ -197,6 +199,37 @@ impl ShardRequest {
             ShardRequest::Requeue { .. } => ShardResponse::Replies(vec![error]),
             ShardRequest::Prepare { .. } => ShardResponse::Vote(Vote::Rejected(Refusal::Error(error))),
             _ => ShardResponse::Refused(Refusal::Error(error)),
+        }
+    }
+
+    /// Whether a shard refuses it if its range is not the one that the sender assumes. The others end something that
+    /// has begun in this shard.
+    #[must_use]
+    pub fn depends_on_range(&self) -> bool {
+        !matches!(
+            self,
+            ShardRequest::Unlock { .. }
+                | ShardRequest::Finish { .. }
+                | ShardRequest::Query { .. }
+                | ShardRequest::Barrier(BarrierRequest::Read { .. } | BarrierRequest::End { .. })
+        )
+    }
+
+    /// The response of a shard whose range has another end than the sender assumes.
+    #[must_use]
+    pub fn moved(self, range_end: u16) -> ShardResponse {
+        let moved =
+            |watched, commands| Refusal::Moved { range_end, returned: Box::new(Step { watched, commands }) };
+        match self {
+            ShardRequest::Commands(commands) => ShardResponse::Refused(moved(Vec::new(), commands)),
+            ShardRequest::Transaction { watched, commands } => {
+                ShardResponse::Refused(moved(watched, commands))
+            }
+            ShardRequest::Requeue { reply, .. } => ShardResponse::Replies(vec![reply]),
+            ShardRequest::Prepare { .. } => {
+                ShardResponse::Vote(Vote::Rejected(moved(Vec::new(), Vec::new())))
+            }
+            _ => ShardResponse::Refused(moved(Vec::new(), Vec::new())),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use crc::{CRC_16_XMODEM, Crc, Table};
+use quorate_types::BUCKETS;
 use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 use std::sync::LazyLock;
 
 /// The number of slots.
@@ -15,6 +17,18 @@ pub const SLOTS: u16 = 16384;
 #[must_use]
 pub fn slot(key: &[u8]) -> u16 {
     crc16(tag(key).unwrap_or(key)) % SLOTS
+}
+
+/// The bucket of a key. A shard owns a range of buckets.
+#[must_use]
+pub fn bucket(key: &[u8]) -> u8 {
+    (slot(key) / (SLOTS / BUCKETS)) as u8
+}
+
+/// The slots in these buckets, of which there is at least one.
+#[must_use]
+pub fn slots_of(buckets: Range<u16>) -> RangeInclusive<u16> {
+    buckets.start * (SLOTS / BUCKETS)..=buckets.end * (SLOTS / BUCKETS) - 1
 }
 
 /// The maximum number of [`spread_names`].

@@ -5,7 +5,7 @@
 //! undone.
 
 use crate::apply::apply;
-use crate::database::Database;
+use crate::database::{Database, HIDDEN_DATABASES};
 use crate::effect::{Applied, Change, Effect};
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
@@ -16,9 +16,6 @@ use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
-
-/// The number of databases that clients cannot select.
-const HIDDEN_DATABASES: usize = 3;
 
 /// A point in the history of a [`ReplicatedState`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -169,6 +166,26 @@ impl ReplicatedState {
     pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
+    }
+
+    pub(crate) fn pages(&self) -> &Pages {
+        &self.pages
+    }
+
+    /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts.
+    pub(crate) fn split_off(&mut self, at: u8) -> ReplicatedState {
+        let (pages, selectable) = (self.pages.split_off(at, self.memory_bytes()), self.selectable().len());
+        let mut undo_log = self.undo_log.continued();
+        // Transactions stay here. With another incarnation, their rows in shared pages do not count.
+        let hidden = [
+            self.library().keys().clone(),
+            self.scripts().keys().clone(),
+            Keys::new(undo_log.incarnations.begin()),
+        ];
+        let moved = self.databases[..selectable].iter_mut().map(|database| database.keys_mut().split_off(at));
+        let databases =
+            (0..).zip(moved.chain(hidden)).map(|(number, keys)| Database::new(number, keys)).collect();
+        ReplicatedState { databases, undo_log, prepared_transactions: PreparedTransactions::default(), pages }
     }
 
     pub(crate) fn sweep(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {

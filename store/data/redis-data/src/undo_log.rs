@@ -74,6 +74,12 @@ pub(crate) struct UndoLog {
 }
 
 impl UndoLog {
+    /// A log without steps that continues the counters of this one.
+    pub(crate) fn continued(&self) -> UndoLog {
+        quorate_types::bug!(ChildWithoutCounters, return UndoLog::default());
+        UndoLog { changes: self.changes, uses: self.uses.continued(), ..UndoLog::new(self.incarnations) }
+    }
+
     pub(crate) fn new(incarnations: Incarnations) -> UndoLog {
         UndoLog { incarnations, ..UndoLog::default() }
     }

@@ -57,6 +57,11 @@ fn minutes(at_ms: i64) -> u16 {
 }
 
 impl Uses {
+    /// A copy that has counted no lookups.
+    pub(crate) fn continued(&self) -> Uses {
+        Uses { lookups: Cell::default(), ..self.clone() }
+    }
+
     /// Everything that follows happens at this time. Random choices depend on `seed`.
     pub(crate) fn begin(&self, now_ms: i64, seed: u64) {
         self.since_ms.set(self.since_ms.get().or(Some(now_ms)));

@@ -444,7 +444,7 @@ fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
 fn the_snapshot_of_an_idle_shard_keeps_no_files() {
     let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
     let engine = engine(dir.path());
-    let all = ShardedTables::new(engine.open(SPACE).expect("a new space"));
+    let all = ShardedTables::open(engine.open(SPACE).expect("a new space"), &[]).expect("new tables");
     let (mut idle, mut busy) = (all.shard(1), all.shard(2));
     change(idle.as_mut(), 0..1, Some(&mut rng));
     change(busy.as_mut(), 0..500, Some(&mut rng));

@@ -4,12 +4,14 @@
 //! [causes](Causes) are not included, until none is left. With exact clocks, there are none.
 //!
 //! **Invariant:** the result is a consistent cut: it has a step of a transaction only together with all earlier steps.
+//! It has a shard that a split has created exactly if it has that split.
 
 use crate::history::Span;
 use crate::segment::{Segment, redis_head};
 use crate::source::{Objects, ReadError};
-use quorate_node::Causes;
+use quorate_node::{Causes, Split};
 use quorate_types::{LogIndex, bug};
+use std::collections::BTreeMap;
 
 /// The end of the included entries of a shard.
 struct End<'a> {
@@ -21,16 +23,50 @@ struct End<'a> {
     entries: Vec<(LogIndex, Causes)>,
 }
 
-/// The last included entry of each shard.
-pub(crate) fn find(shards: &[Objects<'_>], at_ms: i64) -> Result<Vec<LogIndex>, ReadError> {
-    let mut ends = shards.iter().map(|objects| End::at(*objects, at_ms)).collect::<Result<Vec<_>, _>>()?;
+/// The last included entry of each shard that exists then, by its number.
+pub(crate) type Cut = BTreeMap<usize, LogIndex>;
+
+/// `shards` are those with a history, and `origins` all that a split has created.
+pub(crate) fn find(
+    shards: &BTreeMap<usize, Objects<'_>>,
+    origins: &BTreeMap<usize, Split>,
+    at_ms: i64,
+) -> Result<Cut, ReadError> {
+    let is_later = |split: &Split| at_ms <= split.at_ms;
+    if !origins.values().all(|split| is_later(split) || shards.contains_key(&split.child)) {
+        return Err(ReadError::NotCovered);
+    }
+    let mut ends = BTreeMap::new();
+    for (shard, objects) in shards {
+        if objects.history.span_at(at_ms).is_some() || !origins.get(shard).is_some_and(is_later) {
+            ends.insert(*shard, End::at(*objects, at_ms)?);
+        }
+    }
+    let mut before = Cut::new();
     loop {
-        let cut: Vec<LogIndex> = ends.iter().map(End::index).collect();
+        let mut cut: Cut = ends.iter().map(|(shard, end)| (*shard, end.index())).collect();
+        for split in origins.values() {
+            if cut.get(&split.parent) < Some(&split.index) {
+                cut.remove(&split.child);
+            } else {
+                cut.entry(split.child).or_insert(split.index);
+            }
+        }
         bug!(BackupWithoutCauses, return Ok(cut));
-        ends.iter_mut().try_for_each(|end| end.retreat(&cut))?;
-        if ends.iter().map(End::index).eq(cut.iter().copied()) {
+        if cut == before {
             return Ok(cut);
         }
+        ends.retain(|shard, _| cut.contains_key(shard));
+        for (shard, end) in &mut ends {
+            match end.retreat(&cut) {
+                // Its first state comes from its parent.
+                Err(ReadError::TooEarly) if origins.contains_key(shard) => {
+                    end.entries = vec![(origins[shard].index, Causes::default())];
+                }
+                retreated => retreated?,
+            }
+        }
+        before = cut;
     }
 }
 
@@ -75,9 +111,8 @@ impl<'a> End<'a> {
     }
 
     /// Leaves out the entries from the first one on that has a cause outside of `cut`.
-    fn retreat(&mut self, cut: &[LogIndex]) -> Result<(), ReadError> {
-        let is_outside =
-            |causes: &Causes| causes.0.iter().any(|(shard, index)| cut.get(*shard) < Some(index));
+    fn retreat(&mut self, cut: &Cut) -> Result<(), ReadError> {
+        let is_outside = |causes: &Causes| causes.0.iter().any(|(shard, index)| cut.get(shard) < Some(index));
         let oldest = &self.span.snapshots[0];
         while let Some(first) = self.entries.iter().position(|(_, causes)| is_outside(causes)) {
             if self.entries[first].0 <= oldest.index {

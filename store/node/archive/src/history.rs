@@ -3,7 +3,7 @@
 //! **Invariant:** a name never gets two contents. An upload that has timed out can still arrive, so the next one has
 //! another writer id.
 
-use quorate_node::Causes;
+use quorate_node::{Causes, Split};
 use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,8 @@ pub struct History {
     pub(crate) declaration: String,
     /// All names that the keyspace has had.
     pub(crate) names: BTreeSet<String>,
+    /// The split that has created the shard, if one has, and its own. By child.
+    pub(crate) splits: BTreeMap<usize, Split>,
     /// Oldest first. There are gaps between them.
     pub(crate) spans: Vec<Span>,
     /// The writer id of the segments from each number on.
@@ -50,6 +52,7 @@ pub(crate) struct Snapshot {
     /// The segments from this one on have all later entries.
     pub number: u64,
     pub id: u64,
+    /// 0 for the first state of a shard that a split has created. A restore gets that from the history of its parent.
     pub parts: u64,
     pub len_bytes: u64,
     /// It has nothing that was written after this time.
@@ -78,7 +81,7 @@ pub struct Window {
 }
 
 layout! {
-    struct History { group, version, declaration, names, spans, writers, slot, lost }
+    struct History { group, version, declaration, names, splits, spans, writers, slot, lost }
     struct Span { snapshots, end, last, causes, hash, until_ms, logged_bytes }
     struct Snapshot { number, id, parts, len_bytes, at_ms, complete_ms, index, revision, causes, logged_bytes }
     struct Position { index, term }
@@ -119,6 +122,14 @@ impl History {
 
     pub(crate) fn span_at(&self, at_ms: i64) -> Option<&Span> {
         self.spans.iter().rfind(|span| span.window().is_some_and(|window| window.contains(at_ms)))
+    }
+
+    /// The span from which the entry at `index` can be applied.
+    pub(crate) fn span_with(&self, index: LogIndex) -> Option<&Span> {
+        let has_it = |span: &&Span| {
+            span.snapshots.first().is_some_and(|first| first.index < index) && index <= span.last.index
+        };
+        self.spans.iter().rfind(has_it)
     }
 
     pub(crate) fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {

@@ -3,10 +3,11 @@
 //! Each node writes its own manifest, so no two nodes write one object, and the bucket needs no conditional writes. It
 //! repeats what the node has read about other shards. So the loss of a manifest loses only the newest moments.
 
-use crate::history::{History, Window};
+use crate::history::{History, Snapshot, Span, Window};
 use crate::source::ReadError;
+use quorate_node::Split;
 use quorate_node::declaration::Keyspace;
-use quorate_types::{GroupId, layout};
+use quorate_types::{GroupId, ShardSet, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -21,6 +22,7 @@ layout! { struct Manifest = 1 { shards } }
 pub struct ArchivedKeyspace {
     /// The newest one.
     pub declaration: Keyspace,
+
     /// All names that it has had.
     pub names: BTreeSet<String>,
     /// The moments that all its shards have, oldest first.
@@ -47,12 +49,49 @@ impl ArchivedKeyspace {
     }
 }
 
-/// The groups that have a history for `keyspace`.
-pub(crate) fn groups(keyspace: &Keyspace) -> Vec<GroupId> {
-    if keyspace.level.has_leader() { keyspace.shards() } else { vec![keyspace.id] }
-}
-
 impl Manifest {
+    /// The groups that need a history for `keyspace`, in order, each with the split that has created it.
+    pub(crate) fn groups(&self, keyspace: &Keyspace) -> BTreeMap<GroupId, Option<Split>> {
+        let (id, count) =
+            (keyspace.id, if keyspace.level.has_leader() { keyspace.first_shard_count() } else { 1 });
+        let histories = self.shards.range(id..).take_while(|(group, _)| group.keyspace() == id);
+        let splits = histories.flat_map(|(_, history)| history.splits.values());
+        let first = ShardSet::even(count).iter().map(|shard| (id.shard(shard), None));
+        first.chain(splits.map(|split| (id.shard(split.child), Some(*split)))).collect()
+    }
+
+    /// False for the first state of a shard, unless the history of its parent leads there.
+    pub(crate) fn can_load(&self, history: &History, snapshot: &Snapshot) -> bool {
+        let Some(split) = history.splits.get(&history.group.number()).filter(|_| snapshot.parts == 0) else {
+            return true;
+        };
+        let parent = self.shards.get(&history.group.keyspace().shard(split.parent));
+        let Some((parent, span)) = parent.and_then(|parent| Some((parent, parent.span_with(split.index)?)))
+        else {
+            return false;
+        };
+        span.snapshots.iter().any(|base| base.index < split.index && self.can_load(parent, base))
+    }
+
+    /// The moments for which nothing of this shard is missing. That includes those before the split that has created
+    /// it.
+    fn windows(&self, group: GroupId, origin: Option<Split>) -> Vec<Window> {
+        let mut all: Vec<Window> =
+            origin.iter().map(|split| Window { from_ms: i64::MIN, until_ms: split.at_ms }).collect();
+        let Some(history) = self.shards.get(&group) else { return all };
+        let window = |span: &Span| {
+            let from_ms = span.snapshots.iter().find(|one| self.can_load(history, one))?.at_ms;
+            (from_ms <= span.until_ms).then_some(Window { from_ms, until_ms: span.until_ms })
+        };
+        for next in history.spans.iter().filter_map(window) {
+            match all.last_mut().filter(|last| last.from_ms == i64::MIN && next.from_ms <= last.until_ms) {
+                Some(last) => last.until_ms = last.until_ms.max(next.until_ms),
+                None => all.push(next),
+            }
+        }
+        all
+    }
+
     /// Keeps the newer history of each shard.
     pub fn merge(&mut self, other: Manifest) {
         for (group, history) in other.shards {
@@ -87,18 +126,18 @@ impl Manifest {
     pub fn keyspace(&self, id: GroupId) -> Option<ArchivedKeyspace> {
         let first = self.shards.get(&id)?;
         let declaration = Keyspace { id, ..serde_json::from_str(&first.declaration).ok()? };
-        let shards: Vec<_> = groups(&declaration).iter().map(|group| self.shards.get(group)).collect();
+        let groups = self.groups(&declaration);
+        let shards: Vec<_> = groups.keys().map(|group| self.shards.get(group)).collect();
         Some(ArchivedKeyspace {
             declaration,
             names: first.names.clone(),
+
             snapshot_ms: shards
                 .iter()
                 .map(|shard| Some((*shard)?.snapshots().next_back()?.at_ms))
                 .min()
                 .flatten(),
-            windows: Window::common(
-                shards.iter().map(|shard| shard.map(History::windows).unwrap_or_default()),
-            ),
+            windows: Window::common(groups.iter().map(|(group, origin)| self.windows(*group, *origin))),
             len_bytes: shards.into_iter().flatten().map(History::len_bytes).sum(),
         })
     }

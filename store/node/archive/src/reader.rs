@@ -3,18 +3,25 @@
 use crate::cut;
 use crate::history::{History, Snapshot, Span};
 use crate::key_log::{self, KeyChange, RedisLog};
-use crate::manifest::{self, Manifest};
+use crate::manifest::Manifest;
 use crate::replay::{Replay, Restored};
 use crate::segment::Part;
 use crate::source::{ObjectError, Objects, ReadError, Source};
 use quorate_kv::Kv;
+use quorate_node::Split;
 use quorate_node::declaration::{Data, Keyspace};
-use quorate_types::{LogIndex, Revision};
+use quorate_redis_data::bucket;
+use quorate_types::{LogIndex, Revision, ShardSet};
+use std::collections::BTreeMap;
 
 /// All methods fail with a [`ReadError`].
 pub struct Reader<'a> {
     keyspace: &'a Keyspace,
-    shards: Vec<Objects<'a>>,
+    manifest: &'a Manifest,
+    /// The shards with a history, by their numbers.
+    shards: BTreeMap<usize, Objects<'a>>,
+    /// The splits, by child.
+    origins: BTreeMap<usize, Split>,
 }
 
 impl<'a> Reader<'a> {
@@ -23,9 +30,16 @@ impl<'a> Reader<'a> {
         manifest: &'a Manifest,
         keyspace: &'a Keyspace,
     ) -> Result<Reader<'a>, ReadError> {
-        let objects = |group| Some(Objects { source, history: manifest.shards.get(&group)? });
-        let shards = manifest::groups(keyspace).into_iter().map(objects).collect::<Option<_>>();
-        Ok(Reader { keyspace, shards: shards.ok_or(ReadError::NotCovered)? })
+        let (mut shards, mut origins) = (BTreeMap::new(), BTreeMap::new());
+        for (group, origin) in manifest.groups(keyspace) {
+            let (number, history) = ((group.0 - keyspace.id.0) as usize, manifest.shards.get(&group));
+            if history.is_none() && origin.is_none() {
+                return Err(ReadError::NotCovered);
+            }
+            shards.extend(history.map(|history| (number, Objects { source, history })));
+            origins.extend(origin.map(|split| (number, split)));
+        }
+        Ok(Reader { keyspace, manifest, shards, origins })
     }
 
     /// About how much a restore to this moment reads at most.
@@ -37,26 +51,48 @@ impl<'a> Reader<'a> {
             let end = span.snapshots.get(base + 1).map_or(span.logged_bytes, |next| next.logged_bytes);
             Some(span.snapshots[base].len_bytes + end - span.snapshots[base].logged_bytes)
         };
-        self.shards.iter().filter_map(of_shard).sum()
+        self.shards.values().filter_map(of_shard).sum()
     }
 
-    /// The shards of a keyspace with a leader at a moment, with their last entries. The last shard comes first, as
-    /// [`quorate_redis_data::Dataset::finish_all`] needs them. Each one is read when the caller takes it.
+    /// The shards of a keyspace with a leader at a moment, with their numbers and last entries. The last shard comes
+    /// first, as [`quorate_redis_data::Dataset::finish_all`] needs them. Each one is read when it is taken.
     pub fn shards_at(
         &self,
         at_ms: i64,
-    ) -> Result<impl Iterator<Item = Result<(LogIndex, Restored), ReadError>>, ReadError> {
-        let cut = cut::find(&self.shards, at_ms)?;
-        Ok(self.shards.iter().zip(cut).rev().map(move |(objects, upto)| {
-            let span = objects.history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
-            let replay = self.load(*objects, span, |snapshot| snapshot.index <= upto)?;
-            Ok((upto, replay.run(span, upto, None, &mut |_, _| {})?))
+    ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Restored), ReadError>>, ReadError> {
+        let cut = cut::find(&self.shards, &self.origins, at_ms)?;
+        Ok(cut.into_iter().rev().map(move |(shard, upto)| {
+            let fits = |snapshot: &Snapshot| snapshot.index <= upto;
+            let own =
+                self.shards.get(&shard).and_then(|objects| Some((*objects, objects.history.span_at(at_ms)?)));
+            let data = match own.filter(|(_, span)| span.snapshots.iter().any(fits)) {
+                Some((objects, span)) => {
+                    self.load(objects, span, fits)?.run(span, upto, None, &mut |_, _| {})?
+                }
+                None => self.first_state(shard)?.data,
+            };
+            Ok((shard, upto, data))
         }))
+    }
+
+    /// The state with which a split has created a shard.
+    fn first_state(&self, shard: usize) -> Result<Replay<'a>, ReadError> {
+        let split = *self.origins.get(&shard).ok_or(ReadError::NotCovered)?;
+        let parent = *self.shards.get(&split.parent).ok_or(ReadError::TooEarly)?;
+        let span = parent.history.span_with(split.index).ok_or(ReadError::TooEarly)?;
+        self.load(parent, span, |snapshot| snapshot.index < split.index)?.split(span, split)
+    }
+
+    fn load_snapshot(&self, objects: Objects<'a>, snapshot: &'a Snapshot) -> Result<Replay<'a>, ReadError> {
+        if snapshot.parts > 0 {
+            return Replay::load(objects, snapshot, self.keyspace.data);
+        }
+        Ok(self.first_state(objects.history.group.number())?.continued(objects, snapshot))
     }
 
     /// A keyspace with etcd keys at a revision.
     pub fn keys_at(&self, revision: Revision) -> Result<Kv, ReadError> {
-        let (objects, fits) = (self.shards[0], |snapshot: &Snapshot| snapshot.revision <= revision);
+        let (objects, fits) = (self.shards[&0], |snapshot: &Snapshot| snapshot.revision <= revision);
         let span = objects.history.spans.iter().rfind(|span| span.snapshots.iter().any(fits));
         let span = span.ok_or(ReadError::NotCovered)?;
         match self.load(objects, span, fits)?.run(span, span.last.index, Some(revision), &mut |_, _| {})? {
@@ -75,7 +111,8 @@ impl<'a> Reader<'a> {
         let mut last_error = None;
         for snapshot in span.snapshots.iter().rev().filter(|snapshot| fits(snapshot)) {
             last_error.iter().for_each(|error| objects.source.on_fallback(error));
-            match Replay::load(objects, snapshot, self.keyspace.data) {
+            match self.load_snapshot(objects, snapshot) {
+                Err(ReadError::TooEarly) if last_error.is_some() => {}
                 Err(error) if error.is_damage() => last_error = Some(error),
                 loaded => return loaded,
             }
@@ -85,8 +122,8 @@ impl<'a> Reader<'a> {
 
     /// The snapshot of this moment, of a keyspace without a leader.
     pub fn parts_at(&self, at_ms: i64) -> Result<impl Iterator<Item = Result<Part, ReadError>>, ReadError> {
-        let span = self.shards[0].history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
-        Ok(self.shards[0].parts(&span.snapshots[0]))
+        let span = self.shards[&0].history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
+        Ok(self.shards[&0].parts(&span.snapshots[0]))
     }
 
     /// The last moment before a damaged object, and the first one after it that does not need it. These moments can
@@ -94,7 +131,7 @@ impl<'a> Reader<'a> {
     #[must_use]
     pub fn moments_around(&self, error: &ReadError) -> (Option<i64>, Option<i64>) {
         let ReadError::Object { name, group, number, .. } = error else { return (None, None) };
-        let Some(objects) = self.shards.iter().find(|objects| objects.history.group == *group) else {
+        let Some(objects) = self.shards.values().find(|objects| objects.history.group == *group) else {
             return (None, None);
         };
         let history: &History = objects.history;
@@ -126,8 +163,11 @@ impl<'a> Reader<'a> {
         found: &mut dyn FnMut(KeyChange),
     ) -> Result<(), ReadError> {
         // A shard that is empty logs no flush.
-        let own = key.map(|key| self.keyspace.shard_map().of(key));
-        for objects in &self.shards[own.map_or(0..self.shards.len(), |own| own..own + 1)] {
+        let last = key.map(|key| self.shards.keys().copied().collect::<ShardSet>().owner(bucket(key)));
+        let owners: ShardSet =
+            std::iter::successors(last, |shard| Some(self.origins.get(shard)?.parent)).collect();
+        for (_, objects) in self.shards.iter().filter(|(shard, _)| key.is_none() || owners.contains(**shard))
+        {
             for span in objects.history.spans.iter().filter(|span| span.until_ms >= since_ms) {
                 let base = span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= since_ms);
                 let Some(base) = base.or(span.snapshots.first()) else { continue };
@@ -157,12 +197,15 @@ impl<'a> Reader<'a> {
     pub fn verify(&self) -> Vec<ReadError> {
         let mut errors = Vec::new();
         for (objects, span) in
-            self.shards.iter().flat_map(|one| one.history.spans.iter().map(|span| (*one, span)))
+            self.shards.values().flat_map(|one| one.history.spans.iter().map(|span| (*one, span)))
         {
             let mut reached = None;
             for (position, snapshot) in span.snapshots.iter().enumerate() {
                 let upto = span.snapshots.get(position + 1).map_or(span.last.index, |next| next.index);
-                let replayed = Replay::load(objects, snapshot, self.keyspace.data).and_then(|replay| {
+                if !self.manifest.can_load(objects.history, snapshot) {
+                    continue;
+                }
+                let replayed = self.load_snapshot(objects, snapshot).and_then(|replay| {
                     if reached.is_some_and(|hash| hash != replay.data.state_hash()) {
                         return Err(objects.part_error(snapshot, 0, ObjectError::WrongHash));
                     }

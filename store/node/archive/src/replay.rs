@@ -7,7 +7,7 @@ use crate::source::{ObjectError, Objects, ReadError};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Envelope, Event, Kv};
 use quorate_node::declaration::{DATABASES_MAX, Data};
-use quorate_node::{EntrySequence, RedisEntry, last_entry, wall_clock_ahead_ms};
+use quorate_node::{EntrySequence, RedisEntry, Split, last_entry, wall_clock_ahead_ms};
 use quorate_redis_data::Dataset;
 use quorate_table::{SnapshotError, SnapshotWriter, TableError};
 use quorate_types::{LogIndex, Revision, StateHash};
@@ -42,6 +42,8 @@ pub(crate) struct Replay<'a> {
     pub data: Restored,
     objects: Objects<'a>,
     snapshot: &'a Snapshot,
+    /// The upper half, if the last applied entry is a split.
+    half: Option<Dataset>,
     applied: LogIndex,
     last: EntrySequence,
     /// The times of the revisions that are not committed yet.
@@ -67,7 +69,15 @@ impl<'a> Replay<'a> {
                 Restored::Redis { dataset, ahead_ms: wall_clock_ahead_ms(&*tables)? }
             }
         };
-        Ok(Replay { data, objects, snapshot, applied: snapshot.index, last, times_ms: BTreeMap::new() })
+        Ok(Replay {
+            data,
+            objects,
+            snapshot,
+            half: None,
+            applied: snapshot.index,
+            last,
+            times_ms: BTreeMap::new(),
+        })
     }
 
     /// Applies the entries of `span` up to the index `upto`, or until the store has `revision`. `observe` gets the
@@ -79,13 +89,38 @@ impl<'a> Replay<'a> {
         revision: Option<Revision>,
         observe: &mut dyn FnMut(i64, &[Event]),
     ) -> Result<Restored, ReadError> {
+        self.advance(span, upto, revision, observe).map(|()| self.data)
+    }
+
+    /// Applies the entries of `span` up to a split, and returns the first state of its child.
+    pub fn split(mut self, span: &Span, split: Split) -> Result<Replay<'a>, ReadError> {
+        self.advance(span, split.index, None, &mut |_, _| {})?;
+        let (Some(half), Restored::Redis { dataset, .. }) = (self.half.take(), &mut self.data) else {
+            return Err(ReadError::NotCovered);
+        };
+        *dataset = half;
+        Ok(self)
+    }
+
+    /// Continues the result of [`Replay::split`] with the history of the child.
+    pub fn continued(self, objects: Objects<'a>, snapshot: &'a Snapshot) -> Replay<'a> {
+        Replay { objects, snapshot, ..self }
+    }
+
+    fn advance(
+        &mut self,
+        span: &Span,
+        upto: LogIndex,
+        revision: Option<Revision>,
+        observe: &mut dyn FnMut(i64, &[Event]),
+    ) -> Result<(), ReadError> {
         let is_done = |replay: &Replay<'_>| {
             replay.applied >= upto
                 || matches!(&replay.data, Restored::Keys(kv) if revision.is_some_and(|at| kv.revision() >= at))
         };
         let (objects, numbers) = (self.objects, self.snapshot.number..span.end);
         let mut segments = numbers.clone().zip(objects.segments(numbers));
-        while !is_done(&self) {
+        while !is_done(self) {
             let Some((number, segment)) = segments.next() else {
                 return Err(objects.segment_error(span.end.saturating_sub(1), ObjectError::Damaged));
             };
@@ -94,7 +129,7 @@ impl<'a> Replay<'a> {
                 return Err(objects.segment_error(number, ObjectError::Damaged));
             }
             for (at_ms, entry) in &segment.entries {
-                if entry.index > self.applied && !is_done(&self) {
+                if entry.index > self.applied && !is_done(self) {
                     self.apply(*at_ms, entry)?;
                     self.commit(BATCH_LEN_BYTES, observe)?;
                 }
@@ -107,7 +142,7 @@ impl<'a> Replay<'a> {
         if self.differs(span.last.index, span.hash) {
             return Err(objects.part_error(self.snapshot, 0, ObjectError::WrongHash));
         }
-        Ok(self.data)
+        Ok(())
     }
 
     fn differs(&self, index: LogIndex, hash: Option<StateHash>) -> bool {
@@ -115,8 +150,8 @@ impl<'a> Replay<'a> {
     }
 
     /// As on a replica, an entry that cannot be decoded changes nothing.
-    fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<(), TableError> {
-        self.applied = entry.index;
+    fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<(), ReadError> {
+        (self.applied, self.half) = (entry.index, None);
         match &mut self.data {
             Restored::Keys(kv) => {
                 let envelope = match &entry.payload {
@@ -127,9 +162,19 @@ impl<'a> Replay<'a> {
                 self.times_ms.entry(kv.revision()).or_insert(at_ms);
             }
             Restored::Redis { dataset, ahead_ms } => {
+                let split_at = if let Payload::Command(command) = &entry.payload {
+                    RedisEntry::split_at(command)
+                } else {
+                    None
+                };
                 if let Some(entry) = redis_entry(entry).filter(|entry| entry.sequence.follows(self.last)) {
                     (self.last, *ahead_ms) = (entry.sequence, entry.stamp.ahead_ms);
                     dataset.apply_all(entry.at, &entry.effects);
+                    // The next manifest lists it. Without that, half of the keys would be missing.
+                    if split_at.is_some_and(|at| !self.objects.history.splits.contains_key(&at.into())) {
+                        return Err(ReadError::NotCovered);
+                    }
+                    self.half = split_at.map(|at| dataset.split_off(at));
                 }
             }
         }

@@ -126,7 +126,7 @@ impl World {
     }
 
     fn keys_at(&self, at_ms: i64) -> Result<u64, ReadError> {
-        let (_, Restored::Keys(kv)) = self.with_reader(|reader| reader.shards_at(at_ms)?.next().unwrap())?
+        let (.., Restored::Keys(kv)) = self.with_reader(|reader| reader.shards_at(at_ms)?.next().unwrap())?
         else {
             unreachable!()
         };

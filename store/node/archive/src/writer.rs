@@ -7,7 +7,7 @@ use crate::interface::{Confirmed, Effect, Job, LogRead, Outcome, Policy, ShardSt
 use crate::segment::{self, Segment};
 use crate::upload::Upload;
 use quorate_consensus::raft::Entry;
-use quorate_node::last_entry;
+use quorate_node::{last_entry, splits};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Rng, Term, bug};
@@ -115,6 +115,7 @@ impl ShardWriter {
             }
             return Ok(());
         };
+        self.note_splits(&state)?;
         if matches!(self.log, LogState::Ready | LogState::Paused) {
             self.log = LogState::Ready;
             let continues =
@@ -132,6 +133,23 @@ impl ShardWriter {
         Ok(())
     }
 
+    /// The history of a new shard begins at its split, so that no moment is missing until its first snapshot.
+    fn note_splits(&mut self, state: &ShardState) -> Result<(), TableError> {
+        self.history
+            .splits
+            .extend(splits(&*state.stored.rows)?.into_iter().map(|split| (split.child, split)));
+        if let Some(&origin) = self.history.splits.get(&self.history.group.number())
+            && self.history.spans.is_empty()
+        {
+            let snapshots =
+                vec![Snapshot { at_ms: origin.at_ms, index: origin.index, ..Snapshot::default() }];
+            let last = Position { index: origin.index, term: origin.term };
+            self.history.begin_span(Span { snapshots, last, ..Span::default() });
+            self.is_checked = true;
+        }
+        Ok(())
+    }
+
     fn needs_snapshot(&mut self, policy: &Policy) -> bool {
         let requested_ms = policy.requested_ms.max(self.lost_ms);
         let (now_ms, span) = (self.target.ended_ms, self.span());
@@ -140,7 +158,7 @@ impl ShardWriter {
             || span.end - last.number >= SEGMENTS_MAX;
         let age_max_ms = (policy.keep_ms / if is_long { SNAPSHOTS_MAX } else { 2 }).min(SNAPSHOT_AGE_MAX_MS);
         let is_requested = (last.at_ms + 1..=now_ms).contains(&requested_ms);
-        is_requested || span.last.index > last.index && now_ms - last.at_ms >= age_max_ms
+        is_requested || last.parts == 0 || span.last.index > last.index && now_ms - last.at_ms >= age_max_ms
     }
 
     /// Continues with the content of the tables, at the start or after a gap.
@@ -275,7 +293,7 @@ impl ShardWriter {
     /// The number and the name of a random object that the newest moment needs, unless a new snapshot will replace it.
     pub fn sample(&mut self) -> Option<(u64, String)> {
         let span = self.history.spans.last().filter(|_| self.upload.is_none())?;
-        let snapshot = span.snapshots.last()?;
+        let snapshot = span.snapshots.last().filter(|last| last.parts > 0)?;
         let drawn = self.rng.below((snapshot.parts + span.end - snapshot.number).max(1));
         Some(match drawn.checked_sub(snapshot.parts) {
             Some(later) => (snapshot.number + later, self.history.segment_name(snapshot.number + later)),

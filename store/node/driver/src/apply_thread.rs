@@ -2,6 +2,7 @@
 //! So a command that takes long delays no other keyspace.
 
 use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
+use crate::by_shard::ByShard;
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
@@ -16,7 +17,6 @@ use quorate_node::{EntryGuard, EntrySummary, Input, Machine, MachineEffect, Mach
 use quorate_redis_data::ShardRequest;
 use quorate_trace::micros;
 use quorate_types::{GroupId, Lock, Time, TraceContext};
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
@@ -259,7 +259,7 @@ pub struct Applier {
     pub inbox: Inbox,
     pub clock: Clock,
     /// The inboxes of all shards of its keyspace.
-    pub inboxes: Arc<BTreeMap<GroupId, Inbox>>,
+    pub inboxes: ByShard<Inbox>,
     /// Shared by all threads of the node.
     pub shared: Arc<NodeShared>,
     /// Reports changes of the member list.
@@ -275,7 +275,8 @@ pub struct Applier {
 fn replaces_tables(input: &MachineInput) -> bool {
     matches!(
         input,
-        MachineInput::StoreSnapshot { .. } | MachineInput::Redis { message: ToMachine::DeleteData, .. }
+        MachineInput::StoreSnapshot { .. }
+            | MachineInput::Redis { message: ToMachine::DeleteData | ToMachine::AcceptOffer, .. }
     )
 }
 
@@ -435,7 +436,7 @@ impl Applier {
     /// Passes an input to the group that it names, which may belong to another executor.
     fn pass(&self, own: &GroupShared, input: Input) {
         let other = input.group().filter(|group| *group != own.id);
-        match other.and_then(|group| self.inboxes.get(&group)) {
+        match other.and_then(|group| self.inboxes.get(group.number())) {
             Some(inbox) => inbox.complete(Event::Input(input)),
             None => self.report(input),
         }

@@ -144,7 +144,9 @@ impl Session<'_> {
         let (default, mut led) = (term(&self.node.default_keyspace()), Vec::new());
         for keyspace in self.node.hosted_keyspaces() {
             if keyspace.has_leader() {
-                led.extend(keyspace.shards().filter_map(|shard| term(&shard).map(|term| (shard, term))));
+                led.extend(
+                    keyspace.opened_shards().filter_map(|shard| term(&shard).map(|term| (shard, term))),
+                );
             } else if !keyspace.is_retired() {
                 led.extend(default.map(|term| (keyspace, term)));
             }

@@ -201,7 +201,7 @@ impl EntryRecorder for CrashFile {
 
 /// The shards of a keyspace, with their names for operators.
 fn labels(keyspace: &Keyspace) -> impl Iterator<Item = (GroupId, String)> {
-    keyspace.shards().into_iter().enumerate().map(|(shard, group)| match keyspace.is_sharded() {
+    keyspace.shard_set().iter().zip(keyspace.shards()).map(|(shard, group)| match keyspace.is_sharded() {
         true => (group, format!("shard {shard} of keyspace {}", keyspace.name)),
         false => (group, format!("keyspace {}", keyspace.name)),
     })

@@ -117,7 +117,7 @@ impl Executors {
         let slots = self.all.iter_mut().filter(|slot| slot.has_leaders == keyspace.level.has_leader());
         let slot = slots.min_by_key(|slot| slot.shards).expect("it was reserved");
         slot.shards += 1;
-        let needs_runner = keyspace.is_sharded() && slot.has_leaders;
+        let needs_runner = keyspace.shard_count() > 1 && slot.has_leaders;
         if needs_runner && slot.runner.is_none() {
             let runner = Arc::<Runner>::default();
             let running = runner.clone();

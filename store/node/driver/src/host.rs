@@ -6,6 +6,7 @@
 use crate::actors::InlineRuns;
 use crate::apply_thread::{Applier, ApplyJob, ApplySender, HostedMachine, SharedMachine};
 use crate::busy_leader::BusyLeader;
+use crate::by_shard::ByShard;
 use crate::executors::Executors;
 use crate::handle::{Handle, HandleInner};
 use crate::inbox::{Done, Event, Inbox, ShardChange};
@@ -36,11 +37,12 @@ pub struct Host {
     pub seeds: Rng,
 }
 
-/// What the shards of a new keyspace share.
+/// Where a new shard runs.
 struct Setup {
     declaration: Arc<ArcSwap<Keyspace>>,
-    inboxes: Arc<BTreeMap<GroupId, Inbox>>,
-    runners: BTreeMap<GroupId, Option<Arc<Runner>>>,
+    hosted: Arc<Hosted>,
+    inbox: Inbox,
+    runner: Option<Arc<Runner>>,
 }
 
 impl Host {
@@ -52,6 +54,8 @@ impl Host {
         let (node, default) = (self.node.clone(), Handle { inner: self.node.clone() }.default_keyspace());
         // The tables are at least as new as a view that was read before them.
         let (list, tables) = (default.local_view().members().clone(), default.shard().group.persist_handle());
+        follower
+            .set_backed_up(default.local_view().backup_settings().is_ok_and(|settings| !settings.is_empty()));
         let update = follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
         let has_changed = update.is_some();
         if let Some(update) = update {
@@ -109,45 +113,46 @@ impl Host {
         is_done
     }
 
-    /// Gives the shards of new keyspaces to executors, and adds them to `registry`.
+    /// Gives new shards to executors, and adds them to `registry`.
     fn open(&mut self, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>, registry: &mut Registry) {
-        let mut setups: BTreeMap<GroupId, Setup> = BTreeMap::new();
-        let of_groups = groups.iter().map(|opened| &opened.keyspace);
-        for keyspace in of_groups.chain(replicas.iter().map(|opened| &opened.keyspace)) {
-            setups.entry(keyspace.id).or_insert_with(|| self.place(keyspace));
+        for opened in groups {
+            let setup = self.place(&opened.keyspace, registry);
+            self.add(self.with_machine(&setup, opened), &setup.hosted, registry);
         }
-        let groups = groups.into_iter().map(|opened| self.with_machine(&setups[&opened.keyspace.id], opened));
-        let replicas =
-            replicas.into_iter().map(|opened| self.with_replica(&setups[&opened.keyspace.id], opened));
-        for (shard, handle) in groups.chain(replicas) {
-            let handle = Arc::new(handle);
-            registry.shards.insert(shard.id(), handle.clone());
-            self.node.opening.hold().insert(shard.id(), handle.clone());
-            handle.inbox.complete_while_busy(Event::Shard(ShardChange::Open(shard)));
-        }
-        let config = &self.node.config;
-        for (id, setup) in setups {
-            let keyspace = setup.declaration.load();
-            let shards = setup.inboxes.keys().map(|group| registry.shards[group].clone()).collect();
-            let (timeout, meter) = (config.timing.request_timeout(), config.memory_meter.clone());
-            let routing =
-                Routing::new(keyspace.shard_map(), timeout, self.node.shared.waiters.first(), meter);
-            registry.keyspaces.insert(id, Arc::new(Hosted::new(&keyspace, false, shards, Arc::new(routing))));
+        for opened in replicas {
+            let setup = self.place(&opened.keyspace, registry);
+            self.add(self.with_replica(&setup, opened), &setup.hosted, registry);
         }
     }
 
-    fn place(&mut self, keyspace: &Keyspace) -> Setup {
-        let (mut inboxes, mut runners) = (BTreeMap::new(), BTreeMap::new());
-        for group in keyspace.shards() {
-            let (inbox, runner) = self.executors.place(keyspace);
-            inboxes.insert(group, inbox);
-            runners.insert(group, runner);
-        }
-        Setup {
-            declaration: Arc::new(ArcSwap::from_pointee(keyspace.clone())),
-            inboxes: Arc::new(inboxes),
-            runners,
-        }
+    fn place(&mut self, keyspace: &Keyspace, registry: &mut Registry) -> Setup {
+        let HandleInner { config, shared, .. } = &*self.node;
+        let hosted = registry.keyspaces.entry(keyspace.id).or_insert_with(|| {
+            let (timeout, meter) = (config.timing.request_timeout(), config.memory_meter.clone());
+            let routing = Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter);
+            routing.declare(keyspace.shard_map(), keyspace.shard_set());
+            Arc::new(Hosted::new(
+                keyspace,
+                false,
+                ByShard::new(keyspace),
+                ByShard::new(keyspace),
+                Arc::new(routing),
+            ))
+        });
+        let declaration = hosted.shards.get(0).map(|first| first.group.declaration.clone());
+        let declaration = declaration.unwrap_or_else(|| Arc::new(ArcSwap::from_pointee(keyspace.clone())));
+        let (inbox, runner) = self.executors.place(keyspace);
+        Setup { declaration, hosted: hosted.clone(), inbox, runner }
+    }
+
+    fn add(&self, (shard, handle): (Shard, ShardHandle), hosted: &Hosted, registry: &mut Registry) {
+        let (id, handle) = (shard.id(), Arc::new(handle));
+        let number = (id.0 - handle.group.declaration.load().id.0) as usize;
+        registry.shards.insert(id, handle.clone());
+        self.node.opening.hold().insert(id, handle.clone());
+        hosted.inboxes.add(number, handle.inbox.clone());
+        handle.inbox.complete_while_busy(Event::Shard(ShardChange::Open(shard)));
+        hosted.shards.add(number, handle);
     }
 
     fn pubsub(&self, setup: &Setup) -> Arc<KeyspacePubSub> {
@@ -161,7 +166,7 @@ impl Host {
     fn with_machine(&self, setup: &Setup, opened: OpenedGroup) -> (Shard, ShardHandle) {
         let OpenedGroup { group, mut machine, .. } = opened;
         let HandleInner { config, clock, shared, .. } = &*self.node;
-        let (id, inbox) = (group.id(), setup.inboxes[&group.id()].clone());
+        let (id, inbox) = (group.id(), setup.inbox.clone());
         let running = SharedMachine::new(id, self.pool.clone());
         match &mut machine {
             Machine::Keys(machine) => {
@@ -184,14 +189,14 @@ impl Host {
             hosted: Some(HostedMachine { machine, guard, group: state.clone() }),
             inbox: inbox.clone(),
             clock: *clock,
-            inboxes: setup.inboxes.clone(),
+            inboxes: setup.hosted.inboxes.clone(),
             shared: shared.clone(),
             members_changed: self.members_changed.clone(),
             effects: Vec::new(),
             inline_runs: InlineRuns::default(),
             wakes_at: Time::default(),
         });
-        let apply = ApplySender::new(running, setup.runners[&id].as_ref());
+        let apply = ApplySender::new(running, setup.runner.as_ref());
         (Shard::Raft(Box::new(group)), ShardHandle { group: state, inbox, apply })
     }
 
@@ -205,7 +210,7 @@ impl Host {
         let group = Arc::new(GroupShared::of_replica(&replica, setup.declaration.clone()));
         let apply = ApplySender::new(SharedMachine::new(group.id, self.pool.clone()), None);
         apply.close();
-        let inbox = setup.inboxes[&group.id].clone();
+        let inbox = setup.inbox.clone();
         (Shard::Leaderless(Box::new(replica)), ShardHandle { group, inbox, apply })
     }
 }
@@ -222,6 +227,7 @@ fn declare(hosted: &Hosted, keyspace: Keyspace, done: &Done) {
             shard.inbox.complete_while_busy(Event::Shard(change));
         }
     }
+    hosted.routing.declare(keyspace.shard_map(), keyspace.shard_set());
     hosted.set_read_only(keyspace.read_only || keyspace.name != hosted.name);
     hosted.shards[0].group.declaration.store(keyspace);
     hosted.shards[0].group.activity.usage.on_declared();
@@ -235,7 +241,13 @@ fn rename(registry: &mut Registry) -> Vec<Arc<Hosted>> {
     for (id, hosted) in &mut registry.keyspaces {
         match serving.get(id) {
             Some(keyspace) if hosted.is_retired() || hosted.name != keyspace.name => {
-                let renamed = Hosted::new(keyspace, true, hosted.shards.clone(), hosted.routing.clone());
+                let renamed = Hosted::new(
+                    keyspace,
+                    true,
+                    hosted.shards.clone(),
+                    hosted.inboxes.clone(),
+                    hosted.routing.clone(),
+                );
                 retired.push(std::mem::replace(hosted, Arc::new(renamed)));
             }
             Some(_) => {}

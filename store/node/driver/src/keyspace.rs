@@ -9,10 +9,11 @@ use crate::watch_stream::WatchStream;
 use quorate_kv::{Command, Envelope, Quota, View};
 use quorate_node::declaration::{Data, Durability, Level};
 use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
-use quorate_router::route;
+use quorate_redis_data::slots_of;
 use quorate_trace::Span;
 use quorate_types::{GroupId, LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -28,7 +29,7 @@ const GRACE: Duration = Duration::from_millis(500);
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
     pub(crate) hosted: Arc<Hosted>,
-    pub(crate) position: usize,
+    pub(crate) number: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,7 +57,7 @@ pub enum Freshness {
 
 impl Keyspace {
     pub(crate) fn new(node: &Arc<HandleInner>, hosted: &Arc<Hosted>) -> Keyspace {
-        Keyspace { node: node.clone(), hosted: hosted.clone(), position: 0 }
+        Keyspace { node: node.clone(), hosted: hosted.clone(), number: 0 }
     }
 
     /// The id in the catalog. No other keyspace ever has it.
@@ -84,22 +85,39 @@ impl Keyspace {
     }
 
     pub(crate) fn shard(&self) -> &Arc<ShardHandle> {
-        &self.hosted.shards[self.position]
+        &self.hosted.shards[self.number]
     }
 
-    /// Selects one shard after the other.
+    /// Selects one shard after the other, of those that this node knows to exist.
     pub fn shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        (0..self.hosted.shards.len()).map(|position| Keyspace { position, ..self.clone() })
+        self.hosted.routing.shards().numbers.iter().map(|number| Keyspace { number, ..self.clone() })
+    }
+
+    /// The same, including a shard whose split may not have happened yet.
+    pub fn opened_shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
+        self.declaration().shard_set().iter().map(|number| Keyspace { number, ..self.clone() })
+    }
+
+    /// The number of the selected shard, which is its first bucket.
+    #[must_use]
+    pub fn number(&self) -> usize {
+        self.number
+    }
+
+    /// The hash slots of the selected shard.
+    #[must_use]
+    pub fn slots(&self) -> RangeInclusive<u16> {
+        slots_of(self.hosted.routing.shards().numbers.buckets(self.number))
     }
 
     /// Selects the shard that contains `key`.
     #[must_use]
     pub fn route(&self, key: &[u8]) -> Cow<'_, Keyspace> {
-        let position = route(key, self.hosted.shards.len());
-        if position == self.position {
+        let number = self.hosted.routing.shards().of(key);
+        if number == self.number {
             Cow::Borrowed(self)
         } else {
-            Cow::Owned(Keyspace { position, ..self.clone() })
+            Cow::Owned(Keyspace { number, ..self.clone() })
         }
     }
 

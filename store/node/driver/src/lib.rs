@@ -36,6 +36,7 @@ mod audit;
 mod backup_progress;
 mod bootstrapping;
 mod busy_leader;
+mod by_shard;
 mod catalog;
 mod clock;
 mod config;

@@ -43,9 +43,7 @@ impl MembersChanged {
             self.shared.wall_clocks().set_members(list);
         }
         self.peer_directory.set_list(list.clone());
-        // Confirmations of the catalog concern no shard.
-        let is_placed_alike = before.groups == list.groups && before.replicas == list.replicas;
-        if !are_same_members || !is_placed_alike || before.removed != list.removed {
+        if list.concerns_shards(&before) {
             informed.inboxes.iter().for_each(|inbox| inform(inbox, list));
         }
         // If the channel is full, the thread has not looked at the list yet.

@@ -77,8 +77,10 @@ impl Keyspace {
     /// [`OverQuota::Bytes`].
     pub fn admit_growth(&self, len_bytes: usize) -> Result<(), OverQuota> {
         let Some(quota) = self.shard().group.declaration.load().quota_bytes else { return Ok(()) };
-        let (used, share) =
-            (|| self.redis_usage().map(|shard| shard.len_bytes), quota.0 / self.hosted.shards.len() as u64);
+        let (used, share) = (
+            || self.redis_usage().map(|shard| shard.len_bytes),
+            quota.0 / self.hosted.routing.shards().numbers.len() as u64,
+        );
         let is_too_large = len_bytes > SMALL_LEN_BYTES && used().sum::<u64>() + len_bytes as u64 > quota.0;
         let is_full = !self.has_leader() && used().any(|used| used > share);
         if is_too_large || is_full { Err(OverQuota::Bytes(quota.0)) } else { Ok(()) }

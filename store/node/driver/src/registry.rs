@@ -1,5 +1,7 @@
 //! The keyspaces that a node runs, as of one version of the catalog. All threads read it.
 
+use crate::by_shard::ByShard;
+use crate::inbox::Inbox;
 use crate::shard_handle::ShardHandle;
 use quorate_node::declaration::{self, Declarations};
 use quorate_router::Routing;
@@ -19,9 +21,11 @@ pub(crate) struct Registry {
 /// A keyspace under one name.
 pub(crate) struct Hosted {
     pub name: String,
-    pub shards: Arc<[Arc<ShardHandle>]>,
+    pub shards: ByShard<Arc<ShardHandle>>,
     /// What its routers share.
     pub routing: Arc<Routing>,
+    /// For the machines, which must not own each other.
+    pub inboxes: ByShard<Inbox>,
     /// Whether the name does not belong to this keyspace, or no longer does. This never ends.
     is_retired: AtomicBool,
     is_read_only: AtomicBool,
@@ -31,11 +35,12 @@ impl Hosted {
     pub fn new(
         keyspace: &declaration::Keyspace,
         is_serving: bool,
-        shards: Arc<[Arc<ShardHandle>]>,
+        shards: ByShard<Arc<ShardHandle>>,
+        inboxes: ByShard<Inbox>,
         routing: Arc<Routing>,
     ) -> Hosted {
         let (is_retired, is_read_only) = (AtomicBool::new(!is_serving), AtomicBool::new(keyspace.read_only));
-        Hosted { name: keyspace.name.clone(), shards, routing, is_retired, is_read_only }
+        Hosted { name: keyspace.name.clone(), shards, inboxes, routing, is_retired, is_read_only }
     }
 
     pub fn is_retired(&self) -> bool {

@@ -34,6 +34,9 @@ quorate_types::coverage_points! {
     ENTRY_REJECTED, "node: Redis effects were undone because the core rejected them";
     KEYS_EVICTED, "node: keys were evicted";
     ENTRY_TOO_LONG, "node: the effects of Redis commands did not fit into one entry";
+    SHARD_SPLIT, "split: a replica divided its data";
+    SPLIT_WAITED_FOR_LOCKS, "split: it waited for a prepared transaction";
+    CHILD_NEEDS_SNAPSHOT, "split: a replica of the new shard got nothing from its parent";
     VOID_ENTRY, "node: an entry with Redis effects was void because an earlier one was lost";
     READ_ON_FOLLOWER, "node: a follower served a Redis read";
     FOLLOWER_BEHIND, "node: Redis reads went to the leader because the follower had not caught up in time";

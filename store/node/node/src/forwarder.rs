@@ -135,13 +135,14 @@ impl<T> Forwarder<T> {
             coverage_points::REQUEST_REPEATED.reach();
             return None;
         }
-        let request = |(number, ForwardedRequest { body, timeout_ms, seen })| {
+        let request = |(number, ForwardedRequest { body, range_end, timeout_ms, seen })| {
             // A request is not executed after its client has stopped waiting.
             let deadline = sent_at + Duration::from_millis(timeout_ms);
             // The sender could not prove that its data is recent enough, and its message does not contain the bound. So
             // a leader proves that it still leads.
             let max_staleness = Some(Duration::ZERO);
             RedisRequest {
+                range_end,
                 seen,
                 max_staleness,
                 ..RedisRequest::new(Origin::Member(from, number), body, deadline)
@@ -155,7 +156,12 @@ impl<T> Forwarder<T> {
 pub(crate) fn forwarded(request: &RedisRequest, timeout: Duration) -> ForwardedRequest {
     // Rounded up, or the receiver would give up too early.
     let timeout_ms = timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
-    ForwardedRequest { body: request.body.clone(), timeout_ms, seen: request.seen }
+    ForwardedRequest {
+        body: request.body.clone(),
+        range_end: request.range_end,
+        timeout_ms,
+        seen: request.seen,
+    }
 }
 
 #[cfg(test)]

@@ -55,15 +55,16 @@ pub use machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, Write
 pub use machine::keys::KeysMachine;
 pub use machine::maintenance::MaintenanceOptions;
 pub use machine::redis::{
-    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, LocalReads, RedisEntry,
-    RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, WhileBusy, is_deleted, last_entry,
-    wall_clock_ahead_ms,
+    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, LocalReads, Offers, RangeEnd,
+    RedisEntry, RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, Split, WhileBusy,
+    is_deleted, last_entry, splits, wall_clock_ahead_ms,
 };
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
 pub use node::Node;
 pub use peer::PeerMessage;
 pub use quorate_consensus::raft::CatchUp;
+pub use quorate_redis_data::PAGE_TABLES;
 pub use redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, ToGroup, ToMachine,
 };

@@ -198,6 +198,7 @@ impl Cluster {
         self.last += 1;
         let deadline = Time(self.now.0 + 5_000_000_000);
         let request = RedisRequest {
+            range_end: None,
             origin: Origin::Here(self.last),
             body,
             deadline,

@@ -22,7 +22,7 @@ fn sent_twice(request: Input, is_request: impl Fn(&PeerMessage) -> bool) -> (Opt
     let start = Time::from_millis(1000);
     let raft = Raft::new(Config::new(ME), Restored { snapshot, ..Restored::default() }, start, 1);
     let mut group = Group::new(GROUP, raft);
-    group.serve_redis(7, SoleLeader::default());
+    group.serve_redis(7, SoleLeader::default(), quorate_node::RangeEnd::default());
     let heartbeat = || {
         let body = Body::Heartbeat { commit: LogIndex(0), round: 0 };
         let message = PeerMessage::Raft(Message { term: Term(1), body });
@@ -75,6 +75,7 @@ fn a_write_is_forwarded_again() {
 fn a_redis_command_is_sent_again() {
     let args = ["SET", "k", "v"].map(|arg| Bytes::from_static(arg.as_bytes())).to_vec();
     let request = RedisRequest {
+        range_end: None,
         origin: Origin::Here(9),
         body: ShardRequest::Commands(vec![RedisCommand::parse(args, 0).expect("a command")]),
         deadline: Time::from_millis(60_000),

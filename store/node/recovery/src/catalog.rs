@@ -36,7 +36,7 @@ pub struct CatalogFollower {
 /// The differences between two versions of the catalog.
 pub struct CatalogUpdate {
     pub declarations: Arc<Declarations>,
-    /// The shards of new keyspaces, by keyspace and in order.
+    /// The shards of new keyspaces and of splits, by keyspace and in order.
     pub groups: Vec<OpenedGroup>,
     pub replicas: Vec<OpenedReplica>,
     /// The new declarations of keyspaces that run already.
@@ -62,6 +62,11 @@ impl CatalogFollower {
     #[must_use]
     pub fn declarations(&self) -> &Arc<Declarations> {
         &self.declarations
+    }
+
+    /// Sets whether the cluster has a continuous backup. Then a shard that a split adds keeps its log for it.
+    pub fn set_backed_up(&mut self, is_backed_up: bool) {
+        self.opener.is_backed_up = is_backed_up;
     }
 
     /// Begins to put the catalog of `list` in force. `default_tables` contain that list. Returns `None` if there is
@@ -95,7 +100,32 @@ impl CatalogFollower {
         let (mut shards, mut altered) = (Shards::default(), Vec::new());
         for keyspace in declarations.hosted() {
             match before.remove(&keyspace.id) {
-                Some(was) => altered.extend((was != keyspace).then(|| keyspace.clone())),
+                Some(was) if was == keyspace => {}
+                Some(was) => {
+                    self.opener
+                        .plan
+                        .crash_recovery
+                        .recorder
+                        .iter()
+                        .for_each(|recorder| recorder.on_open(keyspace));
+                    for child in keyspace.splits.iter().filter(|shard| !was.splits.contains(*shard)) {
+                        let (id, me) = (keyspace.id.shard(child), self.opener.plan.me);
+                        bug!(
+                            ChildNotOpened,
+                            if list.placement(id).is_some_and(|placed| !placed.nodes.contains(&me)) {
+                                continue;
+                            }
+                        );
+                        shards.groups.push(self.opener.group(
+                            keyspace,
+                            id,
+                            &mut Log::Memory,
+                            &mut now,
+                            seed(),
+                        )?);
+                    }
+                    altered.push(keyspace.clone());
+                }
                 // It has never run here, so it has no log to continue.
                 None => self.opener.open(keyspace, &mut Log::Memory, &mut shards, &mut now, &mut seed)?,
             }
@@ -122,6 +152,7 @@ impl CatalogFollower {
             gap.is_in_memory &= in_memory.contains(group);
             !catalog.is_purged(*group) && *gap != quorate_storage::Gap::default()
         });
+        self.opener.spaces.retain(|id, _| !catalog.is_purged(*id));
         let is_purged = |space: &str| {
             bug!(PurgedTablesKept, return false);
             space.parse().is_ok_and(|id| catalog.is_purged(GroupId(id)))

@@ -4,7 +4,7 @@ use crate::error::OpenError;
 use crate::log::Log;
 use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::plan::Plan;
-use crate::shard_tables::{self, Shard};
+use crate::shard_tables;
 use quorate_consensus::raft::{
     CompactedTerms, Configuration, HardState, LogWrite, Raft, Restored, SnapshotMeta,
 };
@@ -13,13 +13,14 @@ use quorate_kv::watch::WatchHub;
 use quorate_membership::HandoverTurns;
 use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Data, Durability, Keyspace};
 use quorate_node::{
-    EntryId, Group, KeysMachine, LocalReads, Machine, RecoveredLog, RecoveredReplica, RedisMachine,
-    RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TablesBehindLog,
+    EntryId, Group, KeysMachine, Machine, Offers, RangeEnd, RecoveredLog, RecoveredReplica, RedisMachine,
+    RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace, TablesBehindLog,
 };
 use quorate_storage::{Gap, Gaps, Recovered, RecoveredGroup};
-use quorate_table::{Engine, Tables};
+use quorate_table::{Engine, ShardEngine, ShardedTables, Tables};
 use quorate_types::{GroupId, LogIndex, Rng, Term, Time};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 #[derive(Default)]
@@ -40,8 +41,10 @@ pub(crate) struct Opener {
     /// What this run must record about them.
     pub(crate) logs: BTreeMap<GroupId, Gap>,
     pub(crate) turns: HandoverTurns,
-    /// Whether the cluster had a continuous backup when this node stopped.
-    is_backed_up: bool,
+    /// What the shards of each keyspace with a leader and Redis data share, also with later ones.
+    pub(crate) spaces: BTreeMap<GroupId, (ShardedTables, Offers)>,
+    /// Whether the cluster has a continuous backup, as far as this node knows.
+    pub(crate) is_backed_up: bool,
 }
 
 impl Opener {
@@ -55,6 +58,7 @@ impl Opener {
             gaps,
             logs: BTreeMap::new(),
             turns: HandoverTurns::default(),
+            spaces: BTreeMap::new(),
             is_backed_up: false,
         }
     }
@@ -75,14 +79,14 @@ impl Opener {
         self.plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.on_open(keyspace));
         let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
         if keyspace.level.has_leader() {
-            for shard in shard_tables::of_groups(&self.engine, keyspace).map_err(failed)? {
+            for shard in keyspace.shards() {
                 shards.groups.push(self.group(keyspace, shard, log, now, seed())?);
             }
         } else {
             for shard in keyspace
                 .shards()
                 .into_iter()
-                .zip(shard_tables::of_replicas(&self.engine, keyspace).map_err(failed)?)
+                .zip(shard_tables::opened(&self.engine, keyspace).map_err(failed)?)
             {
                 shards.replicas.push(self.replica(keyspace, shard, log, now, seed())?);
             }
@@ -122,24 +126,27 @@ impl Opener {
         Ok(OpenedReplica { keyspace: keyspace.clone(), replica })
     }
 
-    fn group(
+    pub(crate) fn group(
         &mut self,
         keyspace: &Keyspace,
-        shard: Shard,
+        id: GroupId,
         log: &mut Log,
         now: &mut impl FnMut() -> Time,
         seed: u64,
     ) -> Result<OpenedGroup, OpenError> {
-        let id = shard.id;
         let mut rng = Rng::new(seed).fork();
         let (redis_seed, sole_leader) = (rng.next_u64(), SoleLeader::default());
-        let machine = match keyspace.data {
-            Data::Keys => self.keys_machine(keyspace, shard, now, seed)?,
-            Data::Redis => self.redis_machine(keyspace, shard, sole_leader.clone(), rng)?,
+        let range_end = RangeEnd::default();
+        let mut machine = match keyspace.data {
+            Data::Keys => self.keys_machine(keyspace, id, now, seed)?,
+            Data::Redis => self.redis_machine(keyspace, id, sole_leader.clone(), range_end.clone(), rng)?,
         };
         let had_log = self.recovered.contains_key(&id);
         let mut restored = self.restore(keyspace, id, &machine, log)?;
-        restored.lacks_data = matches!(&machine, Machine::Redis(redis) if redis.lacks_data());
+        if let Machine::Redis(redis) = &mut machine {
+            restored.lacks_data = redis.lacks_data();
+            redis.assume_members(&restored.snapshot.configuration);
+        }
         let is_ahead = |entry: &EntryId| matches!(entry, EntryId::Raft { group, index, .. } if *group == id && *index > restored.applied);
         if self.plan.crash_recovery.fetched.iter().any(is_ahead) {
             tracing::warn!(
@@ -163,12 +170,14 @@ impl Opener {
         if let Machine::Keys(machine) = &machine {
             self.is_backed_up |= machine.view().backup_settings().is_ok_and(|settings| !settings.is_empty());
         }
-        raft.set_archived((self.is_backed_up && had_log).then_some(LogIndex(0)));
+        // The backup of a new shard continues that of its parent.
+        let is_continued = had_log || keyspace.splits.contains(id.number());
+        raft.set_archived((self.is_backed_up && is_continued).then_some(LogIndex(0)));
         log.wal().into_iter().for_each(|wal| wal.retain(id, raft.retention().clone()));
         let mut group = Group::new(id, raft);
         group.set_up(keyspace, self.turns.clone());
         if keyspace.data == Data::Redis {
-            group.serve_redis(redis_seed, sole_leader);
+            group.serve_redis(redis_seed, sole_leader, range_end);
         }
         Ok(OpenedGroup { keyspace: keyspace.clone(), group, machine })
     }
@@ -176,11 +185,12 @@ impl Opener {
     fn keys_machine(
         &self,
         keyspace: &Keyspace,
-        Shard { id, space, .. }: Shard,
+        id: GroupId,
         now: &mut impl FnMut() -> Time,
         seed: u64,
     ) -> Result<Machine, OpenError> {
         let name = || keyspace.name.clone();
+        let space = TableSpace::new(self.engine.clone(), id.0.to_string());
         let tables = space.open().map_err(|source| OpenError::Tables { keyspace: name(), source })?;
         let kv = Kv::open_with(tables, self.plan.machine)
             .map_err(|source| OpenError::Machine { keyspace: name(), source })?;
@@ -192,26 +202,24 @@ impl Opener {
     }
 
     fn redis_machine(
-        &self,
+        &mut self,
         keyspace: &Keyspace,
-        Shard { id: group, space, index }: Shard,
+        group: GroupId,
         sole_leader: SoleLeader,
+        range_end: RangeEnd,
         rng: Rng,
     ) -> Result<Machine, OpenError> {
-        let options = RedisOptions {
-            me: self.plan.me,
-            group,
-            databases: DATABASES_MAX,
-            eviction: keyspace.eviction_of_shard(),
-            shard: keyspace.is_sharded().then(|| (index, keyspace.shards().into())),
-            is_placed: keyspace.replicas.is_some(),
-            durability: keyspace.durability,
-            local_reads: LocalReads::new(keyspace),
-            sole_leader,
-            rng,
-        };
-        let machine = RedisMachine::open(space, options);
         let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+        let (tables, offers) = match self.spaces.entry(keyspace.id) {
+            Entry::Occupied(space) => space.into_mut(),
+            Entry::Vacant(space) => space
+                .insert((shard_tables::sharded(&self.engine, keyspace).map_err(failed)?, Offers::default())),
+        };
+        let (me, keyspace) = (self.plan.me, keyspace.clone());
+        let options =
+            RedisOptions { me, group, databases: DATABASES_MAX, keyspace, sole_leader, range_end, rng };
+        let machine =
+            RedisMachine::open(ShardEngine::new(tables, group.number() as u8), offers.clone(), options);
         Ok(Machine::Redis(Box::new(machine.map_err(failed)?)))
     }
 

@@ -9,7 +9,7 @@
 use crate::context::Context;
 use crate::coverage_points;
 use crate::interface::{BackupFailure, BackupStep, Effect};
-use quorate_redis_data::{BarrierRequest, ShardRequest, ShardResponse};
+use quorate_redis_data::{BarrierRequest, Refusal, ShardRequest, ShardResponse};
 use quorate_types::{LogIndex, RequestFailure};
 use std::task::Poll;
 use std::time::Duration;
@@ -57,11 +57,14 @@ impl Backup {
     pub fn advance(&mut self, context: &mut Context<'_>) -> End {
         match self.state {
             BackupRound::Begin if context.shards().have_leaders => {
+                context.refresh_shards();
                 // The leader executes every transaction, whatever level the keyspace has.
                 context.send_to_all(&ShardRequest::Transaction { watched: Vec::new(), commands: Vec::new() });
                 self.state = BackupRound::Probe;
             }
-            BackupRound::Begin => (self.left, self.state) = (context.shards().count, BackupRound::Ready),
+            BackupRound::Begin => {
+                (self.left, self.state) = (context.shards().numbers.len(), BackupRound::Ready);
+            }
             BackupRound::Probe => return self.on_probed(context),
             BackupRound::Pause => self.on_paused(context),
             BackupRound::Resume => return self.on_resumed(context),
@@ -77,6 +80,10 @@ impl Backup {
 
     fn on_probed(&mut self, context: &mut Context<'_>) -> End {
         for call in context.take_calls() {
+            if let Ok(ShardResponse::Refused(Refusal::Moved { .. })) = call.outcome {
+                self.state = BackupRound::Begin;
+                return Poll::Pending;
+            }
             // Otherwise, the leader is busy with a script.
             let ShardResponse::Replies(_) = call.outcome.map_err(BackupFailure::Request)? else {
                 return Poll::Ready(Err(RequestFailure::NotApplied.into()));
@@ -88,7 +95,7 @@ impl Backup {
         let backup = context.random();
         context.send_to_all(&ShardRequest::Barrier(BarrierRequest::Begin { backup }));
         // The barrier may be logged even if there is no response.
-        for shard in 0..context.shards().count {
+        for shard in context.shards().numbers.iter() {
             context.release_later(shard, ShardRequest::Barrier(BarrierRequest::End { backup }));
         }
         self.state = BackupRound::Pause;
@@ -105,7 +112,7 @@ impl Backup {
     fn on_resumed(&mut self, context: &mut Context<'_>) -> End {
         let barrier = |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
         self.barriers = context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
-        if self.barriers.len() == context.shards().count {
+        if self.barriers.len() == context.shards().numbers.len() {
             (self.left, self.failures, self.state) = (self.barriers.len(), 0, BackupRound::Ready);
             return Poll::Pending;
         }
@@ -113,13 +120,18 @@ impl Backup {
         self.try_again(context, BackupRound::Begin, BackupFailure::NoMoment)
     }
 
+    /// The number of the current shard.
+    fn shard(&self, context: &Context<'_>) -> usize {
+        context.shards().numbers.iter().nth(self.left - 1).expect("a shard is left")
+    }
+
     fn read(&mut self, context: &mut Context<'_>) {
         if self.chunk == 0 {
             self.reader = context.random();
         }
         // A transaction is decided in its last shard, so the caller knows each decision before it needs it.
-        let (shard, reader, chunk) = (self.left - 1, self.reader, self.chunk);
-        let body = match self.barriers.get(shard) {
+        let (shard, reader, chunk) = (self.shard(context), self.reader, self.chunk);
+        let body = match self.barriers.get(self.left - 1) {
             Some(&barrier) => ShardRequest::Barrier(BarrierRequest::Read { barrier, reader, chunk }),
             None => ShardRequest::ReadRows { backup: reader, chunk },
         };
@@ -130,7 +142,7 @@ impl Backup {
     fn on_read(&mut self, context: &mut Context<'_>) -> End {
         let failure = match context.take_outcome() {
             Ok(ShardResponse::Rows { rows, is_last }) => {
-                let (shard, is_first) = (self.left - 1, self.chunk == 0);
+                let (shard, is_first) = (self.shard(context), self.chunk == 0);
                 (self.chunk, self.state) = (self.chunk + 1, BackupRound::Ready);
                 if is_last {
                     (self.left, self.chunk, self.failures) = (self.left - 1, 0, 0);

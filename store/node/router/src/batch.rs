@@ -1,13 +1,15 @@
 //! Executes independent commands in all their shards at the same time.
 //!
 //! A shard can stop before the end of its commands: after a long reply, or at a script that needs something from
-//! another shard. Such a script continues alone, once all earlier commands of all shards are done.
+//! another shard. Such a script continues alone, once all earlier commands of all shards are done. If a shard was
+//! split, its remaining commands are a pipeline of their own.
 //!
 //! **Invariant:** each shard executes its commands once, and in order. There is no order between shards.
 
-use crate::context::{Context, unexpected};
+use crate::context::{Context, Rerouted, unexpected};
 use crate::coverage_points;
 use crate::fan_out::{FanOut, Outcome, Scope, ShardCommands};
+use crate::shard_map::ShardMap;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
 use quorate_types::{RequestFailure, bug};
@@ -17,8 +19,15 @@ use std::task::{Poll, ready};
 pub(crate) struct Batch {
     fan_out: FanOut,
     queues: BTreeMap<usize, ShardQueue>,
-    /// A script at which this shard has stopped.
-    script: Option<(usize, Box<Transaction>)>,
+    /// The shards that the queues assume.
+    shards: ShardMap,
+    /// What follows the refusal of this shard.
+    continued: Option<(usize, Continued)>,
+}
+
+enum Continued {
+    Script(Box<Transaction>),
+    Moved(Box<dyn Rerouted>),
 }
 
 /// The commands for one shard.
@@ -44,15 +53,28 @@ impl Batch {
                 ShardQueue { left: commands.into(), positions, outcomes, window: usize::MAX, refusal: None },
             )
         };
-        Batch { fan_out, queues: split.into_iter().map(queue).collect(), script: None }
+        Batch {
+            fan_out,
+            queues: split.into_iter().map(queue).collect(),
+            shards: context.shards(),
+            continued: None,
+        }
     }
 
     /// Returns the outcome of each command.
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Vec<Outcome>> {
-        if let Some((shard, script)) = &mut self.script {
-            let outcome = ready!(script.advance(context));
-            self.queues.get_mut(shard).expect("it has stopped").add(outcome);
-            self.script = None;
+        if let Some((shard, continued)) = &mut self.continued {
+            let queue = self.queues.get_mut(shard).expect("it has stopped");
+            match continued {
+                Continued::Script(script) => queue.add(ready!(script.advance(context))),
+                Continued::Moved(pipeline) => {
+                    let outer = context.round.within.replace(self.shards.numbers.buckets(*shard));
+                    let outcomes = pipeline.advance(context);
+                    context.round.within = outer;
+                    queue.outcomes.append(&mut ready!(outcomes));
+                }
+            }
+            (self.continued, context.round.shards) = (None, self.shards);
         }
         for call in context.take_calls() {
             self.queues.get_mut(&call.shard).expect("it has sent the request").on_outcome(call.outcome);
@@ -69,9 +91,22 @@ impl Batch {
         let stopped = self.queues.iter_mut().filter(|(_, queue)| queue.refusal.is_some());
         if let Some((shard, queue)) = stopped.min_by_key(|(_, queue)| queue.positions[queue.outcomes.len()]) {
             coverage_points::PIPELINE_CONTINUED.reach();
-            let (command, refusal) =
-                queue.left.pop_front().zip(queue.refusal.take()).expect("it has stopped at one");
-            self.script = Some((*shard, Box::new(Transaction::refused(*shard, command, refusal))));
+            let continued = match queue.refusal.take().expect("it has stopped") {
+                // This node knows no other shard yet, so the same one gets the commands again.
+                Refusal::Moved { .. }
+                    if context.routing.shards().range_end(*shard) == self.shards.range_end(*shard) =>
+                {
+                    None
+                }
+                Refusal::Moved { .. } => {
+                    Some(Continued::Moved((context.reroute)(queue.left.drain(..).collect())))
+                }
+                refusal => {
+                    let command = queue.left.pop_front().expect("it has stopped at one");
+                    Some(Continued::Script(Box::new(Transaction::refused(*shard, command, refusal))))
+                }
+            };
+            self.continued = continued.map(|continued| (*shard, continued));
             return Poll::Pending;
         }
         let queues = std::mem::take(&mut self.queues).into_iter();
@@ -111,6 +146,14 @@ impl ShardQueue {
                 });
                 (self.window, self.refusal) = (1, Some(refusal));
                 replies
+            }
+            Ok(ShardResponse::Refused(Refusal::Moved { range_end, mut returned })) => {
+                if self.left.is_empty() {
+                    self.left = std::mem::take(&mut returned.commands).into();
+                }
+                bug!(MovedCommandsReordered, self.left.make_contiguous().reverse());
+                self.refusal = Some(Refusal::Moved { range_end, returned });
+                return;
             }
             Ok(other) => unexpected(&other),
             Err(failure) => return self.end_with(Err(failure)),

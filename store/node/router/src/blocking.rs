@@ -7,8 +7,7 @@ use crate::context::{Context, unexpected};
 use crate::fan_out::Outcome;
 use crate::interface::{CallId, Effect, Warning};
 use crate::plan;
-use crate::shard_map::ShardMap;
-use quorate_redis_data::{Command, ShardRequest, ShardResponse};
+use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
 use quorate_resp::Reply;
 use quorate_types::RequestFailure;
 use std::task::{Poll, ready};
@@ -30,6 +29,8 @@ pub(crate) struct Blocking {
 /// What the current round is for.
 enum BlockingRound {
     Begin,
+    /// The shard is chosen.
+    Planned,
     /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader
     /// gets it.
     LastEntries,
@@ -38,8 +39,14 @@ enum BlockingRound {
 }
 
 impl Blocking {
-    pub fn new(shard: usize, command: Command) -> Blocking {
-        Blocking { shard, command, is_unblocked: false, is_disconnected: false, state: BlockingRound::Begin }
+    pub fn new(command: Command) -> Blocking {
+        Blocking {
+            shard: 0,
+            command,
+            is_unblocked: false,
+            is_disconnected: false,
+            state: BlockingRound::Begin,
+        }
     }
 
     pub fn unblock(&mut self, context: &mut Context<'_>) {
@@ -59,7 +66,16 @@ impl Blocking {
     /// Returns the reply for the client.
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
         self.state = match &mut self.state {
-            BlockingRound::Begin => match self.command.last_entries() {
+            BlockingRound::Begin if self.is_unblocked => return Poll::Ready(Ok(Reply::NullArray)),
+            BlockingRound::Begin => {
+                context.refresh_shards();
+                match plan::blocking(context.shards(), &self.command) {
+                    Ok(shard) => self.shard = shard,
+                    Err(refusal) => return Poll::Ready(Ok(refusal)),
+                }
+                BlockingRound::Planned
+            }
+            BlockingRound::Planned => match self.command.last_entries() {
                 commands if commands.is_empty() => self.wait(context),
                 commands => {
                     // The leader executes every transaction, whatever level the keyspace has.
@@ -67,23 +83,28 @@ impl Blocking {
                     BlockingRound::LastEntries
                 }
             },
-            BlockingRound::LastEntries => {
-                if let ShardResponse::Replies(replies) = context.take_outcome()?
-                    && let [Reply::Array(entries)] = &replies[..]
-                {
-                    self.command.read_after(entries);
+            BlockingRound::LastEntries => match context.take_outcome()? {
+                ShardResponse::Refused(Refusal::Moved { .. }) => BlockingRound::Begin,
+                response => {
+                    if let ShardResponse::Replies(replies) = response
+                        && let [Reply::Array(entries)] = &replies[..]
+                    {
+                        self.command.read_after(entries);
+                    }
+                    self.wait(context)
                 }
-                self.wait(context)
-            }
+            },
             BlockingRound::Waiting(_) => match context.take_outcome().map(only_reply) {
-                Ok(reply) if self.is_disconnected && self.command.has_taken(&reply) => {
-                    BlockingRound::Requeue(Requeue::new(context.shards(), self.command.clone(), reply))
+                Ok(None) => BlockingRound::Begin,
+                Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
+                    BlockingRound::Requeue(Requeue::new(self.command.clone(), reply))
                 }
                 // With an integer, the leader has put the element back.
-                Ok(Reply::Integer(_)) | Err(RequestFailure::NotApplied) if self.is_unblocked => {
+                Ok(Some(Reply::Integer(_))) | Err(RequestFailure::NotApplied) if self.is_unblocked => {
                     return Poll::Ready(Ok(Reply::NullArray));
                 }
-                outcome => return Poll::Ready(outcome),
+                Ok(Some(reply)) => return Poll::Ready(Ok(reply)),
+                Err(failure) => return Poll::Ready(Err(failure)),
             },
             BlockingRound::Requeue(requeue) => {
                 ready!(requeue.advance(context));
@@ -100,14 +121,17 @@ impl Blocking {
     }
 }
 
-fn only_reply(response: ShardResponse) -> Reply {
-    let ShardResponse::Replies(mut replies) = response else { unexpected(&response) };
-    replies.pop().expect("a command has a reply")
+/// `None` if the shard was split, and has done nothing.
+fn only_reply(response: ShardResponse) -> Option<Reply> {
+    match response {
+        ShardResponse::Replies(mut replies) => Some(replies.pop().expect("a command has a reply")),
+        ShardResponse::Refused(Refusal::Moved { .. }) => None,
+        other => unexpected(&other),
+    }
 }
 
 /// Puts back what a blocking command has taken.
 pub(crate) struct Requeue {
-    shard: usize,
     command: Command,
     reply: Reply,
     attempts: u32,
@@ -115,24 +139,25 @@ pub(crate) struct Requeue {
 }
 
 impl Requeue {
-    pub fn new(shards: ShardMap, command: Command, reply: Reply) -> Requeue {
-        let shard = plan::first_shard(shards, &[], std::slice::from_ref(&command));
-        Requeue { shard, command, reply, attempts: 0, is_sent: false }
+    pub fn new(command: Command, reply: Reply) -> Requeue {
+        Requeue { command, reply, attempts: 0, is_sent: false }
     }
 
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.is_sent = !self.is_sent;
         if self.is_sent {
             self.attempts += 1;
+            context.refresh_shards();
+            let shard = plan::first_shard(context.shards(), &[], std::slice::from_ref(&self.command));
             context.send(
-                self.shard,
+                shard,
                 ShardRequest::Requeue { command: self.command.clone(), reply: self.reply.clone() },
             );
             return Poll::Pending;
         }
         let failure = match context.take_outcome().map(only_reply) {
-            // If a leader is replaced before it has put the element back, it returns the element.
-            Ok(reply) if self.command.has_taken(&reply) => RequestFailure::NoLeader,
+            // A leader that was replaced returns the element. So does a shard that was split.
+            Ok(Some(reply)) if self.command.has_taken(&reply) => RequestFailure::NoLeader,
             Ok(_) => return Poll::Ready(()),
             Err(failure) => failure,
         };

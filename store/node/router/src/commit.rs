@@ -100,7 +100,8 @@ impl Commit {
         let shards: Vec<usize> = steps.keys().copied().collect();
         let mut coordinator = shards.last();
         bug!(FirstShardCoordinates, coordinator = shards.first());
-        let transaction = CrossShardTransaction { steps, aborts_on_error, lock };
+        let transaction =
+            CrossShardTransaction { shards: context.shards().numbers, steps, aborts_on_error, lock };
         context.send(coordinator.copied().unwrap_or(0), ShardRequest::Coordinate(Box::new(transaction)));
         Commit { fan_out, shards }
     }

@@ -2,15 +2,20 @@
 //!
 //! **Invariant:** every request to a shard passes [`Context::send`], and every response passes [`Round::complete`].
 
+use crate::coverage_points;
 use crate::interface::{CallId, Effect, Routing, Session, ShardCall};
 use crate::reply_budget::ReplyBudget;
 use crate::shard_map::ShardMap;
 use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
+use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, RequestFailure, Rng, Time, bug};
+use std::task::Poll;
 use std::time::Duration;
 
 /// A request fails this long after its deadline, if its shard has not responded.
 const GRACE: Duration = Duration::from_millis(500);
+/// The pause after a refusal that names a shard which this node has not opened yet.
+const MOVED_PAUSE: Duration = Duration::from_millis(5);
 const NEVER: Time = Time(u64::MAX);
 
 /// Why requests to shards have no result.
@@ -42,6 +47,14 @@ pub(crate) struct RoundRequest {
 /// What a router waits for.
 #[derive(Default)]
 pub(crate) struct Round {
+    /// The shards that the current plan assumes.
+    pub shards: ShardMap,
+    /// While commands of a shard that was split are routed again: its old range. Commands for all shards stay in it.
+    pub within: Option<std::ops::Range<u16>>,
+    /// Since when shards refuse requests although this node has no newer map.
+    stuck_since: Option<Time>,
+    /// When a blocking command times out. A split does not restart its timeout.
+    blocks_until: Option<Time>,
     /// Their ids follow each other, and end before `next_id`.
     calls: Vec<RoundRequest>,
     next_id: u64,
@@ -129,6 +142,12 @@ fn without_doubt(failure: RequestFailure, can_repeat: bool) -> RequestFailure {
     if failure == RequestFailure::TimedOut && is_certain { RequestFailure::NotApplied } else { failure }
 }
 
+/// Commands that are routed again after a split. They can need any of the other state machines.
+pub(crate) trait Rerouted: Send + Sync {
+    /// Returns the outcome of each command.
+    fn advance(&mut self, context: &mut Context<'_>) -> Poll<Vec<Result<Reply, RequestFailure>>>;
+}
+
 /// What a state machine of the router can use during one step.
 pub(crate) struct Context<'a> {
     pub now: Time,
@@ -136,11 +155,38 @@ pub(crate) struct Context<'a> {
     pub session: &'a mut Session,
     pub round: &'a mut Round,
     pub out: &'a mut Vec<Effect>,
+    pub reroute: fn(Vec<Command>) -> Box<dyn Rerouted>,
 }
 
 impl Context<'_> {
     pub fn shards(&self) -> ShardMap {
-        self.routing.shards
+        self.round.shards
+    }
+
+    /// Takes the newest map of this node. The caller must plan again.
+    pub fn refresh_shards(&mut self) {
+        self.round.shards = self.routing.shards();
+    }
+
+    /// Records a response. If it shows that this node cannot route the request yet, the round lasts a little longer.
+    /// After the timeout, the request fails.
+    pub fn on_response(&mut self, call: CallId, body: ShardResponse, seen: LogIndex) {
+        if let ShardResponse::Refused(Refusal::Moved { range_end, .. }) = body
+            && call.0 >= self.round.first_id()
+        {
+            coverage_points::RANGE_MOVED.reach();
+            self.routing.shards.learn(range_end);
+            let (old, new) = (self.shards(), self.routing.shards());
+            let has = |map: ShardMap| map.numbers.contains(range_end.into());
+            if has(new) != has(old) || new.is_sharded != old.is_sharded {
+                self.round.stuck_since = None;
+            } else if self.now.since(*self.round.stuck_since.get_or_insert(self.now)) < self.routing.timeout {
+                self.pause(MOVED_PAUSE);
+            } else {
+                return self.round.complete(call, Err(RequestFailure::NotApplied), seen, self.session);
+            }
+        }
+        self.round.complete(call, Ok(body), seen, self.session);
     }
 
     /// A number that differs from node to node, and from round to round.
@@ -155,7 +201,9 @@ impl Context<'_> {
         let (deadline, may_take_long) = match body.waiting().filter(|_| have_leaders).map(Command::timeout_ms)
         {
             Some(None) => (NEVER, true),
-            Some(Some(ms)) => (self.now + Duration::from_millis(ms), true),
+            Some(Some(ms)) => {
+                (*self.round.blocks_until.get_or_insert(self.now + Duration::from_millis(ms)), true)
+            }
             None => (self.now + self.routing.timeout, have_leaders && body.runs_scripts()),
         };
         // The shard responds to these in any case. Once a script has begun, it may take as long as it needs.
@@ -181,13 +229,14 @@ impl Context<'_> {
         };
         let (seen, max_staleness) =
             if is_sharded { (LogIndex(0), None) } else { (self.session.seen, self.session.max_staleness) };
-        self.out.push(Effect::Send(ShardCall { id, shard, body, deadline, seen, max_staleness }));
+        let range_end = self.shards().range_end(shard);
+        self.out.push(Effect::Send(ShardCall { id, shard, body, range_end, deadline, seen, max_staleness }));
         id
     }
 
     /// Sends the same request to all shards.
     pub fn send_to_all(&mut self, body: &ShardRequest) {
-        (0..self.shards().count).for_each(|shard| _ = self.send(shard, body.clone()));
+        self.shards().numbers.iter().for_each(|shard| _ = self.send(shard, body.clone()));
     }
 
     /// Watches these databases and keys, in all their shards at once.

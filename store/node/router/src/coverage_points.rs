@@ -7,6 +7,7 @@ quorate_types::coverage_points! {
     KEYS_LOCKED, "router: an optimistic attempt failed, and the next one locked its keys";
     UNDECLARED_KEYS, "router: a script used keys of other shards that it did not declare";
     SCRIPT_FOUND, "router: a script was found in another shard";
+    RANGE_MOVED, "split: a shard had another range than a request assumed";
     PIPELINE_CONTINUED, "router: a pipeline continued after a command that its shard could not execute";
     LEADERBOARD_MERGED, "router: the replies of the shards of a leaderboard were merged";
     BACKUP_READ, "router: a backup read all shards";

@@ -7,9 +7,9 @@
 
 use crate::context::Context;
 use crate::shard_map::ShardMap;
-use quorate_redis_data::{Command, scan_cursor};
+use quorate_redis_data::{CURSOR_BUCKET_SHIFT, Command, scan_cursor};
 use quorate_resp::{Reply, parse_integer};
-use quorate_types::{Bytes, RequestFailure, Rng, bug};
+use quorate_types::{Bytes, RequestFailure, Rng, ShardSet, bug};
 use std::collections::BTreeMap;
 
 /// The default of the `COUNT` option of `SCAN`.
@@ -148,7 +148,6 @@ enum Source {
 
 /// Merges the outcomes of the shards into those of the original commands.
 pub(crate) struct FanOut {
-    shards: ShardMap,
     sources: Vec<Source>,
     rng: Rng,
 }
@@ -172,16 +171,18 @@ impl FanOut {
             };
             let is_read = command.spec().is_read();
             let chosen = || {
-                let is_chosen =
-                    |shard: &usize| !is_read || only_shards.is_none_or(|only| only.contains(shard));
-                (0..shards.count).filter(is_chosen).collect::<Vec<usize>>()
+                let is_chosen = |shard: &usize| match &context.round.within {
+                    Some(buckets) => buckets.contains(&(*shard as u16)),
+                    None => !is_read || only_shards.is_none_or(|only| only.contains(shard)),
+                };
+                shards.numbers.iter().filter(is_chosen).collect::<Vec<usize>>()
             };
             let to_all =
                 |merge| Ok((merge, chosen().into_iter().map(|shard| (shard, command.clone())).collect()));
             let several = match if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard } {
                 Scope::AllShards(merge) => to_all(merge),
                 Scope::AllShardsAtOnce => to_all(Merge::Same),
-                Scope::Scan => scan(&command, shards.count, &chosen()),
+                Scope::Scan => scan(&command, shards.numbers, &chosen()),
                 Scope::Keys if treats_keys_alone(&command) && !shards.are_together(command.keys()) => {
                     Ok(by_key(&command, shards))
                 }
@@ -200,7 +201,7 @@ impl FanOut {
                 },
             ));
         }
-        (FanOut { shards, sources, rng: Rng::new(context.random()) }, split)
+        (FanOut { sources, rng: Rng::new(context.random()) }, split)
     }
 
     /// The outcome of each original command. `outcomes` has those of each shard's commands, in order.
@@ -213,13 +214,13 @@ impl FanOut {
         let mut next = |shard: usize| {
             outcomes.get_mut(&shard).and_then(Iterator::next).expect("each one has an outcome")
         };
-        let count = self.shards.count;
+
         let merge_one = |source| match source {
             Source::Known(reply) => Ok(reply),
             Source::One(shard) => next(shard),
             Source::Several { shards, merge, is_read } => {
                 all_replies(shards.into_iter().map(&mut next).collect(), is_read)
-                    .map(|all| merge.apply(all, count, &mut self.rng))
+                    .map(|all| merge.apply(all, &mut self.rng))
             }
         };
         self.sources.drain(..).map(merge_one).collect()
@@ -266,30 +267,38 @@ fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>)
     (merge, commands)
 }
 
-/// A cursor of all shards is the cursor of one shard, times their number, plus the number of the shard. The scan visits
+/// A cursor begins with a bucket, so it stays valid after a split. The scan visits
 /// the `chosen` shards in turn. At the start of a shard, it also reads the next ones, so that few keys need one call.
 ///
 /// # Errors
 /// The reply, if the cursor is invalid or no shard is left.
-fn scan(command: &Command, shards: usize, chosen: &[usize]) -> Result<(Merge, Vec<(usize, Command)>), Reply> {
-    let mut arguments = command.arguments().to_vec();
+fn scan(
+    command: &Command,
+    shards: ShardSet,
+    chosen: &[usize],
+) -> Result<(Merge, Vec<(usize, Command)>), Reply> {
+    let arguments = command.arguments();
     let cursor = scan_cursor(&arguments[1])?;
-    let (cursor, current) = (cursor / shards as u64, (cursor % shards as u64) as usize);
-    let mut later =
-        chosen.iter().copied().filter(|shard| *shard > current || *shard == current && cursor == 0);
+    let current = shards.owner((cursor >> CURSOR_BUCKET_SHIFT) as u8);
+    let is_begun = cursor != start_of(current);
+    let mut later = chosen.iter().copied().filter(|shard| *shard > current || *shard == current && !is_begun);
     // A shard that was begun is finished, even if it is no longer chosen.
     let shards: Vec<usize> =
-        if cursor > 0 { vec![current] } else { later.by_ref().take(SCAN_SHARDS_MAX).collect() };
+        if is_begun { vec![current] } else { later.by_ref().take(SCAN_SHARDS_MAX).collect() };
     if shards.is_empty() {
         return Err(page(0, Vec::new()));
     }
     let count = arguments[2..].chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(b"count"));
     let count =
         count.and_then(|option| usize::try_from(parse_integer(&option[1])?).ok()).unwrap_or(SCAN_COUNT);
-    arguments[1] = cursor.to_string().into();
-    let command = Command::new(command.spec(), arguments, command.database())?;
+
     let commands = shards.iter().map(|shard| (*shard, command.clone())).collect();
     Ok((Merge::Pages { shards, next: later.next(), count }, commands))
+}
+
+/// The cursor of the first key of a shard.
+fn start_of(shard: usize) -> u64 {
+    (shard as u64) << CURSOR_BUCKET_SHIFT
 }
 
 fn page(cursor: u64, keys: Vec<Reply>) -> Reply {
@@ -302,8 +311,8 @@ pub(crate) fn items(reply: Reply) -> Vec<Reply> {
 }
 
 impl Merge {
-    /// Merges the replies of shards, in a keyspace with `all_shards`.
-    fn apply(self, mut replies: Vec<Reply>, all_shards: usize, rng: &mut Rng) -> Reply {
+    /// Merges the replies of shards.
+    fn apply(self, mut replies: Vec<Reply>, rng: &mut Rng) -> Reply {
         let error = replies.iter().position(Reply::is_error);
         if let Some(error) = error.filter(|_| self != Merge::AnySuccess) {
             return replies.swap_remove(error);
@@ -344,17 +353,17 @@ impl Merge {
                 let mut keys = Vec::new();
                 for (shard, reply) in shards.into_iter().zip(replies) {
                     if keys.len() >= count {
-                        return page(shard as u64, keys);
+                        return page(start_of(shard), keys);
                     }
                     let Ok([Reply::Bulk(cursor), found]) = <[Reply; 2]>::try_from(items(reply)) else {
                         continue;
                     };
                     keys.append(&mut items(found));
                     if let Ok(cursor @ 1..) = scan_cursor(&cursor) {
-                        return page(cursor.wrapping_mul(all_shards as u64).wrapping_add(shard as u64), keys);
+                        return page(cursor, keys);
                     }
                 }
-                page(next.unwrap_or(0) as u64, keys)
+                page(next.map_or(0, start_of), keys)
             }
         }
     }

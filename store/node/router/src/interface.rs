@@ -2,10 +2,10 @@
 
 use crate::rank_histogram::RankHistograms;
 use crate::reply_budget::ReplyBudget;
-use crate::shard_map::ShardMap;
+use crate::shard_map::{KnownShards, ShardMap};
 use quorate_redis_data::pubsub::Message;
 use quorate_redis_data::{MemoryMeter, ProcessMemory, Request, Response, ShardRequest, ShardResponse};
-use quorate_types::{Bytes, LogIndex, RequestFailure, Time, VersionVector};
+use quorate_types::{Bytes, LogIndex, RequestFailure, ShardSet, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const REPLIES_MAX_BYTES: usize = 768 << 20;
 
 /// What all routers of a keyspace share on one node.
 pub struct Routing {
-    pub(crate) shards: ShardMap,
+    pub(crate) shards: KnownShards,
     pub(crate) timeout: Duration,
     pub(crate) seed: u64,
     meter: Option<Arc<dyn MemoryMeter>>,
@@ -32,7 +32,24 @@ impl Routing {
         seed: u64,
         meter: Option<Arc<dyn MemoryMeter>>,
     ) -> Routing {
-        Routing { shards, timeout, seed, meter, histograms: RankHistograms::default() }
+        Routing {
+            shards: KnownShards::new(shards),
+            timeout,
+            seed,
+            meter,
+            histograms: RankHistograms::default(),
+        }
+    }
+
+    /// The catalog has changed. `shards` are known to exist, and this node can send requests to the `opened` ones.
+    pub fn declare(&self, shards: ShardMap, opened: ShardSet) {
+        self.shards.declare(shards, opened);
+    }
+
+    /// The shards that this node knows to exist.
+    #[must_use]
+    pub fn shards(&self) -> ShardMap {
+        self.shards.get()
     }
 
     /// The memory that this node has for the replies to commands that arrived together.
@@ -112,6 +129,8 @@ pub struct ShardCall {
     pub id: CallId,
     pub shard: usize,
     pub body: ShardRequest,
+    /// The shard refuses the request unless this is its [`ShardMap::range_end`].
+    pub range_end: u16,
     /// The shard must not execute it later.
     pub deadline: Time,
     /// The response must not show data from before this log index.

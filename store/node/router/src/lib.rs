@@ -22,6 +22,9 @@
 //!
 //! **Invariant:** the commands of a client for one key take effect in their order.
 //!
+//! **Splits:** a router plans with the shards that its node knows. Each request names the range that it assumes. A
+//! shard with another range refuses it, and the router plans again (ADR 0046).
+//!
 //! Source: ADR 0036.
 
 #![forbid(unsafe_code)]
@@ -56,4 +59,4 @@ pub use interface::{
 };
 pub use reply_budget::ReplyBudget;
 pub use router::Router;
-pub use shard_map::{ShardMap, route, slots};
+pub use shard_map::{ShardMap, UNSHARDED};

@@ -117,6 +117,11 @@ impl Optimistic {
                 self.undeclared.extend(keys);
                 false
             }
+            Poll::Ready(Err(Stop::Refused(Refusal::Moved { .. }))) => {
+                context.release_all();
+                context.refresh_shards();
+                false
+            }
             end => {
                 context.release_all();
                 return end;
@@ -163,7 +168,7 @@ impl Optimistic {
                 Err(stop) => return Poll::Ready(Err(stop)),
             },
             OptimisticRound::Search(values, name) => {
-                script_search::end(context, &name, &mut self.commands).map_err(Stop::Failed)?;
+                script_search::end(context, &name, &mut self.commands)?;
                 self.dry_run(context, values)
             }
             OptimisticRound::Write(mut commit, result) => {

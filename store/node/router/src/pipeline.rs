@@ -7,7 +7,7 @@
 //! further step could wait for the same shard again.
 
 use crate::batch::Batch;
-use crate::context::Context;
+use crate::context::{Context, Rerouted};
 use crate::fan_out::Outcome;
 use crate::leaderboard::Leaderboard;
 use crate::leaderboard_commands::may_continue;
@@ -34,6 +34,12 @@ enum Running {
     Alone(Box<Transaction>),
     /// Replaces the outcome at this position.
     Leaderboard(usize, Box<Leaderboard>),
+}
+
+impl Rerouted for Pipeline {
+    fn advance(&mut self, context: &mut Context<'_>) -> Poll<Vec<Outcome>> {
+        Pipeline::advance(self, context)
+    }
 }
 
 impl Pipeline {
@@ -82,6 +88,7 @@ impl Pipeline {
     }
 
     fn next_commands(&mut self, context: &mut Context<'_>) -> Option<Running> {
+        context.refresh_shards();
         let (shards, first) = (context.shards(), self.left.front()?);
         let refusal = context.limit_replies().refusal().map(Ok);
         if let Some(outcome) = self.has_failed.then_some(Err(RequestFailure::NotApplied)).or(refusal) {
@@ -108,7 +115,10 @@ impl Pipeline {
             }
         });
         let all = (self.outcomes.len()..).zip(&commands);
-        let leaderboards = all.filter(|(_, command)| may_continue(command, shards.is_sharded));
+        // Commands that are routed again belong to another pipeline, which continues them.
+        let leaderboards = all.filter(|(_, command)| {
+            context.round.within.is_none() && may_continue(command, shards.is_sharded)
+        });
         self.leaderboards = leaderboards.map(|(position, command)| (position, command.clone())).collect();
         Some(Running::Batch(Batch::new(context, commands)))
     }

@@ -6,7 +6,7 @@ use crate::leaderboard_commands::may_continue;
 use crate::shard_map::ShardMap;
 use quorate_redis_data::{Command, ShardResponse, Spread, Watched};
 use quorate_resp::Reply;
-use quorate_types::bug;
+use quorate_types::{ShardSet, bug};
 
 /// How commands take effect at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,7 +27,10 @@ pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize
     if commands.iter().any(|command| may_continue(command, shards.is_sharded)) {
         return None;
     }
-    if !shards.is_sharded {
+    let is_plain = |command: &Command| !command.runs_script() && !command.reads_computed_keys();
+    if !shards.is_sharded
+        || shards.have_leaders && shards.numbers == ShardSet::ONE && commands.iter().all(is_plain)
+    {
         return Some(0);
     }
     let [command] = commands else { return None };
@@ -38,9 +41,9 @@ pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize
 /// The shard of a blocking command.
 ///
 /// # Errors
-/// The reply, if its keys are in several shards.
+/// The reply, if its keys are in several shards, or a split could separate them.
 pub(crate) fn blocking(shards: ShardMap, command: &Command) -> Result<usize, Reply> {
-    fan_out::refusal(shards, command)
+    fan_out::refusal(ShardMap { have_leaders: !shards.may_split, ..shards }, command)
         .map_or_else(|| Ok(first_shard(shards, &[], std::slice::from_ref(command))), Err)
 }
 

@@ -8,9 +8,9 @@ use crate::interface::{Effect, Input, RoutedResponse, Routing, Session};
 use crate::pipeline::Pipeline;
 use crate::plan::{self, Plan};
 use crate::transaction::Transaction;
-use quorate_redis_data::{Command, Request, Response, ShardRequest, ShardResponse, Watched};
+use quorate_redis_data::{Command, Refusal, Request, Response, ShardRequest, ShardResponse, Step, Watched};
 use quorate_resp::Reply;
-use quorate_types::{LogIndex, RequestFailure, Time};
+use quorate_types::{Bytes, LogIndex, RequestFailure, Time, bug};
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
@@ -27,10 +27,12 @@ pub struct Router {
 /// The state machine for a request. The large ones are boxed, so that the most common one is cheap.
 enum Job {
     /// One shard executes the whole request, and its response is the client's.
-    Single,
+    Single {
+        is_multi: bool,
+    },
     /// The reply is known without any shard.
     Refused(Reply),
-    Watch,
+    Watch(Vec<(u16, Bytes)>),
     Observe,
     Pipeline(Box<Pipeline>),
     Transaction(Box<Transaction>),
@@ -65,7 +67,17 @@ impl Router {
     /// Handles an input, and appends the effects to `out`.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         let Router { routing, session, round, job, is_connected } = self;
-        let context = &mut Context { now, routing, session, round, out };
+        let context = &mut Context {
+            now,
+            routing,
+            session,
+            round,
+            out,
+            reroute: |commands| Box::new(Pipeline::new(commands)),
+        };
+        if job.is_none() {
+            context.refresh_shards();
+        }
         match (input, &mut *job) {
             (Input::Execute(request), _) => *job = Some(Job::begin(context, request)),
             (Input::Observe, _) => {
@@ -73,9 +85,7 @@ impl Router {
                 *job = Some(Job::Observe);
             }
             (Input::Backup, _) => *job = Some(Job::Backup(Box::new(Backup::new()))),
-            (Input::Response { call, body, seen }, _) => {
-                context.round.complete(call, Ok(body), seen, context.session);
-            }
+            (Input::Response { call, body, seen }, _) => context.on_response(call, body, seen),
             (Input::Failed { call, failure }, _) => {
                 context.round.complete(call, Err(failure), LogIndex(0), context.session);
             }
@@ -110,10 +120,7 @@ impl Job {
         let (shard, body) = match request {
             Request::Commands(mut commands) => match &commands[..] {
                 [only] if shards.have_leaders && only.may_wait() => {
-                    return match plan::blocking(shards, only) {
-                        Ok(shard) => Job::Blocking(Box::new(Blocking::new(shard, commands.remove(0)))),
-                        Err(refusal) => Job::Refused(refusal),
-                    };
+                    return Job::Blocking(Box::new(Blocking::new(commands.remove(0))));
                 }
                 all => match plan::only_shard(shards, all) {
                     Some(shard) => (shard, ShardRequest::Commands(commands)),
@@ -124,15 +131,15 @@ impl Job {
                 return Job::of_transaction(context, watched, commands);
             }
             Request::Watch(keys) => {
-                context.watch(keys);
-                return Job::Watch;
+                context.watch(keys.clone());
+                return Job::Watch(keys);
             }
             Request::Requeue { command, reply } => {
-                return Job::Requeue(Box::new(Requeue::new(shards, command, reply)));
+                return Job::Requeue(Box::new(Requeue::new(command, reply)));
             }
         };
         context.send(shard, body);
-        Job::Single
+        Job::Single { is_multi: false }
     }
 
     fn of_transaction(context: &mut Context<'_>, watched: Vec<Watched>, commands: Vec<Command>) -> Job {
@@ -142,10 +149,16 @@ impl Job {
             // Only a script can need something from another shard.
             Ok(Plan::Single(shard)) if !(shards.is_sharded && commands.iter().any(Command::runs_script)) => {
                 context.send(shard, ShardRequest::Transaction { watched, commands });
-                Job::Single
+                Job::Single { is_multi: true }
             }
             Ok(plan) => Job::Transaction(Box::new(Transaction::multi(plan, watched, commands))),
         }
+    }
+
+    fn begin_again(&mut self, context: &mut Context<'_>, request: Request) -> Poll<Effect> {
+        context.refresh_shards();
+        *self = Job::begin(context, request);
+        Poll::Pending
     }
 
     /// Continues after a round. Returns the last effect.
@@ -153,13 +166,29 @@ impl Job {
         let one = |reply| Response::Replies(vec![reply]);
         let mut failures = Vec::new();
         let body = match self {
-            Job::Single => context.take_outcome().map(|response| match response {
-                ShardResponse::Replies(replies) => Response::Replies(replies),
-                ShardResponse::Refused(refusal) => one(refusal.reply()),
-                other => unexpected(&other),
-            }),
+            Job::Single { is_multi } => match context.take_outcome() {
+                Ok(ShardResponse::Replies(replies)) => Ok(Response::Replies(replies)),
+                Ok(ShardResponse::Refused(Refusal::Moved { returned, .. })) => {
+                    let Step { mut watched, mut commands } = *returned;
+                    bug!(WatchSurvivesSplit, watched.clear());
+                    bug!(MovedCommandsReordered, commands.reverse());
+                    let request = if *is_multi {
+                        Request::Transaction { watched, commands }
+                    } else {
+                        Request::Commands(commands)
+                    };
+                    return self.begin_again(context, request);
+                }
+                Ok(ShardResponse::Refused(refusal)) => Ok(one(refusal.reply())),
+                Ok(other) => unexpected(&other),
+                Err(failure) => Err(failure),
+            },
             Job::Refused(refusal) => Ok(one(refusal.clone())),
-            Job::Watch => match context.take_responses() {
+            Job::Watch(keys) => match context.take_responses() {
+                Err(Stop::Refused(Refusal::Moved { .. })) => {
+                    let request = Request::Watch(std::mem::take(keys));
+                    return self.begin_again(context, request);
+                }
                 Ok(responses) => {
                     Ok(Response::Watching(responses.into_iter().flat_map(plan::watched).collect()))
                 }

@@ -6,7 +6,7 @@
 //!
 //! **Invariant:** a client gets `NOSCRIPT` only if no shard has the script.
 
-use crate::context::Context;
+use crate::context::{Context, Stop};
 use crate::coverage_points;
 use quorate_redis_data::{Command, ShardRequest, ShardResponse};
 use quorate_resp::Reply;
@@ -39,17 +39,16 @@ pub(crate) fn begin(context: &mut Context<'_>, name: &Bytes) {
 ///
 /// # Errors
 /// If it was not found, and a shard has not said whether it has the script. Nothing was changed.
-pub(crate) fn end(
-    context: &mut Context<'_>,
-    name: &Bytes,
-    commands: &mut [Command],
-) -> Result<(), RequestFailure> {
+pub(crate) fn end(context: &mut Context<'_>, name: &Bytes, commands: &mut [Command]) -> Result<(), Stop> {
     let calls = context.take_calls();
     let found = calls.iter().find_map(|call| text(call.outcome.as_ref().ok()?));
     if found.is_some() {
         coverage_points::SCRIPT_FOUND.reach();
     } else if !calls.iter().all(|call| call.outcome.as_ref().is_ok_and(is_missing)) {
-        return Err(RequestFailure::NotApplied);
+        let refusal =
+            |outcome| if let Ok(ShardResponse::Refused(refusal)) = outcome { Some(refusal) } else { None };
+        let refusal = calls.into_iter().find_map(|call| refusal(call.outcome));
+        return Err(refusal.map_or(RequestFailure::NotApplied.into(), Stop::Refused));
     }
     let mut len_bytes = 0;
     for command in commands {

@@ -1,28 +1,20 @@
 //! Which shard has a key. A shard owns a range of the hash slots of Redis Cluster.
 
-use quorate_redis_data::{SLOTS, slot};
-use quorate_types::Bytes;
+use quorate_redis_data::{bucket, slot};
+use quorate_types::{BUCKETS, Bytes, ShardSet};
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The shard of a key, in a keyspace with this many shards.
-#[must_use]
-pub fn route(key: &[u8], shards: usize) -> usize {
-    if shards == 1 { 0 } else { usize::from(slot(key)) * shards / usize::from(SLOTS) }
-}
+/// The end of the range of a keyspace that is not sharded. Its shard executes some commands differently, so it differs
+/// from that of a single shard.
+pub const UNSHARDED: u16 = BUCKETS + 1;
 
-/// The slots of a shard, in a keyspace with this many shards.
-#[must_use]
-pub fn slots(shard: usize, shards: usize) -> RangeInclusive<u16> {
-    let first = |shard: usize| (shard * usize::from(SLOTS)).div_ceil(shards);
-    let slot = |slot: usize| u16::try_from(slot).expect("there are less than 2^16 slots");
-    slot(first(shard))..=slot(first(shard + 1) - 1)
-}
-
-/// The shards of a keyspace. They are numbered from 0.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The shards of a keyspace.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ShardMap {
-    pub count: usize,
+    pub numbers: ShardSet,
+    /// Whether keys that are in one shard now can be in several later.
+    pub may_split: bool,
     /// Whether the keyspace declares shards. Then their limits apply, even if there is only one.
     pub is_sharded: bool,
     /// Whether each shard is a Raft group.
@@ -33,7 +25,13 @@ impl ShardMap {
     /// The shard of a key.
     #[must_use]
     pub fn of(self, key: &[u8]) -> usize {
-        route(key, self.count)
+        if self.numbers == ShardSet::ONE { 0 } else { self.numbers.owner(bucket(key)) }
+    }
+
+    /// The bucket after the last one of a shard, or [`UNSHARDED`].
+    #[must_use]
+    pub fn range_end(self, shard: usize) -> u16 {
+        if self.is_sharded { self.numbers.buckets(shard).end } else { UNSHARDED }
     }
 
     /// Whether one shard can use these keys together. Without leaders, they must be in one slot.
@@ -58,23 +56,70 @@ impl ShardMap {
     }
 }
 
+/// A set that only grows. So a reader needs no lock: whatever it sees, these shards exist.
+#[derive(Default)]
+struct GrowingSet([AtomicU64; 4]);
+
+impl GrowingSet {
+    fn get(&self) -> ShardSet {
+        ShardSet(self.0.each_ref().map(|word| word.load(Ordering::Acquire)))
+    }
+
+    fn add(&self, shards: ShardSet) {
+        self.0.iter().zip(shards.0).for_each(|(word, more)| _ = word.fetch_or(more, Ordering::AcqRel));
+    }
+}
+
+/// The newest map of a node.
+pub(crate) struct KnownShards {
+    first: ShardMap,
+    may_split: AtomicBool,
+    serving: GrowingSet,
+    /// The node can send requests to these. One of them may not have been split off yet.
+    opened: GrowingSet,
+}
+
+impl KnownShards {
+    pub fn new(first: ShardMap) -> KnownShards {
+        let (may_split, serving, opened) = Default::default();
+        let known = KnownShards { first, may_split, serving, opened };
+        known.declare(first, first.numbers);
+        known
+    }
+
+    pub fn declare(&self, map: ShardMap, opened: ShardSet) {
+        self.may_split.fetch_or(map.may_split, Ordering::AcqRel);
+        self.opened.add(opened);
+        self.serving.add(map.numbers);
+    }
+
+    pub fn get(&self) -> ShardMap {
+        let (numbers, may_split) = (self.serving.get(), self.may_split.load(Ordering::Acquire));
+        ShardMap { numbers, may_split, is_sharded: self.first.is_sharded || may_split, ..self.first }
+    }
+
+    /// A shard has said where its range ends, so another one begins there.
+    pub fn learn(&self, range_end: u16) {
+        let opened = self.opened.get();
+        self.serving.add([range_end.into()].into_iter().filter(|shard| opened.contains(*shard)).collect());
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{SLOTS, route, slot, slots};
+    use super::{KnownShards, ShardMap, ShardSet};
 
-    /// The slots of `foo` and `a{b` are 12,182 and 13,340 of 16,384.
+    /// The buckets of `foo` and `a{b` are 190 and 208.
     #[test]
-    fn each_shard_holds_an_equal_range_of_slots() {
-        let shards = |key: &[u8]| [1, 2, 4, 5].map(|shards| route(key, shards));
-        assert_eq!(shards(b"foo"), [0, 1, 2, 3]);
-        assert_eq!(shards(b"x{foo}"), shards(b"foo"), "keys with the same tag are in the same shard");
-        assert_eq!(shards(b"a{b"), [0, 1, 3, 4]);
-        assert_eq!(shards(b""), [0, 0, 0, 0]);
-        for count in [1, 3, 128, 255] {
-            let all: Vec<u16> = (0..count).flat_map(|shard| slots(shard, count)).collect();
-            assert!(all.into_iter().eq(0..SLOTS));
-            let key = b"foo";
-            assert!(slots(route(key, count), count).contains(&slot(key)));
-        }
+    fn a_node_uses_a_new_shard_once_it_exists_and_is_open() {
+        let first =
+            ShardMap { numbers: ShardSet::even(2), may_split: true, is_sharded: true, have_leaders: true };
+        let known = KnownShards::new(first);
+        let shards = || ["", "foo", "x{foo}", "a{b"].map(|key| known.get().of(key.as_bytes()));
+        known.learn(192);
+        known.declare(first, [0, 128, 192].into_iter().collect());
+        assert_eq!(shards(), [0, 128, 128, 128]);
+        known.learn(192);
+        assert_eq!(shards(), [0, 128, 128, 192]);
     }
 }

@@ -5,17 +5,18 @@ use crate::{
     ShardMap, Warning,
 };
 use quorate_redis_data::{
-    Command, Dataset, DryRun, Refusal, Request, Response, ShardRequest, ShardResponse, UnixMs, Watched,
+    Command, Dataset, DryRun, Refusal, Request, Response, ShardRequest, ShardResponse, Step, UnixMs, Watched,
 };
 use quorate_resp::Reply;
-use quorate_types::{Bytes, LogIndex, RequestFailure, Time};
+use quorate_types::{Bytes, LogIndex, RequestFailure, ShardSet, Time};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The keys `b`, `bar`, `foo` and `a` are in the shards 0, 1, 2 and 3.
-pub(crate) const SHARDED: ShardMap = ShardMap { count: 4, is_sharded: true, have_leaders: true };
+/// The keys `b`, `bar`, `foo` and `a` are in the [quarters](quarter) 0, 1, 2 and 3.
+pub(crate) const SHARDED: ShardMap =
+    ShardMap { numbers: ShardSet([1; 4]), may_split: false, is_sharded: true, have_leaders: true };
 const LEADERLESS: ShardMap = ShardMap { have_leaders: false, ..SHARDED };
-const UNSHARDED: ShardMap = ShardMap { count: 1, is_sharded: false, have_leaders: true };
+const UNSHARDED: ShardMap = ShardMap { numbers: ShardSet::ONE, is_sharded: false, ..SHARDED };
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Outcome = Result<ShardResponse, RequestFailure>;
@@ -32,6 +33,11 @@ fn words(commands: &[Command]) -> String {
     commands.iter().map(line).collect::<Vec<_>>().join("; ")
 }
 
+/// Each shard of these tests begins at a quarter of the buckets.
+fn quarter(shard: usize) -> usize {
+    shard / 64
+}
+
 /// A request in a few words.
 fn describe(call: &ShardCall) -> String {
     let what = match &call.body {
@@ -39,14 +45,16 @@ fn describe(call: &ShardCall) -> String {
         ShardRequest::Transaction { commands, .. } => format!("multi {}", words(commands)),
         ShardRequest::DryRun { commands, .. } => format!("DryRun {}", words(commands)),
         ShardRequest::Coordinate(transaction) => {
-            let steps =
-                transaction.steps.iter().map(|(shard, step)| format!("{shard}: {}", words(&step.commands)));
+            let steps = transaction
+                .steps
+                .iter()
+                .map(|(shard, step)| format!("{}: {}", quarter(*shard), words(&step.commands)));
             format!("commit [{}]", steps.collect::<Vec<_>>().join(", "))
         }
         ShardRequest::Barrier(step) => format!("{step:?}").split(' ').take(1).collect(),
         other => format!("{other:?}").split([' ', '(']).take(1).collect(),
     };
-    format!("{} {what}", call.shard)
+    format!("{} {what}", quarter(call.shard))
 }
 
 fn text(text: &str) -> Reply {
@@ -78,6 +86,7 @@ fn watching(key: &'static str) -> Outcome {
 
 struct Test {
     router: Router,
+    routing: Arc<Routing>,
     now: Time,
     sent: Vec<ShardCall>,
     /// The other effects.
@@ -86,8 +95,14 @@ struct Test {
 
 impl Test {
     fn with(shards: ShardMap, session: Session, input: Input) -> Test {
-        let router = Router::new(Arc::new(Routing::new(shards, TIMEOUT, 1, None)), session);
-        let mut test = Test { router, now: Time(1), sent: Vec::new(), effects: Vec::new() };
+        let routing = Arc::new(Routing::new(shards, TIMEOUT, 1, None));
+        let mut test = Test {
+            router: Router::new(routing.clone(), session),
+            routing,
+            now: Time(1),
+            sent: Vec::new(),
+            effects: Vec::new(),
+        };
         test.step(input);
         test
     }
@@ -213,17 +228,20 @@ fn a_scan_fills_its_page_from_the_next_shards() {
         Test::with(SHARDED, session, Input::Execute(Request::Commands(commands(line))))
     };
     let last_two = |one, other| [replies([one]), replies([other])];
-    let both = ["2 scan 0", "3 scan 0"];
-    scan(None, "scan 2")
+    // These cursors are 128 << 32, 7 more, and 192 << 32.
+    let both = ["2 scan 549755813888", "3 scan 549755813888"];
+    scan(None, "scan 549755813888")
         .round(&both, last_two(page("0", &["a"]), page("0", &["b"])))
         .ends_with([page("0", &["a", "b"])]);
-    scan(None, "scan 2")
-        .round(&both, last_two(page("7", &["a"]), page("0", &["b"])))
-        .ends_with([page("30", &["a"])]);
-    scan(None, "scan 30").round(&["2 scan 7"], [replies([page("0", &["c"])])]).ends_with([page("3", &["c"])]);
-    scan(Some(vec![1, 3]), "scan 0 count 1")
+    scan(None, "scan 549755813888")
+        .round(&both, last_two(page("549755813895", &["a"]), page("0", &["b"])))
+        .ends_with([page("549755813895", &["a"])]);
+    scan(None, "scan 549755813895")
+        .round(&["2 scan 549755813895"], [replies([page("0", &["c"])])])
+        .ends_with([page("824633720832", &["c"])]);
+    scan(Some(vec![64, 192]), "scan 0 count 1")
         .round(&["1 scan 0 count 1", "3 scan 0 count 1"], last_two(page("0", &["a"]), page("0", &["b"])))
-        .ends_with([page("3", &["a"])]);
+        .ends_with([page("824633720832", &["a"])]);
     scan(Some(Vec::new()), "scan 0; dbsize").ends_with([page("0", &[]), Reply::Integer(0)]);
     scan(None, "scan x").ends_with_error("ERR invalid cursor");
 }
@@ -481,7 +499,11 @@ fn an_element_is_put_back_if_its_client_has_disconnected() {
 
 #[test]
 fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
-    let mut test = Test::with(ShardMap { count: 2, ..SHARDED }, Session::default(), Input::Backup);
+    let mut test = Test::with(
+        ShardMap { numbers: ShardSet([1, 1, 0, 0]), ..SHARDED },
+        Session::default(),
+        Input::Backup,
+    );
     let barrier = |index: Option<u64>| Ok(ShardResponse::Barrier(index.map(LogIndex)));
     let pause = |test: &mut Test, last| {
         test.round(&["0 multi ", "1 multi "], [replies([]), replies([])])
@@ -493,10 +515,51 @@ fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
     pause(&mut test, Some(7));
     test.round(&["1 Read"], [Ok(ShardResponse::Rows { rows: "rows".into(), is_last: true })])
         .round(&["1 End"], []);
-    let rows = BackupStep::Rows { shard: 1, rows: "rows".into(), is_first: true, is_last: true };
+    let rows = BackupStep::Rows { shard: 64, rows: "rows".into(), is_first: true, is_last: true };
     assert!(matches!(test.effects.pop(), Some(Effect::Backup(Ok(step))) if step == rows));
     test.step(Input::Continue);
     (1..5).for_each(|_| _ = test.round(&["0 Read"], [Ok(ShardResponse::RowsGone)]).wait());
     test.round(&["0 Read"], [Ok(ShardResponse::RowsGone)]).round(&["0 End"], []);
     assert!(matches!(test.effects[..], [Effect::Backup(Err(BackupFailure::RowsGone))]));
+}
+
+/// The quarters 0 and 2 are shards.
+const HALVES: ShardMap = ShardMap { numbers: ShardSet([1, 0, 1, 0]), may_split: true, ..SHARDED };
+
+/// Quarter 3 was split off.
+fn moved(lines: &str) -> Outcome {
+    refused(Refusal::Moved {
+        range_end: 192,
+        returned: Box::new(Step { watched: Vec::new(), commands: commands(lines) }),
+    })
+}
+
+#[test]
+fn commands_that_a_split_refuses_are_routed_again_within_the_old_range() {
+    let (upper, number) = ("incr foo; dbsize; mset foo 1 a 1; incr a", Reply::Integer);
+    let mut test = Test::pipeline(HALVES, upper);
+    test.routing.declare(HALVES, SHARDED.numbers);
+    test.round(&["0 dbsize", &format!("2 {upper}")], [replies([number(10)]), moved(upper)])
+        .round(&["2 incr foo; dbsize", "3 dbsize"], [replies([number(7), number(20)]), replies([number(30)])])
+        .round(
+            &["3 commit [2: mset foo 1, 3: mset a 1]"],
+            [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]))],
+        )
+        .round(&["3 incr a"], [replies([number(2)])])
+        .ends_with([number(7), number(60), Reply::OK, number(2)]);
+}
+
+#[test]
+fn a_request_waits_until_its_node_has_opened_the_new_shard() {
+    let mut test = Test::pipeline(HALVES, "blpop a 60");
+    let deadline = test.sent[0].deadline;
+    test.round(&["2 blpop a 60"], [moved("blpop a 60")]).wait().routing.declare(HALVES, SHARDED.numbers);
+    test.round(&["2 blpop a 60"], [moved("blpop a 60")]);
+    assert_eq!((test.sent[0].shard, test.sent[0].deadline), (192, deadline));
+    let mut test = Test::pipeline(HALVES, "incr a");
+    test.round(&["2 incr a"], [moved("incr a")]).wait();
+    test.now = test.now + TIMEOUT;
+    assert_eq!(test.round(&["2 incr a"], [moved("incr a")]).response(), Err(RequestFailure::NotApplied));
+    // A split could separate these keys.
+    Test::pipeline(HALVES, "blpop foo a 0").ends_with_error("CROSSSLOT");
 }

@@ -94,9 +94,28 @@ impl Transaction {
             {
                 Ok(ResourceLimit::Memory.refusal())
             }
+            Err(Stop::Refused(Refusal::Moved { .. })) => match self.plan_again(context) {
+                Ok(plan) => {
+                    self.state = TransactionRound::Begin(plan);
+                    return Poll::Pending;
+                }
+                Err(refusal) => Ok(refusal),
+            },
             Err(Stop::Refused(refusal)) => Ok(refusal.reply()),
             Err(Stop::Failed(failure)) => Err(failure),
         })
+    }
+
+    /// A shard was split, and nothing was done.
+    fn plan_again(&mut self, context: &mut Context<'_>) -> Result<Plan, Reply> {
+        context.refresh_shards();
+        bug!(WatchSurvivesSplit, self.watched.clear());
+        let shards = context.shards();
+        if self.is_multi {
+            return plan::transaction(shards, &self.watched, &self.commands);
+        }
+        let single = || Plan::Single(plan::first_shard(shards, &[], &self.commands));
+        Ok(plan::alone(shards, &self.commands[0]).unwrap_or_else(single))
     }
 
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Result<Next, Stop>> {
@@ -120,7 +139,7 @@ impl Transaction {
                 other => unexpected(&other),
             },
             TransactionRound::Search(shard, name) => {
-                script_search::end(context, name, &mut self.commands).map_err(Stop::Failed)?;
+                script_search::end(context, name, &mut self.commands)?;
                 TransactionRound::Begin(Plan::Single(*shard))
             }
             TransactionRound::Versions => {
@@ -218,7 +237,9 @@ impl Transaction {
                 context.out.push(Effect::Warn(Warning::UndeclaredKeys));
                 self.optimistic(context, keys)
             }
-            Refusal::Changed | Refusal::Error(_) => return Err(Stop::Refused(refusal)),
+            Refusal::Changed | Refusal::Error(_) | Refusal::Moved { .. } => {
+                return Err(Stop::Refused(refusal));
+            }
         })
     }
 }

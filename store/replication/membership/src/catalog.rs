@@ -8,7 +8,7 @@
 //!
 //! **Invariant:** an id is never used twice. A purged keyspace stays listed until all members have stopped serving it.
 
-use quorate_types::{GroupId, NodeId, bug};
+use quorate_types::{GroupId, NodeId, ShardSet, bug};
 use std::collections::BTreeMap;
 
 /// The keyspaces as of some log entry.
@@ -30,8 +30,12 @@ pub struct CatalogEntry {
     /// Only nodes interpret it.
     pub declaration: String,
     pub state: KeyspaceState,
-    /// The number of shards: 1 to 256.
+    /// The number of shards that it started with: 1 to 256.
     pub shards: u16,
+    /// The shards that splits have added.
+    pub splits: ShardSet,
+    /// The one of them whose split is not complete: it may not exist yet, or lack a quorum.
+    pub splitting: Option<u8>,
     pub has_leader: bool,
     /// The number of replicas of each shard. `None`: all members.
     pub replication_factor: Option<u8>,
@@ -77,7 +81,7 @@ impl Catalog {
     pub fn is_purged(&self, group: GroupId) -> bool {
         let owner = self.keyspaces.range(..=group).next_back().filter(|(id, entry)| {
             bug!(DroppedDataDeleted, return entry.state == KeyspaceState::Serving);
-            entry.state != KeyspaceState::Purged && group.0 - id.0 < u32::from(entry.shards)
+            entry.state != KeyspaceState::Purged && group.keyspace() == id.keyspace()
         });
         self.has_had(group) && owner.is_none()
     }
@@ -92,6 +96,19 @@ impl Catalog {
 impl CatalogEntry {
     /// The groups of the shards, if the keyspace has this id.
     pub fn groups(&self, id: GroupId) -> impl Iterator<Item = GroupId> + use<> {
-        (0..u32::from(self.shards)).map(move |shard| GroupId(id.0 + shard))
+        self.shard_set().iter().map(move |shard| id.shard(shard))
+    }
+
+    /// The numbers of all shards.
+    #[must_use]
+    pub fn shard_set(&self) -> ShardSet {
+        ShardSet::even(self.shards).iter().chain(self.splits.iter()).collect()
+    }
+
+    /// The parent and the child of the split that is not complete, if the keyspace has this id.
+    #[must_use]
+    pub fn pending_split(&self, id: GroupId) -> Option<(GroupId, GroupId)> {
+        let child = self.splitting?;
+        Some((id.shard(self.shard_set().owner(child.checked_sub(1)?)), id.shard(child.into())))
     }
 }

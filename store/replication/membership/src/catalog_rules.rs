@@ -9,6 +9,13 @@ use quorate_types::{GroupId, NodeId, bug};
 const DECLARATION_LEN_MAX_BYTES: usize = 4 << 10;
 
 impl Catalog {
+    pub(crate) fn complete_split(&mut self, child: GroupId) {
+        let Some(entry) = self.keyspaces.get_mut(&child.keyspace()) else { return };
+        if entry.splitting.take_if(|number| usize::from(*number) == child.number()).is_some() {
+            self.version += 1;
+        }
+    }
+
     /// Stores the entries of a change.
     pub(crate) fn change(&mut self, change: &CatalogChange) -> Result<(), MemberRefusal> {
         let is_reused = |id: &GroupId| match self.keyspaces.get(id) {
@@ -32,7 +39,7 @@ impl Catalog {
 impl CatalogChange {
     pub(crate) fn validate(&self) -> Result<(), MemberRefusal> {
         let is_valid = |(id, entry): (&GroupId, &CatalogEntry)| {
-            let room = GroupId::PER_KEYSPACE - id.0 % GroupId::PER_KEYSPACE;
+            let room = if *id == id.keyspace() { GroupId::PER_KEYSPACE } else { 1 };
             (1..=room).contains(&entry.shards.into())
                 && entry.declaration.len() <= DECLARATION_LEN_MAX_BYTES
                 && entry.replication_factor != Some(0)
@@ -72,6 +79,10 @@ impl Members {
             } else if !entry.has_leader {
                 self.start_replicas(&groups, &voters, factor);
             } else if let Some(factor) = factor {
+                entry
+                    .pending_split(id)
+                    .into_iter()
+                    .for_each(|(parent, child)| self.start_child(parent, child));
                 self.start_placed_groups(&groups, &voters, factor);
             } else {
                 let initial = InitialVoters { first_candidate, voters: voters.clone(), placement: None };
@@ -108,8 +119,17 @@ pub(crate) mod tests {
         replication_factor: Option<u8>,
     ) -> MemberCommand {
         let (declaration, state) = (String::new(), KeyspaceState::Serving);
-        let entry =
-            CatalogEntry { declaration, state, shards, has_leader, replication_factor, awaited_version: 0 };
+        let (splits, splitting) = Default::default();
+        let entry = CatalogEntry {
+            declaration,
+            state,
+            shards,
+            splits,
+            splitting,
+            has_leader,
+            replication_factor,
+            awaited_version: 0,
+        };
         put(list, GroupId(id), entry)
     }
 

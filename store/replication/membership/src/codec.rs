@@ -25,11 +25,12 @@ layout! {
         68 = Confirm { id, version },
         69 = Arrived { id, group, epoch },
         70 = Mark { id, is_dead },
+        60 = SplitCompleted { child },
         71 = Abandon { id },
     }
     struct ClusterVersion(number)
     struct CatalogChange { version, first_candidate, keyspaces }
-    struct CatalogEntry { declaration, state, shards, has_leader, replication_factor, awaited_version }
+    struct CatalogEntry { declaration, state, shards, splits, splitting, has_leader, replication_factor, awaited_version }
     enum KeyspaceState: "keyspace state" {
         1 = Creating { until_s },
         2 = Serving,
@@ -41,7 +42,7 @@ layout! {
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 61..=71;
+    pub const KINDS: RangeInclusive<u8> = 60..=71;
 }
 
 impl Codec for Member {
@@ -98,6 +99,8 @@ mod tests {
         };
         let encoded = [0xac, 0x02, 1, b'n', 1, 1, b'u', 0, 1, 3, 0, 0];
         let entry = CatalogEntry {
+            splits: quorate_types::ShardSet::default(),
+            splitting: None,
             declaration: "d".to_owned(),
             state: KeyspaceState::Dropped { until_s: 9 },
             shards: 4,

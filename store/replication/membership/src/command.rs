@@ -30,6 +30,8 @@ pub enum MemberCommand {
     /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
     /// changes nothing.
     Arrived { group: GroupId, id: NodeId, epoch: Epoch },
+    /// A quorum of a new shard has its data on disk. A late report changes nothing.
+    SplitCompleted { child: GroupId },
     /// Adds a member. Its name and client URLs are not known yet.
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
@@ -128,6 +130,7 @@ impl MemberCommand {
             }
             MemberCommand::Confirm { .. }
             | MemberCommand::Arrived { .. }
+            | MemberCommand::SplitCompleted { .. }
             | MemberCommand::Remove { .. }
             | MemberCommand::Abandon { .. }
             | MemberCommand::Mark { .. }

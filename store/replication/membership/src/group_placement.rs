@@ -34,9 +34,22 @@ impl Members {
             self.groups.insert(group, initial);
         }
         for group in groups {
-            let placement = self.groups.get_mut(group).and_then(|initial| initial.placement.as_mut());
-            placement.into_iter().for_each(|placement| placement.replication_factor = replication_factor);
+            let Some(initial) = self.groups.get_mut(group) else { continue };
+            // Without a placement, all voters have had it so far.
+            let (nodes, leader) = (voters.iter().copied().collect(), initial.first_candidate);
+            initial
+                .placement
+                .get_or_insert(GroupPlacement { replication_factor, nodes, leader })
+                .replication_factor = replication_factor;
         }
+    }
+
+    /// Places a new shard where its parent is. It gets no initial voters: these would elect a leader without data.
+    pub(crate) fn start_child(&mut self, parent: GroupId, child: GroupId) {
+        let Some(mut initial) = self.groups.get(&parent).cloned() else { return };
+        let voters = std::mem::take(&mut initial.voters);
+        quorate_types::bug!(ChildWithInitialVoters, initial.voters = voters);
+        self.groups.entry(child).or_insert(initial);
     }
 
     /// Places all groups again after a change of the members.

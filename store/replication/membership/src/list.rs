@@ -58,6 +58,18 @@ impl Members {
         Members { present, bootstrap_id, ..Members::default() }
     }
 
+    /// Whether the shards of a node need this list, if they have had `before`. The catalog concerns them only during a
+    /// split.
+    #[must_use]
+    pub fn concerns_shards(&self, before: &Members) -> bool {
+        let is_splitting =
+            |list: &Members| list.catalog.keyspaces.values().any(|entry| entry.splitting.is_some());
+        (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
+            || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
+            || is_splitting(before)
+            || is_splitting(self)
+    }
+
     /// Whether no other member has all data of one of the leaderless keyspaces.
     #[must_use]
     pub fn is_last_replica(&self, id: NodeId) -> bool {

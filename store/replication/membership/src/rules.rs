@@ -34,6 +34,14 @@ impl Members {
             MemberCommand::Keyspaces(change) => {
                 list.catalog.change(change)?;
                 list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate);
+                // Nothing moves before the split is complete, because the halves are cheaper to move.
+                if change
+                    .keyspaces
+                    .values()
+                    .any(|entry| entry.splitting.is_some() && entry.state == crate::KeyspaceState::Serving)
+                {
+                    return Ok(list);
+                }
             }
             MemberCommand::Confirm { id, version } => {
                 let confirmed = list.catalog.confirmed.entry(*id).or_default();
@@ -47,6 +55,7 @@ impl Members {
                 // The data belongs where it did before. There is such a command for each shard that moves.
                 return Ok(list);
             }
+            MemberCommand::SplitCompleted { child } => list.catalog.complete_split(*child),
             MemberCommand::Add { member } => {
                 self.check_new(member)?;
                 list.present.insert(member.id, member.clone());

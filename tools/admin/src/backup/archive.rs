@@ -202,7 +202,7 @@ impl<'a> Archive<'a> {
         }
         let mut file = ShardsExport::new(UnixMs(at_ms), self.scratch()).map_err(unwritten)?;
         for shard in reader.shards_at(at_ms)? {
-            match shard?.1 {
+            match shard?.2 {
                 Restored::Keys(kv) => return Ok(Content::Keys(kv)),
                 Restored::Redis { dataset, ahead_ms } => {
                     let ahead_ms = if ahead_ms.abs() < SAME_CLOCK_MS { 0 } else { ahead_ms };

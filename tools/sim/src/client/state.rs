@@ -40,7 +40,8 @@ impl ClientMemory {
         let (value_bytes, keyspace) = (scenario.settings.value_bytes, scenario.keyspace_of(client));
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
-        let is_sharded = redis.is_some_and(|redis| redis.shards.is_some());
+        let is_sharded =
+            redis.is_some_and(|redis| redis.shards.is_some() || scenario.gets_replicas(keyspace));
         ClientMemory { value_bytes, keyspace, is_cache, is_sharded, ..ClientMemory::default() }
     }
 

@@ -102,5 +102,5 @@ fn alteration(
     let nodes = settings.replicas.map_or(scenario.hosts(), u64::from);
     let writes = rng.chance(1, 2).then(|| rng.between(1, nodes) as u8);
     let reads = (level == Level::Eventual && rng.chance(1, 2)).then(|| rng.between(1, nodes) as u8);
-    Alteration { level: Some(level), max_staleness_ms: None, durability, writes, reads }
+    Alteration { level: Some(level), max_staleness_ms: None, durability, writes, reads, replicas: None }
 }

@@ -46,6 +46,7 @@ mod protocol;
 mod redis;
 mod repair;
 mod settings;
+mod splits;
 mod timing;
 
 pub use classes::{FaultClass, Workload};
@@ -105,6 +106,8 @@ pub struct DrawOptions {
     pub backup: bool,
     /// Whether silent members are marked as dead, so that their shards move. No seed has that by itself.
     pub repair: bool,
+    /// Whether the cluster has a Redis keyspace whose shards split. No seed has one by itself.
+    pub splits: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
@@ -134,6 +137,7 @@ impl Default for DrawOptions {
             broken_link: None,
             backup: false,
             repair: false,
+            splits: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -160,7 +164,13 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
             if options.faults.contains(&FaultClass::Wipe) {
                 lost_disk::add(seed, &mut scenario);
             }
+            if options.splits {
+                splits::prepare(seed, &mut scenario);
+            }
             catalog::add(seed, options, &mut scenario);
+            if options.splits {
+                splits::add(seed, &mut scenario);
+            }
             if options.backup {
                 add_backup(seed, &mut scenario.settings);
             }
@@ -186,7 +196,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     // Without workloads, no client adds members.
     let drawn_new_members = if options.workloads.is_empty() { 0 } else { membership::new_members(seed) };
     let new_members = options.new_members.unwrap_or(drawn_new_members).min(MAX_NODES.saturating_sub(nodes));
-    let wants_redis = options.redis.or_else(|| redis::implied(&options.workloads));
+    let wants_redis =
+        options.redis.or(options.splits.then_some(true)).or_else(|| redis::implied(&options.workloads));
     let hosts = nodes + new_members;
     let mut redis = redis::draw(seed, wants_redis, options.sharded, hosts);
     let ids: Vec<u64> = (1..=hosts).collect();

@@ -56,7 +56,7 @@ impl CatalogOracle {
         !list.present.is_empty() && *list != self.list
     }
 
-    /// Takes the next list. Returns the keyspaces that are new.
+    /// Takes the next list. Returns the keyspaces that are new, or have a new shard.
     ///
     /// # Errors
     /// If an id is used again, or a keyspace is gone although it was not purged.
@@ -69,6 +69,7 @@ impl CatalogOracle {
                 created.push(keyspace.clone());
                 Known::new(keyspace)
             });
+            created.extend((known.declared.newest().splits != keyspace.splits).then(|| keyspace.clone()));
             if let Some(purged_in) = known.purged_in {
                 return Err(format!(
                     "Keyspace {name} has the id {id}, which was purged in version {purged_in}."

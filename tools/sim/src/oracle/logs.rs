@@ -57,6 +57,11 @@ impl Logs {
         Logs { base, seen: BTreeMap::new(), mirrors: BTreeMap::new(), committed: Vec::new() }
     }
 
+    /// The log is empty so far, and its first entry follows `base`.
+    pub(super) fn begin_after(&mut self, base: LogIndex) {
+        self.base = base;
+    }
+
     pub(super) fn on_started(&mut self, node: NodeId, raft: &Raft) -> Check {
         let start = raft.first_index().previous();
         let terms = Terms::after(start, raft.term_at(start).unwrap_or_default());

@@ -62,6 +62,11 @@ impl Machines {
         Machines { kv, view, base, placed: Vec::new(), events, compactions, stands: BTreeMap::new() }
     }
 
+    /// Nothing was applied so far, and the first entry follows the state of `kv`.
+    pub(super) fn begin_with(&mut self, kv: Kv) {
+        *self = Machines { stands: std::mem::take(&mut self.stands), ..Machines::new(kv) };
+    }
+
     /// The last entry that any node has applied.
     pub(super) fn newest(&self) -> LogIndex {
         self.kv.applied().0

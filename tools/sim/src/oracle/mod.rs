@@ -49,6 +49,7 @@ mod watches;
 pub use catalog::CatalogOracle;
 pub use declared::Declared;
 pub use leaderless::LeaderlessOracle;
+pub use redis_data::Half;
 
 use crate::client::RequestId;
 use crate::violation::Violation;
@@ -88,6 +89,33 @@ impl Oracle {
     pub fn expect_redis(&mut self, keyspace: &Keyspace) {
         let (base, declared) = (self.invariants.machines.newest(), Declared::new(self.terms(keyspace)));
         self.invariants.redis_data = Some(RedisData::new(declared, DATABASES_MAX, base));
+    }
+
+    /// The upper half of the data, if the last entry was a split. It is returned once.
+    pub fn take_half(&mut self) -> Option<Half> {
+        self.invariants.redis_data.as_mut()?.half.take()
+    }
+
+    /// A split has created this group. `kv` is at its index.
+    pub fn begin_with(&mut self, kv: Kv, half: Half) {
+        self.run_check(half.since, |invariants| {
+            if invariants.machines.newest() > LogIndex(0) {
+                return broken::broken(
+                    crate::Invariant::StateMachineSafety,
+                    "A shard has applied entries before the split that creates it.".to_owned(),
+                );
+            }
+            invariants.logs.begin_after(half.at.index);
+            invariants.machines.begin_with(kv);
+            invariants.redis_data.as_mut().expect("only Redis data splits").begin_with(half);
+            Ok(())
+        });
+    }
+
+    /// The last entry that any node has applied.
+    #[must_use]
+    pub fn newest(&self) -> LogIndex {
+        self.invariants.machines.newest()
     }
 
     /// The catalog or the members have changed.

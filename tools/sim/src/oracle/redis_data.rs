@@ -15,7 +15,7 @@ use quorate_consensus::raft::{self, Payload};
 use quorate_node::declaration::Level;
 use quorate_node::{EntrySequence, RedisEntry, RedisResponse};
 use quorate_redis_data::value::{End, GroupChange, StreamChange};
-use quorate_redis_data::{Change, Command, Dataset, ShardRequest, ShardResponse, UnixMs};
+use quorate_redis_data::{Change, Command, Dataset, ShardRequest, ShardResponse, UnixMs, bucket};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use std::collections::btree_map::Entry;
@@ -64,6 +64,14 @@ struct DataAfter {
     term: Term,
 }
 
+/// The first state of a shard that a split creates.
+pub struct Half {
+    pub at: raft::SnapshotMeta,
+    pub dataset: Dataset,
+    pub since: Time,
+    last: EntrySequence,
+}
+
 pub(super) struct RedisData {
     declared: Declared<Terms>,
     dataset: Dataset,
@@ -76,6 +84,9 @@ pub(super) struct RedisData {
     /// Writes that have certainly failed, according to their responses.
     undone: BTreeSet<Written>,
     queues: Queues,
+    /// Those of the last entry that has changed them.
+    members: raft::Configuration,
+    pub(super) half: Option<Half>,
     open: BTreeMap<RequestId, OpenRequest>,
 }
 
@@ -126,8 +137,32 @@ impl RedisData {
             written: BTreeMap::new(),
             undone: BTreeSet::new(),
             queues: Queues::default(),
+            members: raft::Configuration::default(),
+            half: None,
             open: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn begin_with(&mut self, Half { at, dataset, since, last }: Half) {
+        self.states = vec![DataAfter {
+            since,
+            redis_data: vec![dataset.clone()],
+            hash: dataset.state_hash(),
+            term: at.term,
+        }];
+        (self.base, self.dataset, self.last, self.members) =
+            (at.index.previous(), dataset, last, at.configuration);
+    }
+
+    /// Checks that an effect changes no key that a split has given away.
+    fn check_range(&self, index: LogIndex, effect: &quorate_redis_data::Effect) -> Check {
+        let mut keys = effect.change.keys().flatten().filter(|_| effect.database < self.dataset.databases());
+        keys.find(|key| !self.dataset.buckets().contains(&bucket(key).into())).map_or(Ok(()), |key| {
+            broken(
+                Invariant::StateMachineSafety,
+                format!("Entry {index} changes {}, which is in another shard.", key.escape_ascii()),
+            )
+        })
     }
 
     pub(super) fn set_declared(&mut self, declared: Declared<Terms>) {
@@ -160,7 +195,8 @@ impl RedisData {
     }
 
     /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other shards may rely
-    /// on the entry: it prepares a transaction, records a decision, ends a prepared transaction, or begins a term.
+    /// on the entry: it prepares a transaction, records a decision, ends a prepared transaction, begins a term, or
+    /// is a split.
     pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Result<bool, Broken> {
         if entry.index != self.newest().next() {
             return Ok(false);
@@ -179,12 +215,32 @@ impl RedisData {
             let follows = sequence.epoch == self.last.epoch && sequence.number == self.last.number + 1;
             if follows || sequence.epoch > self.last.epoch && sequence.number == 1 {
                 self.last = sequence;
+                if let Some(bucket) = RedisEntry::split_at(command) {
+                    let at = raft::SnapshotMeta {
+                        index: entry.index,
+                        term: entry.term,
+                        configuration: self.members.clone(),
+                    };
+                    // A response to an earlier read can name this index.
+                    redis_data.push(self.dataset.clone());
+                    self.half = Some(Half {
+                        at,
+                        dataset: self.dataset.split_off(bucket),
+                        since: now,
+                        last: sequence,
+                    });
+                    redis_data.push(self.dataset.clone());
+                }
                 for effect in &effects {
+                    self.check_range(entry.index, effect)?;
                     self.note(entry.index, &effect.change)?;
                     self.dataset.apply(effect);
                     redis_data.push(self.dataset.clone());
                 }
             }
+        }
+        if let Payload::Configuration(members) = &entry.payload {
+            self.members = members.clone();
         }
         if redis_data.is_empty() {
             redis_data.push(self.dataset.clone());
@@ -193,7 +249,7 @@ impl RedisData {
         self.states.push(DataAfter { since: now, redis_data, hash, term: entry.term });
         let has_step =
             prepared_transactions(&self.dataset) != prepared || self.dataset.decisions().count() > decisions;
-        Ok(has_step || entry.payload == Payload::NoOp)
+        Ok(has_step || self.half.is_some() || entry.payload == Payload::NoOp)
     }
 
     fn note(&mut self, index: LogIndex, change: &Change) -> Check {
@@ -375,7 +431,15 @@ impl RedisData {
             return broken(Invariant::TrueResponses, description);
         }
         if let ShardResponse::Refused(refusal) = &response.body {
-            return self.undo(&body, refusal);
+            self.undo(&body, refusal)?;
+            // The router sends it again, so it may be written once from now on.
+            if let quorate_redis_data::Refusal::Moved { .. } = refusal {
+                commands(&body)
+                    .iter()
+                    .filter_map(unique)
+                    .for_each(|written| _ = self.undone.remove(&written));
+            }
+            return Ok(());
         }
         let ShardResponse::Replies(replies) = &response.body else { return Ok(()) };
         if body.is_read() {

@@ -23,6 +23,10 @@ pub enum ChangeKind {
     /// it. Clients only use the first keyspace that has the name.
     Create,
     Alter(Alteration),
+    /// The buckets from `at` on become a new shard.
+    Split {
+        at: u8,
+    },
     /// The leader purges the keyspace after `keep_s` seconds.
     Drop {
         keep_s: u32,
@@ -47,6 +51,8 @@ pub struct Alteration {
     pub writes: Option<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
 }
 
 impl Scenario {
@@ -72,6 +78,12 @@ impl Scenario {
     #[must_use]
     pub fn is_created_later(&self, keyspace: Keyspace) -> bool {
         self.changes_of(keyspace).next() == Some(ChangeKind::Create)
+    }
+
+    /// Whether `keyspace` gets `replicas` during the run.
+    #[must_use]
+    pub fn gets_replicas(&self, keyspace: Keyspace) -> bool {
+        self.is_altered(keyspace, |to| to.replicas.is_some())
     }
 
     /// Whether `keyspace` can have this level at some time of the run.

@@ -1,11 +1,10 @@
 //! Reads keys from a backup of all shards, so that the history checks prove that a backup is a consistent snapshot.
 
 use quorate_node::declaration::DATABASES_MAX;
-use quorate_redis_data::{Command, Dataset, UnixMs};
+use quorate_redis_data::{Command, Dataset, UnixMs, bucket};
 use quorate_resp::Reply;
-use quorate_router::ShardMap;
 use quorate_table::{MemoryTables, SnapshotWriter};
-use quorate_types::Bytes;
+use quorate_types::{Bytes, ShardSet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Restores the rows that a router reads.
@@ -40,9 +39,11 @@ impl BackupReader {
     }
 
     /// The replies to the reads, as for a transaction.
-    pub fn reply(&self, shards: ShardMap) -> Reply {
-        let read =
-            |read: &Command| self.shards[&shards.of(&read.arguments()[1])].read(UnixMs(i64::MIN), 0, read);
+    pub fn reply(&self) -> Reply {
+        let shards: ShardSet = self.shards.keys().copied().collect();
+        let read = |read: &Command| {
+            self.shards[&shards.owner(bucket(&read.arguments()[1]))].read(UnixMs(i64::MIN), 0, read)
+        };
         Reply::Array(self.reads.iter().map(read).collect())
     }
 }

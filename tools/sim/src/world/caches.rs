@@ -278,6 +278,7 @@ impl Caches {
             let request = RedisRequest {
                 origin: Origin::Here(sequence),
                 body: ShardRequest::Commands(vec![reading(&key)]),
+                range_end: None,
                 deadline: local + READ_TIMEOUT,
                 seen: LogIndex(0),
                 max_staleness: rng.chance(1, 2).then_some(STALENESS),

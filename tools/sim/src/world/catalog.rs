@@ -46,6 +46,7 @@ impl World {
             return;
         };
         let mut seeds = self.env.timeline.decide(Topic::Catalog, id);
+        running.catalog.set_backed_up(self.env.scenario.settings.backup);
         match running.catalog.follow(&list, &*tables, || local, || seeds.next_u64()) {
             Ok(None) => {}
             Ok(Some(update)) => self.install(id, update),
@@ -97,6 +98,7 @@ impl World {
         }
         let (local, mut effects) = (host.clock.local(env.now()), Vec::new());
         host.up().node.declare(local, keyspace, &mut effects);
+        self.requests.routers.declare(id, keyspace);
         self.on_stepped(id, None, effects);
     }
 

@@ -8,7 +8,7 @@ use crate::client::RequestId;
 use crate::oracle::{CatalogOracle, LeaderlessOracle, Oracle};
 use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
-use quorate_consensus::raft::LogWrite;
+use quorate_consensus::raft::{LogWrite, SnapshotMeta};
 use quorate_kv::{Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::{self, DEFAULT_GROUP};
@@ -21,6 +21,8 @@ pub struct Checks {
     groups: BTreeMap<GroupId, Oracle>,
     shards: BTreeMap<GroupId, LeaderlessOracle>,
     catalog: CatalogOracle,
+    /// The parent and the first position of each shard that a split has created.
+    splits: BTreeMap<GroupId, (GroupId, SnapshotMeta)>,
     has_shards: bool,
     violation: Option<Violation>,
 }
@@ -44,6 +46,7 @@ impl Checks {
         let mut checks = Checks {
             groups: BTreeMap::new(),
             shards: BTreeMap::new(),
+            splits: BTreeMap::new(),
             catalog: CatalogOracle::new(&keyspaces.declarations),
             has_shards: !scenario.leaderless.is_empty(),
             violation: None,
@@ -66,6 +69,9 @@ impl Checks {
         let drift_ppm = settings.clocks.iter().map(|clock| clock.drift_ppm.unsigned_abs()).max();
         let clocks_are_true = clocks_are_true(scenario);
         for group in keyspace.shards() {
+            if self.groups.contains_key(&group) {
+                continue;
+            }
             if !keyspace.level.has_leader() {
                 let oracle =
                     LeaderlessOracle::new(keyspace, group, scenario.hosts() as usize, clocks_are_true);
@@ -108,6 +114,51 @@ impl Checks {
         for (shard, declared) in self.catalog.shards() {
             self.groups.get_mut(&shard).into_iter().for_each(|oracle| oracle.set_declared(declared));
             self.shards.get_mut(&shard).into_iter().for_each(|oracle| oracle.set_declared(declared));
+        }
+    }
+
+    /// The oracle of `parent` has seen an entry. If that was a split, the log of the child begins after it.
+    pub fn follow_split(&mut self, parent: GroupId) {
+        let Some(half) = self.group(parent).and_then(Oracle::take_half) else { return };
+        let mut kv = Kv::open(Box::new(MemoryTables::new())).expect("memory");
+        age_machine(&mut kv, half.at.index);
+        let child = parent.keyspace().shard(half.dataset.buckets().start.into());
+        self.splits.insert(child, (parent, half.at.clone()));
+        self.group(child).expect("the catalog has each child").begin_with(kv, half);
+    }
+
+    /// The tables of a replica were replaced. They were at `before`.
+    pub fn on_replaced(
+        &mut self,
+        now: Time,
+        id: NodeId,
+        group: GroupId,
+        before: LogIndex,
+        at: &SnapshotMeta,
+    ) {
+        let is_alone = |(child, (parent, split)): &(&GroupId, &(GroupId, SnapshotMeta))| {
+            *parent == group
+                && before < split.index
+                && split.index <= at.index
+                && self.groups[child].newest() == split.index
+        };
+        let differs = |(_, first): &&(GroupId, SnapshotMeta)| {
+            first.index == at.index && first != at && !first.configuration.voters().is_empty()
+        };
+        if let Some((child, _)) = self.splits.iter().find(is_alone) {
+            self.fail(
+                now,
+                Invariant::Durability,
+                format!(
+                    "Node {id} skips the split that creates shard {child}, although no quorum has its data."
+                ),
+            );
+        } else if let Some((_, first)) = self.splits.get(&group).filter(differs) {
+            self.fail(
+                now,
+                Invariant::ReplicaEquality,
+                format!("Node {id} begins shard {group} at {at:?}, but its split was at {first:?}."),
+            );
         }
     }
 

@@ -65,6 +65,7 @@ impl Environment {
     pub fn on_apply(&mut self, id: NodeId, group: GroupId, entry: &Entry) {
         let now = self.now();
         self.oracle(group).on_apply(now, id, entry);
+        self.checks.follow_split(group);
         if self.scenario.settings.backup {
             let log = self.applied.entry(group).or_default();
             log.extend(

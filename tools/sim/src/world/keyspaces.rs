@@ -4,7 +4,6 @@ use crate::scenario::{Keyspace, Scenario};
 use quorate_kv::Kv;
 use quorate_membership::Members;
 use quorate_node::declaration::{self, Declarations, Durability};
-use quorate_router::ShardMap;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -76,10 +75,10 @@ impl Keyspaces {
         &self.declared[&keyspace]
     }
 
-    /// A keyspace was added to the catalog. Clients use it if it is the first one with its name.
+    /// A keyspace was added to the catalog, or has a new shard. Clients use it if it is the first one with its name.
     pub fn on_created(&mut self, created: &declaration::Keyspace) {
         for (keyspace, shards) in &mut self.shards {
-            if keyspace.name() == created.name && shards.is_empty() {
+            if keyspace.name() == created.name && shards.first().is_none_or(|first| *first == created.id) {
                 *shards = created.shards();
             }
         }
@@ -110,12 +109,6 @@ impl Keyspaces {
     #[must_use]
     pub fn shards(&self, keyspace: Keyspace) -> &[GroupId] {
         self.shards.get(&keyspace).expect("only clients of an existing keyspace call this")
-    }
-
-    /// The mapping from keys to the shards of a keyspace.
-    #[must_use]
-    pub fn shard_map(&self, keyspace: Keyspace) -> ShardMap {
-        self.declared[&keyspace].shard_map()
     }
 
     /// The main group. Faults that affect "the leader" affect the leader of this group, and the trace shows its roles

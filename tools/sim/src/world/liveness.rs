@@ -163,6 +163,14 @@ impl<'a> LivenessCheck<'a> {
             let description = format!("after healing, node {id} does not confirm the newest catalog");
             env.report_violation(Invariant::Liveness, description);
         }
+        let catalog = &env.checks.members().catalog;
+        let mut splits = catalog.keyspaces.iter().filter_map(|(id, entry)| entry.pending_split(*id));
+        if let Some((parent, _)) = splits.find(|(parent, _)| !catalog.is_purged(*parent)) {
+            env.report_violation(
+                Invariant::Liveness,
+                format!("after healing, the split of shard {parent} is not complete"),
+            );
+        }
         sessions.check(core, hosts, env);
         if env.checks.violation().is_some() {
             return;

@@ -176,6 +176,7 @@ impl MachineWorker {
             }
         }
         let installs = installs_snapshot(&input);
+        let before = if let Machine::Redis(machine) = machine { machine.state().0 } else { LogIndex(0) };
         let applies = match &input {
             MachineInput::Apply { entries } => entries.last().map(|last| (last.index, last.term)),
             _ => None,
@@ -190,6 +191,9 @@ impl MachineWorker {
             if !machine.lacks_data() {
                 let (index, hash) = machine.state();
                 env.oracle(group).on_redis_state(now, id, index, hash);
+                if applies.is_none() && index != before {
+                    env.checks.on_replaced(now, id, group, before, &machine.stored().at);
+                }
             }
         }
         if let Some((index, term)) = applies {

@@ -85,12 +85,10 @@ impl World {
             running.known.set_list(list.clone());
             running.clocks.set_members(list);
             self.refresh_needs(id);
-            // As in the driver, confirmations of the catalog concern no shard.
+
             let running = self.hosts[&id].up();
             let before = std::mem::replace(&mut running.informed, list.clone());
-            if (&before.present, before.version, &before.groups, &before.replicas)
-                != (&list.present, list.version, &list.groups, &list.replicas)
-            {
+            if list.concerns_shards(&before) {
                 running.machine(DEFAULT_GROUP).report(Input::Members { list: list.clone() }, &mut self.env);
             }
             self.wake_catalog(id, list.catalog.version);

@@ -80,6 +80,7 @@ impl World {
             ChangeKind::Drop { keep_s } => {
                 Change::Drop { name: name.to_owned(), until_s: unix_s + u64::from(keep_s) }
             }
+            ChangeKind::Split { at } => Change::Split { name: name.to_owned(), at },
             ChangeKind::Undrop => Change::Undrop { name: name.to_owned() },
             ChangeKind::Purge => {
                 Change::Purge { id: hidden(|state| matches!(state, KeyspaceState::Dropped { .. }))? }
@@ -95,6 +96,7 @@ fn altered(was: &Keyspace, to: Alteration) -> Keyspace {
         durability: to.durability.unwrap_or(was.durability),
         writes: to.writes.or(was.writes),
         reads: to.reads.or(was.reads.filter(|_| to.level.is_none())),
+        replicas: to.replicas.or(was.replicas),
         ..was.clone()
     }
 }

@@ -8,8 +8,8 @@ use crate::client::{RedisCall, RedisWork, RequestId};
 use crate::scenario::Keyspace;
 use quorate_kv::PutRequest;
 use quorate_node::declaration::{self, Level};
-use quorate_redis_data::{Command, Request};
-use quorate_types::{Bytes, GroupId, LogIndex, NodeId};
+use quorate_redis_data::{Command, Request, bucket};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId, ShardSet};
 use std::time::Duration;
 
 /// The number of candidate keys, enough for each shard to have some.
@@ -30,12 +30,13 @@ impl World {
             let Some(declared) = self.env.checks.catalog().serving(keyspace.name()).cloned() else {
                 continue;
             };
-            for (shard, group) in declared.shards().into_iter().enumerate() {
+            for group in declared.shards() {
                 if !keyspace.has_leader() && !can_serve(&declared, group, healed, &self.env) {
                     continue;
                 }
                 let is_last = first < FIRST_LINK_PROBE;
-                for (request, call) in (*next..).zip(for_shard(keyspace, shard, is_last, &self.env.keyspaces))
+                for (request, call) in
+                    (*next..).zip(for_shard(keyspace, group.number(), is_last, declared.shard_set()))
                 {
                     self.redis().request(node, request, call);
                 }
@@ -56,9 +57,8 @@ pub fn across_shards(id: RequestId, keyspaces: &Keyspaces) -> Option<RedisCall> 
 }
 
 /// The requests for a shard. In the end, no client waits for elements of queues, so new elements must stay there.
-fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, keyspaces: &Keyspaces) -> [RedisCall; 2] {
-    let shards = keyspaces.shard_map(keyspace);
-    let is_here = |key: &&str| shards.of(key.as_bytes()) == shard;
+fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, shards: ShardSet) -> [RedisCall; 2] {
+    let is_here = |key: &&str| shards.owner(bucket(key.as_bytes())) == shard;
     let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
     let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
     let mut others = others.iter().map(String::as_str);

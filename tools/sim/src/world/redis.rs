@@ -59,11 +59,14 @@ impl<'a> RedisFrontEnd<'a> {
             return self.requests.respond(request, Response::Failed(RequestFailure::NoKeyspace), self.env);
         }
         let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
-        let (shards, timeout) = (self.env.keyspaces.shard_map(keyspace), timeout.unwrap_or(PROBE_TIMEOUT));
+        let declared = running.catalog.declarations().iter().find(|one| one.id == id).expect("it serves");
+        let (shards, timeout) = (declared.shard_map(), timeout.unwrap_or(PROBE_TIMEOUT));
         let client = Requests::client(request, &self.env.scenario);
         let updates = client.and_then(|client| self.sessions.token(client, keyspace, self.env));
         let routing = Arc::new(Routing::new(shards, timeout, node.0, None));
-        let router = Router::new(routing, Session { seen, max_staleness, updates, only_shards: None });
+        routing.declare(shards, declared.shard_set());
+        let router =
+            Router::new(routing.clone(), Session { seen, max_staleness, updates, only_shards: None });
         let (is_write, input, backup) = match work {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
             RedisWork::ReadBackup(reads) => (false, router::Input::Backup, Some(BackupReader::new(reads))),
@@ -74,6 +77,7 @@ impl<'a> RedisFrontEnd<'a> {
             if shards.is_sharded { (LogIndex(0), None) } else { (seen, max_staleness) };
         let routed = Routed {
             router,
+            routing,
             node,
             keyspace,
             id,
@@ -166,10 +170,12 @@ impl<'a> RedisFrontEnd<'a> {
                         next = Some(router::Input::Continue);
                     }
                     Effect::Backup(end) => {
-                        let shards = self.env.keyspaces.shard_map(routed.keyspace);
-                        let backup =
-                            routed.backup.take().filter(|_| end.is_ok()).ok_or(RequestFailure::NotApplied);
-                        let body = backup.map(|backup| Replies::Replies(vec![backup.reply(shards)]));
+                        let backup = routed
+                            .backup
+                            .take()
+                            .filter(|_| end == Ok(BackupStep::Done))
+                            .ok_or(RequestFailure::NotApplied);
+                        let body = backup.map(|backup| Replies::Replies(vec![backup.reply()]));
                         let response =
                             body.map(|body| RoutedResponse { body, seen: LogIndex(0), failures: Vec::new() });
                         self.respond(request, &mut routed, response);
@@ -220,13 +226,17 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     fn send(&mut self, request: RequestId, routed: &Routed, call: ShardCall) {
-        let ShardCall { id, shard, body, deadline, seen, max_staleness } = call;
-        let (node, group, now) = (routed.node, GroupId(routed.id.0 + shard as u32), self.env.now());
+        let ShardCall { id, shard, body, range_end, deadline, seen, max_staleness } = call;
+        let (node, group, now) = (routed.node, routed.id.shard(shard), self.env.now());
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());
         let due = due(now, routed.timeout);
-        let request =
-            RedisRequest { seen, max_staleness, ..RedisRequest::new(Origin::Here(id), body, deadline) };
+        let request = RedisRequest {
+            range_end: Some(range_end),
+            seen,
+            max_staleness,
+            ..RedisRequest::new(Origin::Here(id), body, deadline)
+        };
         if !routed.keyspace.has_leader() {
             return self.send_to_replica(node, group, id, request, due);
         }
@@ -238,7 +248,7 @@ impl<'a> RedisFrontEnd<'a> {
             node,
             id,
             &request.body,
-            routed.seen,
+            if range_end == router::UNSHARDED { routed.seen } else { LogIndex(0) },
             routed.max_staleness,
             is_due.then_some(due),
         );

@@ -143,8 +143,9 @@ impl Backups {
         let (Some(oldest), error_ms) = (keyspace.windows.first(), clock_error_ms(env)) else { return Ok(()) };
         let kept_ms = true_unix_ms(env.now()) - policy(env).keep_ms + error_ms.unwrap_or(0);
         let before_ms = self.oldest_ms.insert(keyspace.declaration.id, oldest.from_ms);
-        let has_gaps =
-            keyspace.declaration.shards().iter().any(|group| manifest.shards[group].windows().len() > 1);
+        let is_own = |group: &GroupId| group.keyspace() == keyspace.declaration.id.keyspace();
+        let has_gaps = keyspace.windows.len() > 1
+            || manifest.shards.iter().any(|(group, history)| is_own(group) && history.windows().len() > 1);
         if error_ms.is_some()
             && !has_gaps
             && before_ms.is_some_and(|before_ms| oldest.from_ms > before_ms.max(kept_ms))
@@ -153,11 +154,10 @@ impl Backups {
         }
         let reader =
             Reader::new(&*self, manifest, &keyspace.declaration).map_err(|error| error.to_string())?;
-        let logs: Vec<Log<'_>> =
-            keyspace.declaration.shards().iter().map(|group| Log::of(&env.applied[group])).collect();
+        let logs = Log::of_keyspace(&keyspace.declaration, env);
         // Most of the time, nothing happens. So the moments are those of entries, and the ends of windows.
         let times = logs
-            .iter()
+            .values()
             .flat_map(|log| log.entries)
             .map(|(at, entry)| stamp_ms(entry).map_or(true_unix_ms(*at), |at_ms| at_ms + 1));
         let mut moments: Vec<i64> = times
@@ -197,10 +197,15 @@ fn stamp_ms(entry: &Entry) -> Option<i64> {
     redis_entry(entry).map(|entry| entry.at.0 + entry.stamp.ahead_ms)
 }
 
+/// The position and the data with which shards begin.
+type FirstStates = BTreeMap<usize, (LogIndex, Dataset)>;
+
 /// What has happened in a shard.
 struct Log<'a> {
     entries: &'a [(Time, Entry)],
     hashes: BTreeMap<LogIndex, StateHash>,
+    /// The indexes of its splits, with their children.
+    splits: Vec<(LogIndex, usize)>,
     /// The transactions that it has committed, with their other shards.
     decided: BTreeMap<TransactionId, (LogIndex, Vec<usize>)>,
     /// The last entry after which each transaction was still prepared.
@@ -208,18 +213,45 @@ struct Log<'a> {
 }
 
 impl Log<'_> {
-    fn of(entries: &[(Time, Entry)]) -> Log<'_> {
+    /// The logs of all shards that exist, by their numbers.
+    fn of_keyspace<'a>(
+        keyspace: &quorate_node::declaration::Keyspace,
+        env: &'a Environment,
+    ) -> BTreeMap<usize, Log<'a>> {
+        let first =
+            keyspace.shard_set().iter().map(|shard| (shard, (LogIndex(0), Dataset::new(DATABASES_MAX))));
+        let (mut left, mut logs): (FirstStates, _) = (first.collect(), BTreeMap::new());
+        while let Some((shard, first)) = left.pop_first() {
+            let entries = env.applied.get(&keyspace.id.shard(shard)).map_or(&[][..], Vec::as_slice);
+            logs.insert(shard, Log::of(entries, first, &mut left));
+        }
+        logs
+    }
+
+    /// Adds the shards that its splits create to `children`.
+    fn of<'a>(
+        entries: &'a [(Time, Entry)],
+        (first, mut dataset): (LogIndex, Dataset),
+        children: &mut FirstStates,
+    ) -> Log<'a> {
         let mut log = Log {
             entries,
-            hashes: BTreeMap::new(),
+            hashes: [(first, dataset.state_hash())].into(),
+            splits: Vec::new(),
             decided: BTreeMap::new(),
             prepared_until: BTreeMap::new(),
         };
-        let (mut dataset, mut last) = (Dataset::new(DATABASES_MAX), EntrySequence::default());
+        let mut last = EntrySequence::default();
         for (_, entry) in entries {
             if let Some(valid) = redis_entry(entry).filter(|next| next.sequence.follows(last)) {
                 last = valid.sequence;
                 valid.effects.iter().for_each(|effect| _ = dataset.apply(effect));
+                if let Payload::Command(command) = &entry.payload
+                    && let Some(at) = RedisEntry::split_at(command)
+                {
+                    children.insert(at.into(), (entry.index, dataset.split_off(at)));
+                    log.splits.push((entry.index, at.into()));
+                }
             }
             log.hashes.insert(entry.index, dataset.state_hash());
             log.prepared_until.extend(dataset.prepared_transactions().map(|id| (id, entry.index)));
@@ -235,12 +267,18 @@ impl Log<'_> {
 fn check_moment(
     at_ms: i64,
     error_ms: Option<i64>,
-    shards: Vec<(LogIndex, Restored)>,
-    logs: &[Log<'_>],
+    shards: Vec<(usize, LogIndex, Restored)>,
+    logs: &BTreeMap<usize, Log<'_>>,
 ) -> Result<(), String> {
-    let (cut, mut decided): (Vec<LogIndex>, _) =
-        (shards.iter().rev().map(|(index, _)| *index).collect(), BTreeSet::new());
-    for ((shard, log), (upto, data)) in logs.iter().enumerate().rev().zip(shards) {
+    let (cut, mut decided): (BTreeMap<usize, LogIndex>, _) =
+        (shards.iter().map(|(shard, index, _)| (*shard, *index)).collect(), BTreeSet::new());
+    for (shard, upto, data) in shards {
+        let log = &logs[&shard];
+        if let Some((_, child)) =
+            log.splits.iter().find(|(index, child)| (*index <= upto) != cut.contains_key(child))
+        {
+            return Err(format!("has the keys of shard {child} twice, or not at all"));
+        }
         let is_wrong = |(applied_at, entry): &&(Time, Entry)| match (error_ms, entry.index <= upto) {
             (None, _) => false,
             (Some(error_ms), true) => stamp_ms(entry).is_some_and(|made_ms| made_ms > at_ms + error_ms),
@@ -256,11 +294,11 @@ fn check_moment(
         let prepared: BTreeSet<TransactionId> = dataset.prepared_transactions().collect();
         dataset.finish_all(&mut decided);
         for (id, (index, _)) in
-            logs.iter().flat_map(|log| &log.decided).filter(|(_, (_, shards))| shards.contains(&shard))
+            logs.values().flat_map(|log| &log.decided).filter(|(_, (_, shards))| shards.contains(&shard))
         {
             let has_it =
                 if prepared.contains(id) { decided.contains(id) } else { log.prepared_until[id] < upto };
-            if has_it != (*index <= cut[id.coordinator]) {
+            if has_it != (Some(index) <= cut.get(&id.coordinator)) {
                 return Err(format!(
                     "has half of a transaction of the shards {shard} and {}",
                     id.coordinator

@@ -4,9 +4,10 @@ use super::backup::BackupReader;
 use super::event::Timer;
 use crate::client::RequestId;
 use crate::scenario::Keyspace;
-use quorate_router::{CallId, Router};
+use quorate_router::{CallId, Router, Routing};
 use quorate_types::{GroupId, LogIndex, NodeId, VersionVector};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Requests to a single shard have ids above this number. All others have lower ids.
@@ -15,6 +16,8 @@ pub(super) const FIRST_SHARD: RequestId = 1 << 42;
 /// The router for the request of a client.
 pub(super) struct Routed {
     pub router: Router,
+    /// Unlike in the driver, each router begins with the shards in the catalog. So more requests assume old ranges.
+    pub routing: Arc<Routing>,
     pub node: NodeId,
     pub keyspace: Keyspace,
     /// The id of the keyspace.
@@ -73,6 +76,13 @@ impl Routers {
     pub fn retire(&mut self, node: NodeId, serves: impl Fn(GroupId) -> bool) {
         for routed in self.running.values_mut().filter(|routed| routed.node == node) {
             routed.is_retired |= !serves(routed.id);
+        }
+    }
+
+    /// A keyspace has another declaration at `node`.
+    pub fn declare(&self, node: NodeId, keyspace: &quorate_node::declaration::Keyspace) {
+        for routed in self.running.values().filter(|routed| (routed.node, routed.id) == (node, keyspace.id)) {
+            routed.routing.declare(keyspace.shard_map(), keyspace.shard_set());
         }
     }
 

@@ -1,16 +1,20 @@
 //! Loads the state from pages, the newest first. So the first row of a name is the current one.
 
 use super::{DATASET, DATASET_KEY, FORMAT, corrupt};
+use crate::database::HIDDEN_DATABASES;
 use crate::entry::Position;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::pages::{self, Kind, Pages, Row};
+use crate::slot::bucket;
 use crate::usage::Usage;
 use crate::value::Body;
 use bytes::Bytes;
 use quorate_table::{Read, TableError};
 use quorate_types::codec::{DecodeError, Reader};
+use quorate_types::{BUCKETS, bug};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest valid incarnation.
@@ -78,6 +82,8 @@ impl KeyFilter {
 /// The state during loading.
 struct Loading {
     filter: KeyFilter,
+    /// Rows of other buckets are from before a split.
+    buckets: Range<u16>,
     databases: Vec<Keys>,
     owners: BTreeMap<Incarnation, Owner>,
     /// Names that a newer row marks as deleted.
@@ -85,11 +91,12 @@ struct Loading {
 }
 
 impl Loading {
-    fn new(databases: &[Incarnation], filter: KeyFilter) -> Loading {
+    fn new(Head { databases, pages, .. }: &Head, filter: KeyFilter) -> Loading {
         let owners =
             databases.iter().enumerate().map(|(at, incarnation)| (*incarnation, Owner::Database(at)));
         Loading {
             filter,
+            buckets: pages.buckets(),
             owners: owners.collect(),
             databases: databases.iter().map(|incarnation| Keys::new(*incarnation)).collect(),
             gone: BTreeSet::new(),
@@ -110,7 +117,10 @@ impl Loading {
     /// Loads a key, if this row is the current one.
     fn key(&mut self, Row { kind, incarnation, name, value }: Row) -> Result<(), DecodeError> {
         let Some(Owner::Database(at)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
-        if !self.filter.has(&name) {
+        let is_divided = self.buckets != (0..BUCKETS) && at + HIDDEN_DATABASES < self.databases.len();
+        let mut has_moved = is_divided && !self.buckets.contains(&bucket(&name).into());
+        bug!(RangeNotLoaded, has_moved = false);
+        if has_moved || !self.filter.has(&name) {
             return Ok(());
         }
         let Err(absent) = self.databases[at].find(&name) else { return Ok(()) };
@@ -198,7 +208,7 @@ pub(crate) struct Stored {
 
 pub(crate) fn load(tables: &dyn Read, filter: KeyFilter) -> Result<Stored, TableError> {
     let Some(head) = Head::load(tables)? else { return Ok(Stored::default()) };
-    let mut loading = Loading::new(&head.databases, filter);
+    let mut loading = Loading::new(&head, filter);
     if loading.owners.len() < head.databases.len() {
         return Err(corrupt("the databases", "two have one incarnation"));
     }

@@ -165,7 +165,7 @@ impl Keyspace {
     /// Sends a request to the machine of its shard, which evaluates it if this node leads. Otherwise, the group sends
     /// it to the leader.
     fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
-        let ShardCall { id, shard: number, body, deadline, seen, max_staleness } = call;
+        let ShardCall { id, shard: number, body, range_end, deadline, seen, max_staleness } = call;
         let shard = &self.hosted.shards[number];
         self.check_serving_in(shard)?;
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body {
@@ -178,7 +178,15 @@ impl Keyspace {
         }
         let (waiting, completion) = self.node.shared.waiters.register();
         let origin = Origin::Here(waiting.sequence);
-        let request = RedisRequest { origin, body, deadline, seen, max_staleness, is_repeated: false };
+        let request = RedisRequest {
+            origin,
+            body,
+            range_end: Some(range_end),
+            deadline,
+            seen,
+            max_staleness,
+            is_repeated: false,
+        };
         // A keyspace without a leader has no machine, and a machine takes no requests while it replaces its data.
         let via_group = !has_leader || shard.group.is_reloading();
         match (via_group, has_leader) {

@@ -61,14 +61,6 @@ impl Keyspace {
         let policy = self.eviction.map_or(EvictionPolicy::NoEviction, |Policy(policy)| policy);
         Some(Eviction { policy, max_memory_bytes })
     }
-
-    /// The share of [`Keyspace::eviction`] for each shard.
-    #[must_use]
-    pub fn eviction_of_shard(&self) -> Option<Eviction> {
-        let eviction = self.eviction()?;
-        let max_memory_bytes = (eviction.max_memory_bytes / u64::from(self.shard_count())).max(1);
-        Some(Eviction { max_memory_bytes, ..eviction })
-    }
 }
 
 /// Whether the keyspace can have the limit that it declares.

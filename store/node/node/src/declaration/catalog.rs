@@ -25,7 +25,9 @@ impl Keyspace {
         let entry = CatalogEntry {
             declaration: serde_json::to_string(self).expect("a declaration has only names and numbers"),
             state,
-            shards: self.shard_count(),
+            shards: self.first_shard_count(),
+            splits: self.splits,
+            splitting: self.splitting,
             has_leader: self.level.has_leader(),
             replication_factor: self.replicas,
             awaited_version,
@@ -42,9 +44,14 @@ impl Declarations {
     pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
         let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
         declared.last_id = declared.last_id.max(catalog.last_id);
-        for (id, CatalogEntry { declaration, state, .. }) in &catalog.keyspaces {
+        for (id, CatalogEntry { declaration, state, splits, splitting, .. }) in &catalog.keyspaces {
             let unreadable = |_| UnreadableCatalog { declaration: declaration.clone() };
-            let keyspace = Keyspace { id: *id, ..serde_json::from_str(declaration).map_err(unreadable)? };
+            let keyspace = Keyspace {
+                id: *id,
+                splits: *splits,
+                splitting: *splitting,
+                ..serde_json::from_str(declaration).map_err(unreadable)?
+            };
             match *state {
                 KeyspaceState::Serving => drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace)),
                 state => declared.hidden.push(Hidden { keyspace, state }),

@@ -20,6 +20,9 @@ pub enum Change {
     Activate { id: GroupId },
     /// Replaces the declaration of the keyspace with this name.
     Alter { keyspace: Keyspace },
+    /// The shard that owns bucket `at` gives the buckets from there on to a new shard. Its leader does that when it
+    /// learns of this change. The split is complete when [`Keyspace::splitting`] is `None` again.
+    Split { name: String, at: u8 },
     /// The keyspace stops serving, and keeps its data until `until_s`.
     Drop { name: String, until_s: u64 },
     /// The newest dropped keyspace with this name serves again.
@@ -84,6 +87,15 @@ pub enum ChangeRefusal {
          that was created without `select`"
     )]
     Numbered { other: String },
+    #[error(
+        "keyspace {name:?} cannot split: it must be linearizable, have Redis data, and declare `replicas`. Add them with \
+         `quorate keyspace alter {name} --replicas 3`"
+    )]
+    NotSplittable { name: String },
+    #[error("a shard of keyspace {name:?} is being split: try again when that is complete")]
+    Splitting { name: String },
+    #[error("a shard of keyspace {name:?} begins at bucket {at} already")]
+    BoundaryExists { name: String, at: u8 },
 }
 
 impl Change {
@@ -97,6 +109,7 @@ impl Change {
             Change::Create { keyspace, until_s } => vec![planner.create(keyspace, *until_s)?],
             Change::Activate { id } => vec![planner.activate(*id)?],
             Change::Alter { keyspace } => vec![planner.alter(keyspace)?],
+            Change::Split { name, at } => vec![planner.split(name, *at)?],
             Change::Drop { name, until_s } => {
                 let state = KeyspaceState::Dropped { until_s: *until_s };
                 let mut awaited_version = planner.next_version();
@@ -234,6 +247,26 @@ impl Planner<'_> {
         }
         let awaited_version = if is_stronger { self.next_version() } else { self.awaited_version(was.id) };
         Ok(now.entry(KeyspaceState::Serving, awaited_version))
+    }
+
+    fn split(&self, name: &str, at: u8) -> Result<Entry, ChangeRefusal> {
+        let (was, name) = (self.serving(name)?, name.to_owned());
+        if !was.may_split() {
+            return Err(ChangeRefusal::NotSplittable { name });
+        } else if was.splitting.is_some() {
+            return Err(ChangeRefusal::Splitting { name });
+        } else if was.shard_set().contains(at.into()) {
+            return Err(ChangeRefusal::BoundaryExists { name, at });
+        }
+        let now = Keyspace {
+            splits: was.splits.iter().chain([at.into()]).collect(),
+            splitting: Some(at),
+            ..was.clone()
+        };
+        let mut declared = self.declared.clone();
+        declared.keyspaces.insert(name, now.clone());
+        declared.check_size()?;
+        Ok(now.entry(KeyspaceState::Serving, self.awaited_version(was.id)))
     }
 
     fn undrop(&self, name: &str) -> Result<Entry, ChangeRefusal> {

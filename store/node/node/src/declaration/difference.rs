@@ -28,21 +28,31 @@ pub enum Strength {
 }
 
 impl Keyspace {
-    /// This declaration for the data that was written with `was`. It gets the id of `was`, and its other databases.
+    /// This declaration for the data that was written with `was`. It gets its id, its splits and its other databases.
     ///
     /// # Errors
     /// [`DeclarationError`] if it is invalid, or changes a setting that decides where and how data is stored.
     pub fn replacing(&self, was: &Keyspace) -> Result<Keyspace, DeclarationError> {
         let other_databases = self.other_databases || was.other_databases && self.select.is_none();
-        let now = Keyspace { id: was.id, other_databases, ..self.clone() };
+        let now = Keyspace {
+            id: was.id,
+            splits: was.splits,
+            splitting: was.splitting,
+            other_databases,
+            ..self.clone()
+        };
         now.check()?;
         let fixed = [
             ("data", now.data == was.data),
             ("level", now.level.has_leader() == was.level.has_leader()),
             ("select", now.select == was.select),
             ("other_databases", now.other_databases == was.other_databases),
-            ("replicas", now.replicas.is_some() == was.replicas.is_some()),
-            ("shards", now.shard_map() == was.shard_map()),
+            ("replicas", now.replicas.is_some() == was.replicas.is_some() || now.may_split()),
+            (
+                "shards",
+                now.first_shard_count() == was.first_shard_count()
+                    && (now.is_sharded() == was.is_sharded() || now.may_split()),
+            ),
         ];
         match fixed.into_iter().find(|(_, is_same)| !is_same) {
             Some((setting, _)) => Err(DeclarationError::NotOnline { name: now.name, setting }),

@@ -48,13 +48,10 @@ pub use difference::{Difference, Strength};
 pub use error::DeclarationError;
 pub use level::Level;
 pub use quorate_membership::KeyspaceState;
-pub use quorate_router::{route, slots};
-pub use shards::{
-    DEFAULT_LEADERLESS_SHARDS, DEFAULT_RAFT_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS,
-};
+pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS};
 
 use quorate_membership::Catalog;
-use quorate_types::GroupId;
+use quorate_types::{GroupId, ShardSet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -149,11 +146,16 @@ pub struct Keyspace {
     /// Default: all nodes store all data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
-    /// The number of shards. With [`Level::Linearizable`], each shard is a Raft group. With `replicas`, the default is
-    /// [`DEFAULT_RAFT_SHARDS`], or [`DEFAULT_LEADERLESS_SHARDS`] without a leader. Without both, the keyspace is not
-    /// sharded.
+    /// The number of shards at the start. With [`Level::Linearizable`], each shard is a Raft group. With `replicas`,
+    /// the default is 1, or [`DEFAULT_LEADERLESS_SHARDS`] without a leader. Without both, the keyspace is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
+    /// The shards that splits have added. The catalog sets it.
+    #[serde(skip)]
+    pub splits: ShardSet,
+    /// The one of them whose split is not complete.
+    #[serde(skip)]
+    pub splitting: Option<u8>,
     /// The size of the data at which keys are evicted or writes are rejected. Default: no limit. The value can have a
     /// unit, as in Redis: `"500mb"`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -199,6 +201,8 @@ impl Keyspace {
             reads: None,
             replicas: None,
             shards: None,
+            splits: ShardSet::default(),
+            splitting: None,
             maxmemory: None,
             eviction: None,
             leader_region: None,
@@ -378,6 +382,7 @@ impl Declarations {
         self.check_conflicts(&keyspace)?;
         keyspace.id =
             if keyspace.name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { Catalog::id_after(self.last_id) };
+        (keyspace.splits, keyspace.splitting) = Default::default();
         self.last_id = self.last_id.max(keyspace.id);
         Ok(self.keyspaces.entry(keyspace.name.clone()).or_insert(keyspace))
     }

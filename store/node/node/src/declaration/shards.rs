@@ -5,14 +5,12 @@
 
 use super::{DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
 use quorate_router::ShardMap;
-use quorate_types::GroupId;
+use quorate_types::{GroupId, ShardSet, bug};
 
 /// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
 /// messages.
 pub const DEFAULT_LEADERLESS_SHARDS: u16 = 32;
-/// The default for keyspaces with a leader. Up to this many nodes can lead. Each further shard costs processor time,
-/// because fewer requests share a log entry.
-pub const DEFAULT_RAFT_SHARDS: u16 = 16;
+
 /// The maximum number of shards of a keyspace without a leader.
 pub const MAX_LEADERLESS_SHARDS: u16 = 64;
 /// The maximum number of shards of a keyspace with a leader. Each one is a Raft group. The ids of 256 groups belong to
@@ -30,11 +28,20 @@ impl Keyspace {
         self.replicas.is_some() || self.shards.is_some()
     }
 
-    /// The shards, for a router.
+    /// Whether its shards can split.
+    #[must_use]
+    pub fn may_split(&self) -> bool {
+        self.replicas.is_some() && self.level.has_leader()
+    }
+
+    /// The shards that are known to exist, for a router.
     #[must_use]
     pub fn shard_map(&self) -> ShardMap {
+        let mut pending = self.splitting.map(usize::from);
+        bug!(RoutedByCatalog, pending = None);
         ShardMap {
-            count: self.shard_count().into(),
+            numbers: self.shard_set().iter().filter(|shard| Some(*shard) != pending).collect(),
+            may_split: self.may_split(),
             is_sharded: self.is_sharded(),
             have_leaders: self.level.has_leader(),
         }
@@ -50,14 +57,26 @@ impl Keyspace {
     /// The number of shards; 1 if the keyspace is not sharded.
     #[must_use]
     pub fn shard_count(&self) -> u16 {
-        let default = if self.level.has_leader() { DEFAULT_RAFT_SHARDS } else { DEFAULT_LEADERLESS_SHARDS };
+        self.shard_set().len() as u16
+    }
+
+    /// The numbers of all shards, including one whose split is not complete.
+    #[must_use]
+    pub fn shard_set(&self) -> ShardSet {
+        ShardSet::even(self.first_shard_count()).iter().chain(self.splits.iter()).collect()
+    }
+
+    /// The number of shards before any split.
+    #[must_use]
+    pub fn first_shard_count(&self) -> u16 {
+        let default = if self.level.has_leader() { 1 } else { DEFAULT_LEADERLESS_SHARDS };
         if self.is_sharded() { self.shards.unwrap_or(default) } else { 1 }
     }
 
     /// The group ids of the keyspace, one per shard. Each shard has its own members and replication.
     #[must_use]
     pub fn shards(&self) -> Vec<GroupId> {
-        (0..self.shard_count()).map(|shard| GroupId(self.id.0 + u32::from(shard))).collect()
+        self.shard_set().iter().map(|shard| self.id.shard(shard)).collect()
     }
 }
 
@@ -152,7 +171,7 @@ mod tests {
             declared.map(|declared| declared.get("players").unwrap().clone())
         };
         let (three, five) = (placed(3).unwrap(), placed(5).unwrap());
-        assert!(three.shards().len() == 16 && five.replacing(&three).is_ok());
+        assert!(three.shards().len() == 1 && five.replacing(&three).is_ok());
         assert!(placed(2).unwrap_err().to_string().contains("use 3 or more"));
         check(&(one("orders", "linearizable") + "replicas = 3\n"), "need `data = \"redis\"`");
         check(&players("linearizable", "shards = 0\n"), "from 1 to 256");

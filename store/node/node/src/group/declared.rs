@@ -26,6 +26,7 @@ impl Group {
         };
         if self.preferred_leader.as_ref().and_then(PreferredLeader::region)
             != keyspace.leader_region.as_deref()
+            || self.preferred_leader.is_none()
         {
             self.preferred_leader = self.preference(keyspace);
             let leads = self.raft.role() == Role::Leader;
@@ -34,7 +35,7 @@ impl Group {
     }
 
     fn preference(&self, keyspace: &Keyspace) -> Option<PreferredLeader> {
-        let shard = keyspace.is_sharded().then(|| (self.id.0 - keyspace.id.0) as usize);
+        let shard = keyspace.shards().iter().position(|id| *id == self.id).filter(|_| keyspace.is_sharded());
         let region = keyspace.leader_region.clone();
         (shard.is_some() || region.is_some()).then(|| PreferredLeader::new(region, shard, self.turns.clone()))
     }

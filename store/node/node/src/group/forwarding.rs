@@ -401,7 +401,7 @@ mod tests {
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
         forwarding.on_cancel(context.group, other, 7, &mut Vec::new());
         let body = command(&["BLPOP", "queue", "0"]);
-        let request = ForwardedRequest { body, timeout_ms: 3_000, seen: LogIndex(0) };
+        let request = ForwardedRequest { range_end: None, body, timeout_ms: 3_000, seen: LogIndex(0) };
         let forward = ForwardId { incarnation: 1, number: 1 };
         // The client of the second request is still there.
         let quorum = Quorum::default();
@@ -441,7 +441,12 @@ mod tests {
     fn a_forwarded_read_needs_a_new_proof() {
         let (me, other, now) = (NodeId(1), NodeId(2), Time::from_millis(1));
         let context = Context { now, me, group: GroupId(1), term: Term(1), leader: Some(me) };
-        let request = ForwardedRequest { body: command(&["GET", "a"]), timeout_ms: 3_000, seen: LogIndex(0) };
+        let request = ForwardedRequest {
+            range_end: None,
+            body: command(&["GET", "a"]),
+            timeout_ms: 3_000,
+            seen: LogIndex(0),
+        };
         let (forward, quorum) = (ForwardId { incarnation: 1, number: 1 }, Quorum::default());
         let batch = RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
         let mut effects = Vec::new();
@@ -471,6 +476,7 @@ mod tests {
             let (mut forwarding, mut out) = (Forwarding::new(1, SoleLeader::default()), Vec::new());
             let (origin, deadline) = (Origin::Here(1), Time::from_millis(5_000));
             let request = RedisRequest {
+                range_end: None,
                 origin,
                 body: command(args),
                 deadline,
@@ -507,8 +513,12 @@ mod tests {
         let mut is_returned = |now_term, term, number| {
             let leader = Some(if now_term == 2 { me } else { other });
             let context = Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
-            let request =
-                ForwardedRequest { body: command(&["INCR", "a"]), timeout_ms: 9, seen: LogIndex(0) };
+            let request = ForwardedRequest {
+                range_end: None,
+                body: command(&["INCR", "a"]),
+                timeout_ms: 9,
+                seen: LogIndex(0),
+            };
             let (forward, quorum, mut out) =
                 (ForwardId { incarnation: 1, number }, Quorum::default(), Vec::new());
             let batch =
@@ -554,7 +564,12 @@ mod tests {
             Context { now: Time::from_millis(1), me, group: GroupId(1), term: Term(1), leader: Some(me) };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
         let send = |forwarding: &mut Forwarding, number, args: &[&'static str]| {
-            let request = ForwardedRequest { body: command(args), timeout_ms: 3_000, seen: LogIndex(0) };
+            let request = ForwardedRequest {
+                range_end: None,
+                body: command(args),
+                timeout_ms: 3_000,
+                seen: LogIndex(0),
+            };
             let (forward, quorum) = (ForwardId { incarnation: 1, number }, Quorum::default());
             let batch =
                 RequestBatch { term: Term(1), forward, first: number, quorum, requests: vec![request] };
@@ -577,6 +592,7 @@ mod tests {
         let check = |confirmed_ms: &[u64], other_leads_at_ms: Option<u64>, ends_at_ms: u64| {
             let (mut forwarding, mut out) = (Forwarding::new(1, SoleLeader::default()), Vec::new());
             let request = RedisRequest {
+                range_end: None,
                 origin: Origin::Here(1),
                 body: command(&["EVAL", "return 1", "0"]),
                 deadline: Time::from_millis(5_000),
@@ -633,6 +649,7 @@ mod tests {
             let mut forwarding = Forwarding::new(1, SoleLeader::default());
             let first = forwarding.forwarder.last_number() + 1;
             let request = |client| RedisRequest {
+                range_end: None,
                 origin: Origin::Here(client),
                 body: command(&["INCR", "a"]),
                 deadline: Time::from_millis(5_000),

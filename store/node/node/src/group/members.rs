@@ -10,6 +10,7 @@ use quorate_types::Time;
 impl Group {
     pub(super) fn on_members(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
         self.set_non_members(now, list);
+        self.follow_splits(now, list, out);
         if let Some(InitialVoters { first_candidate, voters, .. }) = list.groups.get(&self.id) {
             let (members, campaigns) =
                 (Configuration::of_voters(voters.clone()), *first_candidate == self.me);
@@ -29,7 +30,9 @@ impl Group {
     /// Does the next step of a membership change, if one is due.
     pub(super) fn reconcile_members(&mut self, now: Time, out: &mut Vec<Effect>) {
         let applies_own_term = self.raft.role() == Role::Leader && self.applied_term == self.raft.term();
-        if let Some(target) = self.reconciler.step(now, applies_own_term, self.raft.configuration()) {
+        if let Some(target) = self.reconciler.step(now, applies_own_term, self.raft.configuration())
+            && !self.splits.is_unsettled()
+        {
             let next = self.step_towards(target);
             self.raft_step(now, next, out);
         }

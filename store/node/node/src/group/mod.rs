@@ -14,6 +14,7 @@ mod preferred_leader;
 mod reads;
 mod redis;
 pub(crate) mod restore;
+mod split;
 mod unsynced;
 
 use crate::coverage_points;
@@ -68,6 +69,7 @@ pub struct Group {
     /// Forwards requests of Redis clients, if the keyspace has Redis data.
     pub(crate) forwarding: Option<Forwarding>,
     non_members: NonMembers,
+    splits: split::Splits,
     /// The members that this node has not reached for seconds.
     unreachable: Arc<BTreeSet<NodeId>>,
     scratch: Vec<raft::Effect>,
@@ -98,6 +100,7 @@ impl Group {
             unsynced: None,
             forwarding: None,
             non_members: NonMembers::default(),
+            splits: split::Splits::default(),
             unreachable: Arc::default(),
             scratch: Vec::new(),
         }
@@ -136,7 +139,7 @@ impl Group {
     pub fn next_deadline(&self) -> Option<Time> {
         let forwarding = self.forwarding.as_ref().and_then(|forwarding| forwarding.check_at);
         let own = [self.retry_at, self.sweep_at, forwarding, self.reconciler.next_deadline()];
-        let others = [self.raft.next_deadline(), self.non_members.next_deadline()];
+        let others = [self.raft.next_deadline(), self.non_members.next_deadline(), self.splits.due_at];
         own.into_iter().chain(others).flatten().min()
     }
 
@@ -154,7 +157,9 @@ impl Group {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Peer { from, message: PeerMessage::Raft(message), sent_at, .. } => {
-                self.on_raft_message(now, from, sent_at, message, out);
+                if !self.holds_back(now, from, &message) {
+                    self.on_raft_message(now, from, sent_at, message, out);
+                }
             }
             Input::Peer { message: PeerMessage::Checkpoint { index, hash, version }, .. } => {
                 let verdict = self.checkpoints.record_of_leader(index, hash, version);
@@ -183,7 +188,7 @@ impl Group {
                 self.raft_step(now, raft::Input::LogRead { to, first, entries }, out);
             }
             Input::SnapshotRead { to, chunk, .. } => {
-                let input = match chunk {
+                let input = match chunk.filter(|chunk| chunk.sequence > 0 || !self.splits.is_unsettled()) {
                     Some(SnapshotChunk { meta, sequence, data, last }) => {
                         raft::Input::SnapshotRead { to, meta, sequence, data, last }
                     }
@@ -377,6 +382,7 @@ impl Group {
             self.applied_term = term;
             self.pending.requeue_before(term);
             self.reconciler.wake(now);
+            self.hurry_split(now);
         }
         self.raft_step(now, raft::Input::Applied { index }, out);
         bug!(CompactBeforeDurable, self.on_durable(now, index, out));
@@ -483,6 +489,7 @@ impl Group {
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
         self.raft_step(now, raft::Input::Tick, out);
         self.reconcile_members(now, out);
+        self.advance_split(now, out);
         self.move_leadership(now, out);
         self.announce_leader(now, out);
         self.delete_data(now, out);

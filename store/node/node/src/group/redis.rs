@@ -15,8 +15,10 @@ use quorate_types::{NO_WAITER, NodeId, Term, Time};
 const ROUND: u64 = 1 << 63;
 
 impl Group {
-    /// The group serves Redis clients, and its machine has the same `sole_leader`. `seed` differs from start to start.
-    pub fn serve_redis(&mut self, seed: u64, sole_leader: SoleLeader) {
+    /// The group serves Redis clients, and its machine has the same `sole_leader` and `range_end`. `seed` differs from
+    /// start to start.
+    pub fn serve_redis(&mut self, seed: u64, sole_leader: SoleLeader, range_end: crate::RangeEnd) {
+        self.splits.range_end = range_end;
         self.forwarding = Some(Forwarding::new(seed, sole_leader));
     }
 
@@ -70,6 +72,8 @@ impl Group {
             ToGroup::ScriptRuns { to, number } => {
                 forwarded::send(self.id, to, RedisMessage::ScriptRuns { number }, out);
             }
+            ToGroup::Offered => out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer }),
+            ToGroup::Accepted { at, campaigns } => self.on_accepted(now, at, campaigns, out),
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {
                 forwarding.on_outcomes(context, Term(0), term, seen, outcomes, out);

@@ -77,7 +77,11 @@ impl Machine {
             Received::All(tables) => {
                 let at = match self {
                     Machine::Keys(machine) => machine.replace_tables(now, tables, out)?,
-                    Machine::Redis(machine) => machine.replace_tables(now, tables, out)?,
+                    Machine::Redis(machine) => {
+                        let at = machine.replace_tables(now, tables, out)?;
+                        machine.assume_members(&chunk.meta.configuration);
+                        at
+                    }
                 };
                 assert_eq!(at, (chunk.meta.index, chunk.meta.term), "a snapshot contains its position");
             }

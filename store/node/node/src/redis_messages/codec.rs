@@ -60,6 +60,8 @@ pub struct RequestBatch {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ForwardedRequest {
     pub body: ShardRequest,
+    /// As in [`RedisRequest`](super::RedisRequest).
+    pub range_end: Option<u16>,
     /// The time for the leader's response.
     pub timeout_ms: u64,
     /// The log position that the client's session has seen.
@@ -76,7 +78,7 @@ layout! {
         8 = Outcomes { term, since, seen, outcomes },
         in 1..=4 = Requests,
     }
-    struct ForwardedRequest { timeout_ms, seen, body }
+    struct ForwardedRequest { timeout_ms, seen, range_end, body }
     struct RedisResponse { seen, body }
     struct Outcomes { unknown_upto, responses }
     struct Quorum { reads as or_zero, writes as or_zero }
@@ -146,6 +148,7 @@ mod tests {
     fn messages_can_be_decoded() {
         let command = Command::parse(vec![Bytes::from_static(b"GET"), Bytes::from_static(b"k")], 3).unwrap();
         let request = ForwardedRequest {
+            range_end: None,
             body: ShardRequest::Commands(vec![command]),
             timeout_ms: 5000,
             seen: LogIndex(9),

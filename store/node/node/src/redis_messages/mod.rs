@@ -11,6 +11,7 @@ mod codec;
 
 pub use codec::{ForwardedRequest, RedisMessage, RequestBatch};
 
+use quorate_consensus::raft::SnapshotMeta;
 use quorate_redis_data::{Command, ShardRequest, ShardResponse};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
@@ -32,6 +33,8 @@ pub enum Origin {
 pub struct RedisRequest {
     pub origin: Origin,
     pub body: ShardRequest,
+    /// The [end of the range](quorate_router::ShardMap::range_end) that the sender assumes, if it does.
+    pub range_end: Option<u16>,
     /// When the client stops waiting. The request is not executed later. If it is a blocking command, the client gets
     /// an empty reply then.
     pub deadline: Time,
@@ -61,7 +64,7 @@ impl RedisRequest {
     #[must_use]
     pub fn new(origin: Origin, body: ShardRequest, deadline: Time) -> RedisRequest {
         let (seen, max_staleness, is_repeated) = (LogIndex(0), None, false);
-        RedisRequest { origin, body, deadline, seen, max_staleness, is_repeated }
+        RedisRequest { origin, body, range_end: None, deadline, seen, max_staleness, is_repeated }
     }
 
     /// The client has disconnected. The request is not executed, unless its execution has already started.
@@ -145,6 +148,10 @@ pub enum ToGroup {
         /// The number that the member gave the request.
         number: u64,
     },
+    /// From the machine of the parent: it has offered this shard its first state.
+    Offered,
+    /// The machine has accepted that state, and has it on disk. This node `campaigns` if it led the parent.
+    Accepted { at: SnapshotMeta, campaigns: bool },
     /// A client of this node has disconnected, and the machine does not have its request.
     Cancel { origin: Origin },
     /// The first entry of `term` is applied on this node. These are the outcomes of requests to earlier leaders.
@@ -183,6 +190,10 @@ pub enum ToMachine {
     Cancel { origin: Origin },
     /// As `Cancel`, and the group does not have the request either.
     Forget { origin: Origin },
+    /// Give the buckets from `at` on to a new shard, if this node leads. It is repeated until that has happened.
+    Split { at: u8 },
+    /// Accept the first state of this shard, if its parent has offered one.
+    AcceptOffer,
     /// Other nodes keep this group now: delete the data. Everything that was committed is applied.
     DeleteData,
     /// This member has stopped responding, so no element must be popped for its waiting clients. If it is alive, it

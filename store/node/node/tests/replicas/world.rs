@@ -138,6 +138,7 @@ impl World {
         let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         self.last += 1;
         let request = RedisRequest {
+            range_end: None,
             origin: Origin::Here(self.last),
             body: ShardRequest::Commands(vec![Command::parse(args, 0).expect("a command")]),
             deadline: Time(self.now.0 + REQUEST_TIMEOUT_NS),

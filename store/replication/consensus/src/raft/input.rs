@@ -53,6 +53,9 @@ pub enum Input {
     /// Response to [`Effect::StoreSnapshot`]: the chunk is stored. After the last one, the state machine has the state
     /// of the snapshot, durably.
     SnapshotStored { index: LogIndex, sequence: u64 },
+    /// The state machine was empty, and now durably has the state with which the group begins. All members get the same
+    /// one. A member that `campaigns` starts an election at once.
+    FirstState { meta: SnapshotMeta, campaigns: bool },
     /// Transfers the leadership to the voter `to`. Ignored if this node is not the leader. Aborted after an election
     /// timeout.
     TransferLeadership { to: NodeId },

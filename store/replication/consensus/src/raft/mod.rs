@@ -181,6 +181,7 @@ impl Raft {
             }
             Input::SnapshotReadFailed { to } => self.on_snapshot_read_failed(to),
             Input::SnapshotStored { index, sequence } => self.on_snapshot_stored(index, sequence, out),
+            Input::FirstState { meta, campaigns } => self.on_first_state(meta, campaigns, out),
             Input::TransferLeadership { to } => self.on_transfer_leadership(to, out),
             Input::ChangeMembers { target } => self.on_change_members(&target, out),
             Input::InformRemoved { id } => self.inform_former_member(id, out),

@@ -226,6 +226,26 @@ impl Raft {
         }
     }
 
+    /// Handles [`super::Input::FirstState`]. The member keeps a later term, and its vote in it.
+    pub(super) fn on_first_state(&mut self, meta: SnapshotMeta, campaigns: bool, out: &mut Vec<Effect>) {
+        // The snapshot of a leader is about to replace that state.
+        if self.is_installing() {
+            return;
+        }
+        self.incoming.abort();
+        let is_first = self.hard_state.term < meta.term;
+        if is_first {
+            self.become_follower(meta.term);
+        }
+        self.apply.reset(meta.index);
+        self.install(meta, out);
+        self.role = self.passive_role();
+        self.restart_election_timer();
+        if campaigns && is_first {
+            self.campaign_at_once();
+        }
+    }
+
     /// The state machine has the state of the snapshot or a later one. Now the log must match it.
     fn install(&mut self, meta: SnapshotMeta, out: &mut Vec<Effect>) {
         let index = meta.index;

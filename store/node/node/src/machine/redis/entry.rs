@@ -35,6 +35,8 @@ pub(crate) enum EntryKind {
     Barrier(u64),
     /// Each replica drops the rows of this backup.
     EndBarrier(u64),
+    /// The buckets from this one on become a new shard.
+    Split(u8),
 }
 
 layout! {
@@ -43,6 +45,7 @@ layout! {
         4 = Synced,
         5 = Barrier(backup),
         6 = EndBarrier(backup),
+        7 = Split(at),
     }
 }
 
@@ -132,6 +135,12 @@ impl RedisEntry {
 
     /// Whether a command must be on disk before it is acknowledged, whatever the keyspace declares.
     pub(crate) fn needs_disk(command: &[u8]) -> bool {
+        bug!(
+            SplitInMemory,
+            if command.first() == EntryKind::Split(0).encoded().first() {
+                return false;
+            }
+        );
         command.first().is_some_and(|kind| *kind > PLAIN)
     }
 
@@ -143,6 +152,13 @@ impl RedisEntry {
         let effects = decode_effects(&mut reader)?;
         reader.finish()?;
         Ok(RedisEntry { effects, ..entry })
+    }
+
+    /// The first bucket of the new shard, if the entry is a split. Unless it is void, each replica then calls
+    /// [`Dataset::split_off`](quorate_redis_data::Dataset::split_off).
+    #[must_use]
+    pub fn split_at(command: &Bytes) -> Option<u8> {
+        if let Ok((EntryKind::Split(at), _)) = peek(command) { Some(at) } else { None }
     }
 
     /// Everything but the effects. `None` if it is not a valid entry.

@@ -10,6 +10,7 @@
 //! | `outcomes` | gives members the outcomes of their requests, if the leader was lost |
 //! | `rows` | writes the data to tables about once a second; the log contains everything since then |
 //! | `backups` | keeps the rows of a shard for a backup |
+//! | `split` | passes half of a shard to a new one |
 //! | `causes` | records what the data depends on in other shards, for restores |
 //! | `replicated_clock` | the time that commands are executed with |
 //!
@@ -27,6 +28,7 @@ mod rows;
 mod script_supervisor;
 mod sole_leader;
 mod speculative_replica;
+mod split;
 mod status;
 mod transactions;
 mod used_keys;
@@ -39,12 +41,13 @@ pub use local_reads::LocalReads;
 pub(crate) use outcomes::take_senders;
 pub(crate) use reply_limit::FORWARDED_LEN_MAX_BYTES;
 pub(crate) use rows::restored_rows;
-pub use rows::{is_deleted, last_entry, wall_clock_ahead_ms};
+pub use rows::{is_deleted, last_entry, splits, wall_clock_ahead_ms};
 pub use script_supervisor::{CONFIRMATION_INTERVAL, EndedScript, ScriptSupervisor, WhileBusy};
 pub use sole_leader::SoleLeader;
+pub use split::{Offers, RangeEnd, Split};
 pub use status::RedisStatus;
 
-use crate::declaration::Durability;
+use crate::declaration::Keyspace;
 use crate::input::Input;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
@@ -54,8 +57,8 @@ use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
 use quorate_redis_data::pubsub::SubscriberInterest;
-use quorate_redis_data::{DatabaseSize, Eviction, MemoryMeter};
-use quorate_table::{Persist, TableError, Tables};
+use quorate_redis_data::{DatabaseSize, Dataset, MemoryMeter};
+use quorate_table::{Persist, ShardEngine, TableError, Tables};
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, StateHash, Term, Time};
 use rows::Position;
 use speculative_replica::SpeculativeReplica;
@@ -67,16 +70,10 @@ pub struct RedisOptions {
     pub me: NodeId,
     pub group: GroupId,
     pub databases: u16,
-    /// The limit for the size of the data.
-    pub eviction: Option<Eviction>,
-    /// Its position among the groups of its keyspace, if these are the shards of one.
-    pub shard: Option<(usize, Arc<[GroupId]>)>,
-    /// Whether only some nodes keep this shard.
-    pub is_placed: bool,
-    pub durability: Durability,
-    pub local_reads: LocalReads,
-    /// The same as the [group's](crate::Group::serve_redis).
+    pub keyspace: Keyspace,
+    /// These two are the same as the [group's](crate::Group::serve_redis).
     pub sole_leader: SoleLeader,
+    pub range_end: RangeEnd,
     pub rng: Rng,
 }
 
@@ -84,6 +81,8 @@ pub struct RedisOptions {
 pub struct RedisMachine {
     pub(super) group: GroupId,
     pub(super) space: TableSpace,
+    engine: ShardEngine,
+    offers: Offers,
     tables: Box<dyn Tables>,
     replica: SpeculativeReplica,
     /// The members after the last applied entry. Empty if no entry has ever changed them.
@@ -94,17 +93,39 @@ pub struct RedisMachine {
 }
 
 impl RedisMachine {
-    /// Continues from the content of the tables.
+    /// Continues from the content of the tables. The shards of a keyspace share the `offers`.
     ///
     /// # Errors
     /// [`TableError`] if they cannot be read or are damaged.
-    pub fn open(space: TableSpace, options: RedisOptions) -> Result<RedisMachine, TableError> {
+    pub fn open(
+        engine: ShardEngine,
+        offers: Offers,
+        options: RedisOptions,
+    ) -> Result<RedisMachine, TableError> {
+        let space = TableSpace::new(Arc::new(engine.clone()), String::new());
         let (tables, group) = (space.open()?, options.group);
         let position = Position::read(&*tables)?;
         let stored = position.at.clone();
         let replica = SpeculativeReplica::open(&*tables, position, options)?;
         let configuration = stored.configuration.clone();
-        Ok(RedisMachine { group, space, tables, replica, configuration, stored, backups: Backups::default() })
+        Ok(RedisMachine {
+            group,
+            space,
+            engine,
+            offers,
+            tables,
+            replica,
+            configuration,
+            stored,
+            backups: Backups::default(),
+        })
+    }
+
+    /// Sets the members that the log starts with. They count unless an entry has changed them.
+    pub fn assume_members(&mut self, members: &Configuration) {
+        if self.configuration.voters().is_empty() {
+            self.configuration = members.clone();
+        }
     }
 
     /// Sets the receivers of published messages, and the memory meter for large data. Without these, nothing is
@@ -171,16 +192,23 @@ impl RedisMachine {
             MachineInput::Apply { entries } => {
                 let mut entries = entries.into_iter().peekable();
                 while entries.peek().is_some() {
-                    if let Some(backup) = self.on_apply(now, &mut entries, out) {
-                        self.store(now, out)?;
-                        self.backups.keep(now, backup, self.stored());
-                    } else if entries.peek().is_some() {
-                        self.write_rows(now, out)?;
+                    match self.on_apply(now, &mut entries, out) {
+                        Some(EntryKind::Barrier(backup)) => {
+                            self.store(now, out)?;
+                            self.backups.keep(now, backup, self.stored());
+                        }
+                        Some(EntryKind::Split(at)) => self.split(now, at, out)?,
+                        _ if entries.peek().is_some() => drop(self.write_rows(now, out)?),
+                        _ => {}
                     }
                 }
             }
             MachineInput::Declare(keyspace) => self.replica.declare(&keyspace),
             MachineInput::Role { term, leads } => self.replica.on_role(term, leads, out),
+            MachineInput::Redis { message: ToMachine::AcceptOffer, unix } => {
+                self.accept_offer(now, out)?;
+                self.replica.set_unix_time(now, unix);
+            }
             MachineInput::Redis { message: ToMachine::DeleteData, .. } => self.delete_data(now, out)?,
             MachineInput::Redis { message: ToMachine::Execute { mut requests }, unix } => {
                 requests.retain(|request| {
@@ -209,23 +237,24 @@ impl RedisMachine {
         Ok(())
     }
 
-    /// Applies entries until rows must be written: at a barrier, or because short entries have created long strings.
-    /// Returns the backup of the barrier.
+    /// Applies entries until rows must be written: at a barrier or a split, which it returns, or because short entries
+    /// have created long strings.
     fn on_apply(
         &mut self,
         now: Time,
         entries: &mut Peekable<IntoIter<Entry>>,
         out: &mut Vec<MachineEffect>,
-    ) -> Option<u64> {
+    ) -> Option<EntryKind> {
         let mut last = entries.peek().map(|entry| (entry.index, entry.term))?;
-        let (group, mut checkpoints, mut barrier) = (self.group, Vec::new(), None);
+        let (group, mut checkpoints, mut stop) = (self.group, Vec::new(), None);
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
                 Payload::Command(command) => match self.replica.on_entry(now, index, term, command, out) {
                     Ok(Some(EntryKind::Barrier(backup))) if self.replica.may_stage() => {
-                        barrier = Some(backup);
+                        stop = Some(EntryKind::Barrier(backup));
                     }
+                    Ok(split @ Some(EntryKind::Split(_))) => stop = split,
                     Ok(Some(EntryKind::EndBarrier(backup))) => self.backups.end(backup),
                     Ok(_) => {}
                     Err(source) => out.push(MachineEffect::Skipped { index, source }),
@@ -240,7 +269,7 @@ impl RedisMachine {
                 let hash = self.replica.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
-            if barrier.is_some() || self.replica.has_long_rows() && self.replica.may_stage() {
+            if stop.is_some() || self.replica.has_long_rows() && self.replica.may_stage() {
                 break;
             }
         }
@@ -248,13 +277,13 @@ impl RedisMachine {
         let applied = Input::Applied { group, index, term, responded: Vec::new(), clock_offset_ns: 0 };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
-        barrier
+        stop
     }
 
     /// Writes rows if it is time. Returns true if there were responses to send first. In this case, the next step
     /// writes the rows, because no client waits for them.
     fn write_rows(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<bool, TableError> {
-        if self.replica.applied().0 != self.stored.index {
+        if self.replica.applied().0 != self.stored.index || self.replica.shares_pages() {
             self.replica.wake(now);
         }
         if !self.replica.must_stage(now) || !self.replica.may_stage() {
@@ -300,11 +329,23 @@ impl RedisMachine {
         tables: Box<dyn Tables>,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(LogIndex, Term), MachineFailure> {
+        drop(self.offers.take(self.group));
+        self.continue_with(now, tables, None, out)
+    }
+
+    /// The same, with their data if that is in memory.
+    fn continue_with(
+        &mut self,
+        now: Time,
+        tables: Box<dyn Tables>,
+        dataset: Option<Dataset>,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(LogIndex, Term), MachineFailure> {
         // This replica may never apply the ends of these backups.
         (self.tables, self.backups) = (tables, Backups::default());
         let position = Position::read(&*self.tables)?;
         let at = position.at.clone();
-        self.replica.reload(now, &*self.tables, position, out)?;
+        self.replica.reload(now, &*self.tables, dataset, position, out)?;
         self.configuration = at.configuration.clone();
         let applied = (at.index, at.term);
         self.stored = at;

@@ -96,6 +96,11 @@ impl KeptResponses {
         }
     }
 
+    /// From now on, some nodes can be without a copy of the log.
+    pub fn keep_all(&mut self) {
+        self.has_whole_term &= std::mem::replace(&mut self.keeps_all, true);
+    }
+
     /// An entry that this node has proposed is applied.
     pub fn note_own(&mut self) {
         self.has_led = true;
@@ -179,6 +184,7 @@ mod tests {
         let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
         (
             RedisRequest {
+                range_end: None,
                 origin,
                 body,
                 deadline: Time(9),

@@ -6,6 +6,7 @@
 use super::causes::Causes;
 use super::entry::{EntryKind, EntrySequence};
 use super::replicated_clock::Moment;
+use super::split::Split;
 use crate::stored_configuration::{keep, kept_configuration};
 use quorate_consensus::raft::SnapshotMeta;
 use quorate_redis_data::{Dataset, UnixMs};
@@ -105,14 +106,16 @@ pub(super) struct Position {
     pub last: EntrySequence,
     pub moment: Moment,
     pub causes: Causes,
+    /// The split that has created this shard, if one has, and its own.
+    pub splits: Vec<Split>,
     /// Whether the data was deleted here, because other nodes keep the group. A snapshot of the leader brings it back.
     pub is_deleted: bool,
 }
 
 impl Position {
     fn initial(at: SnapshotMeta) -> Position {
-        let (last, causes) = Default::default();
-        Position { at, last, moment: Moment::NONE, causes, is_deleted: false }
+        let (last, causes, splits) = Default::default();
+        Position { at, last, moment: Moment::NONE, causes, splits, is_deleted: false }
     }
 
     /// # Errors
@@ -144,6 +147,7 @@ impl Position {
         row.put_signed(moment.at.0);
         row.put_signed(moment.unix.0);
         self.causes.encode(&mut row);
+        self.splits.encode(&mut row);
         row.extend_from_slice(&keep(&at.configuration));
         row.into()
     }
@@ -153,13 +157,14 @@ impl Position {
         let (index, term) = (LogIndex(row.varint()?), Term(row.varint()?));
         let last = EntrySequence { epoch: row.varint()?, number: row.varint()? };
         let moment = Moment { at: UnixMs(row.signed()?), unix: UnixMs(row.signed()?) };
-        let causes = row.read()?;
+        let (causes, splits) = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();
         Ok(Position {
             at: SnapshotMeta { index, term, configuration },
             last,
             moment,
             causes,
+            splits,
             is_deleted: false,
         })
     }
@@ -189,6 +194,14 @@ pub fn wall_clock_ahead_ms(tables: &dyn Read) -> Result<i64, TableError> {
 /// [`TableError`] if the rows cannot be read or are damaged.
 pub fn last_entry(tables: &dyn Read) -> Result<(EntrySequence, Causes), TableError> {
     Position::read(tables).map(|position| (position.last, position.causes))
+}
+
+/// The splits that these rows have taken part in.
+///
+/// # Errors
+/// [`TableError`] if the rows cannot be read or are damaged.
+pub fn splits(tables: &dyn Read) -> Result<Vec<Split>, TableError> {
+    Ok(Position::read(tables)?.splits)
 }
 
 /// The changed rows of data that has no log yet, as the state after the entry with this index and term.

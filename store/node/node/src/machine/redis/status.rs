@@ -31,6 +31,8 @@ pub struct RedisStatus {
     pub evicted: u64,
     /// About how much memory the data needs.
     pub memory_bytes: u64,
+    /// Whether its tables still have rows from before a split.
+    pub shares_pages: bool,
     /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
     /// This node has everything that was acknowledged before this time of its own clock. Only for a replica that serves
@@ -60,6 +62,7 @@ impl Add for RedisStatus {
             },
             evicted: self.evicted + other.evicted,
             memory_bytes: self.memory_bytes + other.memory_bytes,
+            shares_pages: self.shares_pages || other.shares_pages,
             cache: None,
             up_to_date_at: self.up_to_date_at.min(other.up_to_date_at),
         }

@@ -68,6 +68,7 @@ impl UsedKeys {
         let commands = all.chunk_by(|one, next| one.0 == next.0).map(touch).collect();
         let (origin, deadline) = (Origin::Here(NO_WAITER), now + INTERVAL);
         Some(RedisRequest {
+            range_end: None,
             origin,
             body: ShardRequest::Commands(commands),
             deadline,

@@ -10,7 +10,7 @@ use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{CacheShare, CacheUsage, Eviction, ShardRequest};
-use quorate_types::{LogIndex, NO_WAITER, Time};
+use quorate_types::{NO_WAITER, Time};
 use std::time::Duration;
 
 /// How many keys one entry evicts.
@@ -65,14 +65,8 @@ impl SpeculativeReplica {
         }
         cache.checked_at = now;
         if may_report && own < CacheShare::FULL {
-            let report = RedisRequest {
-                origin: Origin::Here(NO_WAITER),
-                body: ShardRequest::Shrink(own),
-                deadline: now + IDLE_INTERVAL,
-                seen: LogIndex(0),
-                max_staleness: None,
-                is_repeated: false,
-            };
+            let report =
+                RedisRequest::new(Origin::Here(NO_WAITER), ShardRequest::Shrink(own), now + IDLE_INTERVAL);
             let (group, quorum) = (self.group, Quorum::default());
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
         }

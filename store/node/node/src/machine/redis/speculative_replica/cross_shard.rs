@@ -242,15 +242,17 @@ impl SpeculativeReplica {
         self.act(actions, out);
     }
 
-    fn act(&mut self, actions: Vec<Action>, out: &mut Vec<MachineEffect>) {
+    pub(super) fn act(&mut self, actions: Vec<Action>, out: &mut Vec<MachineEffect>) {
         for action in actions {
             match action {
                 Action::Send { shard, number, mut body, deadline } => {
                     if let ShardRequest::Finish { cause, .. } = &mut body {
                         *cause = self.causes.synced;
                     }
-                    let Some(&group) = self.shard_groups.get(shard) else { continue };
-                    let requests = vec![RedisRequest::new(Origin::Shard(self.group, number), body, deadline)];
+                    let (group, range_end) =
+                        (self.group.keyspace().shard(shard), self.coordinator.range_end_of(number));
+                    let request = RedisRequest::new(Origin::Shard(self.group, number), body, deadline);
+                    let requests = vec![RedisRequest { range_end, ..request }];
                     out.push(MachineEffect::ToNode(Input::Redis {
                         group,
                         requests,

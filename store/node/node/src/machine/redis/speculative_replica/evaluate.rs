@@ -59,6 +59,9 @@ impl SpeculativeReplica {
         }
         // Blocking commands that time out are executed a last time, without blocking.
         self.queue.extend(self.waiters.take_late(now));
+        if self.splitting.next_deadline().is_some_and(|until| until <= now) {
+            self.end_split_attempt();
+        }
         self.limit_cache(now, out);
         if !self.leads() {
             self.follow(now, out);
@@ -66,8 +69,10 @@ impl SpeculativeReplica {
             self.clock.lead(now);
             self.take_proof(now);
             self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
+            self.try_split(now, term, out);
             while self.may_evaluate(now) {
                 self.evaluate(now, term, out);
+                self.try_split(now, term, out);
             }
         }
         self.release(out);
@@ -85,7 +90,8 @@ impl SpeculativeReplica {
         });
         // While entries are in flight, the next commit triggers this work.
         let [expiry, rows] = [expiry, self.rows_deadline()].map(|at| at.filter(|_| self.may_stage()));
-        let waiting = [self.waiters.next_deadline(), self.fresh_reads.next_deadline()];
+        let waiting =
+            [self.waiters.next_deadline(), self.fresh_reads.next_deadline(), self.splitting.next_deadline()];
         let used = self.fresh_reads.next_report().filter(|_| !self.leads());
         [expiry, rows, used, self.cache_deadline(), self.queue.paused_until(), self.timers.sweep_at]
             .into_iter()
@@ -97,6 +103,7 @@ impl SpeculativeReplica {
     fn may_evaluate(&self, now: Time) -> bool {
         // Rows can be written only while no entry is in flight. If they are due, new entries wait.
         let has_capacity = self.in_flight.has_capacity()
+            && !self.is_split_in_flight()
             && self.held.has_capacity()
             && (self.may_stage() || !self.must_stage(now))
             && (!self.queue.must_be_alone() || self.is_alone());
@@ -145,7 +152,8 @@ impl SpeculativeReplica {
             if request.deadline <= now && (!request.may_wait() || request.is_canceled()) {
                 coverage_points::EXPIRED_UNSENT.reach();
                 self.respond(request.origin, Err(RequestFailure::NotApplied), out);
-            } else if let Some(request) = self.pass_locks(request, &mut batch, out)
+            } else if let Some(request) = self.pass_range(now, request, out)
+                && let Some(request) = self.pass_locks(request, &mut batch, out)
                 && !self.execute_any(now, term, request, &mut batch, out)
             {
                 break;
@@ -160,7 +168,7 @@ impl SpeculativeReplica {
     }
 
     /// Proposes the effects of a batch that has needed these steps, and holds its responses.
-    fn end_entry(
+    pub(super) fn end_entry(
         &mut self,
         now: Time,
         term: Term,
@@ -169,7 +177,7 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) {
         if self.dataset.is_entry_full() {
-            return self.split(batch, out);
+            return self.divide(batch, out);
         }
         let Batch { at, before, .. } = batch;
         self.forget_decisions(&mut batch);
@@ -187,7 +195,7 @@ impl SpeculativeReplica {
             let stamp = entry::EntryStamp { ahead_ms, causes: self.causes.heard.clone() };
             let entry = entry::encode(batch.kind, at, self.in_flight.next_sequence(), &stamp, &batch.effects);
             if entry.len() > ENTRY_LEN_MAX_BYTES {
-                return self.split(batch, out);
+                return self.divide(batch, out);
             }
             self.note_effects(count);
             self.timers.proposed_at = now;
@@ -250,7 +258,7 @@ impl SpeculativeReplica {
 
     /// The effects of a batch are too large for one entry. Undoes them, and gives each request an entry of its own. A
     /// request that is too large by itself is rejected. Blocking commands that the batch served wait again.
-    fn split(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
+    fn divide(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
         coverage_points::ENTRY_TOO_LONG.reach();
         self.dataset.retract(batch.before);
         self.coordinator.on_too_long(batch.taken == 1);
@@ -450,6 +458,7 @@ mod tests {
 
         fn send(&mut self, now: Time, origin: Origin, body: ShardRequest) {
             let requests = vec![RedisRequest {
+                range_end: None,
                 origin,
                 body,
                 deadline: Time(u64::MAX),

@@ -162,7 +162,7 @@ impl SpeculativeReplica {
     fn is_recent(&self, now: Time, read: &RedisRequest) -> bool {
         let mut is_allowed = self.fresh_reads.local.are_allowed(now, read.max_staleness);
         bug!(FollowerReadTooEarly, is_allowed = true);
-        is_allowed && read.seen <= self.applied().0
+        is_allowed && self.has_range_of(read) && read.seen <= self.applied().0
     }
 
     /// Starts a round that confirms that this node still leads. Returns it if these responses must wait for it. Reads
@@ -193,14 +193,19 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Whether a read must wait until a transaction is finished.
-    fn reads_locked_key(&self, request: &RedisRequest, at: UnixMs) -> bool {
+    /// Whether a read assumes another range, or must wait until a transaction is finished.
+    fn needs_leader(&self, request: &RedisRequest, at: UnixMs) -> bool {
+        let mut has_moved = !self.has_range_of(request);
+        bug!(RangeCheckedEarly, has_moved = false);
+        if has_moved {
+            return true;
+        }
         bug!(FollowerIgnoresLocks, return false);
         self.dataset.has_prepared()
             && request.commands().iter().any(|command| self.dataset.is_blocked(command, at))
     }
 
-    /// Executes reads on the committed data. Returns those that must wait for a transaction, at the leader.
+    /// Executes reads on the committed data. Returns those that need the leader.
     fn execute_here(
         &mut self,
         now: Time,
@@ -215,7 +220,7 @@ impl SpeculativeReplica {
         // Only an entry removes an expired key, so a follower shows no key as expired before that.
         let at = self.dataset.next_expiry().map_or(UnixMs(i64::MAX), |at| at).min(self.clock.now(now));
         let (blocked, requests): (Vec<_>, Vec<_>) =
-            requests.into_iter().partition(|request| self.reads_locked_key(request, at));
+            requests.into_iter().partition(|request| self.needs_leader(request, at));
         let (steps, mut done) = (self.dataset.steps(), 0);
         for requests in requests.chunks(TOGETHER) {
             self.dataset.read_ahead(requests.iter().flat_map(RedisRequest::commands).take(TOGETHER));
@@ -285,7 +290,7 @@ mod tests {
         started_round(&step(&mut replica, now, get(1)));
         let mut tables = MemoryTables::default();
         tables.commit(replica.without_data(now, Configuration::default())).unwrap();
-        replica.reload(now, &tables, Position::read(&tables).unwrap(), &mut Vec::new()).unwrap();
+        replica.reload(now, &tables, None, Position::read(&tables).unwrap(), &mut Vec::new()).unwrap();
         let effects = step(&mut replica, now, None);
         assert!(matches!(effects[..], [MachineEffect::ToNode(Input::Redis { .. })]), "{effects:?}");
     }
@@ -307,6 +312,7 @@ mod tests {
         let args = [b"GET".as_slice(), b"a"].map(Bytes::from_static).to_vec();
         let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
         let request = RedisRequest {
+            range_end: None,
             origin: Origin::Here(client),
             body,
             deadline: Time(u64::MAX),

@@ -164,6 +164,7 @@ mod tests {
         let mut held = HeldResponses::default();
         for (client, after, round) in all {
             let request = RedisRequest {
+                range_end: None,
                 origin: Origin::Here(*client),
                 body: ShardRequest::Commands(Vec::new()),
                 deadline: Time(9),

@@ -17,6 +17,7 @@
 //! | `fresh_reads` | executes reads on other replicas |
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
+//! | `range` | checks the range of requests, and proposes splits |
 //! | `barrier` | finds one moment for a backup of all shards |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
@@ -37,6 +38,7 @@ mod held_responses;
 mod in_flight;
 mod leadership;
 mod long_scripts;
+mod range;
 mod request_queue;
 mod senders;
 mod storage;
@@ -53,7 +55,7 @@ use super::status::RedisStatus;
 use super::transactions::{Coordinator, Participant};
 use super::waiters::Waiters;
 use crate::coverage_points;
-use crate::declaration::{Durability, slots};
+use crate::declaration::Durability;
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use cache_limit::CacheLimit;
@@ -89,8 +91,8 @@ pub(crate) struct SpeculativeReplica {
     coordinator: Coordinator,
     participant: Participant,
     causes: CauseTracker,
-    /// The Raft group of each shard. Empty if the keyspace is not sharded.
-    shard_groups: Arc<[GroupId]>,
+    declared: range::Declared,
+    splitting: range::Splitting,
     durability: Durability,
     kept_responses: KeptResponses,
     rng: Rng,
@@ -111,42 +113,46 @@ impl SpeculativeReplica {
         position: Position,
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
-        let Position { at, last, moment, causes, is_deleted } = position;
-        let RedisOptions { group, databases, eviction, shard, local_reads, sole_leader, rng, .. } = options;
-        let mut dataset = Dataset::load(tables, databases)?;
-        dataset.set_eviction(eviction);
-        dataset.set_slots(shard.as_ref().map(|(position, groups)| slots(*position, groups.len())));
-        Ok(SpeculativeReplica {
+        let Position { at, last, moment, causes, splits, is_deleted } = position;
+        let RedisOptions { me, group, databases, keyspace, sole_leader, range_end, rng } = options;
+        let dataset = Dataset::load(tables, databases)?;
+        let mut replica = SpeculativeReplica {
             group,
-            fresh_reads: FreshReads::new(local_reads, eviction),
+            fresh_reads: FreshReads::new(super::LocalReads::new(&keyspace), keyspace.eviction()),
             in_flight: InFlight::new(last, dataset.state_hash()),
             dataset,
-            cache: CacheLimit::new(eviction),
+            cache: None,
             leadership: Leadership::new(at.index, at.term, sole_leader),
             clock: ReplicatedClock::new(moment),
             timers: Timers::default(),
             queue: RequestQueue::default(),
             held: HeldResponses::default(),
             waiters: Waiters::new(),
-            coordinator: Coordinator::new(shard.as_ref().map_or(0, |(number, _)| *number)),
+            coordinator: Coordinator::new(group.number()),
             participant: Participant::default(),
             causes: CauseTracker::new(causes, at.index),
-            shard_groups: shard.map(|(_, groups)| groups).unwrap_or_default(),
-            durability: options.durability,
-            kept_responses: KeptResponses::new(options.me, options.is_placed),
+            declared: range::Declared::new(&keyspace, group),
+            splitting: range::Splitting::default(),
+            durability: keyspace.durability,
+            kept_responses: KeptResponses::new(me, keyspace.replicas.is_some()),
             rng,
             supervisor: None,
             rows: Rows::new(is_deleted),
             tracking: Tracking::default(),
             counted: RedisStatus::default(),
-        })
+        };
+        (replica.splitting.range_end, replica.splitting.done) = (range_end, splits);
+        replica.follow_range();
+        Ok(replica)
     }
 
     /// The keyspace has another declaration.
     pub fn declare(&mut self, keyspace: &crate::declaration::Keyspace) {
-        let eviction = keyspace.eviction_of_shard();
-        self.dataset.set_eviction(eviction);
-        self.cache = CacheLimit::new(eviction);
+        self.declared = range::Declared::new(keyspace, self.group);
+        self.follow_range();
+        if keyspace.replicas.is_some() {
+            self.kept_responses.keep_all();
+        }
         self.fresh_reads.declare(keyspace);
         self.durability = keyspace.durability;
     }
@@ -185,7 +191,7 @@ impl SpeculativeReplica {
         self.leads() && releases && !self.dataset.has_large_to_forget()
     }
 
-    fn leads(&self) -> bool {
+    pub fn leads(&self) -> bool {
         self.leadership.term().is_some()
     }
 
@@ -215,7 +221,8 @@ impl SpeculativeReplica {
                     out.push(self.to_group(ToGroup::Cancel { origin }));
                 }
             }
-            ToMachine::DeleteData => unreachable!("the machine does this"),
+            ToMachine::Split { at } => self.request_split(now, at),
+            ToMachine::DeleteData | ToMachine::AcceptOffer => unreachable!("the machine does this"),
             ToMachine::Forget { origin } => drop(self.cancel(origin, out)),
             ToMachine::MemberLost { id } => {
                 let is_of_lost =
@@ -258,6 +265,7 @@ impl SpeculativeReplica {
         }
         self.begin();
         self.report_role();
+        self.end_split_attempt();
         // It can no longer be confirmed that this node was the leader when it executed these requests. They have
         // changed nothing. Blocking commands cannot wait here either.
         let unconfirmed = self.held.take_unconfirmed();
@@ -294,10 +302,16 @@ impl SpeculativeReplica {
     /// Applies the effects of the entry that was entered last, unless the data contains them.
     fn apply(&mut self, now: Time, command: &Bytes) -> Result<Option<EntryKind>, DecodeError> {
         let (index, term) = self.applied();
-        let (kind, RedisEntry { sequence, stamp, .. }) = entry::peek(command)?;
+        let (kind, RedisEntry { at, sequence, stamp, .. }) = entry::peek(command)?;
         self.causes.on_entry(&stamp.causes);
         if kind != EntryKind::Plain {
             self.causes.synced = index;
+        }
+        if let EntryKind::Split(child) = kind
+            && sequence.follows(self.in_flight.last())
+        {
+            let (parent, at_ms) = (self.group.number(), at.0.saturating_add(stamp.ahead_ms));
+            self.splitting.done.push(super::Split { parent, child: child.into(), index, term, at_ms });
         }
         match self.in_flight.commit(sequence) {
             Committed::Own => {
@@ -390,7 +404,7 @@ impl SpeculativeReplica {
         }
     }
 
-    /// A snapshot of the leader has replaced the tables.
+    /// Other tables have replaced the old ones. `dataset` is their data, if that is in memory.
     ///
     /// # Errors
     /// As [`SpeculativeReplica::open`].
@@ -398,27 +412,27 @@ impl SpeculativeReplica {
         &mut self,
         now: Time,
         tables: &dyn Read,
+        dataset: Option<Dataset>,
         position: Position,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
-        let Position { at, last, moment, causes, is_deleted } = position;
+        let Position { at, last, moment, causes, splits, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
         let (databases, interest) = (self.dataset.databases(), self.dataset.interest().cloned());
-        let (eviction, meter) = (self.dataset.eviction(), self.dataset.memory_meter().cloned());
-        let slots = self.dataset.slots().cloned();
+        let meter = self.dataset.memory_meter().cloned();
         // Frees the old data first: there may not be enough memory for both.
         self.dataset = Dataset::new(databases);
-        self.dataset = Dataset::load(tables, databases)?;
+        self.dataset = dataset.map_or_else(|| Dataset::load(tables, databases), Ok)?;
         self.dataset
             .set_supervisor(self.supervisor.clone().map(|supervisor| supervisor as Arc<dyn Supervisor>));
         self.dataset.set_interest(interest);
-        self.dataset.set_eviction(eviction);
-        self.dataset.set_slots(slots);
+        self.follow_range();
         self.dataset.set_memory_meter(meter);
         self.tracking.on_loaded((at.index, at.term), is_deleted);
         self.clock.follow(now, moment.at, at.term);
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
+        self.splitting.done = splits;
         self.causes = CauseTracker::new(causes, at.index);
         self.kept_responses.skip_entries();
         self.report_outcomes(out);
@@ -447,6 +461,7 @@ impl SpeculativeReplica {
             up_to_date_at: self.fresh_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
+            shares_pages: self.shares_pages(),
             cache: self.cache_usage(),
             transactions: self.coordinator.commits(),
             conflicts: self.coordinator.conflicts(),
@@ -478,13 +493,10 @@ impl SpeculativeReplica {
         let declared = crate::declaration::Declarations::default().with_redis().unwrap();
         let options = RedisOptions {
             me: quorate_types::NodeId(1),
-            group: GroupId(1),
+            group: GroupId(256),
             databases: 1,
-            eviction: None,
-            shard: None,
-            is_placed: false,
-            durability: crate::declaration::Durability::Disk,
-            local_reads: super::LocalReads::new(declared.selected(0).unwrap()),
+            keyspace: declared.selected(0).unwrap().clone(),
+            range_end: crate::RangeEnd::default(),
             sole_leader: super::sole_leader::SoleLeader::default(),
             rng: Rng::new(1),
         };
@@ -551,7 +563,7 @@ mod tests {
         (position.at.index, position.at.term) = (LogIndex(4), Term(2));
         replica.kept_responses = super::KeptResponses::new(quorate_types::NodeId(1), true);
         replica.kept_responses.enter(Term(1));
-        replica.reload(Time(5), &tables, position, &mut Vec::new()).unwrap();
+        replica.reload(Time(5), &tables, None, position, &mut Vec::new()).unwrap();
         let (_, of_others) = replica.kept_responses.enter(Term(3)).unwrap();
         assert_eq!(of_others.unwrap().since, Term(3), "term 2 had entries before the snapshot, too");
     }

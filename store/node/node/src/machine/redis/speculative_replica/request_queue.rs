@@ -140,6 +140,7 @@ mod tests {
     fn request(client: u64, args: &[&'static str]) -> RedisRequest {
         let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
         RedisRequest {
+            range_end: None,
             origin: Origin::Here(client),
             body: ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]),
             deadline: Time(9),

@@ -34,6 +34,11 @@ impl SpeculativeReplica {
         self.dataset.unwritten_len_bytes() >= UNWRITTEN_LEN_BYTES
     }
 
+    /// Whether rows from before a split must be written again.
+    pub fn shares_pages(&self) -> bool {
+        self.dataset.shares_pages()
+    }
+
     /// When rows must be written.
     pub(super) fn rows_deadline(&self) -> Option<Time> {
         self.rows.next_deadline()
@@ -68,9 +73,16 @@ impl SpeculativeReplica {
         self.dataset.sweep(tables, spare_bytes)
     }
 
-    fn position(&self, now: Time, at: SnapshotMeta) -> Position {
+    pub(super) fn position(&self, now: Time, at: SnapshotMeta) -> Position {
         let (last, moment) = (self.in_flight.last(), self.clock.moment(now));
-        Position { at, last, moment, causes: self.causes.logged.clone(), is_deleted: self.rows.is_deleted() }
+        Position {
+            at,
+            last,
+            moment,
+            causes: self.causes.logged.clone(),
+            splits: self.splitting.done.clone(),
+            is_deleted: self.rows.is_deleted(),
+        }
     }
 
     /// The rows that replace all others when this node deletes its copy.

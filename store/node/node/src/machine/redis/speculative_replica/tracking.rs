@@ -36,6 +36,8 @@ impl SpeculativeReplica {
         let (index, term) = self.applied();
         let Some(reporter) = &mut self.tracking.0 else { return };
         reporter.on_applied(Position { term, index }, || match command {
+            // This shard will report nothing more about the keys that move.
+            Some(command) if RedisEntry::split_at(&command).is_some() => None,
             Some(command) => self.dataset.changed_keys(&RedisEntry::decode(command).ok()?.effects),
             None => Some(Vec::new()),
         });

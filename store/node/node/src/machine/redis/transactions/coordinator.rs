@@ -242,6 +242,13 @@ impl Coordinator {
         self.sent.get(&number).map(|sent| sent.shard)
     }
 
+    /// The range that the router has assumed for the receiver, if the request with this number prepares a step.
+    pub fn range_end_of(&self, number: u64) -> Option<u16> {
+        let sent = self.sent.get(&number)?;
+        let request = self.attempts.get(&sent.origin?)?.request.as_ref()?;
+        Some(transaction(request).shards.buckets(sent.shard).end)
+    }
+
     /// Another shard has responded to the request with this number.
     pub fn on_response(
         &mut self,
@@ -467,6 +474,7 @@ mod tests {
         fn begin(aborts_on_error: bool) -> Test {
             let steps = [1, 3, 5].map(|shard| (shard, Step::default())).into();
             let body = ShardRequest::Coordinate(Box::new(CrossShardTransaction {
+                shards: quorate_types::ShardSet::ONE,
                 steps,
                 aborts_on_error,
                 lock: None,
