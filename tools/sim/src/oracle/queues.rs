@@ -8,16 +8,25 @@ use super::broken::{Check, broken};
 use crate::client::RequestId;
 use crate::violation::Invariant;
 use quorate_types::{Bytes, LogIndex};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(super) struct Queues {
     /// Where each element was removed, and the request that returned it.
     taken: BTreeMap<(Bytes, Bytes), (LogIndex, Option<RequestId>)>,
     in_doubt: usize,
+    /// Those that no client had received when a split created this shard. They can return here.
+    inherited: BTreeSet<(Bytes, Bytes)>,
 }
 
 impl Queues {
+    /// The state for a shard that is split off now.
+    pub(super) fn of_child(&self) -> Queues {
+        let unreceived =
+            self.taken.iter().filter(|(_, (_, receiver))| receiver.is_none()).map(|(place, _)| place);
+        Queues { inherited: unreceived.chain(&self.inherited).cloned().collect(), ..Queues::default() }
+    }
+
     /// The entry at `index` removes `element` from `queue`.
     pub(super) fn on_taken(&mut self, index: LogIndex, queue: &Bytes, element: Bytes) {
         self.taken.insert((queue.clone(), element), (index, None));
@@ -30,7 +39,7 @@ impl Queues {
         if is_taken {
             self.taken.remove(&place);
         }
-        is_taken
+        is_taken || self.inherited.remove(&place)
     }
 
     /// The result of a call that may have removed an element is unknown.

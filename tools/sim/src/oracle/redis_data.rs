@@ -69,6 +69,8 @@ pub struct Half {
     pub at: raft::SnapshotMeta,
     pub dataset: Dataset,
     pub since: Time,
+    queues: Queues,
+    written: BTreeMap<Written, LogIndex>,
     last: EntrySequence,
 }
 
@@ -143,7 +145,8 @@ impl RedisData {
         }
     }
 
-    pub(super) fn begin_with(&mut self, Half { at, dataset, since, last }: Half) {
+    pub(super) fn begin_with(&mut self, Half { at, dataset, since, queues, written, last }: Half) {
+        (self.queues, self.written) = (queues, written);
         self.states = vec![DataAfter {
             since,
             redis_data: vec![dataset.clone()],
@@ -227,6 +230,8 @@ impl RedisData {
                         at,
                         dataset: self.dataset.split_off(bucket),
                         since: now,
+                        queues: self.queues.of_child(),
+                        written: self.written.clone(),
                         last: sequence,
                     });
                     redis_data.push(self.dataset.clone());

@@ -86,6 +86,13 @@ impl Scenario {
         self.is_altered(keyspace, |to| to.replicas.is_some())
     }
 
+    /// Whether shards can move although the members stay the same.
+    #[must_use]
+    pub fn changes_placement(&self) -> bool {
+        self.gets_replicas(Keyspace::Redis)
+            || self.changes_of(Keyspace::Redis).any(|change| matches!(change, ChangeKind::Split { .. }))
+    }
+
     /// Whether `keyspace` can have this level at some time of the run.
     #[must_use]
     pub fn may_have_level(&self, keyspace: Keyspace, level: Level) -> bool {

@@ -8,7 +8,7 @@ use crate::client::RequestId;
 use crate::oracle::{CatalogOracle, LeaderlessOracle, Oracle};
 use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
-use quorate_consensus::raft::{LogWrite, SnapshotMeta};
+use quorate_consensus::raft::{Configuration, LogWrite, SnapshotMeta};
 use quorate_kv::{Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::{self, DEFAULT_GROUP};
@@ -125,6 +125,15 @@ impl Checks {
         let child = parent.keyspace().shard(half.dataset.buckets().start.into());
         self.splits.insert(child, (parent, half.at.clone()));
         self.group(child).expect("the catalog has each child").begin_with(kv, half);
+    }
+
+    /// The members with which a split has created a group.
+    #[must_use]
+    pub fn first_members(&self, group: GroupId) -> Option<&Configuration> {
+        self.splits
+            .get(&group)
+            .map(|(_, first)| &first.configuration)
+            .filter(|members| !members.voters().is_empty())
     }
 
     /// The tables of a replica were replaced. They were at `before`.

@@ -55,7 +55,10 @@ impl<'a> LivenessCheck<'a> {
             Some(lost) => have_quorums_without(lost, hosts, env),
             None => members_change || hosts.is_majority(&core),
         };
-        if !has_quorums || !groups_have_quorums(&core, env) {
+        if !has_quorums
+            || !groups_have_quorums(&core, env)
+            || !members_change && has_moved_away(&core, hosts, env)
+        {
             return;
         }
         let replicas_settling_ns = if env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 };
@@ -199,6 +202,24 @@ fn groups_have_quorums(core: &[NodeId], env: &Environment) -> bool {
     placements.all(|placement| 2 * here(placement) > placement.nodes.len())
 }
 
+/// Whether a shard has lost its quorum on the way to its placement, which a split has changed.
+fn has_moved_away(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
+    let lacks_quorum = |group| {
+        let rafts = core.iter().filter_map(|id| Some(hosts.running(*id)?.group(group)?.raft()));
+        let newest = rafts.max_by_key(|raft| (raft.term_at(raft.last_index()), raft.last_index()));
+        let members = newest.map(|raft| raft.configuration()).filter(|members| !members.voters().is_empty());
+        let first = || {
+            env.checks.members().groups.get(&group).map(|first| &first.voters).filter(|all| !all.is_empty())
+        };
+        let members = members
+            .or(env.checks.first_members(group))
+            .cloned()
+            .or_else(|| first().cloned().map(Configuration::of_voters));
+        members.is_some_and(|members| !members.has_quorum(|id| core.contains(&id)))
+    };
+    env.scenario.changes_placement() && env.checks.groups().any(lacks_quorum)
+}
+
 /// Whether all groups can continue without the `lost` host. If members were removed, it may be one of only two voters.
 fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool {
     let others = hosts.iter().filter(|host| host.id != lost).filter_map(|host| host.running.as_ref());
@@ -215,11 +236,16 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     let (Some(region), Some(leader)) = (declared, hosts.leader_of(env.keyspaces.main())) else { return };
     let members = &env.checks.members().present;
     let placement = env.checks.members().placement(env.keyspaces.main());
+    // A move does not end while one of its nodes is down. Until then, the others have no vote.
+    let is_stuck = placement.is_some_and(|placement| !placement.nodes.iter().all(|id| core.contains(id)));
+    let group = hosts.running(leader).and_then(|running| running.group(env.keyspaces.main()));
+    let may_lead =
+        |id: NodeId| !is_stuck || group.is_none_or(|group| group.raft().configuration().is_voter(id));
     let is_there = |id: &NodeId| {
         members.get(id).is_some_and(|member| member.region == region)
             && placement.is_none_or(|placement| placement.nodes.contains(id))
     };
-    if !is_there(&leader) && core.iter().any(is_there) {
+    if !is_there(&leader) && core.iter().any(|id| is_there(id) && may_lead(*id)) {
         let description =
             format!("after healing, node {leader} leads, but the leader should be in region {region}");
         env.report_violation(Invariant::Liveness, description);
