@@ -127,6 +127,20 @@ impl Checks {
         self.group(child).expect("the catalog has each child").begin_with(kv, half);
     }
 
+    /// A router sends a request to a shard.
+    pub fn on_routed(&mut self, now: Time, id: NodeId, group: GroupId) {
+        let entry = self.members().catalog.keyspaces.get(&group.keyspace());
+        if entry.is_some_and(|entry| entry.splits.contains(group.number()))
+            && !self.splits.contains_key(&group)
+        {
+            self.fail(
+                now,
+                Invariant::Liveness,
+                format!("A request at node {id} waits for shard {group}, which does not exist yet."),
+            );
+        }
+    }
+
     /// The members with which a split has created a group.
     #[must_use]
     pub fn first_members(&self, group: GroupId) -> Option<&Configuration> {

@@ -228,6 +228,7 @@ impl<'a> RedisFrontEnd<'a> {
     fn send(&mut self, request: RequestId, routed: &Routed, call: ShardCall) {
         let ShardCall { id, shard, body, range_end, deadline, seen, max_staleness } = call;
         let (node, group, now) = (routed.node, routed.id.shard(shard), self.env.now());
+        self.env.checks.on_routed(now, node, group);
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());
         let due = due(now, routed.timeout);

@@ -38,6 +38,10 @@ impl Waiters {
         self.by_number.is_empty()
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> {
+        self.by_number.values()
+    }
+
     /// Lets a request with one command, which blocks on this data, wait until its deadline.
     ///
     /// # Errors

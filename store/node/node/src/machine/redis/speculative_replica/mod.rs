@@ -148,8 +148,12 @@ impl SpeculativeReplica {
 
     /// The keyspace has another declaration.
     pub fn declare(&mut self, keyspace: &crate::declaration::Keyspace) {
+        let range_end = self.range_end();
         self.declared = range::Declared::new(keyspace, self.group);
         self.follow_range();
+        if self.range_end() != range_end {
+            self.requeue_waiting();
+        }
         if keyspace.replicas.is_some() {
             self.kept_responses.keep_all();
         }
@@ -483,6 +487,10 @@ impl SpeculativeReplica {
         }
         self.held.check_invariants();
         assert!(self.leads() || self.waiters.is_empty(), "blocking commands wait only on the leader");
+        assert!(
+            self.waiters.iter().all(|request| self.has_range_of(request)),
+            "they wait in the shard of their keys"
+        );
     }
 }
 
