@@ -238,7 +238,15 @@ impl Client {
     ///
     /// # Errors
     pub async fn snapshot(&self) -> Result<SnapshotStream, Error> {
-        SnapshotStream::open(&self.core).await
+        self.snapshot_without(&[]).await
+    }
+
+    /// The same without these shards of a keyspace with Redis data.
+    ///
+    /// # Errors
+    /// As for [`Client::snapshot`].
+    pub async fn snapshot_without(&self, shards: &[u32]) -> Result<SnapshotStream, Error> {
+        SnapshotStream::open(&self.core, shards).await
     }
 
     /// The cluster's members, according to a quorum.

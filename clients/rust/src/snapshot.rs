@@ -34,12 +34,18 @@ pub struct SnapshotStream {
 
 impl SnapshotStream {
     /// Tries the endpoints one after the other.
-    pub(crate) async fn open(core: &Core) -> Result<Self, Error> {
+    pub(crate) async fn open(core: &Core, skipped_shards: &[u32]) -> Result<Self, Error> {
         let mut left = core.endpoint_count();
         loop {
             let (endpoint, channel) = core.stream_channel().await?;
             let mut request = Request::new(pb::SnapshotRequest {});
             core.add_headers(request.metadata_mut());
+            if !skipped_shards.is_empty() {
+                let numbers: Vec<String> = skipped_shards.iter().map(u32::to_string).collect();
+                request
+                    .metadata_mut()
+                    .insert("quorate-skip-shards", numbers.join(",").parse().expect("it is ASCII"));
+            }
             let mut client = MaintenanceClient::new(channel);
             let status = match timeout(core.timeout(), client.snapshot(request)).await {
                 Ok(Ok(response)) => return Ok(SnapshotStream::of(response.into_inner())),

@@ -66,6 +66,8 @@ pub(crate) struct Rpc {
     /// The length of the request; 0 for a stream.
     pub(crate) request_len_bytes: usize,
     pub(crate) member_option: Option<MemberOption>,
+    /// The shards that a snapshot leaves out: the comma-separated metadata `quorate-skip-shards`.
+    pub(crate) skipped_shards: Vec<u8>,
     started: Instant,
     /// The level of the call's reads.
     level: Level,
@@ -112,6 +114,8 @@ impl Rpc {
         let numbered = numbered.transpose()?;
         let options = RequestOptions { timeout: timeout(headers), require_leader, trace: None };
         let member_option = method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
+        let skipped = (method == Method::Snapshot).then(|| headers.get("quorate-skip-shards")?.to_str().ok());
+        let skipped = skipped.flatten().into_iter().flat_map(|numbers| numbers.split(','));
         let (peer_identity, caller, started) = (None, None, Instant::now());
         Ok(Rpc {
             server,
@@ -123,6 +127,7 @@ impl Rpc {
             peer_identity,
             caller,
             request_len_bytes: 0,
+            skipped_shards: skipped.filter_map(|number| number.parse().ok()).collect(),
             member_option: member_option.and_then(|value| MemberOption::parse(value.as_bytes())),
             started,
             level: Level::Linearizable,

@@ -79,7 +79,8 @@ async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
     let (client, stopping) = (responses.clone(), call.server.stopping());
     let is_wanted = move || !client.is_closed() && !stopping.is_raised();
     if let Some(redis_keyspace) = &call.redis_keyspace {
-        return dump(redis_keyspace, scratch, is_wanted).await.map_err(|error| match error {
+        let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
+        return dump(redis_keyspace, skipped, scratch, is_wanted).await.map_err(|error| match error {
             DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
             DumpError::Backup(error) => Status::unavailable(error.to_string()),
             DumpError::Export(failure) => status(failure),

@@ -6,6 +6,7 @@ use quorate_node::declaration::DATABASES_MAX;
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::UnixMs;
 use quorate_types::Bytes;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -24,10 +25,11 @@ pub(crate) enum DumpError {
 /// shows one moment. Stops early if `is_wanted` returns false.
 pub(crate) async fn dump(
     keyspace: &Keyspace,
+    skipped_shards: BTreeSet<usize>,
     scratch: PathBuf,
     is_wanted: impl Fn() -> bool + Clone + Send + 'static,
 ) -> Result<Exported, DumpError> {
-    let mut backup = keyspace.backup();
+    let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
     if let BackupStep::Local { upto } = step {
         let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;

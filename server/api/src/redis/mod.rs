@@ -379,7 +379,7 @@ impl Store for RedisStore {
         let keyspace = self.current().get(database).cloned();
         let keyspace = &keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
         let scratch = self.inner.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
-        match dump(keyspace, scratch, || true).await {
+        match dump(keyspace, [].into(), scratch, || true).await {
             Ok(Exported { file, len_bytes }) => Ok(DumpFile { file, len_bytes, permit }),
             Err(DumpError::Backup(BackupFailure::Request(failure))) => {
                 Err(CommandFailure::from(failure).reply())

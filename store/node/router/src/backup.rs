@@ -11,6 +11,7 @@ use crate::coverage_points;
 use crate::interface::{BackupFailure, BackupStep, Effect};
 use quorate_redis_data::{BarrierRequest, Refusal, ShardRequest, ShardResponse};
 use quorate_types::{LogIndex, RequestFailure};
+use std::collections::BTreeSet;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ const RETRY_MAX_MS: u64 = 2_000;
 pub(crate) struct Backup {
     /// The log index of each shard's barrier. Until the leader has confirmed it, it can be a later one.
     barriers: Vec<LogIndex>,
+    /// The shards that are left out.
+    skipped: BTreeSet<usize>,
     /// How many shards are still to be read. The last of them is the current one.
     left: usize,
     /// Identifies this attempt to read the current shard.
@@ -49,8 +52,16 @@ enum BackupRound {
 type End = Poll<Result<BackupStep, BackupFailure>>;
 
 impl Backup {
-    pub fn new() -> Backup {
-        Backup { barriers: Vec::new(), left: 0, reader: 0, chunk: 0, failures: 0, state: BackupRound::Begin }
+    pub fn new(skipped: BTreeSet<usize>) -> Backup {
+        Backup {
+            barriers: Vec::new(),
+            skipped,
+            left: 0,
+            reader: 0,
+            chunk: 0,
+            failures: 0,
+            state: BackupRound::Begin,
+        }
     }
 
     /// Emits the steps of the backup, and returns the last one.
@@ -59,11 +70,14 @@ impl Backup {
             BackupRound::Begin if context.shards().have_leaders => {
                 context.refresh_shards();
                 // The leader executes every transaction, whatever level the keyspace has.
-                context.send_to_all(&ShardRequest::Transaction { watched: Vec::new(), commands: Vec::new() });
+                self.send_to_all(
+                    context,
+                    &ShardRequest::Transaction { watched: Vec::new(), commands: Vec::new() },
+                );
                 self.state = BackupRound::Probe;
             }
             BackupRound::Begin => {
-                (self.left, self.state) = (context.shards().numbers.len(), BackupRound::Ready);
+                (self.left, self.state) = (self.shards(context).len(), BackupRound::Ready);
             }
             BackupRound::Probe => return self.on_probed(context),
             BackupRound::Pause => self.on_paused(context),
@@ -78,6 +92,14 @@ impl Backup {
         Poll::Pending
     }
 
+    fn shards(&self, context: &Context<'_>) -> Vec<usize> {
+        context.shards().numbers.iter().filter(|shard| !self.skipped.contains(shard)).collect()
+    }
+
+    fn send_to_all(&self, context: &mut Context<'_>, body: &ShardRequest) {
+        self.shards(context).into_iter().for_each(|shard| _ = context.send(shard, body.clone()));
+    }
+
     fn on_probed(&mut self, context: &mut Context<'_>) -> End {
         for call in context.take_calls() {
             if let Ok(ShardResponse::Refused(Refusal::Moved { .. })) = call.outcome {
@@ -89,13 +111,13 @@ impl Backup {
                 return Poll::Ready(Err(RequestFailure::NotApplied.into()));
             };
         }
-        if !context.shards().is_sharded {
+        if !context.shards().is_sharded && self.skipped.is_empty() {
             return Poll::Ready(Ok(BackupStep::Local { upto: context.session.seen }));
         }
         let backup = context.random();
-        context.send_to_all(&ShardRequest::Barrier(BarrierRequest::Begin { backup }));
+        self.send_to_all(context, &ShardRequest::Barrier(BarrierRequest::Begin { backup }));
         // The barrier may be logged even if there is no response.
-        for shard in context.shards().numbers.iter() {
+        for shard in self.shards(context) {
             context.release_later(shard, ShardRequest::Barrier(BarrierRequest::End { backup }));
         }
         self.state = BackupRound::Pause;
@@ -112,7 +134,7 @@ impl Backup {
     fn on_resumed(&mut self, context: &mut Context<'_>) -> End {
         let barrier = |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
         self.barriers = context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
-        if self.barriers.len() == context.shards().numbers.len() {
+        if self.barriers.len() == self.shards(context).len() {
             (self.left, self.failures, self.state) = (self.barriers.len(), 0, BackupRound::Ready);
             return Poll::Pending;
         }
@@ -122,7 +144,7 @@ impl Backup {
 
     /// The number of the current shard.
     fn shard(&self, context: &Context<'_>) -> usize {
-        context.shards().numbers.iter().nth(self.left - 1).expect("a shard is left")
+        self.shards(context)[self.left - 1]
     }
 
     fn read(&mut self, context: &mut Context<'_>) {

@@ -90,7 +90,10 @@ pub enum Input {
     /// Add everything to [`Session::updates`] that a read on this node would show now. The response has no replies.
     Observe,
     /// Read the rows of all shards. The effects are [`Effect::Backup`].
-    Backup,
+    Backup {
+        /// The shards to leave out, because they are unavailable.
+        skipped: std::collections::BTreeSet<usize>,
+    },
     /// A shard has responded, with its data at the log index `seen`.
     Response { call: CallId, body: ShardResponse, seen: LogIndex },
     /// A request to a shard has failed.

@@ -84,7 +84,7 @@ impl Router {
                 context.send_to_all(&ShardRequest::Commands(Vec::new()));
                 *job = Some(Job::Observe);
             }
-            (Input::Backup, _) => *job = Some(Job::Backup(Box::new(Backup::new()))),
+            (Input::Backup { skipped }, _) => *job = Some(Job::Backup(Box::new(Backup::new(skipped)))),
             (Input::Response { call, body, seen }, _) => context.on_response(call, body, seen),
             (Input::Failed { call, failure }, _) => {
                 context.round.complete(call, Err(failure), LogIndex(0), context.session);

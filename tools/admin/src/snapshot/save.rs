@@ -1,6 +1,7 @@
 //! `quorate snapshot save`: a backup of a running cluster.
 
 use super::{KEYSPACES_FILE, file_name, redis_file, retention};
+use crate::keyspace::Api;
 use crate::survey::keyspaces;
 use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::Client;
@@ -8,13 +9,14 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
 use quorate_health::text::bytes;
+use quorate_health::{Health, KeyspaceHealth};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Keyspace};
 use quorate_serve::serving::StopSignals;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
@@ -27,7 +29,7 @@ use tempfile::{Builder, NamedTempFile};
   quorate snapshot save redis.rdb --keyspace redis
   quorate snapshot save --all /backup/$(date +%F)
 
-A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE.")]
+A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, names the missing ones, and exits with 1.")]
 pub(crate) struct Args {
     /// The file to write; an existing file is replaced. With --all, the directory to create
     file: PathBuf,
@@ -44,11 +46,15 @@ pub(crate) struct Args {
     connection: ConnectionArgs,
 }
 
-/// A complete backup of one keyspace.
+/// The file in a partial backup that names what it lacks.
+const MISSING_FILE: &str = "MISSING.txt";
+
+/// A backup of one keyspace.
 struct Saved {
     keyspace: String,
     file: PathBuf,
     len_bytes: u64,
+    missing_shards: Vec<u32>,
 }
 
 impl Args {
@@ -67,6 +73,12 @@ impl Args {
             }
         })?;
         self.print(&saved)?;
+        if let Some(missing) = missing(&saved) {
+            return Err(Failure::new(format!(
+                "{} lacks the keys of unavailable shards: {missing}. Start their nodes, or see `quorate recover --help`",
+                self.destination(true).display()
+            )));
+        }
         if let Some(keep) = self.keep {
             let older = retention::delete_old(dir_of(&self.file), &self.file, keep).map_err(|error| {
                 Failure::new(format!("the backup is complete, but older ones cannot be deleted: {error}"))
@@ -85,8 +97,8 @@ impl Args {
 
     fn print(&self, saved: &[Saved]) -> Result<(), Failure> {
         if self.json {
-            let saved = saved.iter().map(|Saved { keyspace, file, len_bytes }| {
-                json!({ "keyspace": keyspace, "file": file, "len_bytes": len_bytes })
+            let saved = saved.iter().map(|Saved { keyspace, file, len_bytes, missing_shards }| {
+                json!({ "keyspace": keyspace, "file": file, "len_bytes": len_bytes, "missing_shards": missing_shards })
             });
             return Ok(print_json(&saved.collect::<serde_json::Value>())?);
         }
@@ -106,10 +118,12 @@ impl Args {
         let name = self.name()?;
         let failed = |source| Failure::File { path: self.file.clone(), source };
         let part = begin(dir_of(&self.file), name).map_err(failed)?;
-        let len_bytes = self.receive(self.connection.client()?, &part).await?;
-        put_in_place(part, &self.file).map_err(failed)?;
         let keyspace = self.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned();
-        Ok(Saved { keyspace, file: self.file.clone(), len_bytes })
+        let (len_bytes, missing_shards) =
+            self.receive_available(&self.connection.client()?, &keyspace, &part).await?;
+        let file = self.destination(!missing_shards.is_empty());
+        put_in_place(part, &file).map_err(failed)?;
+        Ok(Saved { keyspace, file, len_bytes, missing_shards })
     }
 
     /// Saves each keyspace to a file in a new directory, which gets its name at the end.
@@ -134,21 +148,34 @@ impl Args {
                 config.keyspace = Some(keyspace.clone());
             })?;
             let file = begin(part.path(), keyspace.as_ref()).map_err(failed)?;
-            let received = self.receive(client, &file).await;
-            let len_bytes =
+            let received = self.receive_available(&client, keyspace, &file).await;
+            let (len_bytes, missing_shards) =
                 received.map_err(|error| Failure::new(format!("keyspace {keyspace}: {error}")))?;
             let name = file_name(keyspace, *data);
             put_in_place(file, &part.path().join(&name)).map_err(failed)?;
-            saved.push(Saved { keyspace: keyspace.clone(), file: self.file.join(name), len_bytes });
+            saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, missing_shards });
         }
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
         let text = text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
         let mut file = begin(part.path(), KEYSPACES_FILE.as_ref()).map_err(failed)?;
         file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
         put_in_place(file, &part.path().join(KEYSPACES_FILE)).map_err(failed)?;
-        fs::rename(part.path(), &self.file).map_err(failed)?;
+        let missing = missing(&saved);
+        let dir = self.destination(missing.is_some());
+        if let Some(missing) = missing {
+            fs::write(part.path().join(MISSING_FILE), format!("This backup lacks {missing}.\n"))
+                .map_err(failed)?;
+        }
+        saved.iter_mut().for_each(|saved| saved.file = dir.join(&saved.file));
+        fs::rename(part.path(), &dir).map_err(|source| Failure::File { path: dir, source })?;
         File::open(dir_of(&self.file)).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(saved)
+    }
+
+    fn destination(&self, is_partial: bool) -> PathBuf {
+        let mut name = self.file.file_name().unwrap_or_default().to_owned();
+        name.push(".partial");
+        if is_partial { self.file.with_file_name(name) } else { self.file.clone() }
     }
 
     fn name(&self) -> Result<&OsStr, Failure> {
@@ -166,10 +193,32 @@ impl Args {
         names.filter(|name| name != DEFAULT_KEYSPACE).collect()
     }
 
+    /// Receives a whole keyspace, or else its available shards. Returns the length, and the missing shards.
+    async fn receive_available(
+        &self,
+        client: &Client,
+        keyspace: &str,
+        part: &NamedTempFile,
+    ) -> Result<(u64, Vec<u32>), Failure> {
+        let failure = match self.receive(client, &[], part).await {
+            Err(failure @ Failure::Client(_)) if keyspace != DEFAULT_KEYSPACE => failure,
+            whole => return Ok((whole?, Vec::new())),
+        };
+        let health = Api::new(&self.connection)?.get::<Health>("/v1/health").await;
+        let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
+        let missing = found.map(unavailable_shards).unwrap_or_default();
+        if missing.is_empty() {
+            return Err(failure);
+        }
+        let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
+        emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
+        Ok((self.receive(client, &missing, part).await?, missing))
+    }
+
     /// Writes the stream to a file and syncs it. Returns its length.
-    async fn receive(&self, client: Client, part: &NamedTempFile) -> Result<u64, Failure> {
+    async fn receive(&self, client: &Client, skipped: &[u32], part: &NamedTempFile) -> Result<u64, Failure> {
         let failed = |source| Failure::File { path: part.path().to_owned(), source };
-        let mut stream = client.snapshot().await?;
+        let mut stream = client.snapshot_without(skipped).await?;
         let mut out = BufWriter::new(part.as_file());
         let progress = progress_line("{binary_bytes} of {binary_total_bytes}");
         let mut len_bytes = 0;
@@ -189,6 +238,22 @@ impl Args {
         file.sync_all().map_err(failed)?;
         Ok(len_bytes)
     }
+}
+
+fn unavailable_shards(keyspace: &KeyspaceHealth) -> Vec<u32> {
+    if !keyspace.level.has_leader() {
+        // Any replica is enough.
+        return keyspace.uncounted_shards.clone();
+    }
+    keyspace.shards.iter().filter(|shard| !shard.accepts_writes).map(|shard| shard.number).collect()
+}
+
+/// Names the shards that were left out, if there are any.
+fn missing(saved: &[Saved]) -> Option<String> {
+    let partial = saved.iter().filter(|saved| !saved.missing_shards.is_empty());
+    let named: Vec<String> =
+        partial.map(|of| format!("shards {:?} of keyspace {}", of.missing_shards, of.keyspace)).collect();
+    (!named.is_empty()).then(|| named.join(", "))
 }
 
 /// Creates a file beside the backup, which only its owner may read. It is removed when the result is dropped. Each run

@@ -69,7 +69,9 @@ impl<'a> RedisFrontEnd<'a> {
             Router::new(routing.clone(), Session { seen, max_staleness, updates, only_shards: None });
         let (is_write, input, backup) = match work {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
-            RedisWork::ReadBackup(reads) => (false, router::Input::Backup, Some(BackupReader::new(reads))),
+            RedisWork::ReadBackup(reads) => {
+                (false, router::Input::Backup { skipped: [].into() }, Some(BackupReader::new(reads)))
+            }
         };
         self.requests.add(request, node, id, is_write);
         // A position in the log of one shard says nothing about another one.

@@ -18,6 +18,7 @@ use quorate_router::{
 use quorate_table::Snapshot;
 use quorate_types::{LogIndex, RequestFailure, Time};
 use routed::Routed;
+use std::collections::BTreeSet;
 use std::ops::Add;
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,8 +158,14 @@ impl Keyspace {
     /// A backup of everything that was acknowledged before its first step.
     #[must_use]
     pub fn backup(&self) -> Backup<'_> {
+        self.backup_without(BTreeSet::new())
+    }
+
+    /// The same without some shards.
+    #[must_use]
+    pub fn backup_without(&self, skipped: BTreeSet<usize>) -> Backup<'_> {
         let routed = Routed::new(self, Session::default(), Quorum::default(), None);
-        Backup { keyspace: self, routed, next: router::Input::Backup }
+        Backup { keyspace: self, routed, next: router::Input::Backup { skipped } }
     }
 
     /// The rows of this node, for [`BackupStep::Local`]. Rows are written about once a second, and this waits for them.
