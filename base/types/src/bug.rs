@@ -234,6 +234,16 @@ bugs! {
     MarkedWithoutRoom, "marked-without-room", "A member is marked as dead although the others have no room for its replicas.";
     ShardsShrink, "shards-shrink", "A dead member loses replicas that no other member can take.";
     MarkNeverEnds, "mark-never-ends", "A member stays marked as dead although it responds again.";
+    // Forced recovery.
+    LostNodeAccepted, "lost-node-accepted", "A node that was declared lost is treated like any removed one.";
+    RecoveredBeforeFence, "recovered-before-fence", "A shard is recovered while a survivor may still accept the lost nodes.";
+    RecoveredWithMajority, "recovered-with-majority", "A shard is recovered by force although it can elect a leader.";
+    RecoveredFromOlderLog, "recovered-from-older-log", "A shard continues from a replica that lacks entries of another survivor.";
+    PositionsReused, "positions-reused", "A recovered shard uses terms and log indexes that the lost nodes may have used.";
+    LateRecoveryOrder, "late-recovery-order", "A replica obeys an order to recover although its state has changed since.";
+    MissedSplitIgnored, "missed-split-ignored", "A recovered shard keeps buckets that a split has given to another one.";
+    UnsplitChildEmptied, "unsplit-child-emptied", "A shard restarts empty although its parent still has its buckets.";
+    EmptyBeforeLowerShards, "empty-before-lower-shards", "A shard restarts empty before the lower shards are recovered.";
     // Tables.
     TombstonesDroppedEarly, "tombstones-dropped-early", "A merge removes tombstones although older files contain their rows.";
     GarbageIgnored, "garbage-ignored", "Replaced and deleted rows start no merge, so their files stay.";

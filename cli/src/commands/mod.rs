@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use quorate_admin::{
-    audit, backup, bench, doctor, import, init, keyspace, member, role, saga, snapshot, status, user,
+    audit, backup, bench, doctor, import, init, keyspace, member, recover, role, saga, snapshot, status, user,
 };
 use quorate_command::failure::{EXIT_CODES, Failure};
 use quorate_lab::{demo, up};
@@ -65,6 +65,7 @@ enum Command {
     Role(role::Args),
     Audit(audit::Args),
     Member(member::Args),
+    Recover(recover::Args),
     Backup(backup::Args),
     Snapshot(snapshot::Args),
     Import(import::Args),
@@ -131,6 +132,7 @@ impl Cli {
             Command::Role(args) => args.run(),
             Command::Audit(args) => args.run(),
             Command::Member(args) => args.run(),
+            Command::Recover(args) => args.run(),
             Command::Backup(args) => args.run(),
             Command::Snapshot(args) => args.run(),
             Command::Import(args) => args.run(),

@@ -78,6 +78,11 @@ impl Cluster {
         }
     }
 
+    /// Starts one node, and does not wait for it.
+    pub fn launch(&mut self, at: usize) {
+        self.nodes[at].process = Some(start(&self.nodes[at].arguments, &self.nodes[at].log));
+    }
+
     /// Kills a process without warning.
     pub fn kill(&mut self, at: usize) {
         self.nodes[at].process = None;

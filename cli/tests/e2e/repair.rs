@@ -2,7 +2,8 @@
 
 use crate::cluster::{Cluster, FREE_ADDRESS};
 use crate::keyspaces::{expect, wait_until};
-use crate::process::{quorate, survey};
+use crate::process::{quorate, run, survey, take_turn};
+use crate::secured::SecuredNode;
 use quorate_health::ShardHealth;
 
 /// Runs a command without input, and checks how it ends.
@@ -53,5 +54,87 @@ async fn the_shards_of_a_dead_node_are_copied_and_come_back() {
         wait_until("n4 has shards again", || {
             shards(&cluster, level).iter().any(|of| of.replicas.contains(&dead[0]))
         });
+    }
+}
+
+/// One key for each of eight shards.
+const KEYS: [&str; 8] = ["k2", "k12", "k3", "k13", "k0", "k10", "k1", "k11"];
+
+#[tokio::test]
+async fn shards_continue_from_a_stale_copy_or_empty() {
+    let mut cluster = Cluster::of(7, &["--listen-redis", FREE_ADDRESS, "--election-ms", "600"]).await;
+    create(&cluster, "linearizable", 1);
+    wait_for_replicas(&cluster, "linearizable", &[]);
+    let placed = shards(&cluster, "linearizable");
+    let left = |shard: &ShardHealth, lost: &[String]| -> Vec<String> {
+        shard.replicas.iter().filter(|name| !lost.contains(name)).cloned().collect()
+    };
+    // One shard loses all its nodes, and another one two.
+    let mut pairs =
+        placed.iter().flat_map(|one| placed.iter().map(|other| (&one.replicas, left(other, &one.replicas))));
+    let (lost, stale) = pairs.find(|(_, left)| left.len() == 1).unwrap();
+    let at = |name: &String| name[1..].parse::<usize>().unwrap() - 1;
+    let client = (0..7).find(|node| !lost.iter().chain(&stale).any(|name| at(name) == *node)).unwrap();
+    let set_all = |cluster: &Cluster, value: &str| {
+        KEYS.map(|key| expect(cluster, client, 1, &format!("SET {key} {value}"), "OK"))
+    };
+    set_all(&cluster, "old");
+    let recover = format!("recover {}", lost.join(" "));
+    check(&cluster, &recover, 1, "responds, so it is not lost");
+    wait_until("the copies are complete", || {
+        let statuses = survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|of| of.status);
+        statuses.filter_map(|of| Some(of.keyspace("linearizable")?.keys)).sum::<u64>() == 24
+    });
+    cluster.kill(at(&stale[0]));
+    set_all(&cluster, "new");
+    lost.iter().for_each(|name| cluster.kill(at(name)));
+    cluster.launch(at(&stale[0]));
+    wait_until("exactly the shards with a majority work", || {
+        let now = shards(&cluster, "linearizable");
+        now.iter().map(|of| of.accepts_writes).eq(placed.iter().map(|of| left(of, lost).len() > 1))
+    });
+    check_partial_backup(&cluster, placed.iter().filter(|of| left(of, lost).len() > 1).count());
+
+    check(&cluster, &format!("recover {}", lost[0]), 1, "may have newer data");
+    check(&cluster, &format!("{recover} --dry-run"), 0, &format!("writes that had not reached {}", stale[0]));
+    check(&cluster, &recover, 1, "not confirmed");
+    check(&cluster, &format!("{recover} --yes"), 1, "All other shards work");
+    check(&cluster, &format!("{recover} --yes --allow-empty"), 0, "All shards work again");
+    check(&cluster, &format!("{recover} --yes --allow-empty"), 0, "");
+    wait_for_replicas(&cluster, "linearizable", lost);
+    (0..7).for_each(|node| cluster.kill(node));
+    (0..7).for_each(|node| cluster.launch(node));
+    wait_until("the lost nodes know it", || {
+        lost.iter().all(|name| cluster.log(at(name)).contains("declared this node lost"))
+    });
+    wait_for_replicas(&cluster, "linearizable", lost);
+    for (key, left) in KEYS.iter().zip(placed.iter().map(|of| left(of, lost))) {
+        let value = if left == stale { "old" } else { "new" };
+        expect(&cluster, client, 1, &format!("GET {key}"), if left.is_empty() { "Null" } else { value });
+    }
+    expect(&cluster, client, 1, &format!("MSET {} 1", KEYS.join(" 1 ")), "OK");
+}
+
+fn check_partial_backup(cluster: &Cluster, keys: usize) {
+    let dir = tempfile::tempdir().unwrap();
+    let (whole, partial) = (dir.path().join("backup"), dir.path().join("backup.partial"));
+    check(cluster, &format!("snapshot save --all {}", whole.display()), 1, "of keyspace linearizable");
+    assert!(!whole.exists() && partial.join("MISSING.txt").exists());
+    let file = std::fs::read(partial.join("linearizable.rdb")).unwrap();
+    assert_eq!(file.windows(3).filter(|bytes| bytes == b"new").count(), keys);
+}
+
+#[test]
+fn only_root_can_recover() {
+    let (_turn, dir) = (take_turn(), tempfile::tempdir().unwrap());
+    let node = SecuredNode::start(dir.path());
+    node.run("user add ada:a-long-password");
+    for (user, expect) in [
+        ("ada:a-long-password", "permission denied"),
+        (&format!("root:{}", node.root_password), "n1 responds"),
+    ] {
+        let output =
+            run(&["recover", "n1", "--endpoints", &node.client, "--cacert", &node.ca, "--user", user]);
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expect), "{output:?}");
     }
 }

@@ -222,8 +222,8 @@ pub(crate) fn not_enough_started() -> Status {
 pub(crate) fn too_few_replicas(member: &str, shards: &[String], silent: &[String]) -> Status {
     let text = format!(
         "re-configuration failed: without member {member}, too few replicas would respond to accept writes in {}. The \
-         member was not removed. First start the replicas that do not respond: {}. If they are lost, repeat the command \
-         with --force; these shards may then never accept writes again",
+         member was not removed. First start the replicas that do not respond: {}. If they are lost, use `quorate \
+         recover`; --force only removes the member, and these shards then accept no writes",
         shards.join(", "),
         silent.join(", ")
     );

@@ -119,6 +119,7 @@ mod tests {
             followers: Vec::new(),
             lost_logs: Vec::new(),
             catching_up: Vec::new(),
+            recovery: None,
         }
     }
 

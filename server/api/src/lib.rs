@@ -69,7 +69,8 @@ pub use connections::Connections;
 pub use copy::{CopyMode, CopyPosition, CopyRequest, CopyResponse};
 pub use counters::Counters;
 pub use http_api::{
-    BackupInfo, BackupRequest, KeyspaceInfo, KeyspaceList, KeyspacePhase, METRICS, api_sections,
+    AffectedShard, BackupInfo, BackupRequest, KeyspaceInfo, KeyspaceList, KeyspacePhase, METRICS,
+    OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome, api_sections,
 };
 pub use initial_root::{Gate, InitialRoot, InitialRootError};
 pub use listener::{ServeError, serve};

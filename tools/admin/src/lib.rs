@@ -15,6 +15,7 @@ pub mod import;
 pub mod init;
 pub mod keyspace;
 pub mod member;
+pub mod recover;
 pub mod role;
 pub mod saga;
 pub mod snapshot;

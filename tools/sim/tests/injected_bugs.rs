@@ -489,7 +489,7 @@ fn every_known_bug_is_hunted() {
         HUNTS.iter().any(|hunt| hunt.bug == *bug)
             || TOO_RARE.contains(bug)
             || STAGED.contains(bug)
-            || crate::repair::CASES.iter().any(|(found, _)| found == bug)
+            || crate::repair::CASES.iter().chain(&crate::recovery::CASES).any(|(found, _)| found == bug)
             || ELSEWHERE.contains(bug)
     };
     assert_eq!(Bug::ALL.iter().copied().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), []);

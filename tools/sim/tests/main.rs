@@ -12,6 +12,7 @@ mod members;
 mod oracle;
 mod page;
 mod protocols;
+mod recovery;
 mod repair;
 mod shrink;
 mod world;

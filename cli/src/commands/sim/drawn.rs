@@ -13,8 +13,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 8] =
-    ["backup", "repair", "splits", "new_members", "redis", "leaderless", "sharded", "workload"];
+const PRODUCT_ONLY: [&str; 9] =
+    ["backup", "repair", "recover", "splits", "new_members", "redis", "leaderless", "sharded", "workload"];
 const ALL: &str = "all";
 const NONE: &str = "none";
 
@@ -50,6 +50,9 @@ pub(super) struct Drawn {
     /// Split the shards of a Redis keyspace while its clients work
     #[arg(long)]
     splits: bool,
+    /// Lose two of five nodes, and recover their shards by force
+    #[arg(long, conflicts_with_all = ["repair", "nodes", "new_members", "leaderless"])]
+    recover: bool,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -142,6 +145,7 @@ impl Drawn {
             backup: self.backup,
             repair: self.repair,
             splits: self.splits,
+            recover: self.recover,
             ..options
         })
     }
@@ -167,6 +171,9 @@ impl Drawn {
             if let Some(requested) = requested {
                 again += &format!(" {flag} {requested}");
             }
+        }
+        if self.recover {
+            again += " --recover";
         }
         if self.repair {
             again += " --repair";

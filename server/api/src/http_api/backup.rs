@@ -114,14 +114,7 @@ pub struct BackupInfo {
 
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
     let (server, (mut parts, body)) = (&*server, request.into_parts());
-    authenticate(server, &parts).await?;
-    // The newest users count.
-    server.handle.sync_catalog().await.map_err(unavailable)?;
-    authenticate(server, &parts).await?;
-    if !admission::is_root(server, &parts.headers, &parts.extensions) {
-        let text = "permission denied: only a user with the role root can use backups";
-        return Err(Page(json_error(ErrorCode::PermissionDenied, text)));
-    }
+    require_root(server, &parts, "use backups").await?;
     let uri = parts.uri.clone();
     let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
     Ok(Page(match action {
@@ -155,6 +148,18 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
             }
         }
     }))
+}
+
+/// Checks with the newest users that the client has the role root.
+pub(super) async fn require_root(server: &Server, parts: &Parts, purpose: &str) -> Result<(), Page> {
+    authenticate(server, parts).await?;
+    server.handle.sync_catalog().await.map_err(unavailable)?;
+    authenticate(server, parts).await?;
+    if !admission::is_root(server, &parts.headers, &parts.extensions) {
+        let text = format!("permission denied: only a user with the role root can {purpose}");
+        return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
+    }
+    Ok(())
 }
 
 fn info(server: &Server) -> Response {

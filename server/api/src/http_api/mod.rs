@@ -15,6 +15,7 @@ mod keys;
 mod leaderboards;
 mod locks;
 mod metrics;
+mod recovery;
 mod redis_command;
 pub(crate) mod routes;
 mod services;
@@ -25,6 +26,7 @@ mod vars;
 pub use backup::{BackupInfo, BackupRequest};
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use metrics::METRICS;
+pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 pub use routes::api_sections;
 
 use crate::admission::{self, Visitor};

@@ -8,7 +8,8 @@ mod pages;
 
 use super::extract::{Authenticated, Node, Page};
 use super::{
-    audit_log, backup, catalog, console, health, keys, leaderboards, locks, metrics, services, status, vars,
+    audit_log, backup, catalog, console, health, keys, leaderboards, locks, metrics, recovery, services,
+    status, vars,
 };
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::slow_log;
@@ -56,6 +57,7 @@ pub fn api_sections() -> Vec<Section> {
         quorate_limits::driver::api::ROUTES.section(),
         catalog::ROUTES.section(),
         backup::ROUTES.section(),
+        recovery::ROUTES.section(),
         pages::ROUTES.section(),
     ]
 }
@@ -68,6 +70,7 @@ pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
         ("/v1/keyspaces/*", any(catalog::respond)),
         ("/v1/backup", any(backup::respond)),
         ("/v1/backup/*", any(backup::respond)),
+        ("/v1/recovery", any(recovery::respond)),
         ("/v1/leaderboards/*", any(leaderboards::respond)),
         ("/v1/sagas", any(services::saga)),
         ("/v1/sagas/*", any(services::saga)),

@@ -20,6 +20,7 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 const REPLACE: &str = "quorate member replace";
 const RECOVER: &str = "quorate snapshot save default.db --keyspace default    # if a majority has lost its disks; \
                        then follow docs/operating/members.md#recover-from-a-lost-majority";
+const RECOVER_SHARDS: &str = "quorate recover NAME... --dry-run    # if these nodes have lost their disks";
 
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
@@ -54,8 +55,10 @@ fn recover_instead_of_replacing(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>
         keyspace.declaration.level.has_leader()
             && keyspace.shards.iter().filter(is_needed).any(|shard| !shard.has_quorum(cluster))
     };
-    if keyspaces.iter().any(is_blocked) {
-        finding.fix = format!("{other_fixes}{RECOVER}");
+    let blocked = names(keyspaces, is_blocked);
+    if !blocked.is_empty() {
+        let recover = if blocked.contains(&DEFAULT_KEYSPACE) { RECOVER } else { RECOVER_SHARDS };
+        finding.fix = format!("{other_fixes}{recover}");
     }
 }
 

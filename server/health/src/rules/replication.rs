@@ -52,7 +52,12 @@ fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> 
     };
     let problem = format!("{} has no leader.", keyspace.part(&shards));
     let finding = Finding::new(Kind::NoLeader, Severity::Critical, problem).impact(impact);
-    let finding = start_nodes(finding, cluster, keyspace, &shards);
+    let mut finding = start_nodes(finding, cluster, keyspace, &shards);
+    let has_majority =
+        2 * cluster.members.keys().filter(|name| cluster.is_up(name)).count() > cluster.members.len();
+    if has_majority && keyspace.declaration.replicas.is_some() {
+        finding.fix += &format!("\n{}", super::RECOVER_SHARDS);
+    }
     Some(finding.shards(shards).since(cluster.unix_s.saturating_sub(lasted_s)))
 }
 

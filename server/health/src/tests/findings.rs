@@ -276,7 +276,12 @@ fn members_are_replaced_only_with_a_majority() {
         killed.iter().for_each(|node| world.kill(*node, 9));
         let fixes: String = world.health().findings.into_iter().map(|finding| finding.fix).collect();
         assert_eq!(fixes.contains("member replace"), is_replaced, "{fixes}");
-        assert_eq!(fixes.contains("members.md#recover-from-a-lost-majority"), !is_replaced, "{fixes}");
+        assert_eq!(
+            fixes.contains("members.md#recover-from-a-lost-majority"),
+            nodes == 3 && !is_replaced,
+            "{fixes}"
+        );
+        assert_eq!(fixes.contains("quorate recover"), nodes == 5, "{fixes}");
     }
 }
 

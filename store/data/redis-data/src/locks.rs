@@ -182,6 +182,10 @@ impl PreparedTransactions {
         self.prepared_transactions.keys().copied()
     }
 
+    pub(crate) fn with_keys(&self) -> impl Iterator<Item = (TransactionId, &[Bytes])> {
+        self.prepared_transactions.iter().map(|(id, keys)| (*id, &keys[..]))
+    }
+
     pub(crate) fn decisions(&self) -> &BTreeMap<TransactionId, Vec<usize>> {
         &self.decisions
     }

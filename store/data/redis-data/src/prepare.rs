@@ -48,6 +48,11 @@ impl Dataset {
         self.state().prepared_transactions().prepared_transactions()
     }
 
+    /// The same with the keys that they lock.
+    pub fn prepared_keys(&self) -> impl Iterator<Item = (TransactionId, &[Bytes])> {
+        self.state().prepared_transactions().with_keys()
+    }
+
     /// The decisions of this shard that others may not have carried out yet, with these shards.
     pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, &[usize])> {
         self.state().prepared_transactions().decisions().iter().map(|(id, shards)| (*id, &shards[..]))

@@ -276,7 +276,10 @@ fn replaces_tables(input: &MachineInput) -> bool {
     matches!(
         input,
         MachineInput::StoreSnapshot { .. }
-            | MachineInput::Redis { message: ToMachine::DeleteData | ToMachine::AcceptOffer, .. }
+            | MachineInput::Redis {
+                message: ToMachine::DeleteData | ToMachine::AcceptOffer | ToMachine::Recover(_),
+                ..
+            }
     )
 }
 

@@ -296,6 +296,15 @@ impl Executor {
                 shared.history.on_response(from, &samples);
                 None
             }
+            monitoring::Message::RecoverySurvey { survey, lists_prepared } => {
+                let node = handle::Handle { inner: self.node.clone() };
+                self.runtime.spawn(node.on_recovery_survey(from, survey, lists_prepared));
+                None
+            }
+            monitoring::Message::Recover { order } => {
+                handle::Handle { inner: self.node.clone() }.order_recovery(order);
+                None
+            }
             other => shared.monitoring.on_message(now, from, other),
         }
     }

@@ -77,6 +77,8 @@ mod pool;
 mod publish_order;
 mod pubsub;
 mod quota;
+mod recovery_report;
+mod recovery_survey;
 mod redis;
 mod registry;
 mod round_trips;
@@ -125,6 +127,7 @@ pub use quorate_router::{BackupFailure, BackupStep, ReplyBudget, RoutedResponse,
 pub use quorate_table::TableError;
 pub use quorate_types::RequestFailure;
 pub use quota::ConnectionPermits;
+pub use recovery_report::{PreparedTransaction, RecoveryReport};
 pub use redis::{Backup, RedisOptions, RedisShard};
 pub use shared::NodeFailure;
 pub use start::{Running, start, start_on};

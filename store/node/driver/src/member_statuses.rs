@@ -56,12 +56,12 @@ impl Handle {
         state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect()
     }
 
-    fn responding_members(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn responding_members(&self) -> BTreeSet<NodeId> {
         let all = self.member_health().into_iter();
         all.filter(|(_, health)| health.state == MemberState::Alive).map(|(id, _)| id).collect()
     }
 
-    fn send_to(&self, members: &BTreeSet<NodeId>, message: Message) {
+    pub(crate) fn send_to(&self, members: &BTreeSet<NodeId>, message: Message) {
         let message = PeerMessage::from(message);
         let messages = members.iter().map(|to| (*to, DEFAULT_GROUP, message.clone())).collect();
         self.default_keyspace().shard().inbox.complete_while_busy(Event::Send(messages));

@@ -1,13 +1,15 @@
-//! What members exchange for operators: their history, their status, and that they shut down.
+//! What members exchange for operators: their history, their status, that they shut down, and forced recoveries.
 //!
 //! **Problem:** an operator reaches one node and wants to know the state of all, most of all when there is no leader.
 //!
 //! **Idea:** a front end publishes the status of its node, as bytes that this crate does not read. A node requests the
 //! statuses of the others only while somebody wants to see them.
 //!
-//! **Invariant:** no guarantee depends on these messages, and each of them may be lost.
+//! **Invariant:** each of these messages may be lost.
 
+use crate::recovery_report::RecoveryReport;
 use quorate_node::PeerMessage;
+use quorate_node::forced_recovery::Order;
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock, NodeId, Time, layout};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +41,18 @@ pub enum Message {
     ShutdownNoted,
     /// The sender has just connected, and is not shutting down.
     Running,
+    /// Requests a [`Message::RecoveryReport`] with the same random number.
+    RecoverySurvey {
+        survey: u64,
+        lists_prepared: bool,
+    },
+    RecoveryReport {
+        survey: u64,
+        report: RecoveryReport,
+    },
+    Recover {
+        order: Order,
+    },
 }
 
 layout! {
@@ -50,6 +64,9 @@ layout! {
         5 = ShuttingDown,
         6 = ShutdownNoted,
         7 = Running,
+        16 = RecoverySurvey { survey, lists_prepared },
+        17 = RecoveryReport { survey, report },
+        18 = Recover { order },
     }
 }
 
@@ -67,6 +84,8 @@ pub type StatusSource = Arc<dyn Fn() -> Bytes + Send + Sync>;
 #[derive(Default)]
 pub struct Monitoring {
     pub state: Mutex<Exchanged>,
+    /// Held during a survey.
+    pub surveying: tokio::sync::Mutex<()>,
     /// Changes with each message.
     changed: watch::Sender<()>,
 }
@@ -81,6 +100,8 @@ pub struct Exchanged {
     pub is_shutting_down: bool,
     /// The members that know that this node shuts down.
     pub informed: BTreeSet<NodeId>,
+    /// The number of the current survey, and its reports so far.
+    pub survey: Option<(u64, BTreeMap<NodeId, RecoveryReport>)>,
 }
 
 pub struct Shutdown {
@@ -89,7 +110,7 @@ pub struct Shutdown {
 }
 
 impl Monitoring {
-    /// Handles a message that is not about the history. Returns the response.
+    /// Handles a message that needs no other part of the node. Returns the response.
     pub fn on_message(&self, now: Time, from: NodeId, message: Message) -> Option<Message> {
         let mut state = self.state.hold();
         match message {
@@ -111,7 +132,15 @@ impl Monitoring {
                 state.requested.remove(&from);
                 state.shutdowns.entry(from).and_modify(|shutdown| _ = shutdown.back_at.get_or_insert(now));
             }
-            Message::HistoryRequest { .. } | Message::History { .. } => {}
+            Message::RecoveryReport { survey, report } => {
+                if let Some((_, reports)) = state.survey.as_mut().filter(|(current, _)| *current == survey) {
+                    reports.insert(from, report);
+                }
+            }
+            Message::RecoverySurvey { .. }
+            | Message::Recover { .. }
+            | Message::HistoryRequest { .. }
+            | Message::History { .. } => {}
         }
         drop(state);
         self.changed.send_replace(());

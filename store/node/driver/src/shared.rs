@@ -9,6 +9,7 @@ use crate::links::Links;
 use crate::meters::{Activity, Meters};
 use crate::monitoring::Monitoring;
 use crate::pubsub::PubSub;
+use crate::recovery_report::PreparedTransaction;
 use crate::script_memory::ScriptMemory;
 use crate::waiters::Waiters;
 use arc_swap::ArcSwap;
@@ -39,6 +40,9 @@ pub struct RedisInfo {
     /// The last applied entry, and the state hash after it. Only with a leader.
     pub state: (LogIndex, StateHash),
     pub status: RedisStatus,
+    /// Whether the next step of the machine fills `prepared`.
+    pub lists_prepared: bool,
+    pub prepared: Vec<PreparedTransaction>,
     /// Only in a keyspace without a leader.
     pub replica: Option<ReplicaStatus>,
 }
@@ -225,6 +229,9 @@ impl GroupShared {
                 (redis.status, redis.state) = (machine.status(), machine.state());
                 redis.sizes.clear();
                 redis.sizes.extend(machine.database_sizes());
+                if std::mem::take(&mut redis.lists_prepared) {
+                    redis.prepared = PreparedTransaction::list(machine);
+                }
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The inputs and effects of a node.
 
+use crate::forced_recovery::Order;
 use crate::peer::PeerMessage;
 use crate::redis_messages::{Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use crate::staleness::Staleness;
@@ -116,6 +117,8 @@ pub enum Input {
     SnapshotRead { group: GroupId, to: NodeId, chunk: Option<SnapshotChunk> },
     /// The response to [`Effect::StoreSnapshot`].
     SnapshotStored { group: GroupId, index: LogIndex, sequence: u64 },
+    /// Continue a group from this node, after its majority was lost.
+    Recover(Order),
     /// Transfer the leadership of a group.
     TransferLeadership { group: GroupId, to: NodeId },
     /// The progress of the continuous backup, as in [`quorate_consensus::raft::Raft::set_archived`], and its clock.
@@ -170,6 +173,7 @@ impl Input {
             | Input::SnapshotRead { group, .. }
             | Input::SnapshotStored { group, .. }
             | Input::FromMachine { group, .. }
+            | Input::Recover(Order { group, .. })
             | Input::Archived { group, .. }
             | Input::TransferLeadership { group, .. } => Some(*group),
         }

@@ -16,6 +16,7 @@ mod coverage_points;
 mod crash_loop;
 pub mod declaration;
 mod envelope;
+pub mod forced_recovery;
 mod forwarded;
 mod forwarder;
 mod group;

@@ -49,6 +49,8 @@ pub struct ShardStatus {
     pub lost_logs: Vec<NodeId>,
     /// Members that receive a snapshot, or entries from the disk. Only known to the leader.
     pub catching_up: Vec<CatchUp>,
+    /// `None` if the shard has no leader.
+    pub recovery: Option<crate::forced_recovery::GroupReport>,
 }
 
 impl ShardStatus {
@@ -76,6 +78,7 @@ impl ShardStatus {
             followers: Vec::new(),
             lost_logs: Vec::new(),
             catching_up: Vec::new(),
+            recovery: None,
         }
     }
 }

@@ -27,6 +27,7 @@ layout! {
         70 = Mark { id, is_dead },
         60 = SplitCompleted { child },
         71 = Abandon { id },
+        73 = Lose { ids, abandons },
     }
     struct ClusterVersion(number)
     struct CatalogChange { version, first_candidate, keyspaces }
@@ -42,7 +43,7 @@ layout! {
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 60..=71;
+    pub const KINDS: RangeInclusive<u8> = 60..=73;
 }
 
 impl Codec for Member {
@@ -121,6 +122,7 @@ mod tests {
         check(&MemberCommand::Add { member: member.clone() }, &[&[61], &encoded]);
         check(&MemberCommand::Remove { id }, &[&[62, 0xac, 0x02]]);
         check(&MemberCommand::Mark { id, is_dead: true }, &[&[70, 0xac, 0x02, 1]]);
+        check(&MemberCommand::Lose { ids: [id].into(), abandons: true }, &[&[73, 1, 0xac, 0x02, 1]]);
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);

@@ -4,6 +4,7 @@ use crate::catalog::CatalogChange;
 use crate::member::Member;
 use quorate_leaderless::Epoch;
 use quorate_types::{GroupId, NodeId};
+use std::collections::BTreeSet;
 
 /// Maximum number of learners that wait for their promotion, as in etcd. New voters do not count, although they receive
 /// the log without a vote at first.
@@ -42,6 +43,9 @@ pub enum MemberCommand {
     /// Sets or ends the mark of a [dead](crate::Members::dead) member. Does nothing if a third of the members would be
     /// marked.
     Mark { id: NodeId, is_dead: bool },
+    /// Removes members, unless that is done, and records them as [lost](crate::Members::lost). The catalog gets a new
+    /// version, so that each member confirms when it has this on disk. `abandons`: as [`MemberCommand::Abandon`].
+    Lose { ids: BTreeSet<NodeId>, abandons: bool },
     /// Changes where a member's peers reach it.
     Update { id: NodeId, peer_urls: Vec<String> },
     /// Gives a learner a vote.
@@ -133,6 +137,7 @@ impl MemberCommand {
             | MemberCommand::SplitCompleted { .. }
             | MemberCommand::Remove { .. }
             | MemberCommand::Abandon { .. }
+            | MemberCommand::Lose { .. }
             | MemberCommand::Mark { .. }
             | MemberCommand::Promote { .. } => Ok(()),
         }

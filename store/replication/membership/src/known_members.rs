@@ -14,7 +14,7 @@
 use crate::list::Members;
 use crate::member::Member;
 use crate::removal::{ELECTIONS, RemovalEvidence, RemovalTimer};
-use quorate_types::{NodeId, Time};
+use quorate_types::{NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +35,8 @@ pub enum AccessRefusal {
     OtherCluster,
     /// It was removed, and no group here needs it any more.
     Removed,
+    /// An operator has declared it [lost](Members::lost).
+    Lost,
     /// It is not known here.
     Unknown,
 }
@@ -60,6 +62,8 @@ pub struct KnownMembers {
     needs: BTreeMap<usize, GroupNeeds>,
     removal: RemovalTimer,
     is_notified: bool,
+    /// Whether another member has said that this node is lost.
+    is_lost: bool,
     /// Since when a group here knows no leader.
     leaderless_since: Option<Time>,
     /// Whether that is so long ago that the group may have no leader that knows the present members.
@@ -78,6 +82,7 @@ impl KnownMembers {
             needs: BTreeMap::new(),
             removal: RemovalTimer::default(),
             is_notified: false,
+            is_lost: false,
             leaderless_since: None,
             is_abandoned: false,
         }
@@ -111,7 +116,12 @@ impl KnownMembers {
     pub fn needed_removed(&self) -> Vec<NodeId> {
         let all = || self.needs.values().filter_map(|needs| needs.members.as_ref());
         let is_needed = |id: &NodeId| self.is_abandoned || all().any(|members| members.contains(id));
-        self.list.removed.keys().copied().filter(|id| *id != self.me && is_needed(id)).collect()
+        self.list
+            .removed
+            .keys()
+            .copied()
+            .filter(|id| *id != self.me && !self.list.lost.contains(id) && is_needed(id))
+            .collect()
     }
 
     /// Which messages of `from` are accepted. `bootstrap_id` is that of its cluster, or 0 if it does not know it.
@@ -122,6 +132,11 @@ impl KnownMembers {
         let ours = self.list.bootstrap_id;
         if ours != 0 && bootstrap_id != 0 && ours != bootstrap_id {
             return Err(AccessRefusal::OtherCluster);
+        }
+        let mut is_lost = self.list.lost.contains(&from);
+        bug!(LostNodeAccepted, is_lost = false);
+        if is_lost {
+            return Err(AccessRefusal::Lost);
         }
         let is_unproved = self.is_new && !self.is_logged;
         if is_unproved && self.list.present.len() == 1 {
@@ -144,6 +159,12 @@ impl KnownMembers {
         self.is_notified = true;
     }
 
+    /// Another member says that this node is lost. It stops at once, because it could form a majority with other lost
+    /// nodes.
+    pub fn on_loss_notice(&mut self) {
+        self.is_lost = true;
+    }
+
     /// Whether this node was removed and stops now. Call this about ten times a second.
     pub fn must_stop(&mut self, now: Time, election_max: Duration) -> bool {
         let is_leaderless = self.needs.values().any(|needs| needs.members.is_none());
@@ -155,7 +176,7 @@ impl KnownMembers {
             is_listed: self.list.removed.contains_key(&self.me),
             is_led: self.needs.values().any(|needs| needs.is_led),
         };
-        self.removal.step(now, evidence, election_max)
+        self.removal.step(now, evidence, election_max) || self.is_lost
     }
 
     /// Whether this node seems to have been removed, and no leader contacts it any more.

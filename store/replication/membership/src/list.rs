@@ -17,6 +17,8 @@ pub struct Members {
     pub removed: BTreeMap<NodeId, Member>,
     /// The members that [`crate::Repair`] has marked. Others get their replicas.
     pub dead: BTreeSet<NodeId>,
+    /// The removed members whose messages no node accepts, even if a group needs their votes. It only grows.
+    pub lost: BTreeSet<NodeId>,
     /// Drawn at random when the initial members were recorded. It distinguishes this cluster from others that were
     /// started with the same names.
     pub bootstrap_id: u64,
@@ -66,6 +68,7 @@ impl Members {
             |list: &Members| list.catalog.keyspaces.values().any(|entry| entry.splitting.is_some());
         (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
             || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
+            || before.lost != self.lost
             || is_splitting(before)
             || is_splitting(self)
     }

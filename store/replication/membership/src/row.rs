@@ -7,7 +7,7 @@
 //! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | count, node*)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
-//! "member/d"                 count, dead member*; absent if there is none
+//! "member/d"                 count, dead member* | count, lost member*; absent if there is none
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
 
@@ -26,7 +26,7 @@ const REPLICAS: &[u8] = b"r";
 /// The tags of the rows of [`Members::catalog`].
 const KEYSPACE: &[u8] = b"k";
 const CATALOG: &[u8] = b"c";
-/// The tag of the row of [`Members::dead`].
+/// The tag of the row of [`Members::dead`] and [`Members::lost`].
 const DEAD: &[u8] = b"d";
 
 /// A row that [`Members::rows_unlike`] cannot have written.
@@ -48,8 +48,9 @@ impl Members {
             put_attributes(&mut row, member);
             (key(&member.id.0.to_be_bytes()), row.into())
         });
-        let is_unlike = self.dead != other.dead && !self.dead.is_empty();
-        let members = members.chain(is_unlike.then(|| (key(DEAD), self.dead.encoded().into())));
+        let marks = |list: &Members| (list.dead.clone(), list.lost.clone());
+        let is_unlike = marks(self) != marks(other) && marks(self) != marks(&Members::default());
+        let members = members.chain(is_unlike.then(|| (key(DEAD), marks(self).encoded().into())));
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
             let mut row = initial.first_candidate.encoded();
             initial.voters.encode(&mut row);
@@ -104,7 +105,7 @@ impl Members {
             return reader.finish();
         }
         if suffix == DEAD {
-            self.dead = reader.read()?;
+            (self.dead, self.lost) = reader.read()?;
             return reader.finish();
         }
         if suffix == CATALOG {

@@ -10,6 +10,7 @@ use crate::coverage_points;
 use crate::list::Members;
 use crate::member::Member;
 use quorate_types::NodeId;
+use std::collections::BTreeSet;
 
 impl Members {
     /// The list after `command`.
@@ -35,11 +36,8 @@ impl Members {
                 list.catalog.change(change)?;
                 list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate);
                 // Nothing moves before the split is complete, because the halves are cheaper to move.
-                if change
-                    .keyspaces
-                    .values()
-                    .any(|entry| entry.splitting.is_some() && entry.state == crate::KeyspaceState::Serving)
-                {
+                let is_serving = |entry: &&crate::CatalogEntry| entry.state == crate::KeyspaceState::Serving;
+                if change.keyspaces.values().filter(is_serving).any(|entry| entry.splitting.is_some()) {
                     return Ok(list);
                 }
             }
@@ -69,6 +67,7 @@ impl Members {
                 list.member(*id)?;
                 list.mark(*id, *is_dead);
             }
+            MemberCommand::Lose { ids, abandons } => list.lose(ids, *abandons)?,
             MemberCommand::Update { id, peer_urls } => {
                 list.member(*id)?.peer_urls.clone_from(peer_urls);
                 self.check_urls(*id, peer_urls)?;
@@ -112,6 +111,18 @@ impl Members {
         self.dead.remove(&id);
         self.removed.insert(id, member);
         Ok(())
+    }
+
+    fn lose(&mut self, ids: &BTreeSet<NodeId>, abandons: bool) -> Result<(), MemberRefusal> {
+        for id in ids {
+            let member = self.present.remove(id).or_else(|| self.removed.remove(id));
+            self.removed.insert(*id, member.ok_or(MemberRefusal::NotFound)?);
+            self.dead.remove(id);
+            self.catalog.version += u64::from(self.lost.insert(*id));
+        }
+        self.voters().next().ok_or(MemberRefusal::LastVoter)?;
+        let is_refused = |id: &NodeId| self.is_last_replica(*id) && !(abandons && self.abandon(*id));
+        if ids.iter().any(is_refused) { Err(MemberRefusal::LastReplica) } else { Ok(()) }
     }
 
     fn member(&mut self, id: NodeId) -> Result<&mut Member, MemberRefusal> {

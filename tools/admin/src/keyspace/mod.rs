@@ -116,7 +116,7 @@ fn plain(value: &Value) -> String {
 }
 
 /// Asks a question, and fails unless the answer is one of `expected`.
-fn confirm(question: &str, expected: &[&str]) -> Result<(), Failure> {
+pub(crate) fn confirm(question: &str, expected: &[&str]) -> Result<(), Failure> {
     eprint!("{question}");
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer)? == 0 {

@@ -71,7 +71,7 @@ pub(crate) struct Remove {
     /// writes that it accepted while it was cut off
     #[arg(long)]
     accept_lost_data: bool,
-    /// Remove it even if too few replicas of some shards respond. These shards may never accept writes again
+    /// Remove it even if too few replicas of some shards respond. These shards may then need `quorate recover`
     #[arg(long)]
     force: bool,
 }

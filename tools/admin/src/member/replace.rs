@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// The old member is lost: give up writes in causal and eventual keyspaces that it accepted while it was cut off
     #[arg(long)]
     accept_lost_data: bool,
-    /// Remove the old member even if too few replicas of some shards respond. They may never accept writes again
+    /// Remove the old member even if too few replicas of some shards respond. They may then need `quorate recover`
     #[arg(long)]
     force: bool,
 }

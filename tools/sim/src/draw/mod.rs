@@ -108,6 +108,8 @@ pub struct DrawOptions {
     pub repair: bool,
     /// Whether the cluster has a Redis keyspace whose shards split. No seed has one by itself.
     pub splits: bool,
+    /// Whether two of five nodes are lost, and their shards are recovered by force. No seed has that by itself.
+    pub recover: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
@@ -138,6 +140,7 @@ impl Default for DrawOptions {
             backup: false,
             repair: false,
             splits: false,
+            recover: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -157,6 +160,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.faulty_ms != Some(0), "a run needs a duration");
     match options.protocol {
         Some(protocol) => protocol::draw(seed, protocol, options),
+        None if options.recover => repair::lose_two(seed, draw(seed, &repair::options_for_loss(options))),
         None if options.repair => repair::add(seed, draw(seed, &repair::options(seed, options))),
         None => links::broken_link(seed, options).unwrap_or_else(|| {
             let mut scenario = draw_product(seed, options);

@@ -1,7 +1,8 @@
-//! Runs in which a member is silent for so long that its shards move.
+//! Runs in which a member is silent for so long that its shards move, or in which two members are lost.
 
 use super::DrawOptions;
 use crate::scenario::{Direction, Fault, FaultKind, Scenario, Target};
+use quorate_node::declaration::Durability;
 use quorate_types::Rng;
 
 /// The seed of this module's random stream.
@@ -42,5 +43,27 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     let (at_us, for_us) = (rng.below(faulty_us / 4), rng.between(faulty_us / 4, 3 * faulty_us / 4));
     scenario.faults.push(Fault { at_us, for_us, kind });
     scenario.faults.sort_by_key(|fault| fault.at_us);
+    scenario
+}
+
+/// Keyspaces without a leader are left out, because they would lose writes.
+pub(super) fn options_for_loss(given: &DrawOptions) -> DrawOptions {
+    DrawOptions {
+        recover: false,
+        nodes: Some(5),
+        new_members: Some(0),
+        leaderless: Some(false),
+        catalog: Some(false),
+        faulty_ms: given.faulty_ms.or(Some(FAULTY_MS / 2)),
+        ..options(0, given)
+    }
+}
+
+pub(super) fn lose_two(seed: u64, mut scenario: Scenario) -> Scenario {
+    scenario.settings.lost_nodes = vec![1 + seed % 5, 1 + (seed % 5 + 1 + seed / 5 % 4) % 5];
+    scenario.core = (1..=scenario.hosts()).collect();
+    if let Some(redis) = &mut scenario.redis {
+        (redis.replicas, redis.durability) = (redis.shards.map(|_| 3), Durability::Disk);
+    }
     scenario
 }

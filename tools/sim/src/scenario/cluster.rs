@@ -87,6 +87,7 @@ impl Settings {
         ] {
             within(name, number, 1, i64::MAX.cast_unsigned())?;
         }
+        self.lost_nodes.iter().try_for_each(|id| within("lost_nodes", *id, 1, nodes))?;
         within("value_bytes", self.value_bytes, 0, MAX_VALUE_BYTES)?;
         within("first_index", self.first_index, 0, MAX_FIRST_INDEX)?;
         if !network.regions.is_empty() {

@@ -33,6 +33,7 @@ impl Default for Settings {
             backup: false,
             repair_after_ms: 0,
             full_nodes: Vec::new(),
+            lost_nodes: Vec::new(),
         }
     }
 }

@@ -55,6 +55,9 @@ pub struct Settings {
     /// The nodes that have no room for the shards of a dead member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub full_nodes: Vec<u64>,
+    /// These nodes are lost together in the second half of phase one, and an operator runs `quorate recover`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_nodes: Vec<u64>,
 }
 
 /// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a slow one.

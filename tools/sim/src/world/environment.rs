@@ -52,7 +52,8 @@ impl Environment {
     /// Whether this run has membership changes.
     #[must_use]
     pub fn members_change(&self) -> bool {
-        self.scenario.new_members > 0 || self.scenario.settings.repair_after_ms > 0
+        let settings = &self.scenario.settings;
+        self.scenario.new_members > 0 || settings.repair_after_ms > 0 || !settings.lost_nodes.is_empty()
     }
 
     /// Whether an operator changes keyspaces in this run.

@@ -43,6 +43,8 @@ pub enum Event {
     Upload { name: String, content: Bytes },
     /// Some moments of the continuous backup are restored.
     CheckBackup,
+    /// The next round of `quorate recover`, or the loss before it.
+    Recover,
 }
 
 /// A node between one start and the next.

@@ -22,7 +22,7 @@ const RETRY_NS: u64 = 50 * MS;
 impl World {
     /// Starts `id` if it is down and may return.
     pub(super) fn restart(&mut self, id: NodeId) {
-        if self.hosts.is_up(id) || !self.hosts[&id].can_start() {
+        if self.hosts.is_up(id) || !self.hosts[&id].can_start() || self.recovery.is_off(id) {
             return;
         }
         self.counts.starts += 1;

@@ -9,10 +9,12 @@ use super::{MS, coverage_points};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_archive::ShardState;
+use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_node::{
     ChunkRequest, Input, Machine, MachineEffect, MachineInput, SnapshotReader, Staleness, StoredState,
+    ToMachine,
 };
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_table::{MemoryTables, Persist};
@@ -174,6 +176,17 @@ impl MachineWorker {
             for entry in entries {
                 env.on_apply(id, group, entry);
             }
+        }
+        if let (MachineInput::Redis { message: ToMachine::Recover(order), .. }, Machine::Redis(redis)) =
+            (&input, &*machine)
+        {
+            let at = order.meta();
+            // The skipped positions must be like entries that change nothing.
+            for index in (redis.state().0.0 + 1..=at.index.0).map(LogIndex) {
+                let payload = Payload::Configuration(at.configuration.clone());
+                env.on_apply(id, group, &Entry { index, term: at.term, payload });
+            }
+            env.timeline.note(id, || format!("it recovers shard {group}"));
         }
         let installs = installs_snapshot(&input);
         let before = if let Machine::Redis(machine) = machine { machine.state().0 } else { LogIndex(0) };

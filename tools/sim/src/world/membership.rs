@@ -101,8 +101,8 @@ impl World {
         let _ = running.known.set_needs(0, running.node.needs());
     }
 
-    /// Whether `id` can reach a node that knows of its removal.
-    fn gets_removal_notice(&self, id: NodeId) -> bool {
+    /// Whether `id` can reach a node that refuses it for this reason.
+    fn is_refused(&self, id: NodeId, reason: AccessRefusal) -> bool {
         let known = |id: NodeId| self.hosts.running(id).map(|running| &running.known);
         let bootstrap_id = known(id).map_or(0, |known| known.list().bootstrap_id);
         let notifies = |to: &NodeId| {
@@ -110,7 +110,7 @@ impl World {
                 && !self.hosts.is_paused(*to)
                 && !self.network.is_blocked((id.0, to.0))
                 && !self.network.is_blocked((to.0, id.0))
-                && known(*to).is_some_and(|to| to.access(id, bootstrap_id) == Err(AccessRefusal::Removed))
+                && known(*to).is_some_and(|to| to.access(id, bootstrap_id) == Err(reason))
         };
         self.hosts.ids().iter().any(notifies)
     }
@@ -158,12 +158,16 @@ impl World {
         self.refresh_needs(id);
         let (now, election_max) =
             (self.env.now(), Duration::from_millis(self.env.scenario.settings.election_max_ms));
-        let is_notified = self.gets_removal_notice(id);
+        let [is_notified, is_lost] =
+            [AccessRefusal::Removed, AccessRefusal::Lost].map(|why| self.is_refused(id, why));
         let host = self.host(id);
         let local = host.clock.local(now);
         let known = &mut host.up().known;
         if is_notified {
             known.on_removal_notice();
+        }
+        if is_lost {
+            known.on_loss_notice();
         }
         let was_leaving = is_notified || known.is_leaving();
         if !known.must_stop(local, election_max) {

@@ -40,6 +40,7 @@ pub(crate) mod network;
 pub(crate) mod noise;
 mod operator;
 mod probes;
+mod recovery;
 mod redis;
 mod repair;
 mod requests;
@@ -85,6 +86,7 @@ pub struct World {
     requests: Requests,
     sessions: Sessions,
     backups: restores::Backups,
+    recovery: recovery::Progress,
     healed_at: Option<Time>,
     counts: Counts,
 }
@@ -102,6 +104,7 @@ impl World {
             requests: Requests::new(scenario),
             sessions: Sessions::default(),
             backups: restores::Backups::default(),
+            recovery: recovery::Progress::default(),
             healed_at: None,
             counts: Counts::default(),
             env,
@@ -127,6 +130,9 @@ impl World {
         }
         if self.env.scenario.settings.backup {
             self.env.timeline.schedule(0, Event::CheckBackup);
+        }
+        if !self.env.scenario.settings.lost_nodes.is_empty() {
+            self.env.timeline.schedule(self.env.scenario.faulty_ms * MS / 2, Event::Recover);
         }
         self.requests.schedule_clients(&mut self.env);
     }
@@ -202,6 +208,7 @@ impl World {
             }
             Event::Upload { name, content } => _ = self.backups.objects.insert(name, content),
             Event::CheckBackup => self.backups.check(&mut self.env),
+            Event::Recover => self.recover(),
             Event::Clients => self.requests.on_timer(&mut self.env),
         }
     }

@@ -120,6 +120,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         backup: false,
         repair_after_ms: 0,
         full_nodes: Vec::new(),
+        lost_nodes: Vec::new(),
     };
     Scenario {
         format: FORMAT,

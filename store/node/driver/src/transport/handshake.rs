@@ -116,6 +116,8 @@ pub enum Refused {
         "this node was removed from the cluster: stop it, and let a new node with an empty directory join instead"
     )]
     Removed,
+    #[error("`quorate recover` has declared this node lost: its data directory must not be started again")]
+    Lost,
     /// The acceptor is an initial member that does not participate in the cluster yet.
     #[error("the other node waits until all initial members have been started")]
     Pending,
@@ -156,6 +158,7 @@ impl Refused {
             Refused::StartedBefore => 8,
             Refused::NoQuorum => 9,
             Refused::TooOld => 10,
+            Refused::Lost => 11,
             Refused::Secret => 65,
             Refused::Certificate => 66,
         }
@@ -169,6 +172,7 @@ impl Refused {
             Refused::Receiver,
             Refused::Sender,
             Refused::Removed,
+            Refused::Lost,
             Refused::Pending,
             Refused::StartedBefore,
             Refused::NoQuorum,

@@ -178,6 +178,7 @@ fn admit(peer_directory: &PeerDirectory, hello: &Hello) -> Result<Access, Refuse
         |refusal| match refusal {
             AccessRefusal::OtherCluster => Refused::Cluster,
             AccessRefusal::Removed => Refused::Removed,
+            AccessRefusal::Lost => Refused::Lost,
             AccessRefusal::Unknown => Refused::Sender,
         },
     )

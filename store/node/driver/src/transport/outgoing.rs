@@ -303,6 +303,8 @@ async fn keep_connected(
             Err(error) => {
                 if matches!(error, HandshakeError::Refused(Refused::Removed)) {
                     peer_directory.known(KnownMembers::on_removal_notice);
+                } else if matches!(error, HandshakeError::Refused(Refused::Lost)) {
+                    peer_directory.known(KnownMembers::on_loss_notice);
                 }
                 let error = error.to_string();
                 if error != errors[at] {

@@ -9,6 +9,7 @@ use quorate_types::Time;
 
 impl Group {
     pub(super) fn on_members(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
+        self.lost.extend(&list.lost);
         self.set_non_members(now, list);
         self.follow_splits(now, list, out);
         if let Some(InitialVoters { first_candidate, voters, .. }) = list.groups.get(&self.id) {

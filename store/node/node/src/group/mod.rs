@@ -12,6 +12,7 @@ mod non_members;
 mod pending;
 mod preferred_leader;
 mod reads;
+mod recovery;
 mod redis;
 pub(crate) mod restore;
 mod split;
@@ -72,6 +73,8 @@ pub struct Group {
     splits: split::Splits,
     /// The members that this node has not reached for seconds.
     unreachable: Arc<BTreeSet<NodeId>>,
+    /// Their messages are ignored, also those that the transport has already accepted.
+    lost: BTreeSet<NodeId>,
     scratch: Vec<raft::Effect>,
 }
 
@@ -102,6 +105,7 @@ impl Group {
             non_members: NonMembers::default(),
             splits: split::Splits::default(),
             unreachable: Arc::default(),
+            lost: BTreeSet::new(),
             scratch: Vec::new(),
         }
     }
@@ -131,6 +135,7 @@ impl Group {
             followers: self.raft.followers(),
             lost_logs: self.raft.lost_logs(),
             catching_up: self.raft.catching_up(),
+            recovery: Some(self.report()),
         }
     }
 
@@ -156,6 +161,7 @@ impl Group {
 
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
+            Input::Peer { from, .. } if self.lost.contains(&from) => {}
             Input::Peer { from, message: PeerMessage::Raft(message), sent_at, .. } => {
                 if !self.holds_back(now, from, &message) {
                     self.on_raft_message(now, from, sent_at, message, out);
@@ -206,6 +212,7 @@ impl Group {
                 self.raft_step(now, raft::Input::InformRemoved { id }, out);
             }
             Input::Archived { upto, unix_ms, .. } => self.on_archived(now, upto, unix_ms, out),
+            Input::Recover(order) => self.on_recover(now, order, out),
             Input::Members { list } => self.on_members(now, &list, out),
             Input::Unreachable { members } => self.on_unreachable(now, members, out),
             Input::Stalled { duration } => self.raft_step(now, raft::Input::Stalled { duration }, out),

@@ -59,7 +59,7 @@ impl ApplyQueue {
     }
 
     /// The entries up to `last` were passed to the state machine.
-    fn on_emitted(&mut self, last: LogIndex, len_bytes: usize) {
+    pub(super) fn on_emitted(&mut self, last: LogIndex, len_bytes: usize) {
         assert!(last > self.emitted, "each entry is emitted once");
         self.emitted = last;
         self.in_flight.push_back((last, len_bytes));

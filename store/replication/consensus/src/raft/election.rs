@@ -111,17 +111,16 @@ impl Raft {
     }
 
     fn is_promotable(&self) -> bool {
-        (self.log.configuration().is_voter(self.config.id) || self.may_be_needed_to_leave())
+        self.can_campaign()
             && !self.disk.has_failed()
             && !self.disk.is_stalled(self.now, self.config.disk_stall_timeout)
             && !self.is_installing()
-            && !self.needs_snapshot()
     }
 
     /// Whether this member had a vote before the newest configuration, which is not known to be committed. Until it is,
     /// perhaps no other member has it. Members without it cannot win against the longer log of this one. So this member
     /// must be able to lead, if only to commit its own removal (dissertation §4.2.2).
-    fn may_be_needed_to_leave(&self) -> bool {
+    pub(super) fn may_be_needed_to_leave(&self) -> bool {
         bug!(LeaveBeforeCommit, return false);
         self.log.configuration_index() > self.commit
             && self.log.previous_configuration().is_voter(self.config.id)

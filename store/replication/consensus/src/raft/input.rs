@@ -84,6 +84,12 @@ pub enum Input {
     /// Only allowed if all committed entries are applied, and this node is not one of the
     /// [possible members](super::Raft::possible_members).
     DataDeleted,
+    /// Continues as the only voter after a majority was lost. **This can lose committed entries.** The core emits the
+    /// rest of its log. The caller then stores the resulting state as the snapshot `meta`, and responds with
+    /// [`Input::SnapshotStored`] for chunk 0.
+    ///
+    /// Only allowed while [`super::Raft::is_stranded`], and with a term and an index above those of all members.
+    ContinueAlone { meta: SnapshotMeta },
     /// This member did not run, or its messages were not read, for this long. That time does not count towards the
     /// timeouts that detect failures.
     Stalled { duration: Duration },

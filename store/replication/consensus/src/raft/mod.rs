@@ -26,6 +26,7 @@ mod coverage_points;
 mod disk;
 mod election;
 mod following;
+mod forced;
 mod input;
 mod leadership;
 mod log;
@@ -185,6 +186,7 @@ impl Raft {
             Input::TransferLeadership { to } => self.on_transfer_leadership(to, out),
             Input::ChangeMembers { target } => self.on_change_members(&target, out),
             Input::InformRemoved { id } => self.inform_former_member(id, out),
+            Input::ContinueAlone { meta } => self.on_continue_alone(&meta, out),
             Input::DataDeleted => self.on_data_deleted(),
             Input::InitialMembers { members, campaigns } => self.on_initial_members(members, campaigns),
             Input::Stalled { duration } => self.on_stalled(duration),

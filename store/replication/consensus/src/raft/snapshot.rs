@@ -211,10 +211,18 @@ impl Raft {
         }
     }
 
+    /// The state machine stores a snapshot that comes from no leader.
+    pub(super) fn expect_own_snapshot(&mut self, meta: &SnapshotMeta) {
+        let _ = self.incoming.on_chunk(meta, self.hard_state.term, 0, true);
+    }
+
     pub(super) fn on_snapshot_stored(&mut self, index: LogIndex, sequence: u64, out: &mut Vec<Effect>) {
         match self.incoming.on_stored(index, sequence) {
             Some(Stored::Complete(meta)) => {
                 self.apply.reset(index);
+                if self.leader.is_none() && meta.configuration.members().eq([self.config.id]) {
+                    self.election.hurry(self.now);
+                }
                 self.install(meta, out);
             }
             Some(Stored::Wanted(next)) => {

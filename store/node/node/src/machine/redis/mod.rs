@@ -22,6 +22,7 @@ mod causes;
 mod entry;
 mod local_reads;
 mod outcomes;
+mod recovery;
 mod replicated_clock;
 mod reply_limit;
 mod rows;
@@ -210,6 +211,9 @@ impl RedisMachine {
                 self.replica.set_unix_time(now, unix);
             }
             MachineInput::Redis { message: ToMachine::DeleteData, .. } => self.delete_data(now, out)?,
+            MachineInput::Redis { message: ToMachine::Recover(order), .. } => {
+                self.recover(now, &order, out)?;
+            }
             MachineInput::Redis { message: ToMachine::Execute { mut requests }, unix } => {
                 requests.retain(|request| {
                     let rows = self.backups.read(&request.body);

@@ -138,6 +138,11 @@ impl Position {
         batch
     }
 
+    /// Lets the tables count as a copy again.
+    pub fn undelete(batch: &mut Batch) {
+        batch.delete(TABLE, Bytes::from_static(DELETED));
+    }
+
     fn encode(&self) -> Bytes {
         let Position { at, last, moment, .. } = self;
         let mut row = Vec::new();

@@ -26,6 +26,24 @@ impl SpeculativeReplica {
             || self.leads() && self.dataset.has_prepared()
     }
 
+    pub fn prepared_keys(&self) -> impl Iterator<Item = (TransactionId, &[Bytes])> {
+        self.dataset.prepared_keys()
+    }
+
+    /// Aborts the prepared transactions that prevent a split at `at`, without a log entry. Only for a forced recovery.
+    pub fn abort_locks_from(&mut self, at: u8) {
+        let prepared = self.dataset.prepared_keys();
+        let mut prepared: Vec<_> = prepared
+            .map(|(id, keys)| (keys.iter().map(|key| quorate_redis_data::bucket(key)).max(), id))
+            .collect();
+        prepared.sort_unstable();
+        while self.dataset.has_locks_from(at)
+            && let Some((_, id)) = prepared.pop()
+        {
+            drop(self.dataset.finish(id, false));
+        }
+    }
+
     /// Returns the request if it can be executed now. Otherwise it waits, or gets a vote that it cannot.
     pub(super) fn pass_locks(
         &mut self,

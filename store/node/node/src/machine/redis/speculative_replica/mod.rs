@@ -226,7 +226,9 @@ impl SpeculativeReplica {
                 }
             }
             ToMachine::Split { at } => self.request_split(now, at),
-            ToMachine::DeleteData | ToMachine::AcceptOffer => unreachable!("the machine does this"),
+            ToMachine::DeleteData | ToMachine::AcceptOffer | ToMachine::Recover(_) => {
+                unreachable!("the machine does this")
+            }
             ToMachine::Forget { origin } => drop(self.cancel(origin, out)),
             ToMachine::MemberLost { id } => {
                 let is_of_lost =

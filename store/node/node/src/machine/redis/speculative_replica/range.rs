@@ -76,7 +76,7 @@ pub(in super::super) struct Half {
 
 impl SpeculativeReplica {
     /// As [`quorate_router::ShardMap::range_end`].
-    pub(super) fn range_end(&self) -> u16 {
+    pub fn range_end(&self) -> u16 {
         let end = self.dataset.buckets().end;
         if end < BUCKETS { end.min(self.declared.range_end) } else { self.declared.range_end }
     }

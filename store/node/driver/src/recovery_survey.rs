@@ -1,0 +1,79 @@
+//! Carries the reports and orders of a [forced recovery](quorate_node::forced_recovery) between the members.
+
+use crate::apply_thread::ApplyJob;
+use crate::handle::Handle;
+use crate::inbox::Event;
+use crate::monitoring::Message;
+use crate::recovery_report::RecoveryReport;
+use quorate_node::forced_recovery::Order;
+use quorate_node::{Input, MachineInput};
+use quorate_types::{Lock, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long a node waits for the reports of the others.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a report waits for machines that are busy.
+const MACHINES_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl Handle {
+    /// New reports of all members that respond and have not failed, including this node.
+    pub async fn recovery_reports(&self, lists_prepared: bool) -> BTreeMap<NodeId, RecoveryReport> {
+        let monitoring = &self.inner.shared.monitoring;
+        let _turn = monitoring.surveying.lock().await;
+        let survey = getrandom::u64().unwrap_or(self.inner.clock.now().0);
+        monitoring.state.hold().survey = Some((survey, BTreeMap::new()));
+        let others = self.member_health().into_keys().collect();
+        self.send_to(&others, Message::RecoverySurvey { survey, lists_prepared });
+        let own = self.recovery_report(lists_prepared).await;
+        let awaited = &self.responding_members() & &self.connected_members();
+        let has_all = |(_, all): &(u64, BTreeMap<_, _>)| awaited.iter().all(|id| all.contains_key(id));
+        monitoring.wait(SURVEY_TIMEOUT, |state| state.survey.as_ref().is_some_and(has_all)).await;
+        let (_, mut reports) = monitoring.state.hold().survey.take().unwrap_or_default();
+        reports.extend(own.map(|own| (self.inner.me, own)));
+        reports
+    }
+
+    /// Sends an order to its node. It can get lost; later reports show its effect.
+    pub fn order_recovery(&self, order: Order) {
+        if order.node != self.inner.me {
+            return self.send_to(&BTreeSet::from([order.node]), Message::Recover { order });
+        }
+        if let Some(shard) = self.inner.registry.load().shards.get(&order.group) {
+            let (keyspace, group, last_index) = (shard.group.name(), order.group.0, order.last.1.0);
+            tracing::warn!(keyspace, group, last_index, "recovering a shard by force: later writes are lost");
+            shard.inbox.complete_while_busy(Event::Input(Input::Recover(order)));
+        }
+    }
+
+    pub(crate) async fn on_recovery_survey(self, from: NodeId, survey: u64, lists_prepared: bool) {
+        if let Some(report) = self.recovery_report(lists_prepared).await {
+            self.send_to(&BTreeSet::from([from]), Message::RecoveryReport { survey, report });
+        }
+    }
+
+    async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {
+        let (registry, mut report, mut listing) =
+            (self.inner.registry.load_full(), RecoveryReport::default(), Vec::new());
+        for (group, shard) in &registry.shards {
+            let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };
+            if lists_prepared && own.is_redis && own.has_copy && (own.leads || own.is_stranded) {
+                shard.group.redis().lists_prepared = true;
+                shard.apply.send(ApplyJob::new(MachineInput::Tick));
+                listing.push((*group, shard));
+            }
+            report.keys.insert(*group, shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum());
+            report.groups.insert(*group, own);
+        }
+        let deadline = Instant::now() + MACHINES_TIMEOUT;
+        for (group, shard) in listing {
+            while shard.group.redis().lists_prepared && Instant::now() < deadline {
+                sleep(POLL_INTERVAL).await;
+            }
+            report.prepared.insert(group, shard.group.redis().prepared.clone());
+        }
+        self.inner.shared.failure.borrow().is_none().then_some(report)
+    }
+}

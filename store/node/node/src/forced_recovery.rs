@@ -1,0 +1,249 @@
+//! Decides how shards continue whose majority is lost: the rules of `quorate recover`.
+//!
+//! **Problem:** a shard must continue from the best copy, and never twice, although the command can be interrupted and
+//! the lost nodes can return.
+//!
+//! **Idea:** [`Recovery::plan`] derives the next step from the list of members and the reports of all survivors. Nobody
+//! stores a plan. First, all survivors reject the lost nodes. Then no log of a shard without a majority changes any
+//! more, so every caller chooses the same replica.
+//!
+//! **Invariant:** a shard that can elect a leader is left alone.
+//!
+//! Source: ADR 0047.
+
+use crate::declaration::DEFAULT_GROUP;
+use quorate_consensus::raft::{Configuration, SnapshotMeta};
+use quorate_membership::{MemberCommand, Members};
+use quorate_types::{GroupId, LogIndex, NodeId, Term, bug, layout};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// More entries than the lost nodes can have written without any survivor. Other shards, backups and clients may know
+/// their indexes.
+pub const INDEX_GAP: u64 = 1 << 36;
+/// The same for terms, which are part of the ids of transactions.
+const TERM_GAP: u64 = 1 << 20;
+
+/// The state of a Raft group on one node, with or without a replica.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct GroupReport {
+    /// The highest term that it has heard of.
+    pub term: Term,
+    /// The end of its log.
+    pub last: (Term, LogIndex),
+    /// The newest ones in its log.
+    pub members: Configuration,
+    pub is_redis: bool,
+    pub has_copy: bool,
+    /// The end of the buckets that splits have left to its copy.
+    pub range_end: u16,
+    /// Whether it leads, and has applied an entry of its term.
+    pub leads: bool,
+    /// These three are those of its [Raft core](quorate_consensus::raft::Raft).
+    pub has_gap: bool,
+    pub can_campaign: bool,
+    pub is_stranded: bool,
+    /// How many lost nodes it rejects.
+    pub rejected: usize,
+}
+
+/// The reports of the nodes that have responded.
+pub type Reports = BTreeMap<NodeId, BTreeMap<GroupId, GroupReport>>;
+
+/// Lets `node` continue a group alone. It is ignored unless its log still ends at `last`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Order {
+    pub node: NodeId,
+    pub group: GroupId,
+    pub last: (Term, LogIndex),
+    /// Where the new log begins.
+    pub start: (Term, LogIndex),
+    /// Where the next shard begins. A copy that has missed a split gives up the buckets from there on.
+    pub next: Option<u8>,
+    /// Whether that shard gets them, because it has no copy.
+    pub passes_on: bool,
+}
+
+layout! {
+    struct GroupReport { term, last, members, is_redis, has_copy, range_end, leads, has_gap, can_campaign, is_stranded, rejected }
+    struct Order { node, group, last, start, next, passes_on }
+}
+
+impl Order {
+    /// The snapshot with which the new log begins.
+    #[must_use]
+    pub fn meta(&self) -> SnapshotMeta {
+        let (term, index) = self.start;
+        SnapshotMeta { index, term, configuration: Configuration::of_voters(vec![self.node]) }
+    }
+}
+
+/// What the operator has requested.
+#[derive(Clone, Debug)]
+pub struct Recovery {
+    pub lost: BTreeSet<NodeId>,
+    /// Whether shards without any copy restart empty.
+    pub allows_empty: bool,
+    /// [`INDEX_GAP`], except in the simulator.
+    pub index_gap: u64,
+}
+
+/// What happens to a shard that does not work.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// It elects a leader by itself, and loses nothing.
+    Elects,
+    ContinuesFrom(NodeId),
+    /// This can change while lower shards are recovered, because their logs can contain a split.
+    NoCopy,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Plan {
+    pub shards: BTreeMap<GroupId, Verdict>,
+    /// Whether all survivors reject the lost nodes, also after a restart.
+    pub is_fenced: bool,
+    /// What to do now.
+    pub command: Option<MemberCommand>,
+    pub orders: Vec<Order>,
+}
+
+/// Why nothing may be done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// This node is named as lost, but responds.
+    Responds(NodeId),
+    /// This node has not reported, and is not named as lost. It may have a better copy.
+    Silent(NodeId),
+    /// This group has etcd keys, and no majority.
+    NoMajority(GroupId),
+}
+
+type Replicas<'a> = BTreeMap<NodeId, &'a GroupReport>;
+
+impl Recovery {
+    /// The state of the recovery, and its next step. Call this with new reports until the plan is empty.
+    ///
+    /// # Errors
+    /// [`Obstacle`].
+    pub fn plan(&self, list: &Members, reports: &Reports) -> Result<Plan, Obstacle> {
+        let lost = &self.lost | &list.lost;
+        if let Some(id) = lost.iter().find(|id| reports.contains_key(id)) {
+            return Err(Obstacle::Responds(*id));
+        }
+        let is_silent = |id: &NodeId| !lost.contains(id) && !reports.contains_key(id);
+        let started = list.present.values().filter(|member| !member.name.is_empty());
+        if let Some(id) = started.map(|member| member.id).find(is_silent) {
+            return Err(Obstacle::Silent(id));
+        }
+        let mut plan = self.fence(list, &lost, reports);
+        // Shards are recovered by rising id. This is the keyspace whose higher shards must wait.
+        let mut waiting = None;
+        for group in [DEFAULT_GROUP].into_iter().chain(list.groups.keys().copied()) {
+            let replicas = replicas_of(group, reports);
+            if awaits_split(group, list, reports) {
+                // The split may wait for a lock that only a higher shard can end.
+                continue;
+            }
+            let Some(verdict) = verdict(&replicas, reports.len()) else { continue };
+            plan.shards.insert(group, verdict);
+            let order = self.order(group, list, reports).filter(|_| verdict != Verdict::Elects);
+            if let Some(chosen) = order.map(|order| replicas[&order.node]) {
+                if !chosen.is_redis {
+                    return Err(Obstacle::NoMajority(group));
+                } else if let Some(removed) = chosen.members.all_voters().find(is_silent) {
+                    return Err(Obstacle::Silent(removed));
+                } else if !chosen.has_copy && !self.allows_empty {
+                    continue;
+                }
+            }
+            let mut is_next = waiting.replace(group.keyspace()) != Some(group.keyspace());
+            bug!(EmptyBeforeLowerShards, is_next = true);
+            if is_next && plan.is_fenced && replicas.values().all(|replica| replica.is_stranded) {
+                plan.orders.extend(order);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// A plan that records the lost nodes. That also restarts the shards without a leader that only they had.
+    fn fence(&self, list: &Members, lost: &BTreeSet<NodeId>, reports: &Reports) -> Plan {
+        let is_gone = |id: &NodeId| lost.contains(id) || !list.present.contains_key(id);
+        let gone =
+            list.replicas.iter().filter(|(_, placement)| placement.replicas.current.keys().all(is_gone));
+        let command = MemberCommand::Lose { ids: self.lost.clone(), abandons: self.allows_empty };
+        let mut is_fenced = *lost == list.lost
+            && list.unconfirmed(list.catalog.version).next().is_none()
+            && reports.values().flat_map(BTreeMap::values).all(|report| report.rejected == lost.len());
+        bug!(RecoveredBeforeFence, is_fenced = true);
+        Plan {
+            shards: gone.map(|(group, _)| (*group, Verdict::NoCopy)).collect(),
+            is_fenced,
+            command: (*lost != list.lost).then_some(command),
+            orders: Vec::new(),
+        }
+    }
+
+    fn order(&self, group: GroupId, list: &Members, reports: &Reports) -> Option<Order> {
+        let replicas = &replicas_of(group, reports);
+        let node = best(replicas)?;
+        let term = replicas.values().map(|replica| replica.term).max()?;
+        let index = replicas.values().map(|replica| replica.last.1).max()?;
+        let mut start = (Term(term.0 + TERM_GAP), LogIndex(index.0 + self.index_gap));
+        bug!(PositionsReused, start = (term.next(), index.next()));
+        let mut higher = list
+            .groups
+            .keys()
+            .copied()
+            .filter(|other| *other > group && other.keyspace() == group.keyspace());
+        let mut next = higher.find(|other| unsplit_parent(*other, list, reports).is_none());
+        bug!(MissedSplitIgnored, next = None);
+        let lacks_copy = |next| replicas_of(next, reports).values().all(|replica| !replica.has_copy);
+        let passes_on = replicas[&node].has_copy && next.is_some_and(lacks_copy);
+        let next = next.map(|next| next.number() as u8);
+        Some(Order { node, group, last: replicas[&node].last, start, next, passes_on })
+    }
+}
+
+fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {
+    reports.iter().filter_map(|(id, all)| Some((*id, all.get(&group)?))).collect()
+}
+
+/// The parent of `group`, if their split is not complete, and no survivor has a log of `group`.
+fn unsplit_parent(group: GroupId, list: &Members, reports: &Reports) -> Option<GroupId> {
+    let (parent, child) = list.catalog.keyspaces.get(&group.keyspace())?.pending_split(group.keyspace())?;
+    (child == group && replicas_of(child, reports).values().all(|one| one.last.1 == LogIndex(0)))
+        .then_some(parent)
+}
+
+/// Whether the buckets of `group` are still in its parent.
+fn awaits_split(group: GroupId, list: &Members, reports: &Reports) -> bool {
+    bug!(UnsplitChildEmptied, return false);
+    let Some(parent) = unsplit_parent(group, list, reports).map(|parent| replicas_of(parent, reports)) else {
+        return false;
+    };
+    best(&parent).is_some_and(|id| usize::from(parent[&id].range_end) > group.number())
+}
+
+/// `None` if the group works.
+fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
+    if replicas.values().any(|one| one.leads && one.members.has_quorum(|id| replicas.contains_key(&id))) {
+        return None;
+    }
+    let can_win = |candidate: &&GroupReport| {
+        bug!(RecoveredWithMajority, return false);
+        let votes = |id: NodeId| replicas.get(&id).is_some_and(|voter| voter.last <= candidate.last);
+        let is_proved = candidate.members.has_quorum(|id| votes(id) && !replicas[&id].has_gap);
+        candidate.can_campaign && (is_proved || candidate.members.all_voters().all(votes))
+    };
+    // A node that has not opened the group yet will do so.
+    if replicas.len() < survivors || replicas.values().any(can_win) {
+        return Some(Verdict::Elects);
+    }
+    Some(best(replicas).filter(|id| replicas[id].has_copy).map_or(Verdict::NoCopy, Verdict::ContinuesFrom))
+}
+
+/// The copy with the newest log. Without a copy, any node, but always the same one.
+fn best(replicas: &Replicas<'_>) -> Option<NodeId> {
+    bug!(RecoveredFromOlderLog, return replicas.keys().copied().max_by_key(|id| replicas[id].has_copy));
+    replicas.keys().copied().max_by_key(|id| (replicas[id].has_copy, replicas[id].last))
+}

@@ -1,0 +1,160 @@
+//! `quorate recover`: shows the plan of a node, and lets it take steps until none is left.
+
+use crate::keyspace::{Api, confirm};
+use quorate_api::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
+use quorate_command::args::duration;
+use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_columns, print_json};
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
+/// A shard counts as having no copy when nothing else has changed for this long. A recovered shard may still split.
+const SETTLING: Duration = Duration::from_secs(3);
+
+/// Continue shards from their last replica, after most of their nodes are lost
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate recover n4 n5 --dry-run
+  quorate recover n4 n5
+  quorate recover n4 n5 n6 --allow-empty --yes
+
+This can lose acknowledged writes, and break transactions across shards. If a node still has its disk, start it instead. Turn the lost nodes off first: they are removed, and can never return. All other nodes must respond, and be a majority of the cluster. The command prints what may be lost, and asks before it changes anything. You can repeat it, also after an interruption.")]
+pub struct Args {
+    /// The names or ids of all lost nodes
+    #[arg(value_name = "NODE", required = true)]
+    lost: Vec<String>,
+    /// Restart shards that have no copy left, without their keys
+    #[arg(long)]
+    allow_empty: bool,
+    /// Only print the plan
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Stop after this time without progress, with exit code 4
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
+    wait: Duration,
+    /// Print the plan as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// A [`Failure`], also if a shard stays without a copy.
+    pub fn run(&self) -> Result<(), Failure> {
+        block_on(async {
+            let api = Api::new(&self.connection)?;
+            let plan = self.round(&api, false, false).await?;
+            if self.json {
+                print_json(&json!(plan))?;
+            } else {
+                self.print(&plan);
+            }
+            if self.dry_run || plan.is_fenced && plan.shards.is_empty() {
+                return Ok(());
+            }
+            if !self.yes {
+                confirm("This cannot be undone. Type `recover` to continue: ", &["recover"])?;
+            }
+            self.execute(&api, plan).await?;
+            eprintln!("All shards work again. `quorate status` shows when they have all their replicas.");
+            Ok(())
+        })
+    }
+
+    async fn round(&self, api: &Api, execute: bool, allow_empty: bool) -> Result<RecoveryPlan, Failure> {
+        let request = RecoveryRequest { lost: self.lost.clone(), allow_empty, execute };
+        api.send("/v1/recovery", Some(&json!(request))).await
+    }
+
+    async fn execute(&self, api: &Api, mut plan: RecoveryPlan) -> Result<(), Failure> {
+        if !plan.lost.is_empty() {
+            // This round only records the lost nodes. If it is refused, nothing was changed.
+            plan = self.round(api, true, self.allow_empty).await?;
+        }
+        let (mut changed_at, mut empties) = (Instant::now(), false);
+        while !plan.is_fenced || !plan.shards.is_empty() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let obstacle = match self.round(api, true, empties).await {
+                Ok(next) => {
+                    if (next.is_fenced, &next.shards) != (plan.is_fenced, &plan.shards) {
+                        changed_at = Instant::now();
+                    }
+                    plan = next;
+                    let only_empty = plan.shards.iter().all(|shard| shard.outcome == ShardOutcome::NoCopy);
+                    empties = plan.is_fenced && only_empty && changed_at.elapsed() >= SETTLING;
+                    match plan.is_fenced {
+                        true => format!("there is no leader for {}", named(&plan.shards)),
+                        false => "not all nodes have confirmed the loss".to_owned(),
+                    }
+                }
+                Err(failure) => failure.to_string(),
+            };
+            if empties && !self.allow_empty {
+                return Err(Failure::new(format!(
+                    "no node has a copy of {}. All other shards work. To restart these without their keys, add --allow-empty",
+                    named(&plan.shards)
+                )));
+            } else if changed_at.elapsed() >= self.wait {
+                return Err(Failure::OutcomeUnknown(format!(
+                    "the recovery is not complete: {obstacle}. Repeat this command"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn print(&self, plan: &RecoveryPlan) {
+        if !plan.lost.is_empty() {
+            println!("These nodes will be removed, and can never return: {}\n", plan.lost.join(", "));
+        }
+        if plan.shards.is_empty() {
+            return println!("No shard needs a recovery.");
+        }
+        let row = |AffectedShard { keyspace, shard, outcome, node, keys }: &AffectedShard| {
+            let node = node.as_deref().unwrap_or_default();
+            let (action, loss) = match outcome {
+                ShardOutcome::Elects => ("elects a leader".into(), "nothing".into()),
+                ShardOutcome::Continues => (
+                    format!("continues from {node} (keys: {keys})"),
+                    format!("writes that had not reached {node}"),
+                ),
+                ShardOutcome::Merges => {
+                    ("continues on its other replicas".into(), "writes that only the lost nodes have".into())
+                }
+                ShardOutcome::NoCopy if self.allow_empty => {
+                    ("no copy: restarts empty".into(), "all keys".into())
+                }
+                ShardOutcome::NoCopy => ("no copy: needs --allow-empty".into(), "all keys".into()),
+            };
+            [keyspace.clone(), shard.to_string(), action, loss]
+        };
+        print_table(["KEYSPACE", "SHARD", "PLAN", "MAY BE LOST"], plan.shards.iter().map(row));
+        if !plan.transactions.is_empty() {
+            println!(
+                "\nThese transactions are open. They abort if their decision is lost, even if a client or another shard saw them commit:\n"
+            );
+            let row = |OpenTransaction { keyspace, shard, coordinator, keys }: &OpenTransaction| {
+                [keyspace.clone(), shard.to_string(), coordinator.to_string(), keys.join(" ")]
+            };
+            print_table(
+                ["KEYSPACE", "SHARD", "COORDINATOR", "FIRST KEYS"],
+                plan.transactions.iter().map(row),
+            );
+        }
+    }
+}
+
+fn print_table(header: [&str; 4], rows: impl Iterator<Item = [String; 4]>) {
+    print_columns(&std::iter::once(header.map(str::to_owned)).chain(rows).collect::<Vec<_>>());
+}
+
+fn named(shards: &[AffectedShard]) -> String {
+    shards.iter().map(|of| format!("shard {} of {}", of.shard, of.keyspace)).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,165 @@
+//! `quorate recover`: whole runs, and single plans for the states in which a run would lose writes.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
+
+use crate::repair::{Case, check, cluster, notes};
+use quorate_consensus::raft::Configuration;
+use quorate_membership::{CatalogEntry, InitialVoters, KeyspaceState, Member, MemberCommand, Members};
+use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_node::forced_recovery::{GroupReport, INDEX_GAP, Obstacle, Plan, Recovery, Reports, Verdict};
+use quorate_sim::draw::{DrawOptions, draw};
+use quorate_sim::run;
+use quorate_sim::scenario::{Direction, Fault, FaultKind, Target};
+use quorate_sim::trace::{Actor, EventKind};
+use quorate_types::{Bug, GroupId, LogIndex, NodeId, Term, bug};
+
+pub const CASES: [Case; 9] = [
+    (Bug::MissedSplitIgnored, |bug| {
+        let cut =
+            |change: Change| plan(bug, change).map(|plan| (plan.orders[0].next, plan.orders[0].passes_on));
+        cut(|_, _| {}) == Ok((Some(128), true))
+            && cut(|_, reports| *of(reports, 2, HIGH) = leader()) == Ok((Some(128), false))
+            && cut(|list, _| begin_split(list)) == Ok((None, false))
+    }),
+    (Bug::UnsplitChildEmptied, |bug| {
+        let plan = plan(bug, |list, reports| {
+            begin_split(list);
+            *of(reports, 1, LOW) = GroupReport { range_end: 256, ..leader() };
+        });
+        plan.unwrap().orders.is_empty()
+    }),
+    (Bug::RecoveredFromOlderLog, recovers),
+    (Bug::LateRecoveryOrder, recovers),
+    (Bug::LostNodeAccepted, recovers),
+    (Bug::RecoveredBeforeFence, |bug| {
+        let waits = |change: Change| plan(bug, change).unwrap().orders.is_empty();
+        waits(|list, _| list.lost.clear())
+            && waits(|list, _| list.catalog.confirmed.clear())
+            && waits(|_, reports| of(reports, 2, LOW).rejected = 0)
+    }),
+    (Bug::RecoveredWithMajority, |bug| {
+        // The newest log has an uncommitted change of members. The two older ones are still a majority.
+        let plan = plan(bug, |_, reports| {
+            [2, 3].into_iter().for_each(|id| *of(reports, id, LOW) = replica(8, [2, 3, 4]));
+        });
+        plan.is_ok_and(|plan| plan.shards[&LOW] == Verdict::Elects && plan.orders.is_empty())
+    }),
+    (Bug::PositionsReused, |bug| {
+        // A former member has no data, but a longer log.
+        let order =
+            plan(bug, |_, reports| of(reports, 2, LOW).last = (Term(3), LogIndex(50))).unwrap().orders[0];
+        order.node == NodeId(1) && order.start.0 > Term(1_000) && order.start.1 == LogIndex(50 + INDEX_GAP)
+    }),
+    (Bug::EmptyBeforeLowerShards, |bug| {
+        let ordered =
+            |change: Change, group| plan(bug, change).unwrap().orders.iter().map(|of| of.group).eq([group]);
+        ordered(|_, _| {}, LOW) && ordered(|_, reports| *of(reports, 1, LOW) = leader(), HIGH)
+    }),
+];
+
+/// Three of seven nodes are lost, and node 7 has missed the last writes. A lost node that starts again stops at once.
+fn recovers(bug: Option<Bug>) -> bool {
+    let mut scenario = cluster(7, 5, &[], bug);
+    (scenario.settings.repair_after_ms, scenario.settings.lost_nodes) = (0, vec![2, 3, 4]);
+    scenario.redis.as_mut().unwrap().shards = Some(8);
+    scenario.leaderless.clear();
+    let kind = FaultKind::Isolate { target: Target::Node(7), direction: Direction::Both };
+    scenario.faults = vec![Fault { at_us: 650_000, for_us: 2_000_000, kind }];
+    let outcome = run(&scenario, true);
+    let mut events =
+        outcome.trace.events().iter().rev().filter(|event| event.actor == Actor::Node(NodeId(2)));
+    let stopped = events.find(|event| matches!(event.what, EventKind::Crashed { .. }));
+    let started = events.find(|event| matches!(event.what, EventKind::Started { .. }));
+    let ran_ms = stopped.zip(started).map(|(stopped, started)| stopped.at.since(started.at).as_millis());
+    let recovered = notes(&outcome, "it recovers shard ");
+    println!("{bug:?}: {recovered:?}, {ran_ms:?}, {:?}", outcome.violation);
+    outcome.violation.is_none() && !recovered.is_empty() && ran_ms.is_some_and(|ms| ms < 200)
+}
+
+const LOW: GroupId = GroupId(256);
+const HIGH: GroupId = GroupId(384);
+
+type Change = fn(&mut Members, &mut Reports);
+
+fn of(reports: &mut Reports, node: u64, group: GroupId) -> &mut GroupReport {
+    reports.entry(NodeId(node)).or_default().entry(group).or_insert_with(without_replica)
+}
+
+fn without_replica() -> GroupReport {
+    GroupReport { term: Term(3), is_redis: true, is_stranded: true, rejected: 2, ..GroupReport::default() }
+}
+
+fn replica(last: u64, voters: [u64; 3]) -> GroupReport {
+    let (last, members) = ((Term(3), LogIndex(last)), Configuration::of_voters(voters.map(NodeId).into()));
+    GroupReport { last, members, has_copy: true, can_campaign: true, ..without_replica() }
+}
+
+fn begin_split(list: &mut Members) {
+    let entry = CatalogEntry {
+        declaration: String::new(),
+        state: KeyspaceState::Serving,
+        shards: 1,
+        splits: [128].into_iter().collect(),
+        splitting: Some(128),
+        has_leader: true,
+        replication_factor: Some(3),
+        awaited_version: 0,
+    };
+    list.catalog.keyspaces.insert(LOW, entry);
+}
+
+fn leader() -> GroupReport {
+    GroupReport { leads: true, is_stranded: false, ..replica(9, [1, 2, 3]) }
+}
+
+/// The nodes 4 and 5 are lost and rejected. Node 1 has the last copy of `LOW`, and `HIGH` has none.
+fn plan(bug: Option<Bug>, change: Change) -> Result<Plan, Obstacle> {
+    let recovery = Recovery { lost: [4, 5].map(NodeId).into(), allows_empty: true, index_gap: INDEX_GAP };
+    let list = Members::of((1..=5).map(|id| Member::new(NodeId(id), "n", "")), 7);
+    let mut list = list.apply(&MemberCommand::Lose { ids: recovery.lost.clone(), abandons: false }).unwrap();
+    assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+    list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
+    let mut reports = Reports::new();
+    for group in [LOW, HIGH] {
+        list.groups
+            .insert(group, InitialVoters { first_candidate: NodeId(1), voters: Vec::new(), placement: None });
+        (1..=3).for_each(|node| _ = of(&mut reports, node, group));
+    }
+    *of(&mut reports, 1, DEFAULT_GROUP) = leader();
+    *of(&mut reports, 1, LOW) = replica(9, [1, 4, 5]);
+    change(&mut list, &mut reports);
+    bug::inject(bug);
+    let plan = recovery.plan(&list, &reports);
+    bug::inject(None);
+    plan
+}
+
+#[test]
+fn each_rule_holds_and_its_bug_is_found() {
+    check(&CASES);
+}
+
+#[test]
+fn each_node_must_report_or_be_lost() {
+    let check = |change: Change, expect| assert_eq!(plan(None, change), Err(expect));
+    check(|_, reports| _ = of(reports, 4, LOW), Obstacle::Responds(NodeId(4)));
+    check(|_, reports| _ = reports.remove(&NodeId(3)), Obstacle::Silent(NodeId(3)));
+    check(|_, reports| *of(reports, 1, LOW) = replica(9, [1, 4, 6]), Obstacle::Silent(NodeId(6)));
+    check(|_, reports| of(reports, 1, LOW).is_redis = false, Obstacle::NoMajority(LOW));
+}
+
+#[test]
+fn recoveries_under_random_faults_violate_nothing() {
+    let recovered = |seed| {
+        let outcome = run(
+            &draw(seed, &DrawOptions { recover: true, splits: seed % 2 == 1, ..DrawOptions::default() }),
+            true,
+        );
+        assert_eq!(
+            outcome.violation, None,
+            "quorate sim --recover --seed {seed}, with --splits if it is odd"
+        );
+        notes(&outcome, "it recovers shard ").len()
+    };
+    assert!((0..8).map(recovered).sum::<usize>() > 0);
+}
