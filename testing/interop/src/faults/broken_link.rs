@@ -69,7 +69,7 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
     network::build(NODES)?;
     empty_dir(dir)?;
     make_dirs(dir, NODES)?;
-    let written = fs::write(dir.join(DECLARATIONS), WITH_SHARDS);
+    let written = fs::write(dir.join(DECLARATIONS), [WITH_SHARDS, "shards = 16\n"].concat());
     written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
     let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
     let members = Members::start(System::Quorate, &programs, dir, NODES, None)?;

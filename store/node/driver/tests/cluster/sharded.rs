@@ -102,7 +102,7 @@ async fn check_session(nodes: &[Running]) {
 async fn check_backup(nodes: &[Running]) {
     for keyspace in nodes.iter().map(visits) {
         let mut backup = keyspace.backup();
-        for expected in (0..keyspace.shards().count()).rev() {
+        for expected in keyspace.shards().map(|shard| shard.number()).collect::<Vec<_>>().into_iter().rev() {
             let step = backup.next().await.expect("a node has it");
             let BackupStep::Rows { shard, rows, is_first: true, is_last: true } = step else {
                 panic!("{step:?}")
