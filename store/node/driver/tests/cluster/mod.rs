@@ -7,6 +7,7 @@ mod pki;
 mod crash_loops;
 mod links;
 mod pubsub;
+mod recovery;
 mod redis;
 mod scripts;
 mod sharded;
