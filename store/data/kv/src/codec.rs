@@ -32,7 +32,7 @@ layout! {
         41 = SessionClose { id },
         45 = Auth(change),
         in 30..=32 = Alarm,
-        in 60..=73 = Members,
+        in 58..=73 = Members,
     }
     enum Operation: "operation" {
         1 = Put(request),

@@ -8,6 +8,7 @@ use crate::catalog::{CatalogChange, CatalogEntry, KeyspaceState};
 use crate::command::MemberCommand;
 use crate::list::GroupPlacement;
 use crate::member::Member;
+use crate::usage::Usage;
 use crate::version::ClusterVersion;
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::{NodeId, layout};
@@ -15,6 +16,8 @@ use std::ops::RangeInclusive;
 
 layout! {
     enum MemberCommand: "member command" {
+        59 = Report { shards },
+        58 = Rebalance,
         61 = Add { member },
         62 = Remove { id },
         63 = Update { id, peer_urls },
@@ -30,6 +33,7 @@ layout! {
         73 = Lose { ids, abandons },
     }
     struct ClusterVersion(number)
+    struct Usage { len_bytes, busy_percent, hot_bucket }
     struct CatalogChange { version, first_candidate, keyspaces }
     struct CatalogEntry { declaration, state, shards, splits, splitting, has_leader, replication_factor, awaited_version }
     enum KeyspaceState: "keyspace state" {
@@ -43,7 +47,7 @@ layout! {
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 60..=73;
+    pub const KINDS: RangeInclusive<u8> = 58..=73;
 }
 
 impl Codec for Member {
@@ -126,6 +130,9 @@ mod tests {
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);
+        let usage = crate::Usage { len_bytes: 9, busy_percent: 70, hot_bucket: Some(3) };
+        check(&MemberCommand::Report { shards: [(GroupId(5), usage)].into() }, &[&[59, 1, 5, 9, 70, 1, 3]]);
+        check(&MemberCommand::Rebalance, &[&[58]]);
         let member = Member { region: "eu".to_owned(), weight: 2, ..member };
         let place = [2, b'e', b'u', 2];
         check(&MemberCommand::Publish { member }, &[&[65], &encoded[..10], &place]);

@@ -2,9 +2,10 @@
 
 use crate::catalog::CatalogChange;
 use crate::member::Member;
+use crate::usage::Usage;
 use quorate_leaderless::Epoch;
 use quorate_types::{GroupId, NodeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of learners that wait for their promotion, as in etcd. New voters do not count, although they receive
 /// the log without a vote at first.
@@ -33,6 +34,10 @@ pub enum MemberCommand {
     Arrived { group: GroupId, id: NodeId, epoch: Epoch },
     /// A quorum of a new shard has its data on disk. A late report changes nothing.
     SplitCompleted { child: GroupId },
+    /// Records what the shards of one leader need. Nothing moves.
+    Report { shards: BTreeMap<GroupId, Usage> },
+    /// Moves replicas and leaders, to even out the reported bytes and load.
+    Rebalance,
     /// Adds a member. Its name and client URLs are not known yet.
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
@@ -133,6 +138,8 @@ impl MemberCommand {
                 check_len(&member.name, member.client_urls.iter().chain([&member.region]))
             }
             MemberCommand::Confirm { .. }
+            | MemberCommand::Report { .. }
+            | MemberCommand::Rebalance
             | MemberCommand::Arrived { .. }
             | MemberCommand::SplitCompleted { .. }
             | MemberCommand::Remove { .. }

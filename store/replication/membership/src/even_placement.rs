@@ -30,6 +30,8 @@ pub(crate) struct Shard {
     pub(crate) replication_factor: usize,
     /// The members that should hold it.
     pub(crate) nodes: BTreeSet<NodeId>,
+    /// Whether [its bytes and its load](crate::balance) decide about moves, instead of the number of shards.
+    pub(crate) is_measured: bool,
 }
 
 /// The shards of a keyspace have consecutive ids, which differ only in the last byte.
@@ -77,7 +79,7 @@ pub(crate) fn place_evenly(
         shard.nodes.iter().for_each(|node| *members.loads.entry(*node).or_default() += 1);
     }
     shards.iter_mut().for_each(|shard| members.complete(shard));
-    while members.move_one(shards) {}
+    while !shards.iter().any(|shard| shard.is_measured) && members.move_one(shards) {}
 }
 
 impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
@@ -205,7 +207,12 @@ mod tests {
 
     fn shards(count: u32, replication_factor: usize) -> Vec<Shard> {
         (0..count)
-            .map(|id| Shard { group: GroupId(256 + id), replication_factor, nodes: BTreeSet::new() })
+            .map(|id| Shard {
+                group: GroupId(256 + id),
+                replication_factor,
+                nodes: BTreeSet::new(),
+                is_measured: false,
+            })
             .collect()
     }
 

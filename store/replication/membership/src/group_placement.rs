@@ -3,6 +3,7 @@
 //! The groups of a keyspace are placed [evenly](crate::even_placement), and so are their leaders. Each group's Raft
 //! configuration follows its placement ([`crate::MembershipReconciler`]).
 
+use crate::balance::{Movable, Role};
 use crate::even_placement::Candidate;
 use crate::list::{GroupPlacement, InitialVoters, Members};
 use crate::member::Member;
@@ -26,8 +27,11 @@ impl Members {
     ) {
         let candidates = voters.iter().map(|id| self.present[id].candidate()).collect::<Vec<_>>();
         let new = groups.iter().copied().filter(|group| !self.groups.contains_key(group));
-        let placed = self
-            .place_with_leaders(&candidates, new.map(|group| (group, replication_factor, None)).collect());
+        let placed = self.place_with_leaders(
+            &candidates,
+            new.map(|group| (group, replication_factor, None)).collect(),
+            Movable::New,
+        );
         for (group, placement) in placed {
             let (first_candidate, voters) = (placement.leader, placement.nodes.iter().copied().collect());
             let initial = InitialVoters { first_candidate, voters, placement: Some(placement) };
@@ -54,6 +58,10 @@ impl Members {
 
     /// Places all groups again after a change of the members.
     pub(crate) fn place_groups(&mut self) {
+        self.move_groups(Movable::New);
+    }
+
+    pub(crate) fn move_groups(&mut self, movable: Movable) {
         let placed = self.groups.iter().filter_map(|(group, initial)| {
             let placement = initial.placement.clone()?;
             Some((*group, placement.replication_factor, Some(placement)))
@@ -65,7 +73,7 @@ impl Members {
         let can_vote = |member: &&Member| !member.is_learner && member.has_started();
         let candidates: Vec<Candidate> =
             self.present.values().filter(can_vote).map(Member::candidate).collect();
-        for (group, placement) in self.place_with_leaders(&candidates, placed) {
+        for (group, placement) in self.place_with_leaders(&candidates, placed, movable) {
             self.groups.get_mut(&group).expect("it was there").placement = Some(placement);
         }
     }
@@ -76,6 +84,7 @@ impl Members {
         &self,
         candidates: &[Candidate],
         groups: Vec<(GroupId, u8, Option<GroupPlacement>)>,
+        movable: Movable,
     ) -> Vec<(GroupId, GroupPlacement)> {
         let replication_factor: BTreeMap<GroupId, u8> =
             groups.iter().map(|(group, replication_factor, _)| (*group, *replication_factor)).collect();
@@ -86,13 +95,14 @@ impl Members {
             .into_iter()
             .map(|(group, replication_factor, now)| (group, Some(replication_factor), nodes(now)))
             .collect();
-        let placed = self.place(candidates, groups, |_, _| true);
+        let mut placed = self.place(candidates, groups, |_, _| true);
+        self.balance(candidates, &mut placed, Role::Replica, movable, |_, _| true);
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
             placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
         let leader = |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
-        let leaders = self.place(candidates, placed.keys().map(leader).collect(), |group, node| {
-            placed[&group].contains(&node)
-        });
+        let can_lead = |group, node| placed[&group].contains(&node);
+        let mut leaders = self.place(candidates, placed.keys().map(leader).collect(), can_lead);
+        self.balance(candidates, &mut leaders, Role::Leader, movable, can_lead);
         let placement = |(group, leader): (GroupId, BTreeSet<NodeId>)| {
             let leader = leader.first().copied().expect("each group has members, and one of them can lead");
             (

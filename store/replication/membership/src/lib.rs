@@ -19,6 +19,7 @@
 
 #![forbid(unsafe_code)]
 
+mod balance;
 mod bootstrap;
 mod catalog;
 mod catalog_rules;
@@ -39,6 +40,8 @@ mod removal;
 mod repair;
 mod row;
 mod rules;
+mod usage;
+mod usage_rules;
 mod version;
 
 pub use bootstrap::Bootstrapper;
@@ -53,4 +56,5 @@ pub use preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;
 pub use repair::{Capacity, Repair, Withheld};
 pub use row::{DamagedRow, ROW_PREFIX};
+pub use usage::Usage;
 pub use version::{ClusterVersion, TooOld};

@@ -3,6 +3,7 @@
 use crate::catalog::Catalog;
 use crate::even_placement::{Candidate, Shard, keyspace, place_evenly};
 use crate::member::Member;
+use crate::usage::Usage;
 use crate::version::{ClusterVersion, TooOld};
 use quorate_leaderless::Placement;
 use quorate_types::{GroupId, NodeId};
@@ -26,6 +27,8 @@ pub struct Members {
     pub groups: BTreeMap<GroupId, InitialVoters>,
     /// Which members hold each shard of the leaderless keyspaces.
     pub replicas: BTreeMap<GroupId, Placement>,
+    /// What the placed groups need. Keyspaces that have always been small and idle are missing.
+    pub usage: BTreeMap<GroupId, Usage>,
     pub catalog: Catalog,
     /// The version in force: all members support it.
     pub version: ClusterVersion,
@@ -149,6 +152,7 @@ impl Members {
             group,
             replication_factor: replication_factor.map_or(usize::MAX, usize::from),
             nodes,
+            is_measured: self.is_measured(group),
         };
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
         let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);

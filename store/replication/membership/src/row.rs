@@ -6,6 +6,7 @@
 //! "member/" | id u64 BE      is present bool | attributes, see `codec`
 //! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | count, node*)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
+//! "member/u" | group u32 BE  usage, see `codec`
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
 //! "member/d"                 count, dead member* | count, lost member*; absent if there is none
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
@@ -23,6 +24,8 @@ pub const ROW_PREFIX: &[u8] = b"member/";
 
 /// The tag of the rows of [`Members::replicas`].
 const REPLICAS: &[u8] = b"r";
+/// The tag of the rows of [`Members::usage`].
+const USAGE: &[u8] = b"u";
 /// The tags of the rows of [`Members::catalog`].
 const KEYSPACE: &[u8] = b"k";
 const CATALOG: &[u8] = b"c";
@@ -60,6 +63,8 @@ impl Members {
         let replicas = unlike(&self.replicas, &other.replicas).map(|(group, placement)| {
             (key(&[REPLICAS, &group.0.to_be_bytes()].concat()), placement.encoded().into())
         });
+        let usage = unlike(&self.usage, &other.usage)
+            .map(|(group, usage)| (key(&[USAGE, &group.0.to_be_bytes()].concat()), usage.encoded().into()));
         let cluster = |list: &Members| (list.bootstrap_id, list.version);
         let is_none = cluster(self) == cluster(&Members::default());
         let cluster = (!is_none && cluster(self) != cluster(other)).then(|| {
@@ -73,7 +78,14 @@ impl Members {
             |list: &Members| (list.catalog.version, list.catalog.last_id, list.catalog.confirmed.clone());
         let is_unlike = head(self) != head(other) && head(self) != head(&Members::default());
         let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
-        members.chain(groups).chain(replicas).chain(cluster).chain(keyspaces).chain(catalog).collect()
+        members
+            .chain(groups)
+            .chain(replicas)
+            .chain(usage)
+            .chain(cluster)
+            .chain(keyspaces)
+            .chain(catalog)
+            .collect()
     }
 
     /// The list that has these rows.
@@ -114,6 +126,10 @@ impl Members {
         }
         if let Some(id) = suffix.strip_prefix(KEYSPACE).and_then(|id| id.try_into().ok()) {
             self.catalog.keyspaces.insert(GroupId(u32::from_be_bytes(id)), reader.read()?);
+            return reader.finish();
+        }
+        if let Some(group) = suffix.strip_prefix(USAGE).and_then(|group| group.try_into().ok()) {
+            self.usage.insert(GroupId(u32::from_be_bytes(group)), reader.read()?);
             return reader.finish();
         }
         let replicas_of = suffix.strip_prefix(REPLICAS).and_then(|group| group.try_into().ok());

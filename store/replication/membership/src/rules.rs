@@ -5,6 +5,7 @@
 //! Only running nodes know which members are alive. So the proposer must refuse a change that would cost the cluster
 //! its quorum.
 
+use crate::balance::Movable;
 use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
 use crate::coverage_points;
 use crate::list::Members;
@@ -54,6 +55,11 @@ impl Members {
                 return Ok(list);
             }
             MemberCommand::SplitCompleted { child } => list.catalog.complete_split(*child),
+            MemberCommand::Report { shards } => {
+                list.record_usage(shards);
+                return Ok(list);
+            }
+            MemberCommand::Rebalance => list.move_groups(Movable::All),
             MemberCommand::Add { member } => {
                 self.check_new(member)?;
                 list.present.insert(member.id, member.clone());
@@ -82,6 +88,7 @@ impl Members {
         }
         list.raise_version();
         list.clean_catalog();
+        list.follow_usage(self);
         list.place_replicas();
         list.place_groups();
         Ok(list)
