@@ -139,7 +139,7 @@ function columns(keyspace, nodes, row, room) {
       const kind = markOf(shard, node);
       if (kind) mark(kind, at, top + (position + 0.5) * row);
     });
-    const turn = column < 8 * String(shards.length - 1).length ? " rotate(-90)" : "";
+    const turn = column < 8 * String(keyspace.shards.at(-1)?.number).length ? " rotate(-90)" : "";
     const transform = `translate(${(at + 0.5) * column},${NUMBERS_HEIGHT / 2})${turn}`;
     return svg("text", { transform, y: 4, class: "faint", "text-anchor": "middle" }, String(shard.number));
   });
@@ -153,7 +153,7 @@ function draw() {
   const longest = Math.max(...nodes.map(({ name, state }) => (state === "removed" ? state : name).length));
   const [row, names] = [nodes.length > 12 ? 16 : 22, Math.round(Math.max(120, Math.min(room / 3, 7 * longest + 70)))];
   update(find("maps"), ...keyspaces.map((keyspace) => {
-    const shard = keyspace.shards[chosen.get(keyspace.name) ?? -1];
+    const shard = keyspace.shards.find(({ number }) => number === chosen.get(keyspace.name));
     const hint = `Select a shard to see its numbers.${keyspace.shards.length * COLUMN_MIN > room - names ? " Scroll sideways for more shards." : ""}`;
     const label = `Shards of ${keyspace.name}. The arrow keys select one.`;
     const scrolls = { class: "scrolls", tabindex: "0", role: "group", "aria-label": label, "data-keyspace": keyspace.name };

@@ -64,13 +64,19 @@ impl<'a> Keyspace<'a> {
 
     fn new(cluster: &Cluster<'a>, reports: Vec<(&'a str, &'a KeyspaceStatus)>) -> Keyspace<'a> {
         let (_, first) = reports[0];
-        let shard = |number: usize| {
-            // Nodes that declare another number of shards share none with this one.
-            let alike = reports.iter().filter(|(_, report)| report.shards.len() == first.shards.len());
-            let reports: Vec<_> = alike.map(|(node, report)| (*node, &report.shards[number])).collect();
-            Shard::new(cluster, &first.declaration, number as u32, &reports)
-        };
-        let shards = (0..first.shards.len()).map(shard).collect();
+        // During a swap, a name stands for two keyspaces. During a split, only some nodes know the new shard.
+        let layout =
+            |of: &KeyspaceStatus| (of.declaration.shards, of.level.has_leader(), of.declaration.is_sharded());
+        let mut by_number: BTreeMap<u32, Vec<_>> = BTreeMap::new();
+        for (node, report) in reports.iter().filter(|(_, report)| layout(report) == layout(first)) {
+            report
+                .shards
+                .iter()
+                .for_each(|shard| by_number.entry(shard.number).or_default().push((*node, shard)));
+        }
+        let shard =
+            |(number, reports): (u32, Vec<_>)| Shard::new(cluster, &first.declaration, number, &reports);
+        let shards = by_number.into_iter().map(shard).collect();
         Keyspace { name: &first.name, declaration: &first.declaration, reports, shards }
     }
 

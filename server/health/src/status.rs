@@ -209,6 +209,8 @@ pub struct LookupStatus {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ShardStatus {
+    /// Numbers rise, and have gaps.
+    pub number: u32,
     pub leader: Option<String>,
     /// How long `leader` has been unchanged.
     pub leader_for_s: u64,

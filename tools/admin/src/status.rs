@@ -192,7 +192,7 @@ mod tests {
             shards: Some(2),
             ..Keyspace::plain("players", quorate_node::declaration::Data::Redis)
         };
-        let shards = vec![shard("n1"), shard("n2")];
+        let shards = vec![shard("n1"), ShardStatus { number: 128, ..shard("n2") }];
         NodeStatus {
             name: name.to_owned(),
             node_id: name.to_owned(),

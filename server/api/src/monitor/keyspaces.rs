@@ -98,6 +98,7 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> S
         ..data(shard)
     };
     ShardStatus {
+        number: status.group.0 - shard.id().0,
         leader: status.leader.map(|id| names.of(id)),
         voters: names.all(members.voters().iter().copied()),
         outgoing_voters: names.all(members.outgoing().iter().copied()),
@@ -134,5 +135,12 @@ fn without_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -
             ..data(shard)
         }
     });
-    ShardStatus { voters, learners, moving_to, replica, ..ShardStatus::default() }
+    ShardStatus {
+        number: status.group.0 - shard.id().0,
+        voters,
+        learners,
+        moving_to,
+        replica,
+        ..ShardStatus::default()
+    }
 }

@@ -32,7 +32,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
 
 /// Adds the command that brings back the nodes of these shards.
 fn start_nodes(finding: Finding, cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, shards: &[u32]) -> Finding {
-    let nodes = shards.iter().flat_map(|number| keyspace.shards[*number as usize].nodes());
+    let nodes = keyspace.shards.iter().filter(|shard| shards.contains(&shard.number)).flat_map(Shard::nodes);
     let absent: BTreeSet<&str> = nodes.filter(|node| !cluster.is_up(node)).collect();
     match absent.is_empty() {
         true => finding.fix("journalctl -u quorate", "on the nodes: shows why their elections fail"),
@@ -99,8 +99,7 @@ fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
     for (node, report) in &keyspace.reports {
         let differs =
             |shard: &ShardStatus| shard.replica.as_ref().is_some_and(|replica| replica.has_diverged);
-        let shards: Vec<u32> =
-            (0..).zip(&report.shards).filter(|(_, of)| differs(of)).map(|(at, _)| at).collect();
+        let shards: Vec<u32> = report.shards.iter().filter(|of| differs(of)).map(|of| of.number).collect();
         if !shards.is_empty() {
             let problem = format!("The data of {} on {node} differs from the leader's.", keyspace.name);
             let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)

@@ -54,7 +54,7 @@ fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let is_hot =
         |own: u64| others > 0 && own >= HOT_REQUESTS_PER_S && own * others >= HOT_SHARD_FACTOR * (all - own);
     let shards = keyspace.numbers(|shard| is_hot(shard.requests_per_s));
-    let hot = || shards.iter().map(|number| &keyspace.shards[*number as usize]);
+    let hot = || keyspace.shards.iter().filter(|shard| shards.contains(&shard.number));
     let load = hot().map(|shard| shard.requests_per_s).reduce(|sum, load| sum + load)?;
     let (noun, verb) = if shards.len() == 1 { ("Shard", "gets") } else { ("Shards", "get") };
     let (numbers, name) = (list(&shards), keyspace.name);

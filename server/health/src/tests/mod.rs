@@ -53,9 +53,14 @@ fn keyspace(me: &str, nodes: usize, line: &str) -> KeyspaceStatus {
     let declaration = Keyspace::parse_all(&file).unwrap().remove(0);
     let replicas = declaration.replicas.map_or(nodes, usize::from).min(nodes);
     let voters = |first: usize| (first..first + replicas).map(|at| name(at % nodes + 1)).collect();
-    let shards = 0..declaration.shards().len();
+    let shards = declaration.shards().into_iter().enumerate();
     KeyspaceStatus {
-        shards: shards.map(|number| shard(me, voters(number), declaration.level.has_leader())).collect(),
+        shards: shards
+            .map(|(at, group)| ShardStatus {
+                number: group.0 - declaration.id.0,
+                ..shard(me, voters(at), declaration.level.has_leader())
+            })
+            .collect(),
         history: (declaration.data == Data::Keys).then(|| HistoryStatus {
             revision: 50_000,
             is_compacted_automatically: true,
