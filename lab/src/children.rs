@@ -36,6 +36,8 @@ const NOTHING_TO_DO: Duration = Duration::from_secs(3);
 pub(crate) struct ChildrenConfig {
     pub(crate) token: String,
     pub(crate) members: Vec<Member>,
+    /// The peer address of a running cluster that they join.
+    pub(crate) join: Option<String>,
     /// Where the members listen for each other, in their order. Empty: at their peer addresses.
     pub(crate) listen_peer: Vec<String>,
     /// The address for Redis clients of each member, in the order of the members.
@@ -74,6 +76,7 @@ impl ChildrenConfig {
             redis: redis.collect::<Result<Vec<_>, Failure>>()?,
             token,
             members,
+            join: None,
             listen_peer: Vec::new(),
             redis_followers: Followers::Redirect,
             data: dir.to_owned(),
@@ -226,6 +229,9 @@ fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Ve
     flag("--cluster", cluster.join(","));
     flag("--cluster-token", config.token.clone());
     flag("--peer-secret-file", secret_file(config).display().to_string());
+    if let Some(address) = &config.join {
+        flag("--join", address.clone());
+    }
     if let Some(file) = &config.declarations {
         flag("--config", file.display().to_string());
     }

@@ -236,6 +236,7 @@ impl Args {
         let config = ChildrenConfig {
             token: cluster.token,
             members,
+            join: None,
             listen_peer: Vec::new(),
             redis,
             redis_followers: self.redis_followers,

@@ -1,7 +1,8 @@
 //! The page of the lab, and what it may do. Only this machine can reach it.
 
+use super::growth::GrowingCluster;
 use super::recording::{Action, experiment};
-use super::{Lab, shop};
+use super::{Lab, placements, shop};
 use crate::children::Signal;
 use crate::levels::REGIONS;
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
+use quorate_command::failure::Failure;
 use quorate_http::{ErrorCode, Request, json_error, json_response, response};
 use quorate_types::Lock;
 use serde::Deserialize;
@@ -23,6 +25,8 @@ use tokio::net::TcpListener;
 const PAGE: &str = "lab.html";
 /// Below it are the checker's pages for each keyspace.
 const PROOF: &str = "lab/proof/";
+/// Below it are the steps of the lesson in which a node joins.
+const GROWTH: &str = "lab/growth/";
 /// A day.
 const CLOCK_AHEAD_MAX_S: u64 = 24 * 60 * 60;
 const BODY_LEN_MAX_BYTES: usize = 64 << 10;
@@ -64,6 +68,11 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
             Err(error) => json_error(ErrorCode::InvalidRequest, &error),
         },
         (&Method::POST, path) if path.starts_with(shop::PATH) => shop::respond(path, request.body()),
+        (&Method::POST, path) if path.starts_with(GROWTH) => match grow(&lab, &path[GROWTH.len()..]).await {
+            Ok(health) => json_response(StatusCode::OK, &health),
+            Err(error) => json_error(ErrorCode::Unavailable, &error.to_string()),
+        },
+        (&Method::GET, "lab/placements") => json_response(StatusCode::OK, &placements::compare()),
         (&Method::GET, "lab/verdict") => {
             let is_bad = lab.state.hold().screen.verdict.is_bad();
             let status = if is_bad { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK };
@@ -120,6 +129,24 @@ async fn forward(lab: &Lab, request: &[u8]) -> Result<Value, String> {
         }
         Err(error) => json!({ "status": 0, "body": error.to_string(), "took_ms": took_ms }),
     })
+}
+
+/// Carries out a step with the second cluster, and returns its health.
+async fn grow(lab: &Lab, step: &str) -> Result<Value, Failure> {
+    let mut growing = lab.growing.lock().await;
+    if let Some(old) = growing.take_if(|_| matches!(step, "start" | "stop")) {
+        old.stop().await;
+    }
+    match (step, &mut *growing) {
+        ("start", none) => none.insert(GrowingCluster::start().await?).health().await,
+        ("join", Some(cluster)) => {
+            cluster.join().await?;
+            cluster.health().await
+        }
+        ("watch", Some(cluster)) => cluster.health().await,
+        ("stop", _) => Ok(json!({})),
+        _ => Err(Failure::new("the cluster of this lesson does not run")),
+    }
 }
 
 /// Carries out an action of the page.

@@ -4,6 +4,8 @@
 //! from each node. The checker then judges whether any client saw something that its level forbids.
 
 mod api;
+mod growth;
+mod placements;
 mod recording;
 mod screen;
 mod shop;
@@ -60,6 +62,8 @@ pub(crate) struct Lab {
     urls: Vec<String>,
     redis: Vec<SocketAddr>,
     state: Mutex<Session>,
+    /// Only during its lesson.
+    growing: tokio::sync::Mutex<Option<growth::GrowingCluster>>,
     /// What the page shows, as JSON.
     shown: watch::Sender<Bytes>,
 }
@@ -120,6 +124,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
         urls,
         redis,
         state: Mutex::new(state),
+        growing: tokio::sync::Mutex::default(),
         shown,
     });
     println!(
@@ -137,6 +142,9 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     page.abort();
     lab.network.reconnect();
     lab.stop_clients();
+    if let Some(cluster) = lab.growing.lock().await.take() {
+        cluster.stop().await;
+    }
     children.stop().await;
     stopped
 }

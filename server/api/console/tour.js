@@ -3,6 +3,7 @@
 // `docs/operating/console.md` describes the fields of a lesson.
 
 import { find, html } from "./draw.js";
+import { clear, compare, grow } from "./placement.js";
 
 /** @typedef {import("./lab.js").Lab} Lab */
 /**
@@ -12,6 +13,8 @@ import { find, html } from "./draw.js";
  * @property {number} [delay] the round trip between nodes, in ms
  * @property {number} [clock] how many seconds the clock of the lesson's node is ahead
  * @property {true} [heal]
+ * @property {"start" | "join"} [grow] starts a second cluster, or adds a node to it
+ * @property {true} [compare] shows three ways to place keys
  * @property {string} [who] the sender of the request
  * @property {"it" | "other"} [at] the node that gets it
  * @property {string} [says] the request in words
@@ -151,6 +154,12 @@ async function carryOut(step) {
   if (step.delay) await act({ do: "delay", ms: step.delay });
   if (step.clock) await act({ do: "clock", node, ahead_s: step.clock });
   if (step.heal) await act({ do: "heal" });
+  if (step.compare) await compare();
+  if (step.grow) {
+    find("transcript").append(html("li", step.says ?? ""));
+    await grow(step.grow, step.gets ?? "").catch((error) => { surprise = error.message; });
+    return !surprise;
+  }
   if (!step.redis && !step.call) return true;
   let result = "";
   let took = 0;
@@ -203,6 +212,7 @@ function draw() {
 async function begin(next, isOver) {
   [number, step, surprise, kept] = [next, isOver ? "closed" : "repairing", "", { run: String(Date.now() % 1e6) }];
   find("transcript").replaceChildren();
+  clear();
   find("tour").hidden = isOver;
   find("start-tour").hidden = !isOver;
   draw();

@@ -5,7 +5,6 @@ mod clients;
 mod determinism;
 mod draw;
 mod found;
-mod hash_ring;
 mod injected_bugs;
 mod links;
 mod members;

@@ -50,6 +50,7 @@ pages! {
     "lab.html" => "lab.html": HTML,
     "lab.js" => "lab.js": JAVASCRIPT,
     "lessons.json" => "lessons.json": JSON,
+    "placement.js" => "placement.js": JAVASCRIPT,
     "tour.js" => "tour.js": JAVASCRIPT,
     "draw.js" => "draw.js": JAVASCRIPT,
     "session.js" => "session.js": JAVASCRIPT,
