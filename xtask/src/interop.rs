@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 27] = [
+pub const INTEROP_TESTS: [Trial; 29] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -101,6 +101,14 @@ pub const INTEROP_TESTS: [Trial; 27] = [
     Trial {
         name: "scaling",
         about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with shards",
+    },
+    Trial {
+        name: "growth",
+        about: "grow from three nodes and one shard to `--nodes 9` with `--split-mib 16`, kill one for good, and check the history",
+    },
+    Trial {
+        name: "split-speed",
+        about: "measure the CPU time of one shard with `replicas`, and how long a split of `--shard-mib 1024` delays requests",
     },
     Trial {
         name: "saga-timers",

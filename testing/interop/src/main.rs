@@ -32,6 +32,7 @@ mod redis_packages;
 mod redis_smoke;
 mod redis_suite;
 mod soak;
+mod splits;
 mod teams;
 mod upgrade;
 
@@ -42,7 +43,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 27] = [
+const COMMANDS: [(&str, Run); 29] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -66,6 +67,8 @@ const COMMANDS: [(&str, Run); 27] = [
     ("redis-failover", faults::redis_failover::run),
     ("redis-partition", faults::redis_clients::run),
     ("scaling", faults::scaling::run),
+    ("growth", splits::growth),
+    ("split-speed", splits::speed),
     ("soak", soak::run),
     ("teams", teams::run),
     ("upgrade", upgrade::run),

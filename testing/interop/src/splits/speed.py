@@ -1,0 +1,90 @@
+"""Measures what one shard with `replicas = 3` costs, and how long a split delays requests."""
+
+import argparse
+import collections
+import random
+import statistics
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import redis
+from nodes import VALUE_BYTES, Client, Cluster, run, until
+
+parser = argparse.ArgumentParser(prog="cargo xtask split-speed")
+parser.add_argument("quorate")
+parser.add_argument("--only", choices=["cpu", "split"])
+parser.add_argument("--rounds", type=int, default=5)
+parser.add_argument("--requests", type=int, default=100_000, help="in each round; five times as many with pipelines")
+parser.add_argument("--shard-mib", type=int, default=1024)
+parser.add_argument("--seconds", type=int, default=30, help="how long clients work before and after the split")
+options = parser.parse_args()
+
+
+def cpu():
+    costs, kinds = collections.defaultdict(lambda: collections.defaultdict(list)), ["", "replicas = 3"]
+    for number in range(options.rounds):
+        for kind in kinds[:: -1 if number % 2 else 1]:
+            with Cluster(options.quorate, "--election-ms", "1000") as cluster:
+                cluster.start(kind)
+                # The preferred leader takes over meanwhile.
+                time.sleep(4)
+                for command, pipeline in [("SET", 1), ("GET", 1), ("SET", 16), ("GET", 16)]:
+                    port, requests = until(cluster.leader).port, options.requests * min(pipeline, 5)
+                    before_s = sum(node.cpu_s() for node in cluster.nodes)
+                    run("redis-benchmark", "-p", port, "-t", command, "-P", pipeline, "-n", requests, "-r", 100_000, "-d", 100)
+                    costs[command, pipeline][kind].append((sum(node.cpu_s() for node in cluster.nodes) - before_s) * 1e6 / requests)
+                assert len(cluster.keyspace()["shards"]) == 1
+    print("CPU time of three nodes in µs per request: the median, and the range of the rounds.\n")
+    print("| command | pipeline | plain | `replicas = 3` | difference |\n|---|---:|---:|---:|---:|")
+    for (command, pipeline), of in costs.items():
+        cells = " | ".join(f"{statistics.median(of[kind]):.2f} ({min(of[kind]):.2f} to {max(of[kind]):.2f})" for kind in kinds)
+        plain, sharded = (statistics.median(of[kind]) for kind in kinds)
+        print(f"| {command} | {pipeline} | {cells} | {sharded / plain - 1:+.1%} |")
+
+
+def work(node, keys, is_over):
+    """Returns the start, the end and the error of each request."""
+    client, requests, value = Client(node), [], "x" * VALUE_BYTES
+    while not is_over.wait(0.002):
+        one, other = (f"fill:{key}" for key in random.sample(keys, 2))
+        command = random.choice([["GET", one], ["SET", one, value], ["MSET", one, value, other, value]])
+        start = time.monotonic()
+        try:
+            error = None if client.send(command) else "a key is missing"
+        except redis.RedisError as failure:
+            error = str(failure)
+        requests.append((start, time.monotonic(), error))
+    return requests
+
+
+def split():
+    with Cluster(options.quorate) as cluster:
+        # On three nodes, no size causes a split.
+        cluster.start("replicas = 3")
+        keys, is_over, pool = range((options.shard_mib << 20) // VALUE_BYTES), threading.Event(), ThreadPoolExecutor(6)
+        cluster.callback(is_over.set)
+        cluster.fill(keys)
+        clients = [pool.submit(work, node, keys, is_over) for node in cluster.nodes * 2]
+        time.sleep(options.seconds)
+        [shard], begun = cluster.keyspace()["shards"], time.monotonic()
+        cluster.run("keyspace", "split", "data")
+        ended = time.monotonic()
+        time.sleep(options.seconds)
+        is_over.set()
+        phases = {"before": [], "during the split": [], "afterwards": []}
+        for start, end, error in (request for client in clients for request in client.result()):
+            phases["before" if end < begun else "afterwards" if start > ended else "during the split"].append((end - start, error))
+        print(f"\nThe command split {shard['len_bytes'] >> 20} MiB in {shard['keys']} keys within {ended - begun:.2f} s.\n")
+        print("| | requests | median | longest | failed |\n|---|---:|---:|---:|---:|")
+        for name, requests in phases.items():
+            ms, failed = [1000 * took for took, _ in requests], sum(error is not None for _, error in requests)
+            print(f"| {name} | {len(ms)} | {statistics.median(ms):.1f} ms | {max(ms):.0f} ms | {failed} |")
+        errors = collections.Counter(error for requests in phases.values() for _, error in requests if error)
+        assert not errors, errors
+        assert Client(cluster.nodes[0]).send(["DBSIZE"]) == len(keys)
+
+
+for part in [cpu, split]:
+    if options.only in [None, part.__name__]:
+        part()
