@@ -61,6 +61,13 @@ impl ShardSet {
         (0..=bucket / 64).rev().find_map(last_in).unwrap_or(0)
     }
 
+    /// The first bucket in the upper half of `shard`; `None` if it has only one.
+    #[must_use]
+    pub fn middle(self, shard: usize) -> Option<u8> {
+        let buckets = self.buckets(shard);
+        (buckets.len() > 1).then_some(buckets.start.midpoint(buckets.end) as u8)
+    }
+
     /// The buckets from `shard` to the next shard.
     #[must_use]
     pub fn buckets(self, shard: usize) -> Range<u16> {

@@ -194,3 +194,33 @@ fn drop_and_undrop(cluster: &Cluster) {
     wait_until("the tables are deleted", || !(0..NODES).any(has_tables));
     check(cluster, "undrop team", 1, "no dropped keyspace");
 }
+
+#[tokio::test]
+async fn a_keyspace_with_data_gets_replicas_and_splits() {
+    let cluster = &Cluster::with(&["--listen-redis", FREE_ADDRESS]).await;
+    let pairs: Vec<String> = (0..100).map(|key| format!("key{key} {key}")).collect();
+    expect(cluster, 0, 0, &format!("MSET {}", pairs.join(" ")), "OK");
+    for board in ["plain", "{tagged}", "spread SHARDS 4"] {
+        expect(cluster, 0, 2, &format!("LB.CREATE {board}"), "OK");
+    }
+    check(cluster, "split redis", 1, "replicas");
+    check(cluster, "alter redis --replicas 3", 1, "leaderboard \"plain\" in database 2");
+    expect(cluster, 0, 2, "LB.DROP plain", "Integer");
+    check(cluster, "alter redis --replicas 3 --split-bytes 1kb", 1, "at least");
+    check(cluster, "alter redis --replicas 3", 0, "BLPOP");
+    check(cluster, "split redis", 0, "split shard 0 into 0 and 128");
+    check(cluster, "split redis --shard 1", 1, "has no shard 1");
+    check(cluster, "split redis --shard 128", 0, "has 3 shards");
+    for _ in 0..2 {
+        check(cluster, "split redis --to 5", 0, "has 5 shards");
+    }
+    check(cluster, "show redis", 0, "0, 32, 64, 128, 192");
+    let keys: Vec<String> = (0..100).map(|key| format!("key{key}")).collect();
+    for at in 0..NODES {
+        expect(cluster, at, 0, &format!("EXISTS {}", keys.join(" ")), "Integer(100)");
+        expect(cluster, at, 0, "DBSIZE", "Integer(100)");
+    }
+    for board in ["{tagged}", "spread"] {
+        expect(cluster, 1, 2, &format!("LB.INFO {board}"), "players");
+    }
+}

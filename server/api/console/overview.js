@@ -20,6 +20,8 @@ import { showShards } from "./shards.js";
  * @property {number} keys
  * @property {number} len_bytes
  * @property {number[]} uncounted_shards
+ * @property {boolean} may_split
+ * @property {number | null} splitting
  * @property {import("./shards.js").Shard[]} shards
  */
 /** @typedef {{ rates: number[], median_us: number, p99_us: number, staleness_us: number | null }} KeyspaceRow */

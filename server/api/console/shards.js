@@ -15,7 +15,7 @@ import { bytes, count, counted, find, html, someOf, svg, tag, update } from "./d
  * @property {number} len_bytes
  * @property {number} requests_per_s
  */
-/** @typedef {{ name: string, shards: Shard[], uncounted_shards: number[] }} Keyspace */
+/** @typedef {{ name: string, shards: Shard[], uncounted_shards: number[], may_split: boolean, splitting: number | null }} Keyspace */
 /** @typedef {{ name: string, state: string }} Member */
 
 const [NUMBERS_HEIGHT, BAR_HEIGHT] = [28, 30];
@@ -75,15 +75,17 @@ function describe({ number, leader, replicas, lags, moving_to, accepts_writes, k
 
 /** The title of a map. It names the special shards, which may be out of sight.
  * @param {Keyspace} keyspace */
-function title({ name, shards }) {
+function title({ name, shards, splitting }) {
+  const parent = shards.findLast(({ number }) => number < (splitting ?? 0));
   /** @param {string} kind @param {string} text @param {(shard: Shard) => unknown} has */
   const part = (kind, text, has) => {
     const numbers = shards.filter(has).map(({ number }) => number);
-    const which = numbers.length === shards.length ? "all shards" : `${numbers.length > 1 ? "shards" : "shard"} ${someOf(numbers, 6)}`;
+    const which = numbers.length === shards.length && shards.length > 1 ? "all shards" : `${numbers.length > 1 ? "shards" : "shard"} ${someOf(numbers, 6)}`;
     return numbers.length ? [tag("span", { class: kind }, `${text}: ${which}`)] : [];
   };
   return tag("div", { class: "title" }, html("h3", name), tag("span", { class: "quiet" }, counted(shards.length, "shard")),
-    ...part("bad", "No writes", (shard) => !shard.accepts_writes), ...part("moving", "Moving", (shard) => shard.moving_to.length));
+    ...part("bad", "No writes", (shard) => !shard.accepts_writes), ...part("moving", "Moving", (shard) => shard.moving_to.length),
+    ...part("moving", "Splitting", (shard) => shard === parent));
 }
 
 /** The names of the rows, which stay in place while the columns scroll.
@@ -169,7 +171,7 @@ export function showShards(keyspaces, nodes) {
   const removed = new Set(keyspaces.flatMap(({ shards }) => shards.flatMap(({ replicas }) => replicas)));
   nodes.forEach(({ name }) => removed.delete(name));
   const rows = [...nodes, ...[...removed].map((name) => ({ name, state: "removed" }))];
-  shown = { keyspaces: keyspaces.filter(({ shards }) => shards.length > 1), nodes: rows };
+  shown = { keyspaces: keyspaces.filter(({ shards, may_split }) => may_split || shards.length > 1), nodes: rows };
   absent = new Set(rows.filter(({ state }) => state !== "up").map(({ name }) => name));
   draw();
 }

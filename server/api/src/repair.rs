@@ -55,8 +55,9 @@ fn capacities<'a>(
     let declarations = server.handle.declarations();
     let capacity = |status: &NodeStatus| {
         let id = list.present.keys().find(|id| id.to_string() == status.node_id)?;
-        let keyspaces = declarations.iter().filter_map(|of| Some((of.shards(), status.keyspace(&of.name)?)));
-        let shards = keyspaces.flat_map(|(groups, keyspace)| groups.into_iter().zip(&keyspace.shards));
+        let keyspaces = declarations.iter().filter_map(|of| Some((of.id, status.keyspace(&of.name)?)));
+        let shards = keyspaces
+            .flat_map(|(id, of)| of.shards.iter().map(move |shard| (id.shard(shard.number as usize), shard)));
         let sizes = shards.filter_map(|(group, shard)| Some((group, shard.replica.as_ref()?.len_bytes)));
         Some((*id, Capacity { free_bytes: status.room_bytes(), shard_bytes: sizes.collect() }))
     };

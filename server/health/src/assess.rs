@@ -100,6 +100,8 @@ fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
             .numbers(|shard| shard.newest.replica.is_none() && shard.nodes().count() > 0),
         requests_per_s: keyspace.requests_per_s(),
         shards,
+        may_split: keyspace.declaration.may_split(),
+        splitting: keyspace.split.map(|split| split.new_shard),
     }
 }
 

@@ -46,6 +46,8 @@ quorate_types::named! {
         RepairWithheld = "repair-withheld",
         RegionHoldsMajority = "region-holds-majority",
         ClientsPaused = "clients-paused",
+        SplitStuck = "split-stuck",
+        ShardTooLarge = "shard-too-large",
         HotShard = "hot-shard",
         HotKey = "hot-key",
         HistoryNotCompacted = "history-not-compacted",

@@ -82,6 +82,9 @@ pub struct KeyspaceHealth {
     pub requests_per_s: u64,
     /// One entry if the keyspace is not sharded.
     pub shards: Vec<ShardHealth>,
+    pub may_split: bool,
+    /// The number of the shard that a split is creating.
+    pub splitting: Option<u32>,
 }
 
 /// What a keyspace can still lose while all of its shards serve reads and writes.

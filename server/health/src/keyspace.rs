@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::health::NodeState;
-use crate::status::{CatchUp, FollowerStatus, KeyspaceStatus, ReplicaStatus, ShardStatus};
+use crate::status::{CatchUp, FollowerStatus, KeyspaceStatus, ReplicaStatus, ShardStatus, SplitStatus};
 use quorate_node::declaration::{self, DEFAULT_WRITE_QUORUM, Data, Level};
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ pub struct Keyspace<'a> {
     /// By the nodes that declare it.
     pub reports: Vec<(&'a str, &'a KeyspaceStatus)>,
     pub shards: Vec<Shard<'a>>,
+    pub split: Option<SplitStatus>,
 }
 
 pub struct Shard<'a> {
@@ -74,10 +75,13 @@ impl<'a> Keyspace<'a> {
                 .iter()
                 .for_each(|shard| by_number.entry(shard.number).or_default().push((*node, shard)));
         }
+        // A node that is cut off may not know that it is complete.
+        let splits = reports.iter().filter(|(node, _)| cluster.is_up(node)).map(|(_, report)| report.split);
+        let split = splits.min_by_key(|split| split.map(|split| split.lasted_s)).flatten();
         let shard =
             |(number, reports): (u32, Vec<_>)| Shard::new(cluster, &first.declaration, number, &reports);
         let shards = by_number.into_iter().map(shard).collect();
-        Keyspace { name: &first.name, declaration: &first.declaration, reports, shards }
+        Keyspace { name: &first.name, declaration: &first.declaration, reports, shards, split }
     }
 
     /// Whether the memory limit of a node stops its writes.
@@ -88,6 +92,12 @@ impl<'a> Keyspace<'a> {
 
     pub fn requests_per_s(&self) -> u64 {
         self.shards.iter().map(|shard| shard.requests_per_s).sum()
+    }
+
+    /// How many buckets one of its shards has.
+    pub fn buckets_of(&self, shard: &Shard<'_>) -> u64 {
+        let next = self.shards.iter().map(|other| other.number).find(|other| *other > shard.number);
+        next.unwrap_or(quorate_types::BUCKETS.into()).saturating_sub(shard.number).into()
     }
 
     /// The numbers of the shards with a property.

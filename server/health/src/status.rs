@@ -155,6 +155,7 @@ pub struct KeyspaceStatus {
     pub lookups: Option<LookupStatus>,
     /// One entry if the keyspace is not sharded.
     pub shards: Vec<ShardStatus>,
+    pub split: Option<SplitStatus>,
     /// The recent refusals of requests of this node's clients.
     pub refusals: Vec<RefusalStatus>,
     /// The key that this node's clients have used most recently, estimated from samples.
@@ -175,10 +176,19 @@ impl KeyspaceStatus {
             history: None,
             lookups: None,
             shards: Vec::new(),
+            split: None,
             refusals: Vec::new(),
             busiest_key: None,
         }
     }
+}
+
+/// A split that is not complete.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SplitStatus {
+    pub new_shard: u32,
+    /// How long this node has known of it.
+    pub lasted_s: u64,
 }
 
 /// The revisions, limits and leases of a keyspace with etcd keys.
@@ -227,6 +237,9 @@ pub struct ShardStatus {
     pub moving_to: Vec<String>,
     /// The recent load from this node's clients.
     pub requests_per_s: u64,
+    /// The bucket with most of its requests, if its leader is too busy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hot_bucket: Option<u8>,
     /// `None` if this node does not keep the shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaStatus>,

@@ -52,6 +52,8 @@ pub struct Tracker {
     keyspaces: Vec<Identity>,
     /// For each keyspace and shard: the leader, and the uptime at which it was first seen.
     leaders: Vec<Vec<(Option<String>, u64)>>,
+    /// The uptime at which each split was first seen, by its keyspace and its new shard.
+    splits: BTreeMap<(u32, u32), u64>,
     last_backup_unix_s: Option<u64>,
     /// The last uptimes at which it waited for initial members, and at which it was cut off.
     forming_ms: Option<u64>,
@@ -136,6 +138,11 @@ impl Tracker {
         let earlier = self.observations.iter().rfind(|of| of.uptime_ms + EARLIER_MS <= status.uptime_ms);
         let positions = self.positions();
         for keyspace in &mut status.keyspaces {
+            if let Some(split) = &mut keyspace.split {
+                let since_ms = self.splits.get(&(keyspace.declaration.id.0, split.new_shard));
+                split.lasted_s =
+                    since_ms.map_or(0, |since_ms| status.uptime_ms.saturating_sub(*since_ms) / 1000);
+            }
             // It can be newer than the last observation.
             let Some(&at) = positions.get(&identity(keyspace)) else { continue };
             let [before, after] = [first, last].map(|of| &of.counters.keyspaces[at].requests);
@@ -185,6 +192,10 @@ impl Tracker {
     fn record(&mut self, status: &NodeStatus, counters: Counters) {
         self.rearrange(status, &counters);
         let uptime_ms = status.uptime_ms;
+        let splits =
+            status.keyspaces.iter().filter_map(|of| Some((of.declaration.id.0, of.split?.new_shard)));
+        self.splits =
+            splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect();
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
             self.last_backup_unix_s = Some(status.unix_s);
         }

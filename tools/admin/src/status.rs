@@ -118,6 +118,7 @@ fn keyspace_rows(health: &Health) -> Vec<[String; 8]> {
             keyspace.name.clone(),
             keyspace.level.name().to_owned(),
             match shards.iter().filter(|shard| !shard.moving_to.is_empty()).count() {
+                0 if keyspace.splitting.is_some() => format!("{} (splitting)", shards.len()),
                 0 => shards.len().to_string(),
                 moving => format!("{} ({moving} moving)", shards.len()),
             },

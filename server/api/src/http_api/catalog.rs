@@ -1,5 +1,5 @@
-//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `drop`, `undrop`, `swap` and
-//! `copy`.
+//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `split`, `drop`, `undrop`, `swap`
+//! and `copy`.
 //!
 //! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
 //! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
@@ -23,7 +23,7 @@ use quorate_driver::{
 };
 use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_kv::{By, Need, Scope};
-use quorate_membership::Members;
+use quorate_membership::{Members, Usage};
 use quorate_node::declaration::{
     Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
 };
@@ -31,6 +31,7 @@ use routes::Action;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::cmp::Reverse;
 
 /// How long a dropped keyspace keeps its data by default.
 const KEEP_S: u64 = 24 * 3600;
@@ -64,6 +65,10 @@ pub struct KeyspaceInfo {
     /// The Unix time in seconds at which it is purged, if it is dropped or being created.
     pub until_s: Option<u64>,
     pub declaration: Keyspace,
+    /// The numbers of its shards.
+    pub shards: Vec<usize>,
+    /// The one of them that a split is still creating.
+    pub splitting: Option<u8>,
     /// The members that do not have the newest catalog yet.
     pub behind: Vec<String>,
     /// The members without which its last change is not complete.
@@ -104,6 +109,8 @@ impl KeyspaceList {
                 state,
                 until_s,
                 declaration: keyspace.clone(),
+                shards: keyspace.shard_set().iter().collect(),
+                splitting: keyspace.splitting,
                 behind: behind.clone(),
                 awaited: awaited_members(list, keyspace.id),
             }
@@ -219,6 +226,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     let audited = begin_audit(server, &parts, verb, name, settings.collect());
     let info = match action {
         Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
+        Action::SplitKeyspace => split(server, target, parse(&body)?).await,
         Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
         Action::UndropKeyspace => undrop(server, &list, name, parse(&body)?).await,
         Action::SwapKeyspace => swap(server, target, parse(&body)?).await,
@@ -300,6 +308,44 @@ async fn alter(
         let keyspace = patched(target.find(declarations)?, settings).map_err(|_| ChangeRefusal::Overtaken)?;
         Ok(Change::Alter { keyspace })
     };
+    described(server, server.handle.change_keyspace(change).await)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SplitOptions {
+    shard: Option<u8>,
+}
+
+/// Begins to split a shard in the middle; by default the largest one.
+async fn split(
+    server: &Server,
+    target: Target<'_>,
+    SplitOptions { shard }: SplitOptions,
+) -> Result<KeyspaceInfo, Response> {
+    let (declarations, name) = (server.handle.declarations(), target.name);
+    let keyspace = target.find(&declarations).map_err(|error| refused(&error))?;
+    let (shards, list) =
+        (keyspace.shard_set(), server.handle.default_keyspace().local_view().members().clone());
+    let size = |shard: &usize| {
+        let len_bytes = list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
+        (len_bytes.max(Usage::LEN_MIN_BYTES), shards.buckets(*shard).len(), Reverse(*shard))
+    };
+    let is_meant = |one: &usize| shard.is_none_or(|shard| *one == usize::from(shard));
+    let largest = shards.iter().filter(is_meant).filter(|one| shards.middle(*one).is_some()).max_by_key(size);
+    let Some(at) = largest.and_then(|shard| shards.middle(shard)) else {
+        return Err(invalid(&match shard {
+            Some(shard) if !shards.contains(shard.into()) => format!(
+                "keyspace {name:?} has no shard {shard}: `quorate keyspace show {name}` lists its shards"
+            ),
+            _ => "a shard with only 64 hash slots cannot be split".to_owned(),
+        }));
+    };
+    if server.handle.disk_is_low() {
+        let text = "a disk of the cluster is almost full, so nothing was split: free space, and try again";
+        return Err(json_error(ErrorCode::OutOfSpace, text));
+    }
+    let change = |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
     described(server, server.handle.change_keyspace(change).await)
 }
 
@@ -474,6 +520,8 @@ fn refused(refusal: &ChangeRefusal) -> Response {
         | ChangeRefusal::Exists { .. }
         | ChangeRefusal::BeingCreated { .. }
         | ChangeRefusal::Overtaken
+        | ChangeRefusal::Splitting { .. }
+        | ChangeRefusal::BoundaryExists { .. }
         | ChangeRefusal::Unconfirmed { .. }
         | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
         ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,

@@ -4,6 +4,7 @@ use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, RedisShard};
 use quorate_health::status::{
     CatchUp, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, ReplicaStatus, ShardStatus,
+    SplitStatus,
 };
 use quorate_kv::AlarmKind;
 use quorate_membership::Members;
@@ -33,6 +34,7 @@ pub(super) fn status(handle: &Handle, keyspace: &Keyspace, list: &Members, names
         history: (keyspace.data() == Data::Keys).then(|| history(handle, keyspace)),
         lookups: (keyspace.data() == Data::Redis).then(lookups),
         shards,
+        split: declaration.splitting.map(|shard| SplitStatus { new_shard: shard.into(), lasted_s: 0 }),
         ..KeyspaceStatus::new(declaration.clone())
     }
 }
@@ -104,6 +106,7 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> S
         outgoing_voters: names.all(members.outgoing().iter().copied()),
         learners: names.all(members.learners().iter().copied()),
         moving_to: names.all(moving_to),
+        hot_bucket: list.usage.get(&status.group).and_then(|usage| usage.hot_bucket),
         replica: is_kept.then(replica),
         ..ShardStatus::default()
     }

@@ -13,6 +13,7 @@ const UPDATE: &str = "UPDATE=1 cargo test -p quorate-api --test etcd openapi";
 const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 /// The examples that do not fit the state that the earlier ones leave, with their errors.
 const REFUSED: &[(&str, &str)] = &[
+    ("SplitKeyspace", "invalid_request"),
     ("SwapKeyspace", "keyspace_not_found"),
     ("MarkStepDone", "conflict"),
     ("MarkStepNotDone", "conflict"),

@@ -109,9 +109,10 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
 
 fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let max = keyspace.declaration.eviction()?.max_memory_bytes;
-    let share = (max / keyspace.shards.len().max(1) as u64).max(1);
     let from = |percent| {
         keyspace.numbers(|shard: &Shard<'_>| {
+            let share =
+                (max.saturating_mul(keyspace.buckets_of(shard)) / u64::from(quorate_types::BUCKETS)).max(1);
             let replica = shard.newest.replica.as_ref().filter(|replica| !replica.can_evict);
             replica.is_some_and(|replica| replica.keys > 0 && reaches(replica.len_bytes, percent, share))
         })

@@ -15,6 +15,9 @@ const HOT_REQUESTS_PER_S: u64 = 200;
 const HOT_SHARD_FACTOR: u64 = 4;
 /// A hot key gets this share of the requests to its keyspace.
 const HOT_KEY_PERCENT: u64 = 30;
+/// A split usually takes less than a second.
+const SPLIT_STUCK_S: u64 = 60;
+const BUCKET_SLOTS: u16 = 64;
 /// History that was never compacted counts from either of these on.
 const UNCOMPACTED_REVISIONS: i64 = 10_000;
 const UNCOMPACTED_BYTES: u64 = 64 << 20;
@@ -26,7 +29,14 @@ const FAILED_READS: u64 = 3;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     for keyspace in keyspaces {
-        let found = [hot_shards(keyspace), hot_key(keyspace), history(keyspace), leases(cluster, keyspace)];
+        let found = [
+            stuck_split(cluster, keyspace),
+            large_shards(keyspace),
+            hot_bucket(keyspace).or_else(|| hot_shards(keyspace)),
+            hot_key(keyspace),
+            history(keyspace),
+            leases(cluster, keyspace),
+        ];
         out.extend(found.into_iter().flatten().map(|finding| finding.keyspace(keyspace.name)));
     }
     out.extend(pause(cluster, keyspaces));
@@ -49,11 +59,60 @@ fn pause(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
     Some(finding.fix("redis-cli CLIENT UNPAUSE", "on any node: ends the pause on all of them"))
 }
 
+fn stuck_split(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
+    let split = keyspace.split.filter(|split| split.lasted_s >= SPLIT_STUCK_S)?;
+    let parent = keyspace.shards.iter().rfind(|shard| shard.number < split.new_shard)?;
+    let problem = format!("The split of shard {} of {} does not finish.", parent.number, keyspace.name);
+    let finding = Finding::new(Kind::SplitStuck, Severity::Warning, problem)
+        .since(cluster.unix_s.saturating_sub(split.lasted_s))
+        .impact("No other shard of the keyspace can split meanwhile.")
+        .fix(
+            "quorate status",
+            format!("most of {} must be up, and all shards need leaders", list(parent.nodes())),
+        );
+    Some(finding.shards(vec![parent.number, split.new_shard]))
+}
+
+fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
+    let max = keyspace.declaration.may_split().then(|| keyspace.declaration.split_len_bytes())?;
+    let shards = keyspace.numbers(|shard| {
+        shard.newest.replica.as_ref().is_some_and(|replica| replica.len_bytes > max)
+            && keyspace.buckets_of(shard) == 1
+    });
+    let problem =
+        format!("{} is larger than {}, and cannot split again.", keyspace.part(&shards), bytes(max));
+    (!shards.is_empty()).then(|| {
+        Finding::new(Kind::ShardTooLarge, Severity::Note, problem)
+            .shards(shards)
+            .impact("Its nodes can be fuller than the others, and it takes longer to move.")
+            .fix("redis-cli --bigkeys", "shows large keys: divide them, or give fewer keys the same {tag}")
+    })
+}
+
+fn hot_bucket(keyspace: &Keyspace<'_>) -> Option<Finding> {
+    let (shard, bucket) =
+        keyspace.shards.iter().find_map(|shard| Some((shard.number, shard.newest.hot_bucket?)))?;
+    let first = u16::from(bucket) * BUCKET_SLOTS;
+    let (part, last) = (keyspace.part(&[shard]), first + BUCKET_SLOTS - 1);
+    let problem = format!("{part} keeps its leader busy, mostly with the slots {first} to {last}.");
+    let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
+        .impact("These keys are limited by the speed of one shard. Neither splits nor more nodes help.")
+        .fix("redis-cli monitor", "shows the keys: use more of them, and give fewer the same {tag}");
+    Some(finding.shards(vec![shard]))
+}
+
 fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
-    let (all, others) = (keyspace.requests_per_s(), keyspace.shards.len().saturating_sub(1) as u64);
-    let is_hot =
-        |own: u64| others > 0 && own >= HOT_REQUESTS_PER_S && own * others >= HOT_SHARD_FACTOR * (all - own);
-    let shards = keyspace.numbers(|shard| is_hot(shard.requests_per_s));
+    let all = keyspace.requests_per_s();
+    let shards = keyspace.numbers(|shard| {
+        let (own, buckets) = (shard.requests_per_s, keyspace.buckets_of(shard));
+        let others = u64::from(quorate_types::BUCKETS).saturating_sub(buckets);
+        // After splits, a shard can have more slots than the others, or fewer.
+        let exceeds = |own_part: u64, others: u64| own * others >= HOT_SHARD_FACTOR * (all - own) * own_part;
+        others > 0
+            && own >= HOT_REQUESTS_PER_S
+            && exceeds(1, keyspace.shards.len() as u64 - 1)
+            && exceeds(buckets, others)
+    });
     let hot = || keyspace.shards.iter().filter(|shard| shards.contains(&shard.number));
     let load = hot().map(|shard| shard.requests_per_s).reduce(|sum, load| sum + load)?;
     let (noun, verb) = if shards.len() == 1 { ("Shard", "gets") } else { ("Shards", "get") };

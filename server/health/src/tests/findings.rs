@@ -1,7 +1,9 @@
 //! Each fault gives its finding, and no other.
 
 use super::{GB, NOW_S, PLAYERS, World, name};
-use crate::status::{CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause, RepairWithheld};
+use crate::status::{
+    CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause, RepairWithheld, SplitStatus,
+};
 use crate::{Kind, Unreached, assess};
 use quorate_node::declaration::MemorySize;
 use std::collections::BTreeSet;
@@ -90,6 +92,18 @@ const CASES: &[Case] = &[
     (|world| world.set_regions(&["eu", "eu", "us"]), "note region-holds-majority eu"),
     (|world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 900), ""),
     (|world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 1500), "warning hot-shard players"),
+    (|world| world.shards(1, 4).for_each(|shard| shard.hot_bucket = Some(171)), "warning hot-shard players"),
+    (|world| begin_split(world, 10), ""),
+    (|world| begin_split(world, 60), "warning split-stuck players"),
+    (|world| (begin_split(world, 60), world.node(2).keyspaces[1].split = None).0, ""),
+    (|world| world.replica(1, 1).len_bytes = 2 * GB, ""),
+    (
+        |world| {
+            world.replica(1, 1).len_bytes = 2 * GB;
+            world.shards(1, 1).for_each(|shard| shard.number = 1);
+        },
+        "note shard-too-large players",
+    ),
     (|world| use_key(world, 1, 100), ""),
     (|world| use_key(world, 1, 600), "warning hot-key players"),
     (|world| use_key(world, 0, 200), "note hot-key default"),
@@ -187,6 +201,16 @@ fn catch_up(world: &mut World, is_outrun: bool) {
 
 fn lose_leader(world: &mut World, ago_s: u64) {
     world.shards(1, 2).for_each(|shard| (shard.leader, shard.leader_for_s) = (None, ago_s));
+}
+
+fn begin_split(world: &mut World, lasted_s: u64) {
+    for keyspace in world.statuses.iter_mut().map(|status| &mut status.keyspaces[1]) {
+        keyspace.split = Some(SplitStatus { new_shard: 21, lasted_s });
+    }
+    // Only one node knows the new shard.
+    let shards = &mut world.node(2).keyspaces[1].shards;
+    shards.insert(1, shards[0].clone());
+    shards[1].number = 21;
 }
 
 fn use_key(world: &mut World, keyspace: usize, requests_per_s: u64) {
@@ -347,5 +371,5 @@ fn a_count_of_keys_names_the_shards_that_it_omits() {
     assert_eq!(world.health().keyspaces[1].uncounted_shards, [0; 0]);
     world.statuses.truncate(1);
     let players = &world.health().keyspaces[1];
-    assert_eq!((players.keys, &players.uncounted_shards[..]), (40, &[1, 2][..]));
+    assert_eq!((players.keys, &players.uncounted_shards[..]), (40, &[42, 85][..]));
 }

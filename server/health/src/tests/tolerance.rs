@@ -35,7 +35,7 @@ fn shards_without_a_quorum_are_named_after_their_cause() {
                   critical too-few-replicas visits";
     assert_eq!(world.findings(), expect);
     let health = world.health();
-    assert_eq!(health.findings[2].subject.shards, [2, 3]);
+    assert_eq!(health.findings[2].subject.shards, [85, 128]);
     assert_eq!(health.keyspaces[0].summary, "Reads and writes succeed.");
     assert_eq!(health.keyspaces[1].summary, "Reads and writes fail for the keys in some shards.");
 }

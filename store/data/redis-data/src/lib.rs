@@ -87,7 +87,7 @@ pub use crate::lua::{STEPS_MAX, Supervisor, script_name};
 pub use cache_budget::{CacheBudget, CacheShare, CacheUsage, ProcessMemory, ShardUsage};
 pub use codec::{decode_effects, encode_effects};
 pub use command::{Command, DATABASES_DEFAULT, ResourceLimit};
-pub use commands::leaderboard::{OTHER_SCORES, Spread, declares_leaderboard};
+pub use commands::leaderboard::{OTHER_SCORES, RULES_FIELD, Spread, declares_leaderboard, needs_one_shard};
 pub use commands::scan::scan_cursor;
 pub use dataset::Dataset;
 pub use effect::{Applied, Change, Effect, Expiry};

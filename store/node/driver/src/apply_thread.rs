@@ -6,6 +6,7 @@ use crate::by_shard::ByShard;
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
+use crate::load_meter::LoadMeter;
 use crate::membership::MembersChanged;
 use crate::pool::{Pool, Task};
 use crate::runner::Runner;
@@ -344,6 +345,7 @@ impl Applier {
         let Some(hosted) = &mut self.hosted else { return };
         let effects = &mut self.effects;
         let applies = matches!(job.input, MachineInput::Apply { .. });
+        let sample = LoadMeter::sample(now, &job.input);
         let replaces = replaces_tables(&job.input);
         if replaces {
             hosted.group.set_reloading(true);
@@ -361,10 +363,12 @@ impl Applier {
             return;
         }
         hosted.group.update_from_machine(&hosted.machine);
+        let took = self.clock.now().since(now);
+        hosted.group.activity.load.note(took, sample);
         if applies {
             let waited = self.clock.instant(now).saturating_duration_since(job.sent_at);
             self.shared.meters.pressure.apply_queue.note(waited);
-            self.shared.meters.applied(self.clock.now().since(now));
+            self.shared.meters.applied(took);
         }
         if replaces {
             hosted.group.set_reloading(false);

@@ -12,6 +12,7 @@
 
 use crate::handle::Handle;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
+use crate::leaderboard_search::unshardable_leaderboard;
 use crate::redis::RedisOptions;
 use quorate_kv::{Command, Envelope, Refusal};
 use quorate_membership::{MemberCommand, MemberRefusal, Members};
@@ -63,6 +64,11 @@ pub enum ChangeError {
          {holder:?}: choose the number of an empty database, or first move these keys with `MOVE`"
     )]
     HidesKeys { holder: String, number: u16 },
+    #[error(
+        "with `replicas`, leaderboard \"{name}\" in database {number} would stop working, so nothing was changed: save \
+         its scores, remove it with LB.DROP, and create it again with `SHARDS 16` or with a {{tag}} in its name"
+    )]
+    BreaksLeaderboard { name: String, number: u16 },
     #[error("a disk of the cluster is almost full, so no keyspace was created: free space, and try again")]
     DiskIsLow,
     #[error("the log refused the change: {0:?}")]
@@ -240,6 +246,14 @@ impl Handle {
         &self,
         change: impl Fn(&Declarations) -> Result<Change, ChangeRefusal>,
     ) -> Result<Changed, ChangeError> {
+        if let Ok(Change::Alter { keyspace }) = change(&self.declarations())
+            && let Some(was) =
+                self.keyspace(&keyspace.name).filter(|was| keyspace.is_sharded() && !was.is_sharded())
+            && keyspace.replacing(&was.declaration()).is_ok()
+            && let Some((number, name)) = unshardable_leaderboard(&was).await?
+        {
+            return Err(ChangeError::BreaksLeaderboard { name: name.escape_ascii().to_string(), number });
+        }
         let (id, version) = self.propose(change).await?;
         Ok(self.await_responding(id, version).await)
     }
@@ -280,7 +294,7 @@ impl Handle {
         turn.map_or(self.inner.me, |turn| voters[turn])
     }
 
-    fn responds(&self, id: NodeId) -> bool {
+    pub(crate) fn responds(&self, id: NodeId) -> bool {
         let directory = &self.inner.peer_directory;
         id == self.inner.me || directory.connected().contains(&id) && !directory.suspected().contains(&id)
     }

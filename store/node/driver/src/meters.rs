@@ -38,6 +38,8 @@ pub struct Meters {
 #[derive(Default)]
 pub(crate) struct Activity {
     pub requests: AtomicU64,
+    /// Of the clients of all nodes, as far as this one executes them.
+    pub load: crate::load_meter::LoadMeter,
     pub refusals: [AtomicU64; RefusalCause::ALL.len()],
     pub keys: Mutex<Vec<(u32, String)>>,
     pub usage: Usage,

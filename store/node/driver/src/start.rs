@@ -222,6 +222,7 @@ impl Running {
         }
         host.executors.add_task(Box::pin(publish(handle.default_keyspace())));
         host.executors.add_task(Box::pin(keep_up(handle.clone())));
+        host.executors.add_task(Box::pin(crate::shard_policy::split_and_move(handle.clone())));
         let (inbox, monitors) = (host.executors.first().clone(), host.executors.monitors());
         let host = Arc::new(Mutex::new(Some((host, catalog))));
         let mut running = Running {

@@ -33,6 +33,7 @@ mod redis_messages;
 mod replica;
 mod restored;
 mod shard;
+pub mod shard_policy;
 mod staleness;
 mod stall;
 mod status;

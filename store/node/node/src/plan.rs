@@ -388,13 +388,21 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
         let _ = writeln!(out, "The leader is in region {region}, if a node there can lead.");
     }
     let shards = plan.keyspace.shards().len();
-    if let Some(nodes) = replicas {
+    if let Some(nodes) = replicas.filter(|_| plan.keyspace.may_split()) {
+        let (noun, mib) =
+            (if shards == 1 { "shard" } else { "shards" }, plan.keyspace.split_len_bytes() >> 20);
+        let _ = writeln!(
+            out,
+            "The data starts with {shards} {noun}. Each shard is on {nodes} nodes, and splits above {mib} MiB or under load."
+        );
+    } else if let Some(nodes) = replicas {
         let _ = writeln!(out, "The data has {shards} shards, each on {nodes} nodes.");
     } else if plan.keyspace.is_sharded() {
         let _ = writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
     }
     if plan.keyspace.is_sharded() && level.has_leader() {
-        out.push_str("All keys of a blocking command such as BLPOP must be in one shard.\n");
+        let place = if plan.keyspace.may_split() { "hash slot" } else { "shard" };
+        let _ = writeln!(out, "All keys of a blocking command such as BLPOP must be in one {place}.");
     }
     out.push('\n');
     write_rows(out, &plan.rows);

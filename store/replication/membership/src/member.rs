@@ -34,7 +34,8 @@ impl Member {
     }
 
     /// Whether it has ever been started, and a new node cannot take its place.
-    pub(crate) fn has_started(&self) -> bool {
+    #[must_use]
+    pub fn has_started(&self) -> bool {
         !self.name.is_empty()
     }
 

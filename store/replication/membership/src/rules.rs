@@ -22,12 +22,7 @@ impl Members {
         let mut list = self.clone();
         match command {
             MemberCommand::Bootstrap { members, bootstrap_id, keyspaces } if self.present.is_empty() => {
-                list =
-                    Members { catalog: list.catalog, ..Members::of(members.iter().cloned(), *bootstrap_id) };
-                list.catalog.change(keyspaces)?;
-                list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
-                let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
-                list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate);
+                list = self.bootstrapped(Members::of(members.iter().cloned(), *bootstrap_id), keyspaces)?;
             }
             MemberCommand::Bootstrap { .. } => {}
             MemberCommand::Keyspaces(_) if self.present.is_empty() => {
@@ -36,6 +31,7 @@ impl Members {
             MemberCommand::Keyspaces(change) => {
                 list.catalog.change(change)?;
                 list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate);
+                list.follow_usage(self);
                 // Nothing moves before the split is complete, because the halves are cheaper to move.
                 let is_serving = |entry: &&crate::CatalogEntry| entry.state == crate::KeyspaceState::Serving;
                 if change.keyspaces.values().filter(is_serving).any(|entry| entry.splitting.is_some()) {
@@ -88,9 +84,22 @@ impl Members {
         }
         list.raise_version();
         list.clean_catalog();
-        list.follow_usage(self);
         list.place_replicas();
         list.place_groups();
+        Ok(list)
+    }
+
+    /// The first list, with the keyspaces of a backup that this one may have.
+    fn bootstrapped(
+        &self,
+        members: Members,
+        keyspaces: &crate::CatalogChange,
+    ) -> Result<Members, MemberRefusal> {
+        let mut list = Members { catalog: self.catalog.clone(), ..members };
+        list.catalog.change(keyspaces)?;
+        list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
+        let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
+        list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate);
         Ok(list)
     }
 

@@ -27,6 +27,7 @@ parser.add_argument("--repair-after", default="20s")
 options = parser.parse_args()
 is_over, history, numbers = threading.Event(), [], itertools.count()
 begun = time.monotonic()
+glide.Logger.set_logger_config(glide.LogLevel.OFF)
 
 
 def report(text):

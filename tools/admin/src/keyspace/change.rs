@@ -41,9 +41,12 @@ struct Settings {
     /// Number of nodes that store each shard
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
-    /// Number of shards
+    /// Number of shards at the start
     #[arg(long, value_name = "N")]
     shards: Option<u16>,
+    /// Size at which a shard of a linearizable keyspace with --replicas splits; the default is 1gb
+    #[arg(long, value_name = "SIZE")]
+    split_bytes: Option<String>,
     /// Size of Redis data at which keys are evicted or writes are refused, such as 500mb
     #[arg(long, value_name = "SIZE")]
     maxmemory: Option<String>,
@@ -115,10 +118,13 @@ impl Create {
 #[command(after_help = "Examples:
   quorate keyspace alter catalog --level linearizable --unset max-staleness-ms
   quorate keyspace alter sessions --maxmemory 2gb --eviction allkeys-lru
+  quorate keyspace alter players --replicas 3
 
 For a stronger guarantee, the command waits until all members have confirmed it, and names the missing ones. Once it has succeeded, no node serves the weaker guarantee. You can interrupt and repeat it.
 
-These changes need a new keyspace: another number of shards, adding or removing --replicas, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). `quorate keyspace copy` moves the data. --data and --select cannot change.")]
+With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply to blocking commands, SORT, scripts and leaderboards. You cannot undo this.
+
+These changes need a new keyspace: --shards, removing --replicas, adding it at another level, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). `quorate keyspace copy` moves the data. --data and --select cannot change.")]
 pub(crate) struct Alter {
     /// Name of the keyspace
     #[arg(value_parser = name)]

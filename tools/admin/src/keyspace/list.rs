@@ -74,6 +74,10 @@ impl Show {
         );
         let databases: Vec<String> = one.databases.iter().map(u16::to_string).collect();
         rows.extend([row("databases", databases.join(", ")), row("members behind", one.behind.join(", "))]);
+        if one.declaration.is_sharded() {
+            let numbers: Vec<String> = one.shards.iter().map(usize::to_string).collect();
+            rows.push(row("shard numbers", numbers.join(", ")));
+        }
         rows.retain(|[_, value]| !value.is_empty());
         print_columns(&rows);
         Ok(())
@@ -83,6 +87,7 @@ impl Show {
 fn state(keyspace: &KeyspaceInfo) -> String {
     let state = match keyspace.state {
         KeyspacePhase::Dropped => format!("dropped, purged in {}", time_left(keyspace)),
+        KeyspacePhase::Serving if keyspace.splitting.is_some() => "serving, splitting".to_owned(),
         state => plain(&json!(state)),
     };
     if keyspace.awaited.is_empty() {

@@ -6,6 +6,7 @@ mod change;
 mod copy;
 mod list;
 mod pair;
+mod split;
 mod swap;
 
 pub(crate) use api::Api;
@@ -18,6 +19,13 @@ use quorate_command::output::print_json;
 use quorate_node::declaration::{Difference, Strength, is_name};
 use serde_json::{Value, json};
 
+const LIMITS_OF_SHARDS: &str = "
+    The keyspace can split, so these limits apply for good (docs/concepts/sharding.md):
+    - the keys of a blocking command such as BLPOP need the same {tag}
+    - SORT cannot read other keys with BY or GET
+    - scripts cannot use commands for all keys, such as KEYS, DBSIZE and FLUSHDB
+    - a new leaderboard spans shards, unless its name has a {tag}";
+
 /// Create, list, alter and drop the keyspaces of a running cluster
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
@@ -25,6 +33,7 @@ use serde_json::{Value, json};
   quorate keyspace create carts --level causal --data redis --select 2
   quorate keyspace list
   quorate keyspace alter catalog --level linearizable
+  quorate keyspace split players
   quorate keyspace apply keyspaces.toml
   quorate keyspace copy carts carts-new --swap
   quorate keyspace drop carts
@@ -46,6 +55,7 @@ enum Command {
     List(list::List),
     Show(list::Show),
     Alter(change::Alter),
+    Split(split::Args),
     Drop(change::Drop),
     Undrop(change::Undrop),
     Apply(apply::Args),
@@ -63,6 +73,7 @@ impl Args {
                 Command::List(args) => args.run(&api, json).await,
                 Command::Show(args) => args.run(&api, json).await,
                 Command::Alter(args) => args.run(&api, json).await,
+                Command::Split(args) => args.run(&api, json).await,
                 Command::Drop(args) => args.run(&api, json).await,
                 Command::Undrop(args) => args.run(&api, json).await,
                 Command::Apply(args) => args.run(&api, json).await,
@@ -107,7 +118,8 @@ fn line(Difference { setting, was, now, strength }: &Difference) -> String {
         Strength::Same => "",
         Strength::Stronger => " (stronger)",
     };
-    format!("\n  {setting}: {} -> {}{note}", shown(was), shown(now))
+    let limits = if setting == "replicas" && was.is_null() { LIMITS_OF_SHARDS } else { "" };
+    format!("\n  {setting}: {} -> {}{note}{limits}", shown(was), shown(now))
 }
 
 /// A value without quotes.

@@ -8,6 +8,7 @@ pub(crate) enum Action {
     CreateKeyspace,
     GetKeyspace,
     AlterKeyspace,
+    SplitKeyspace,
     CopyKeyspace,
     SwapKeyspace,
     DropKeyspace,
@@ -33,13 +34,13 @@ const SCHEMAS: &[(&str, &str)] = &[
          other_databases?: boolean, max_staleness_ms?: 0..4294967295, writes?: 0..255, reads?: 0..255, \
          replicas?: 0..255, shards?: 0..65535, maxmemory?: 1.. | string, eviction?: string, leader_region?: string, \
          read_only?: boolean, quota_bytes?: 1.. | string, quota_requests_per_s?: 1..4294967295, \
-         quota_connections?: 1..4294967295, audit?: 'deletes' | 'writes'}",
+         quota_connections?: 1..4294967295, audit?: 'deletes' | 'writes', split_bytes?: 1.. | string}",
     ),
     (
         "Keyspace",
         "{name: string, level: Level, data: 'keys' | 'redis', databases: [integer], id: integer, \
          state: 'creating' | 'serving' | 'dropped' | 'purged', until_s: integer | null, declaration: Declaration, \
-         behind: [string], awaited: [string]}",
+         shards: [integer], splitting: integer | null, behind: [string], awaited: [string]}",
     ),
     ("CopyPosition", "{part: 0..65535, cursor: string}"),
 ];
@@ -74,6 +75,11 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
             Action::AlterKeyspace,
             change("/v1/keyspaces/{keyspace}/alter", "Change fields of a declaration; null resets one")
                 .body("{level?: Level, read_only?: boolean | null, *: any}", r#"{"level": "linearizable"}"#),
+        ),
+        (
+            Action::SplitKeyspace,
+            change("/v1/keyspaces/{keyspace}/split", "Begin to split a shard; by default the largest one")
+                .optional_body("{shard?: 0..255 | null}", r#"{"shard": 0}"#),
         ),
         (
             Action::CopyKeyspace,

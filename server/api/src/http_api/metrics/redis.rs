@@ -87,6 +87,7 @@ fn shards(text: &mut MetricsText, keyspaces: &[Keyspace]) {
             text.sample(name, &[("keyspace", keyspace.name())], count);
         }
     };
+    family("quorate_redis_shards", "Shards of the keyspace, on any members.", |_| true);
     family("quorate_redis_led_shards", "Shards that this member leads.", ShardStatus::is_leader);
     family(
         "quorate_redis_shards_without_leader",

@@ -82,8 +82,9 @@ async fn only_root_changes_keyspaces() {
         .map(|login| format!("Authorization: Basic {login}\r\n"));
     let from_page = format!("{root}Origin: http://other.example\r\n");
     for (line, body, allowed) in [
-        ("POST /v1/keyspaces", r#"{"name": "new", "level": "sequential"}"#, &root),
-        ("POST /v1/keyspaces/new/alter", r#"{"level": "linearizable"}"#, &by_root),
+        ("POST /v1/keyspaces", r#"{"name": "new", "level": "sequential", "data": "redis"}"#, &root),
+        ("POST /v1/keyspaces/new/alter", r#"{"level": "linearizable", "replicas": 3}"#, &by_root),
+        ("POST /v1/keyspaces/new/split", "", &root),
         ("POST /v1/keyspaces/new/drop", "", &root),
         ("POST /v1/keyspaces/new/undrop", "", &root),
     ] {

@@ -61,6 +61,10 @@ pub enum DeclarationError {
     NotIntoGroups { name: String },
     #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_RAFT_SHARDS}")]
     BadGroups { name: String },
+    #[error(
+        "keyspace {name:?}: `split_bytes` must be at least \"1mb\", and needs a linearizable keyspace with `replicas`"
+    )]
+    BadSplitSize { name: String },
     #[error("keyspace {name:?}: a keyspace with level {level} has no leader: remove `leader_region`")]
     NoLeader { name: String, level: Level },
     #[error(

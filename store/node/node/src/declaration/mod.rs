@@ -156,6 +156,9 @@ pub struct Keyspace {
     /// The one of them whose split is not complete.
     #[serde(skip)]
     pub splitting: Option<u8>,
+    /// The size at which a shard splits, with [`Level::Linearizable`] and `replicas`. Default: 1 GiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split_bytes: Option<MemorySize>,
     /// The size of the data at which keys are evicted or writes are rejected. Default: no limit. The value can have a
     /// unit, as in Redis: `"500mb"`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -203,6 +206,7 @@ impl Keyspace {
             shards: None,
             splits: ShardSet::default(),
             splitting: None,
+            split_bytes: None,
             maxmemory: None,
             eviction: None,
             leader_region: None,
@@ -329,6 +333,10 @@ impl Declarations {
         } else {
             Ok(())
         }
+    }
+
+    pub(crate) fn has_room_for_shard(&self) -> bool {
+        self.hosted().map(|keyspace| keyspace.shards().len()).sum::<usize>() < MAX_SHARDS
     }
 
     /// Adds the keyspace [`REDIS_KEYSPACE`] if no keyspace has database 0.

@@ -20,6 +20,8 @@ pub const MAX_RAFT_SHARDS: u16 = 256;
 pub(super) const VOTERS: u8 = 3;
 /// The maximum number of shards of all keyspaces together.
 pub const MAX_SHARDS: usize = 2048;
+/// The default of [`Keyspace::split_bytes`].
+const DEFAULT_SPLIT_BYTES: u64 = 1 << 30;
 
 impl Keyspace {
     /// Whether the keyspace is sharded. Each shard has its own replication.
@@ -45,6 +47,12 @@ impl Keyspace {
             is_sharded: self.is_sharded(),
             have_leaders: self.level.has_leader(),
         }
+    }
+
+    /// The size above which a shard splits, if the keyspace [may split](Keyspace::may_split).
+    #[must_use]
+    pub fn split_len_bytes(&self) -> u64 {
+        self.split_bytes.map_or(DEFAULT_SPLIT_BYTES, |size| size.0)
     }
 
     /// How many nodes have each acknowledged write, if a session cannot wait for more: its position says nothing about
@@ -83,6 +91,12 @@ impl Keyspace {
 /// Checks that the keyspace can be sharded as declared.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let (name, level) = (keyspace.name.clone(), keyspace.level);
+    if keyspace
+        .split_bytes
+        .is_some_and(|size| !keyspace.may_split() || size.0 < quorate_membership::Usage::LEN_MIN_BYTES)
+    {
+        return Err(DeclarationError::BadSplitSize { name });
+    }
     if level.has_leader() {
         return match (keyspace.replicas, keyspace.shards) {
             (None, None) => Ok(()),

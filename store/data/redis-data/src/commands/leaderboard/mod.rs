@@ -20,7 +20,7 @@ mod update;
 pub(crate) use plain::{evaluate, read};
 pub(crate) use read::{ahead, around, estimate, info, rank, steps, top};
 pub use sharded::Spread;
-pub use standing::declares_leaderboard;
+pub use standing::{RULES_FIELD, declares_leaderboard, needs_one_shard};
 pub(crate) use standing::{are_rules, check_stays};
 pub use update::OTHER_SCORES;
 pub(crate) use update::{add, create, drop, rem, scores_of};

@@ -18,7 +18,7 @@ use quorate_resp::Reply;
 use std::borrow::Cow;
 
 /// The hash field with the rules, under the leaderboard's name.
-pub(super) const RULES_FIELD: &[u8] = b"leaderboard";
+pub const RULES_FIELD: &[u8] = b"leaderboard";
 /// The suffix of the key for the hash with the times.
 const TIMES: &str = ":times";
 /// Distinguishes cached replies of leaderboards from those of sorted sets, by the rule for ties.
@@ -52,6 +52,12 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Failure> {
 /// Whether a hash with this field and value is a leaderboard.
 pub(crate) fn are_rules(field: &[u8], value: &[u8]) -> bool {
     field == RULES_FIELD && Rules::parse(value.split(|byte| *byte == b' ')).is_ok()
+}
+
+/// Whether these are the rules of a leaderboard whose scores must be in the same shard as its name.
+#[must_use]
+pub fn needs_one_shard(rules: &[u8]) -> bool {
+    Rules::parse(rules.split(|byte| *byte == b' ')).is_ok_and(|rules| rules.shards.is_none())
 }
 
 /// Whether the command writes the rules of a leaderboard: `LB.CREATE`, or a write to the hash that contains them, as

@@ -1,0 +1,117 @@
+//! The usage of one shard over time.
+
+use quorate_membership::Usage;
+use quorate_types::{GroupId, Time};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Load is the mean of such a period.
+const PERIOD: Duration = Duration::from_secs(60);
+/// From this load on, a shard should split. The node needs the rest of the core to receive and replicate its requests.
+const OVERLOADED_PERCENT: u8 = 60;
+/// A smaller change of the load is not reported.
+const LOAD_STEP_PERCENT: u8 = 15;
+/// A size is reported if it has changed by more than one in this many bytes.
+const SIZE_STEPS: u64 = 16;
+/// A decline is reported when it has lasted this long.
+const DECLINE: Duration = Duration::from_secs(300);
+/// At this age, a smaller size is reported at once, because a split has only estimated it.
+const CORRECTION: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(20);
+/// With fewer samples, a few slow commands cause the load, and it is unknown whether a split would help.
+const SAMPLES_MIN: u64 = 32;
+
+/// A shard with `replicas` that this node leads.
+#[derive(Clone, Default, Debug)]
+pub struct Observation {
+    pub group: GroupId,
+    pub len_bytes: u64,
+    /// Since the last observation.
+    pub load: Load,
+    /// Whether it still moves, or shares pages with its other half.
+    pub is_changing: bool,
+}
+
+/// The work of a shard's state machine in some period.
+#[derive(Clone, Default, Debug)]
+pub struct Load {
+    pub busy: Duration,
+    /// A random part of the requests, counted by their buckets.
+    pub samples: BTreeMap<u8, u64>,
+}
+
+/// A shard since it has had this leader and these buckets.
+pub(super) struct Led {
+    buckets: Range<u16>,
+    since: Time,
+    period: (Time, Load),
+    /// The load of the last whole period, and its samples.
+    last: Option<(u8, Load)>,
+    /// Since when it is smaller, and less busy, than recorded.
+    declines: [Option<Time>; 2],
+}
+
+impl Led {
+    pub fn new(now: Time, buckets: Range<u16>) -> Led {
+        Led { buckets, since: now, period: (now, Load::default()), last: None, declines: [None; 2] }
+    }
+
+    pub fn buckets(&self) -> Range<u16> {
+        self.buckets.clone()
+    }
+
+    /// Returns what the list should have instead of `recorded`.
+    pub fn observe(&mut self, now: Time, shard: &Observation, recorded: Usage) -> Usage {
+        self.add(now, &shard.load);
+        let (is_young, mut usage) = (CORRECTION.contains(&now.since(self.since)), recorded);
+        let [size, was] = [shard.len_bytes, recorded.len_bytes].map(|size| size.max(Usage::LEN_MIN_BYTES));
+        let has_changed = size.abs_diff(was) > was / SIZE_STEPS;
+        let has_shrunk = lasts(&mut self.declines[0], now, has_changed && size < was);
+        if has_shrunk || has_changed && (size > was || is_young) {
+            usage.len_bytes = size;
+        }
+        if let Some((percent, _)) = self.last {
+            let (percent, was) =
+                (if percent < LOAD_STEP_PERCENT { 0 } else { percent }, recorded.busy_percent);
+            let is_lower = percent < was && (percent == 0 || was - percent >= LOAD_STEP_PERCENT);
+            if lasts(&mut self.declines[1], now, is_lower) || percent.saturating_sub(was) >= LOAD_STEP_PERCENT
+            {
+                usage.busy_percent = percent;
+            }
+            usage.hot_bucket = self.overload().and_then(hot_bucket);
+        }
+        usage
+    }
+
+    /// Whether its leader was too busy in the last period, with requests that splits can divide.
+    pub fn is_overloaded(&self) -> bool {
+        self.overload().is_some_and(|load| hot_bucket(load).is_none())
+    }
+
+    fn overload(&self) -> Option<&Load> {
+        let (percent, load) = self.last.as_ref()?;
+        (*percent >= OVERLOADED_PERCENT && load.samples.values().sum::<u64>() >= SAMPLES_MIN).then_some(load)
+    }
+
+    fn add(&mut self, now: Time, more: &Load) {
+        let (begun_at, load) = &mut self.period;
+        load.busy += more.busy;
+        more.samples.iter().for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);
+        if now.since(*begun_at) >= PERIOD {
+            let percent = load.busy.as_millis() * 100 / now.since(*begun_at).as_millis();
+            (self.last, *begun_at) = (Some((percent.min(100) as u8, std::mem::take(load))), now);
+        }
+    }
+}
+
+/// The bucket with more than half of the requests.
+fn hot_bucket(load: &Load) -> Option<u8> {
+    let all: u64 = load.samples.values().sum();
+    load.samples.iter().find(|(_, count)| 2 * **count > all).map(|(bucket, _)| *bucket)
+}
+
+/// Whether a decline has lasted long enough.
+fn lasts(since: &mut Option<Time>, now: Time, is_lower: bool) -> bool {
+    *since = is_lower.then(|| since.unwrap_or(now));
+    since.is_some_and(|since| now.since(since) >= DECLINE)
+}

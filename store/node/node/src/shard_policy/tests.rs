@@ -1,0 +1,157 @@
+//! The policies of all nodes, with a real list of members and a model of the data.
+
+use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
+use crate::declaration::{Change, Data, Declarations, Keyspace};
+use quorate_membership::{Member, MemberCommand, Members};
+use quorate_types::{GroupId, NodeId, ShardSet, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const ID: GroupId = GroupId(256);
+
+#[derive(Default)]
+struct World {
+    now: Time,
+    list: Arc<Members>,
+    policies: BTreeMap<NodeId, ShardPolicy>,
+    /// For each bucket: its MiB, and its ms of work per second.
+    buckets: Vec<(u64, u64)>,
+    silent: BTreeSet<NodeId>,
+    is_changing: bool,
+    is_disk_low: bool,
+}
+
+fn member(id: u64) -> Member {
+    Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:1"))
+}
+
+impl World {
+    fn new(nodes: u64, bucket: (u64, u64)) -> World {
+        let list = Arc::new(Members::of((1..=nodes).map(member), 1));
+        let mut world = World { list, buckets: vec![bucket; 256], ..World::default() };
+        let keyspace = Keyspace { replicas: Some(3), ..Keyspace::plain("data", Data::Redis) };
+        world.change(&Change::Create { keyspace, until_s: 0 });
+        world
+    }
+
+    fn apply(&mut self, command: &MemberCommand) {
+        self.list = Arc::new(self.list.apply(command).unwrap());
+    }
+
+    fn change(&mut self, change: &Change) {
+        self.apply(&MemberCommand::Keyspaces(change.plan(&self.list, NodeId(1)).unwrap().change.unwrap()));
+    }
+
+    fn shards(&self) -> ShardSet {
+        self.list.catalog.keyspaces[&ID].shard_set()
+    }
+
+    fn observe(&self, group: GroupId) -> Observation {
+        let buckets =
+            || self.shards().buckets(group.number()).map(|at| (at as u8, self.buckets[at as usize]));
+        let samples: BTreeMap<u8, u64> = buckets().map(|(at, (_, ms))| (at, ms)).collect();
+        let load = Load { busy: Duration::from_millis(samples.values().sum()), samples };
+        let len_bytes = buckets().map(|(_, (mib, _))| mib << 20).sum();
+        Observation { group, len_bytes, load, is_changing: self.is_changing }
+    }
+
+    /// Returns the number of proposals.
+    fn run(&mut self, seconds: u64) -> usize {
+        let mut count = 0;
+        for _ in 0..seconds {
+            self.now = self.now + ShardPolicy::INTERVAL;
+            if let Some((_, child)) = self.list.catalog.keyspaces[&ID].pending_split(ID) {
+                self.apply(&MemberCommand::SplitCompleted { child });
+            }
+            count += self.list.clone().voters().map(|me| self.step(me)).sum::<usize>();
+        }
+        count
+    }
+
+    fn step(&mut self, me: NodeId) -> usize {
+        let (list, silent, is_disk_low) = (&self.list.clone(), self.silent.clone(), self.is_disk_low);
+        let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == me);
+        let led: Vec<_> = led.map(|group| self.observe(*group)).collect();
+        let declarations = &Declarations::of_catalog(&list.catalog).unwrap();
+        let cluster = Surroundings { me, list, declarations, leads_list: me.0 == 1, silent, is_disk_low };
+        let proposals = self.policies.entry(me).or_default().step(self.now, &cluster, &led);
+        for proposal in &proposals {
+            match proposal {
+                Proposal::Members(command) => self.apply(command),
+                Proposal::Split { at, .. } => self.change(&Change::Split { name: "data".into(), at: *at }),
+            }
+        }
+        proposals.len()
+    }
+}
+
+#[test]
+fn data_spreads_over_new_nodes_and_then_nothing_is_logged() {
+    let mut world = World::new(3, (0, 0));
+    assert_eq!(world.run(100), 0);
+    world.buckets = (0..256).map(|at| (10 + at / 3, 0)).collect();
+    assert_eq!((world.run(100), world.shards().len()), (1, 1), "each node needs all data anyway");
+    (4..=9).for_each(|id| world.apply(&MemberCommand::Add { member: member(id) }));
+    world.run(120);
+    assert!(world.list.groups.keys().all(|group| world.observe(*group).len_bytes <= 1 << 30));
+    let bytes = |id| world.list.shards_placed_on(id).map(|group| world.observe(group).len_bytes).sum();
+    let bytes: Vec<u64> = world.list.voters().map(bytes).collect();
+    assert!(bytes.iter().max().unwrap() * 90 <= bytes.iter().sum::<u64>() * 13, "{bytes:?}");
+    assert_eq!(world.run(400), 0);
+}
+
+#[test]
+fn splits_and_moves_wait_while_they_could_harm() {
+    let mut world = World::new(4, (6, 0));
+    for obstacles in [(true, false), (false, true)] {
+        (world.is_changing, world.is_disk_low) = obstacles;
+        world.run(20);
+        assert_eq!(world.shards().len(), 1);
+    }
+    let empty = world.list.voters().find(|id| world.list.shards_placed_on(*id).count() == 0).unwrap();
+    (world.is_disk_low, world.silent) = (false, [empty].into());
+    world.run(1);
+    assert_eq!(world.list.usage.values().map(|half| half.len_bytes >> 20).collect::<Vec<_>>(), [768; 2]);
+    assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (0, 0));
+    world.silent.clear();
+    assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (1, 1));
+}
+
+#[test]
+fn lasting_load_splits_a_shard_if_another_node_has_room() {
+    let shards_after = |nodes, ms, seconds| {
+        let mut world = World::new(nodes, (0, ms));
+        world.run(seconds);
+        world.buckets.fill((0, 0));
+        world.run(70);
+        let leaders = world.list.groups.keys().map(|group| world.list.placement(*group).unwrap().leader);
+        (world.shards().len(), leaders.collect::<BTreeSet<_>>().len())
+    };
+    assert_eq!(shards_after(3, 3, 200), (2, 2));
+    assert_eq!(shards_after(3, 3, 30), (1, 1), "a short peak");
+    assert_eq!(shards_after(3, 2, 200), (1, 1), "half a core");
+    assert_eq!(shards_after(1, 3, 200), (1, 1), "no other node");
+    assert!(shards_after(3, 500, 900).0 <= 6, "all nodes are busy");
+}
+
+#[test]
+fn a_hot_bucket_is_reported_instead() {
+    let mut world = World::new(5, (0, 1));
+    world.buckets[7].1 = 600;
+    assert_eq!((world.run(200), world.shards().len(), world.list.usage[&ID].hot_bucket), (1, 1, Some(7)));
+    world.buckets.fill((0, 0));
+    world.run(500);
+    assert_eq!(world.list.usage[&ID], quorate_membership::Usage::default());
+}
+
+#[test]
+fn a_size_that_swings_is_reported_once() {
+    let mut world = World::new(5, (0, 0));
+    let mut run = |mib, seconds| {
+        world.buckets.fill((mib, 0));
+        world.run(seconds)
+    };
+    assert_eq!((0..8).map(|_| run(3, 30) + run(1, 30)).sum::<usize>(), 1);
+    assert_eq!(run(1, 400), 1, "the decline lasts");
+}

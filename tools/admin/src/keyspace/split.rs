@@ -1,0 +1,75 @@
+//! `quorate keyspace split`.
+
+use super::api::Api;
+use super::{name, refused, report};
+use quorate_api::KeyspaceInfo;
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_node::declaration::ChangeRefusal;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Split a shard in two while it serves clients, and wait until both halves work
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate keyspace split players
+  quorate keyspace split players --shard 128
+  quorate keyspace split players --to 8
+
+The keyspace must be linearizable, and have Redis data and --replicas. Its shards also split by themselves when they are large or busy. Shards never merge, and each one costs CPU time. With --to, you can interrupt and repeat the command.")]
+pub(crate) struct Args {
+    /// Name of the keyspace
+    #[arg(value_parser = name)]
+    name: String,
+    /// Number of the shard, as in `quorate keyspace show` [default: the largest one]
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u8>,
+    /// Split the largest shard until there are this many
+    #[arg(long, value_name = "N", conflicts_with = "shard", value_parser = clap::value_parser!(u16).range(2..=256))]
+    to: Option<u16>,
+    /// Stop waiting for a split after this time, with exit code 4. That split continues
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
+    wait: Duration,
+}
+
+impl Args {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let (name, id) = (&self.name, api.list().await?.named(&self.name).map_err(refused)?.id);
+        let (mut now, mut has_split) = (self.completed(api, id).await?, false);
+        while self.to.map_or(!has_split, |count| now.shards.len() < count.into()) {
+            let begun = api.post(&format!("/{name}/split?id={id}"), &json!({ "shard": self.shard })).await;
+            let before = std::mem::replace(&mut now, self.completed(api, id).await?);
+            match begun {
+                // An automatic split came first.
+                Err(_) if self.to.is_some() && now.shards != before.shards => {}
+                begun => has_split = begun.map(|_| true)?,
+            }
+            for pair in now.shards.windows(2).filter(|pair| !json && !before.shards.contains(&pair[1])) {
+                println!("split shard {} into {} and {}", pair[0], pair[0], pair[1]);
+            }
+        }
+        report(&format!("keyspace {name} has {} shards", now.shards.len()), &now, json)
+    }
+
+    /// Waits until no shard of the keyspace splits.
+    async fn completed(&self, api: &Api, id: u32) -> Result<KeyspaceInfo, Failure> {
+        let started = Instant::now();
+        loop {
+            match api.list().await.map(|list| list.keyspaces.into_iter().find(|one| one.id == id)) {
+                Ok(Some(now)) if now.splitting.is_none() => return Ok(now),
+                Ok(None) => return Err(refused(ChangeRefusal::NotFound { name: self.name.clone() })),
+                Ok(Some(_)) | Err(Failure::Unreachable(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+            if started.elapsed() >= self.wait {
+                return Err(Failure::OutcomeUnknown(format!(
+                    "a split of keyspace {} is not complete, and continues: `quorate doctor` shows what delays it",
+                    self.name
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
