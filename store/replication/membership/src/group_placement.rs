@@ -143,7 +143,7 @@ mod tests {
 
     /// How many groups each member should hold, and lead.
     fn loads(list: &Members) -> Vec<(usize, usize)> {
-        let placements = || (256..384).filter_map(|group| list.placement(GroupId(group)));
+        let placements = || (256..512).step_by(2).filter_map(|group| list.placement(GroupId(group)));
         let load = |id: &NodeId| {
             let kept = placements().filter(|placement| placement.nodes.contains(id));
             (kept.count(), placements().filter(|placement| placement.leader == *id).count())
@@ -158,7 +158,7 @@ mod tests {
         };
         assert!(loads.iter().all(|(kept, _)| is_even(*kept, 128 * replication_factor, 0)), "{loads:?}");
         assert!(loads.iter().all(|(_, led)| is_even(*led, 128, 1)), "{loads:?}");
-        for group in (256..384).map(GroupId) {
+        for group in (256..512).step_by(2).map(GroupId) {
             let placement = list.placement(group).expect("it is placed");
             assert!(
                 placement.nodes.len() == replication_factor && placement.nodes.contains(&placement.leader)
