@@ -143,6 +143,9 @@ bugs! {
     RankOfOneShard, "rank-of-one-shard", "The rank in a leaderboard counts the players of only one shard.";
     // Cross-shard transactions.
     LocksIgnored, "locks-ignored", "A command uses a key that a cross-shard transaction has locked.";
+    ShardPositionIgnored, "shard-position-ignored", "A stale read of a shard can show older data than its connection has seen.";
+    OwnTransactionMissed, "own-transaction-missed", "A stale read can miss a cross-shard transaction of its own connection.";
+    ForwardedBoundIgnored, "forwarded-bound-ignored", "A replica serves the stale read of another node, however old its data is.";
     FollowerIgnoresLocks, "follower-ignores-locks", "A follower shows a key that a cross-shard transaction has locked.";
     ReadKeysUnlocked, "read-keys-unlocked", "A cross-shard transaction does not lock the keys that it only reads or watches.";
     DecisionAnnouncedEarly, "decision-announced-early", "Other shards finish a transaction before the decision is committed.";

@@ -34,6 +34,7 @@ struct Hunt {
     broken_link: bool,
     backup: bool,
     splits: bool,
+    stale_reads: bool,
     catalog: bool,
     faults: &'static [FaultClass],
     workloads: &'static [Workload],
@@ -52,6 +53,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         broken_link: false,
         backup: false,
         splits: false,
+        stale_reads: false,
         catalog: false,
         faults: &[],
         workloads: &[],
@@ -98,6 +100,10 @@ const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
 
 const fn with_backup(bug: Bug, seeds: u64) -> Hunt {
     Hunt { backup: true, ..cross_shard(bug, seeds) }
+}
+
+const fn with_stale_reads(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { stale_reads: true, workloads: &[Workload::Register, Workload::Deletes], ..cross_shard(bug, seeds) }
 }
 
 const fn with_broken_link(bug: Bug, seeds: u64) -> Hunt {
@@ -209,6 +215,8 @@ const HUNTS: &[Hunt] = &[
     on_redis(Bug::StalenessUnderestimated, 1600),
     cross_shard(Bug::LocksIgnored, 200),
     Hunt { workloads: &[W::Deletes], ..cross_shard(Bug::FollowerIgnoresLocks, 400) },
+    with_stale_reads(Bug::ShardPositionIgnored, 200),
+    with_stale_reads(Bug::ForwardedBoundIgnored, 200),
     cross_shard(Bug::ReadKeysUnlocked, 200),
     cross_shard(Bug::DecisionAnnouncedEarly, 400),
     Hunt { faults: SLOW, ..cross_shard(Bug::DecisionForgottenEarly, 1600) },
@@ -303,7 +311,12 @@ const TOO_RARE: [Bug; 7] = [
     Bug::CatalogVersionUnrecorded,
 ];
 /// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
-const STAGED: [Bug; 3] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks, Bug::MemoryUnrecorded];
+const STAGED: [Bug; 4] = [
+    Bug::OwnTransactionMissed,
+    Bug::EarlierOutcomeAssumed,
+    Bug::SecondReadIgnoresLocks,
+    Bug::MemoryUnrecorded,
+];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// Three by `quorate-crdt`, because simulated runs are too short to read many rows. The next one by
 /// `quorate-redis-data`, three by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
@@ -409,6 +422,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         broken_link: Some(hunt.broken_link),
         backup: hunt.backup,
         splits: hunt.splits,
+        stale_reads: hunt.stale_reads,
         catalog: Some(hunt.catalog),
         ..DrawOptions::default()
     };

@@ -14,4 +14,5 @@ mod protocols;
 mod recovery;
 mod repair;
 mod shrink;
+mod stale_reads;
 mod world;

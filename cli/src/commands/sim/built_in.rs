@@ -19,6 +19,7 @@ const ALL: &[(&str, &str)] = &[
     scenario!("scenarios", "former-member-ignored"),
     scenario!("scenarios", "join-before-sync"),
     scenario!("scenarios", "lagging-replica-awaited"),
+    scenario!("scenarios", "own-transaction-missed"),
     scenario!("scenarios", "promise-before-sync"),
     scenario!("scenarios", "recover-without-disk"),
     scenario!("scenarios", "second-read-ignores-locks"),

@@ -154,8 +154,12 @@ mod tests {
         let mut list = Members::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
         let (voters, leader) = (ids(&[1, 2, 3]), NodeId(1));
         list.start_replicas(&[EVENTUAL], &voters, Some(3));
-        let placement =
-            Some(GroupPlacement { replication_factor: 3, nodes: voters.iter().copied().collect(), leader });
+        let placement = Some(GroupPlacement {
+            replication_factor: 3,
+            nodes: voters.iter().copied().collect(),
+            learners: [].into(),
+            leader,
+        });
         list.groups.insert(LED, InitialVoters { first_candidate: leader, voters, placement });
         let responding = (1..=7).filter(|id| !down.contains(id)).map(NodeId).collect();
         let removal = Removal::new(&list, NodeId(id), responding);

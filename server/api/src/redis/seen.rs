@@ -6,7 +6,7 @@
 //! continue on another node. **Invariant.** What was seen never shrinks.
 
 use crate::session::{self, Seen};
-use quorate_driver::{Handle, Keyspace, RequestFailure, SeenUpdates};
+use quorate_driver::{Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, ShardPositions};
 use quorate_node::declaration::Level;
 use quorate_types::{GroupId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct SeenKeyspaces {
     /// The newest log index in each keyspace.
     positions: Vec<LogIndex>,
+    /// The same for each shard with a leader. Tokens do not contain them.
+    shards: Vec<ShardPositions>,
+    /// Whether the session continues another one.
+    is_resumed: bool,
     /// The updates in keyspaces without a leader, once the session has a token.
     updates: BTreeMap<usize, SeenUpdates>,
     has_token: bool,
@@ -29,6 +33,8 @@ impl SeenKeyspaces {
         SeenKeyspaces {
             positions: vec![LogIndex(0); keyspaces],
             updates: BTreeMap::new(),
+            shards: vec![ShardPositions::default(); keyspaces],
+            is_resumed: false,
             has_token: false,
             used: BTreeSet::new(),
             resumed: Seen::default(),
@@ -44,6 +50,12 @@ impl SeenKeyspaces {
         }
         let updates = std::mem::take(&mut self.updates).into_iter();
         self.updates = updates.filter_map(|(position, updates)| Some((moved(position)?, updates))).collect();
+        let shards = std::mem::replace(&mut self.shards, vec![ShardPositions::default(); now.len()]);
+        for (position, seen) in shards.into_iter().enumerate() {
+            if let Some(position) = moved(position) {
+                self.shards[position] = seen;
+            }
+        }
         self.used = self.used.iter().filter_map(|position| moved(*position)).collect();
         for (position, keyspace) in now.iter().enumerate() {
             // The token of the session can be newer than the catalog of this node was.
@@ -56,6 +68,10 @@ impl SeenKeyspaces {
         }
     }
 
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
+    }
+
     pub fn position(&self, keyspace: usize) -> LogIndex {
         self.positions[keyspace]
     }
@@ -64,17 +80,18 @@ impl SeenKeyspaces {
         self.positions[keyspace] = self.positions[keyspace].max(position);
     }
 
-    /// The updates that a request must see, and to which its response adds. `None` with a leader, and as long as the
-    /// session stays on this node.
-    pub fn updates(&mut self, keyspace: usize, level: Level) -> Option<&mut SeenUpdates> {
+    /// What a request to the keyspace at `index` must see, and to which its response adds. Updates are not needed as
+    /// long as the session stays on this node.
+    pub fn options(&mut self, index: usize, level: Level) -> RedisOptions<'_> {
+        let mut options = RedisOptions { seen: self.positions[index], ..RedisOptions::default() };
         if level.has_leader() {
-            return None;
+            options.positions = Some(&mut self.shards[index]);
+        } else if self.has_token {
+            options.updates = Some(self.updates.entry(index).or_default());
+        } else {
+            self.used.insert(index);
         }
-        if !self.has_token {
-            self.used.insert(keyspace);
-            return None;
-        }
-        Some(self.updates.entry(keyspace).or_default())
+        options
     }
 
     /// Adds what another session has seen.
@@ -104,7 +121,7 @@ impl SeenKeyspaces {
 
     /// The session continues another one, which has seen this.
     pub fn resume(&mut self, handle: &Handle, keyspaces: &[Keyspace], seen: &Seen) {
-        self.has_token = true;
+        (self.has_token, self.is_resumed) = (true, true);
         handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.id(), seen));
         for (position, keyspace) in keyspaces.iter().enumerate() {
             self.note_position(position, seen.position(keyspace.id()));
@@ -148,14 +165,14 @@ mod tests {
         seen.note_position(0, LogIndex(7));
         seen.note_position(0, LogIndex(3));
         assert_eq!(seen.position(0), LogIndex(7));
-        assert!(seen.updates(0, Level::Sequential).is_none(), "a log index is enough with a leader");
+        assert!(seen.options(0, Level::Sequential).updates.is_none(), "a log index is enough with a leader");
         assert!(!seen.may_be_ahead(0, Level::Sequential, true));
         seen.for_token(&[]).await.expect("no keyspace has to respond");
         assert!(seen.may_be_ahead(0, Level::Sequential, true));
         assert!(!seen.may_be_ahead(0, Level::Sequential, false), "the leader executes writes");
         assert!(!seen.may_be_ahead(0, Level::Linearizable, true));
         assert!(!seen.may_be_ahead(1, Level::Sequential, true), "the session has not used it");
-        assert_eq!(seen.updates(1, Level::Eventual), Some(&mut Default::default()));
+        assert_eq!(seen.options(1, Level::Eventual).updates, Some(&mut Default::default()));
         assert!(!seen.may_be_ahead(1, Level::Eventual, true));
     }
 }

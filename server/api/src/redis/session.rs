@@ -266,12 +266,12 @@ impl RedisSession {
         let (unblocked, _blocked) = may_wait.then(|| self.store.waiting.enter(self.client)).unzip();
         let Quorum { reads, writes } = self.quorum;
         let options = RedisOptions {
-            seen: self.seen.position(keyspace_index),
-            max_staleness,
-            updates: self.seen.updates(keyspace_index, level),
             quorum: quorate_node::Quorum { reads, writes },
             unblocked,
             only_shards,
+            // A token has no positions of shards. Only a linearizable read certainly shows what its session has seen.
+            max_staleness: max_staleness.filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
+            ..self.seen.options(keyspace_index, level)
         };
         let (name, len_bytes, begun) = (name(&request), request.len_bytes(), Instant::now());
         let response = {

@@ -26,7 +26,11 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         out.extend(lost_log(keyspaces, name).or_else(|| behind(cluster, keyspaces, name)));
     }
     let regions = regions(cluster);
-    let severity = warning_if(regions.len() >= REGIONS_TO_SPREAD);
+    // A region with only read replicas is not meant to take over.
+    let votes = |region: &&&str| {
+        cluster.members.iter().any(|(name, member)| !member.listed.is_learner && is_in(cluster, name, region))
+    };
+    let severity = warning_if(regions.iter().filter(votes).count() >= REGIONS_TO_SPREAD);
     out.extend(regions.iter().filter_map(|region| dominant_region(cluster, keyspaces, region, severity)));
 }
 

@@ -23,6 +23,7 @@ use crate::traced::TracedRequests;
 use crate::waiters::Completion;
 use quorate_consensus::raft::Role;
 use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_node::links::Distances;
 use quorate_node::{
     Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest,
 };
@@ -66,6 +67,7 @@ pub struct Executor {
     suspected: Arc<BTreeSet<NodeId>>,
     /// The members that this node has not reached for seconds.
     unreachable: Arc<BTreeSet<NodeId>>,
+    distances: Arc<Distances>,
     /// Only with Raft groups, on a node that can have peers.
     stalls: Option<StallMonitor>,
     /// Measures the response times of the peers.
@@ -106,6 +108,7 @@ impl Executor {
             health: (position == 0).then(|| HealthMonitor::new(node.me, now, seed)),
             suspected: Arc::default(),
             unreachable: Arc::default(),
+            distances: Arc::default(),
             stalls: None,
             round_trips: RoundTrips::default(),
             traced: node.shared.tracer.clone().map(|tracer| TracedRequests::new(tracer, node.clock)),
@@ -175,7 +178,7 @@ impl Executor {
         self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
         let mut effects = std::mem::take(&mut self.round.effects);
         self.update_suspected(now, &mut effects);
-        self.update_unreachable(now, &mut effects);
+        self.update_links(now, &mut effects);
         for id in self.node.peer_directory.known(|known| known.needed_removed()) {
             self.core.step(now, Input::InformRemoved { group: DEFAULT_GROUP, id }, &mut effects);
         }
@@ -460,12 +463,17 @@ impl Executor {
         }
     }
 
-    /// Notifies the shards of the members that this node has not reached for seconds.
-    fn update_unreachable(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    /// Notifies the shards of the members that this node has not reached for seconds, and of their distances.
+    fn update_links(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let unreachable = self.node.shared.links.monitor().unreachable();
         if unreachable != *self.unreachable {
             self.unreachable = Arc::new(unreachable);
             self.core.step(now, Input::Unreachable { members: self.unreachable.clone() }, effects);
+        }
+        let distances = self.node.shared.links.monitor().distances();
+        if distances != *self.distances {
+            self.distances = Arc::new(distances);
+            self.core.step(now, Input::Distances { members: self.distances.clone() }, effects);
         }
     }
 

@@ -126,7 +126,9 @@ pub use quorate_membership::failure_detector::MemberState;
 pub use quorate_node::links::LinkStatus;
 pub use quorate_node::{AutoCompaction, EntryId, MaintenanceOptions};
 pub use quorate_recovery::{OpenError, RESTORED, RestoreError, RestoredData};
-pub use quorate_router::{BackupFailure, BackupStep, ReplyBudget, RoutedResponse, SeenUpdates};
+pub use quorate_router::{
+    BackupFailure, BackupStep, ReplyBudget, RoutedResponse, SeenUpdates, ShardPositions,
+};
 pub use quorate_table::TableError;
 pub use quorate_types::RequestFailure;
 pub use quota::ConnectionPermits;

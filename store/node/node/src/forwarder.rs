@@ -55,6 +55,12 @@ impl<T> Forwarder<T> {
         self.last_number
     }
 
+    /// A number for a request that is sent in another way.
+    pub fn take_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
     /// The requests that wait for a response, by their numbers.
     pub fn sent(&self) -> &BTreeMap<u64, T> {
         &self.sent

@@ -2,6 +2,7 @@
 
 use crate::forced_recovery::Order;
 use crate::peer::PeerMessage;
+use crate::proximity::Distances;
 use crate::redis_messages::{Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use crate::staleness::Staleness;
 use quorate_consensus::raft::{
@@ -134,6 +135,8 @@ pub enum Input {
     /// The members that this node has [not reached for seconds](crate::links::LinkMonitor::unreachable). Requests that
     /// cannot succeed without them are refused.
     Unreachable { members: Arc<BTreeSet<NodeId>> },
+    /// How far away the members are. This is advice: reads go to the nearest replica.
+    Distances { members: Arc<Distances> },
     /// The node was [stalled](crate::StallDetector) for this long. This comes before the inputs that waited meanwhile.
     Stalled { duration: Duration },
     /// The Redis machine has a message for the group.
@@ -154,6 +157,7 @@ impl Input {
             Input::DiskFailed
             | Input::Members { .. }
             | Input::Suspected { .. }
+            | Input::Distances { .. }
             | Input::Unreachable { .. }
             | Input::Stalled { .. }
             | Input::Tick { .. } => None,

@@ -28,6 +28,7 @@ mod machine;
 mod node;
 mod peer;
 pub mod plan;
+mod proximity;
 mod read_rounds;
 mod redis_messages;
 mod replica;

@@ -180,9 +180,7 @@ fn plan_keyspace(keyspace: &Keyspace) -> KeyspacePlan {
         true => "a Raft group",
         false => "replicas without a leader",
     };
-    // In a keyspace with shards, these reads are like all others.
-    let is_offered = |operation: &&Operation| **operation != Operation::BoundedRead || !keyspace.is_sharded();
-    let rows = Operation::of(keyspace).iter().filter(is_offered).map(row).collect();
+    let rows = Operation::of(keyspace).iter().map(row).collect();
     KeyspacePlan { keyspace: keyspace.clone(), engine, rows }
 }
 
@@ -194,6 +192,7 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
             // Other nodes forward requests to a replica. Each side of a partition can have too few replicas of a shard.
             let whole = declared(&Keyspace { replicas: None, ..keyspace.clone() }, operation);
             let forwarded = |trips: RoundTrips| match keyspace.level.has_leader() {
+                true if operation == Operation::BoundedRead => RoundTrips { at_follower: 1, ..trips },
                 true => RoundTrips { at_follower: 2, ..trips },
                 false => RoundTrips { at_follower: trips.at_follower + 1, ..trips },
             };

@@ -16,6 +16,8 @@ use std::time::Duration;
 const GRACE: Duration = Duration::from_millis(500);
 /// The pause after a refusal that names a shard which this node has not opened yet.
 const MOVED_PAUSE: Duration = Duration::from_millis(5);
+/// With a shorter bound, it costs too much to keep all shards ready for stale reads.
+const REFRESHED_STALENESS_MIN: Duration = Duration::from_secs(1);
 const NEVER: Time = Time(u64::MAX);
 
 /// Why requests to shards have no result.
@@ -227,11 +229,44 @@ impl Context<'_> {
             }
             _ => body,
         };
-        let (seen, max_staleness) =
-            if is_sharded { (LogIndex(0), None) } else { (self.session.seen, self.session.max_staleness) };
+        let (seen, max_staleness) = if is_sharded {
+            self.freshness(shard, &body)
+        } else {
+            (self.session.seen, self.session.max_staleness)
+        };
         let range_end = self.shards().range_end(shard);
         self.out.push(Effect::Send(ShardCall { id, shard, body, range_end, deadline, seen, max_staleness }));
         id
+    }
+
+    /// How stale the reads of this client may be, if it permits that and the keyspace has shards with leaders.
+    pub fn staleness_of_shards(&self) -> Option<Duration> {
+        let ShardMap { is_sharded, have_leaders, .. } = self.shards();
+        self.session.max_staleness.filter(|max| is_sharded && have_leaders && !max.is_zero())
+    }
+
+    /// The log index and the maximum staleness for a request to one of several shards. Only plain reads can be stale.
+    fn freshness(&mut self, shard: usize, body: &ShardRequest) -> (LogIndex, Option<Duration>) {
+        if self.session.seen > LogIndex(0) && self.shards().have_leaders {
+            // The first shard continues the log that the keyspace had without shards.
+            self.session.positions.note(0, self.session.seen);
+        }
+        self.session.positions.on_request(body);
+        let max = self
+            .staleness_of_shards()
+            .filter(|_| matches!(body, ShardRequest::Commands(_)) && body.is_read());
+        max.and_then(|_| self.session.positions.required(shard))
+            .map_or((LogIndex(0), None), |seen| (seen, max))
+    }
+
+    /// A replica renews its proof of freshness only when it is read. So now and then, all shards get an empty read,
+    /// before the first round. Otherwise, most reads of rarely used shards would wait for their leaders.
+    pub fn renew_proofs(&mut self) {
+        let max = self.staleness_of_shards().filter(|max| *max >= REFRESHED_STALENESS_MIN);
+        if max.is_some_and(|max| self.routing.is_refresh_due(self.now, max / 4)) {
+            self.send_to_all(&ShardRequest::Commands(Vec::new()));
+            (self.round.calls, self.round.pending) = (Vec::new(), 0);
+        }
     }
 
     /// Sends the same request to all shards.
@@ -267,6 +302,12 @@ impl Context<'_> {
         let calls = std::mem::take(&mut self.round.calls);
         if !self.shards().is_sharded {
             self.session.seen = calls.iter().map(|call| call.seen).fold(self.session.seen, LogIndex::max);
+        } else if self.shards().have_leaders {
+            for call in &calls {
+                call.outcome
+                    .iter()
+                    .for_each(|body| self.session.positions.on_response(call.shard, body, call.seen));
+            }
         }
         calls
     }

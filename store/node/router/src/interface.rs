@@ -3,11 +3,13 @@
 use crate::rank_histogram::RankHistograms;
 use crate::reply_budget::ReplyBudget;
 use crate::shard_map::{KnownShards, ShardMap};
+use crate::shard_positions::ShardPositions;
 use quorate_redis_data::pubsub::Message;
 use quorate_redis_data::{MemoryMeter, ProcessMemory, Request, Response, ShardRequest, ShardResponse};
 use quorate_types::{Bytes, LogIndex, RequestFailure, ShardSet, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The memory for the replies to commands that arrived together, if the node has enough.
@@ -20,6 +22,8 @@ pub struct Routing {
     pub(crate) seed: u64,
     meter: Option<Arc<dyn MemoryMeter>>,
     pub(crate) histograms: RankHistograms,
+    /// When all shards last got a stale read, in ns. 0: never.
+    refreshed_at: AtomicU64,
 }
 
 impl Routing {
@@ -38,7 +42,14 @@ impl Routing {
             seed,
             meter,
             histograms: RankHistograms::default(),
+            refreshed_at: AtomicU64::new(0),
         }
+    }
+
+    /// Returns true at most once in each `interval`, among all routers.
+    pub(crate) fn is_refresh_due(&self, now: Time, interval: Duration) -> bool {
+        let next = |at| (at == 0 || now.since(Time(at)) >= interval).then_some(now.0);
+        self.refreshed_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     /// The catalog has changed. `shards` are known to exist, and this node can send requests to the `opened` ones.
@@ -69,7 +80,9 @@ pub type SeenUpdates = BTreeMap<usize, VersionVector>;
 pub struct Session {
     /// The log index that the client has seen. Ignored with shards, because each one has its own log.
     pub seen: LogIndex,
-    /// The maximum staleness of reads, if the client requests one. Ignored with shards.
+    /// The same for each shard with a leader. The router adds what responses show.
+    pub positions: ShardPositions,
+    /// The maximum staleness of reads, if the client requests one.
     pub max_staleness: Option<Duration>,
     /// What the client has seen, if it moves between the nodes of a keyspace without a leader. A replica first waits
     /// for these updates. The router adds those that responses show.

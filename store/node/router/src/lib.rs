@@ -48,6 +48,7 @@ mod reply_budget;
 mod router;
 mod script_search;
 mod shard_map;
+mod shard_positions;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -60,3 +61,4 @@ pub use interface::{
 pub use reply_budget::ReplyBudget;
 pub use router::Router;
 pub use shard_map::{ShardMap, UNSHARDED};
+pub use shard_positions::ShardPositions;

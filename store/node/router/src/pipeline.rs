@@ -95,7 +95,12 @@ impl Pipeline {
             self.outcomes.resize(self.outcomes.len() + self.left.len(), outcome);
             return None;
         }
-        if let Some(plan) = plan::alone(shards, first) {
+        // A stale read does not need one moment for all its shards.
+        let may_be_stale = context.staleness_of_shards().is_some();
+        let alone = |command: &Command| {
+            plan::alone(shards, command).filter(|plan| !may_be_stale || *plan != plan::Plan::Read)
+        };
+        if let Some(plan) = alone(first) {
             return Some(Running::Alone(Box::new(Transaction::command(plan, self.left.pop_front()?))));
         }
         // The commands for the shards of a leaderboard follow the batch. Later commands must see it created or dropped.
@@ -103,13 +108,10 @@ impl Pipeline {
             command.spec().name == "lb.drop" || plan::declared_leaderboard(shards, command).is_some()
         };
         let pairs = self.left.iter().zip(self.left.iter().skip(1));
-        let count = 1 + pairs
-            .take_while(|(last, next)| !ends_batch(last) && plan::alone(shards, next).is_none())
-            .count();
+        let count = 1 + pairs.take_while(|(last, next)| !ends_batch(last) && alone(next).is_none()).count();
         let mut commands: Vec<Command> = self.left.drain(..count).collect();
         bug!(PipelineReordered, {
-            if self.left.front().is_some_and(|next| plan::alone(shards, next).is_some()) && commands.len() > 1
-            {
+            if self.left.front().is_some_and(|next| alone(next).is_some()) && commands.len() > 1 {
                 // The last command of the batch and the one that runs alone change places.
                 self.left.insert(1, commands.pop()?);
             }

@@ -116,6 +116,7 @@ impl Router {
 
 impl Job {
     fn begin(context: &mut Context<'_>, request: Request) -> Job {
+        context.renew_proofs();
         let shards = context.shards();
         let (shard, body) = match request {
             Request::Commands(mut commands) => match &commands[..] {

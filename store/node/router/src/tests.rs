@@ -175,14 +175,46 @@ fn without_shards_a_request_is_passed_on_with_the_position_of_its_session() {
     let (seen, max_staleness) = (LogIndex(3), Some(TIMEOUT));
     let session = Session { seen, max_staleness, ..Session::default() };
     let execute = || Input::Execute(Request::Commands(commands("mget foo bar; dbsize")));
-    let mut test = Test::with(UNSHARDED, session.clone(), execute());
+    let mut test = Test::with(UNSHARDED, session, execute());
     assert_eq!((test.sent[0].seen, test.sent[0].max_staleness), (seen, max_staleness));
     assert_eq!(
         test.round(&["0 mget foo bar; dbsize"], [replies([Reply::OK])]).response().unwrap().seen,
         LogIndex(7)
     );
-    let test = Test::with(SHARDED, session, execute());
-    assert!(test.sent.iter().all(|call| (call.seen, call.max_staleness) == (LogIndex(0), None)));
+}
+
+#[test]
+fn stale_reads_of_shards_see_what_their_connection_has_seen() {
+    let max = Some(Duration::from_millis(500));
+    let run = |session: &Session, lines| {
+        Test::with(SHARDED, session.clone(), Input::Execute(Request::Commands(commands(lines))))
+    };
+    let required =
+        |test: &Test| test.sent.iter().map(|call| (call.seen.0, call.max_staleness)).collect::<Vec<_>>();
+    let mut test = run(&Session { seen: LogIndex(3), max_staleness: max, ..Session::default() }, "set foo 1");
+    assert_eq!(required(&test), [(0, None)]);
+    test.round(&["2 set foo 1"], [replies([Reply::OK])]);
+    let mut test = run(test.router.session(), "mget foo bar; mset foo 2 bar 2; get bar");
+    assert_eq!(required(&test), [(0, max), (7, max)]);
+    test.round(&["1 mget bar", "2 mget foo"], [replies([texts(&["b"])]), replies([texts(&["f"])])]).round(
+        &["2 commit [1: mset bar 2, 2: mset foo 2]"],
+        [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]))],
+    );
+    assert_eq!(required(&test), [(0, None)], "the position of the transaction is unknown");
+    test.round(&["1 get bar"], [replies([text("2")])]).ends_with([texts(&["f", "b"]), Reply::OK, text("2")]);
+    assert_eq!(required(&run(test.router.session(), "mget foo bar")), [(7, max), (0, None)]);
+}
+
+#[test]
+fn now_and_then_a_stale_read_refreshes_all_shards_without_waiting() {
+    let get = || Input::Execute(Request::Commands(commands("get foo")));
+    let mut test = Test::with(SHARDED, Session { max_staleness: Some(TIMEOUT), ..Session::default() }, get());
+    let all = ["0 ", "1 ", "2 ", "3 ", "2 get foo"];
+    for expect in [&all[..], &all[4..], &all[..]] {
+        test.round(expect, [replies([Reply::Null])]).ends_with([Reply::Null]);
+        test.now = test.now + TIMEOUT / 8;
+        test.step(get());
+    }
 }
 
 #[test]

@@ -42,7 +42,7 @@ layout! {
         3 = Dropped { until_s },
         4 = Purged,
     }
-    struct GroupPlacement { replication_factor, leader, nodes }
+    struct GroupPlacement { replication_factor, leader, nodes, learners }
 }
 
 impl MemberCommand {

@@ -7,8 +7,7 @@ use quorate_leaderless::Epoch;
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of learners that wait for their promotion, as in etcd. New voters do not count, although they receive
-/// the log without a vote at first.
+/// Maximum number of learners that have never started. etcd has this limit for all learners.
 pub const LEARNERS_MAX: usize = 1;
 /// Maximum number of members in a cluster.
 pub const MEMBERS_MAX: usize = 64;
@@ -72,7 +71,7 @@ pub enum MemberRefusal {
     PeerUrlExists,
     /// No peer URL is given, or one that is malformed.
     InvalidPeerUrls,
-    /// [`LEARNERS_MAX`] learners wait for their promotion.
+    /// [`LEARNERS_MAX`] learners have not started yet.
     TooManyLearners,
     /// The cluster has [`MEMBERS_MAX`] members.
     TooManyMembers,

@@ -43,7 +43,12 @@ impl Members {
             let (nodes, leader) = (voters.iter().copied().collect(), initial.first_candidate);
             initial
                 .placement
-                .get_or_insert(GroupPlacement { replication_factor, nodes, leader })
+                .get_or_insert(GroupPlacement {
+                    replication_factor,
+                    nodes,
+                    learners: BTreeSet::new(),
+                    leader,
+                })
                 .replication_factor = replication_factor;
         }
     }
@@ -76,6 +81,7 @@ impl Members {
         for (group, placement) in self.place_with_leaders(&candidates, placed, movable) {
             self.groups.get_mut(&group).expect("it was there").placement = Some(placement);
         }
+        self.place_learners();
     }
 
     /// The placement of each group, from the number of its replicas and where they are now. Leaves out groups that no
@@ -110,6 +116,7 @@ impl Members {
                 GroupPlacement {
                     replication_factor: replication_factor[&group],
                     nodes: placed[&group].clone(),
+                    learners: self.placement(group).map(|now| now.learners.clone()).unwrap_or_default(),
                     leader,
                 },
             )
@@ -168,6 +175,36 @@ mod tests {
                 configuration.voters().iter().eq(&placement.nodes) && configuration.learners().is_empty()
             );
         }
+    }
+
+    #[test]
+    fn the_learners_of_a_region_share_the_shards() {
+        let mut list = started(6, 3);
+        let voters = loads(&list);
+        let of = |list: &Members, id| {
+            let has =
+                |group: &u32| list.configuration(GroupId(*group)).unwrap().learners().contains(&NodeId(id));
+            (256..512).step_by(2).filter(has).collect::<Vec<u32>>()
+        };
+        for (id, region) in [(7, "us"), (8, "ap"), (9, "us")] {
+            let (member, before) =
+                (Member { is_learner: true, region: region.into(), ..member(id) }, of(&list, 7));
+            list = list.apply(&MemberCommand::Add { member }).unwrap();
+            assert_eq!(of(&list, id).len(), 64, "as many as a voter");
+            assert!(id == 7 || of(&list, 7) == before, "nothing moves");
+        }
+        let first = of(&list, 7);
+        assert!(of(&list, 9).iter().all(|group| !first.contains(group)), "the region has all shards");
+        assert_eq!(loads(&list)[..6], voters);
+        assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+        for id in (7..=9).map(NodeId) {
+            list = list.apply(&MemberCommand::Promote { id }).unwrap();
+        }
+        assert!(
+            (256..512)
+                .step_by(2)
+                .all(|group| list.configuration(GroupId(group)).unwrap().members().count() == 3)
+        );
     }
 
     #[test]

@@ -32,6 +32,7 @@ pub mod failure_detector;
 mod group_placement;
 mod handover_turns;
 mod known_members;
+mod learner_placement;
 mod list;
 mod member;
 mod preferred_leader;

@@ -50,9 +50,20 @@ pub struct InitialVoters {
 pub struct GroupPlacement {
     /// The declared number of replicas. There are fewer if the cluster is smaller.
     pub replication_factor: u8,
+    /// The voters.
     pub nodes: BTreeSet<NodeId>,
+    /// The read replicas. They have no vote, and do not count for `replication_factor`.
+    pub learners: BTreeSet<NodeId>,
     /// The one that should lead, so that each member leads its share of the groups.
     pub leader: NodeId,
+}
+
+impl GroupPlacement {
+    /// Whether this member should have a replica, with or without a vote.
+    #[must_use]
+    pub fn contains(&self, id: NodeId) -> bool {
+        self.nodes.contains(&id) || self.learners.contains(&id)
+    }
 }
 
 impl Members {

@@ -26,7 +26,7 @@ impl Members {
     #[must_use]
     pub fn configuration(&self, group: GroupId) -> Option<Configuration> {
         let placement = self.placement(group);
-        let keeps = |member: &&Member| placement.is_none_or(|placement| placement.nodes.contains(&member.id));
+        let keeps = |member: &&Member| placement.is_none_or(|placement| placement.contains(member.id));
         let may_vote = |member: &&Member| !member.is_learner && member.has_started();
         let (voters, learners): (Vec<_>, Vec<_>) = self.present.values().filter(keeps).partition(may_vote);
         let ids = |members: Vec<&Member>| members.into_iter().map(|member| member.id).collect();

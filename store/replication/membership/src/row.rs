@@ -4,7 +4,7 @@
 //! key                        value
 //! "member/"                  bootstrap id u64 BE | version in force; absent if both are 0
 //! "member/" | id u64 BE      is present bool | attributes, see `codec`
-//! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | count, node*)?
+//! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | nodes | learners)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
 //! "member/u" | group u32 BE  usage, see `codec`
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`

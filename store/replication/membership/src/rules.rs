@@ -154,7 +154,8 @@ impl Members {
             return Err(MemberRefusal::IdExists);
         }
         self.check_urls(member.id, &member.peer_urls)?;
-        if member.is_learner && self.learners().count() >= LEARNERS_MAX {
+        let unstarted = self.learners().filter(|id| !self.present[id].has_started());
+        if member.is_learner && unstarted.count() >= LEARNERS_MAX {
             return Err(MemberRefusal::TooManyLearners);
         }
         if self.present.len() >= MEMBERS_MAX {
@@ -259,10 +260,10 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_is_promoted_once_and_only_one_waits() {
+    fn a_learner_is_promoted_once_and_only_one_waits_for_its_start() {
         let mut list = of_three();
         let promote = |list: &mut Members, id| change(list, &MemberCommand::Promote { id: NodeId(id) });
-        assert_eq!(add(&mut list, learner(4)), Ok(vec![1, 2, 3, 4]));
+        assert_eq!(add(&mut list, Member { name: String::new(), ..learner(4) }), Ok(vec![1, 2, 3, 4]));
         assert_eq!(add(&mut list, learner(5)), Err(MemberRefusal::TooManyLearners));
         assert_eq!(list.learners().collect::<Vec<_>>(), [NodeId(4)]);
         assert_eq!(promote(&mut list, 9), Err(MemberRefusal::NotFound));
@@ -270,6 +271,7 @@ mod tests {
         assert_eq!(promote(&mut list, 4), Err(MemberRefusal::NotALearner));
         assert_eq!(list.voters().count(), 4);
         assert_eq!(add(&mut list, learner(5)), Ok(vec![1, 2, 3, 4, 5]));
+        assert_eq!(add(&mut list, learner(6)), Ok(vec![1, 2, 3, 4, 5, 6]));
     }
 
     #[test]

@@ -28,6 +28,15 @@ impl Add {
         let earlier = members.iter().find(|member| self.peer_urls.iter().any(|url| is_at(member, url)));
         let added = match earlier {
             Some(member) => self.check_repeated(member).map(|()| member.clone())?,
+            None if self.learner
+                && let Some(waiting) =
+                    members.iter().find(|member| member.is_learner && member.name.is_empty()) =>
+            {
+                return Err(Failure::new(format!(
+                    "the learner {:x} has not started yet: start or remove it, and then add the next one",
+                    waiting.id
+                )));
+            }
             None => client.member_add(self.peer_urls.clone(), self.learner).await?.member.unwrap_or_default(),
         };
         if json {

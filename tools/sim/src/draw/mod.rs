@@ -110,6 +110,8 @@ pub struct DrawOptions {
     pub splits: bool,
     /// Whether two of five nodes are lost, and their shards are recovered by force. No seed has that by itself.
     pub recover: bool,
+    /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that many by itself.
+    pub stale_reads: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
@@ -141,6 +143,7 @@ impl Default for DrawOptions {
             repair: false,
             splits: false,
             recover: false,
+            stale_reads: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -162,6 +165,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
         Some(protocol) => protocol::draw(seed, protocol, options),
         None if options.recover => repair::lose_two(seed, draw(seed, &repair::options_for_loss(options))),
         None if options.repair => repair::add(seed, draw(seed, &repair::options(seed, options))),
+        None if options.stale_reads => with_stale_reads(seed, options),
         None => links::broken_link(seed, options).unwrap_or_else(|| {
             let mut scenario = draw_product(seed, options);
             scenario.settings.detours = links::has_detours(seed, options);
@@ -180,6 +184,27 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
             }
             scenario
         }),
+    }
+}
+
+/// A scenario with shards on some of at least four nodes, and with many stale reads.
+fn with_stale_reads(seed: u64, options: &DrawOptions) -> Scenario {
+    let (nodes, redis, sharded) = (options.nodes.map(|nodes| nodes.max(4)), Some(true), Some(true));
+    let options = DrawOptions {
+        nodes,
+        redis,
+        sharded,
+        broken_link: Some(false),
+        stale_reads: false,
+        ..options.clone()
+    };
+    let mut rng = Rng::new(seed);
+    loop {
+        let mut scenario = draw(rng.next_u64(), &options);
+        if options.splits || scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some()) {
+            redis::add_stale_reads(&mut rng, &mut scenario);
+            return scenario;
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use super::choice::{Range, banded, either_way, subset, weighted, within};
 use super::classes::Workload;
 use super::{ALONE_ONE_OF, operations};
-use crate::scenario::{ApiCall, Keyspace, Operation, RedisSettings};
+use crate::scenario::{ApiCall, Keyspace, Operation, RedisSettings, Scenario};
 use quorate_node::declaration::{Durability, Level};
 use quorate_types::Rng;
 use std::collections::BTreeSet;
@@ -92,6 +92,25 @@ pub fn crowd(seed: u64, redis: Option<&RedisSettings>, operations: &mut [Operati
     if redis.is_some_and(|redis| redis.shards.is_some()) && rng.chance(1, CROWDED_ONE_OF) {
         let crowd_us = within(&mut rng, CROWD_US);
         operations.iter_mut().for_each(|operation| operation.at_us -= operation.at_us % crowd_us);
+    }
+}
+
+/// After each call for a register, its client reads it on the same connection, and then on any host.
+pub fn add_stale_reads(rng: &mut Rng, scenario: &mut Scenario) {
+    for operation in std::mem::take(&mut scenario.operations) {
+        scenario.operations.push(operation.clone());
+        if let ApiCall::Get { key } | ApiCall::Put { key, .. } | ApiCall::Delete { key, .. } = operation.call
+            && scenario.keyspace_of(operation.client) == Keyspace::Redis
+        {
+            for node in [operation.node, 1 + rng.below(scenario.hosts())] {
+                let max_staleness_ms = banded(rng, &[(1, (1, 100)), (1, (100, 3_000))]);
+                scenario.operations.push(Operation {
+                    node,
+                    call: ApiCall::GetRecent { key, max_staleness_ms },
+                    ..operation
+                });
+            }
+        }
     }
 }
 

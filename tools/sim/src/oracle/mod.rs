@@ -341,6 +341,12 @@ impl Oracle {
         });
     }
 
+    /// The last entry of Redis data that any node has applied.
+    #[must_use]
+    pub fn newest_redis_index(&self) -> LogIndex {
+        self.invariants.redis_data.as_ref().map_or(LogIndex(0), RedisData::newest)
+    }
+
     /// A client sends a read with this maximum staleness. The response is due by `due`.
     pub fn on_read_request(
         &mut self,

@@ -184,7 +184,7 @@ impl RedisData {
         then.is_none_or(&holds) || later.flat_map(|state| &state.redis_data).any(holds)
     }
 
-    fn newest(&self) -> LogIndex {
+    pub(super) fn newest(&self) -> LogIndex {
         LogIndex(self.base.0 + self.states.len() as u64)
     }
 

@@ -17,6 +17,7 @@ pub fn kind(message: &PeerMessage) -> (&'static str, Term) {
         PeerMessage::Redis(RedisMessage::Cancel { .. }) => return ("Cancel", Term(0)),
         PeerMessage::Redis(RedisMessage::ScriptRuns { .. }) => return ("ScriptRuns", Term(0)),
         PeerMessage::Redis(RedisMessage::Leads { term, .. }) => return ("Leads", *term),
+        PeerMessage::Redis(RedisMessage::StaleRead { .. }) => return ("StaleRead", Term(0)),
         PeerMessage::Redis(RedisMessage::Present { .. }) => return ("Present", Term(0)),
         PeerMessage::Redis(RedisMessage::Outcomes { term, .. }) => return ("Outcomes", *term),
         PeerMessage::Probe(_) => return ("Probe", Term(0)),
@@ -149,6 +150,9 @@ fn about_redis(message: &RedisMessage) -> String {
         }
         RedisMessage::Response { number, response: Err(failure) } => {
             format!("number {number} has none: {failure:?}")
+        }
+        RedisMessage::StaleRead { number, max_staleness, .. } => {
+            format!("number {number}, at most {max_staleness:?} stale")
         }
         RedisMessage::Cancel { number } => format!("the client of number {number} has disconnected"),
         RedisMessage::ScriptRuns { number } => format!("the script of number {number} still runs"),

@@ -2,7 +2,7 @@
 
 use super::{Local, World, coverage_points};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::links::{Connection, Detours, Envelope, Handling, LinkMonitor};
+use quorate_node::links::{Connection, Detours, Distances, Envelope, Handling, LinkMonitor};
 use quorate_node::{Input, PeerMessage};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
@@ -20,6 +20,7 @@ pub struct Links {
     pub started_at: Time,
     /// The unreachable members that the shards know.
     unreachable: Arc<BTreeSet<NodeId>>,
+    distances: Arc<Distances>,
 }
 
 impl Links {
@@ -31,6 +32,7 @@ impl Links {
             connected: BTreeMap::new(),
             started_at,
             unreachable: Arc::default(),
+            distances: Arc::default(),
         }
     }
 }
@@ -51,6 +53,8 @@ impl World {
         let reports = links.monitor.tick(local, &peers);
         let (routes, members) = (links.monitor.routes(), Arc::new(links.monitor.unreachable()));
         let has_changed = std::mem::replace(&mut links.unreachable, members.clone()) != members;
+        let distances = Arc::new(links.monitor.distances());
+        let has_moved = std::mem::replace(&mut links.distances, distances.clone()) != distances;
         let changed: Vec<_> =
             routes.iter().filter(|(to, route)| links.detours.via(**to) != route.via).collect();
         let repeated = links.detours.set_routes(local, list.bootstrap_id, &routes);
@@ -63,6 +67,9 @@ impl World {
         }
         for (to, report) in reports {
             self.send_directly(id, to, DEFAULT_GROUP, &PeerMessage::Links(report));
+        }
+        if has_moved {
+            self.step(id, Input::Distances { members: distances });
         }
         if has_changed {
             self.env.timeline.note(id, || format!("it cannot reach {members:?}"));

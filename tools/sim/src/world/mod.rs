@@ -18,6 +18,7 @@ mod caches;
 mod catalog;
 mod checks;
 pub(crate) mod clock;
+mod connection;
 mod connections;
 pub mod coverage_points;
 pub(crate) mod descriptions;

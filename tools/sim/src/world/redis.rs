@@ -65,8 +65,13 @@ impl<'a> RedisFrontEnd<'a> {
         let updates = client.and_then(|client| self.sessions.token(client, keyspace, self.env));
         let routing = Arc::new(Routing::new(shards, timeout, node.0, None));
         routing.declare(shards, declared.shard_set());
-        let router =
-            Router::new(routing.clone(), Session { seen, max_staleness, updates, only_shards: None });
+        let connection = client.and_then(|client| self.requests.routers.connections.get(&(client, node)));
+        let connection = connection.cloned().unwrap_or_default();
+        let positions = connection.positions.clone();
+        let router = Router::new(
+            routing.clone(),
+            Session { seen, positions, max_staleness, updates, only_shards: None },
+        );
         let (is_write, input, backup) = match work {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
             RedisWork::ReadBackup(reads) => {
@@ -74,9 +79,6 @@ impl<'a> RedisFrontEnd<'a> {
             }
         };
         self.requests.add(request, node, id, is_write);
-        // A position in the log of one shard says nothing about another one.
-        let (seen, max_staleness) =
-            if shards.is_sharded { (LogIndex(0), None) } else { (seen, max_staleness) };
         let routed = Routed {
             router,
             routing,
@@ -88,6 +90,7 @@ impl<'a> RedisFrontEnd<'a> {
             is_after_drop: self.env.checks.catalog().is_closed(id, node),
             seen,
             max_staleness,
+            connection: shards.have_leaders.then_some(connection),
             timeout,
             timer: Timer::default(),
             shown: BTreeMap::new(),
@@ -134,6 +137,12 @@ impl<'a> RedisFrontEnd<'a> {
                 self.sessions.check_responder((client, group), node, self.hosts, self.env);
                 routed.shown.insert(group, shown);
             }
+            if let (Some((_, call)), Some(Routed { connection: Some(connection), .. }), Ok(response)) =
+                (call, &mut routed, &response)
+            {
+                let newest = |shard| self.env.oracle(shard).newest_redis_index();
+                connection.on_response(call, group, &response.body, response.seen, newest);
+            }
             let now = self.env.now();
             self.env.checks.on_redis_response(now, group, id, self.sessions.responder(), &plain);
         }
@@ -160,7 +169,7 @@ impl<'a> RedisFrontEnd<'a> {
                             failure: RequestFailure::NoKeyspace,
                         });
                     }
-                    Effect::Send(call) => self.send(request, &routed, call),
+                    Effect::Send(call) => self.send(request, &mut routed, call),
                     Effect::Cancel(call) => self.cancel_call(request, call),
                     Effect::Publish(_) | Effect::Warn(_) => {}
                     Effect::Respond(response) => self.respond(request, &mut routed, response),
@@ -217,6 +226,12 @@ impl<'a> RedisFrontEnd<'a> {
             Ok(_) => Response::Failed(RequestFailure::TimedOut),
             Err(failure) => Response::Failed(failure),
         };
+        if let (Response::Redis(_), Some(client), Some(mut connection)) =
+            (&response, Requests::client(request, &self.env.scenario), routed.connection.take())
+        {
+            connection.positions = routed.router.session().positions.clone();
+            self.requests.routers.connections.insert((client, routed.node), connection);
+        }
         let Routed { id, node, is_write, is_after_drop, .. } = *routed;
         let is_closed = self.env.checks.catalog().is_closed(id, node);
         if matches!(response, Response::Redis(_)) && is_closed && (is_write || is_after_drop) {
@@ -227,10 +242,11 @@ impl<'a> RedisFrontEnd<'a> {
         self.requests.respond(request, response, self.env);
     }
 
-    fn send(&mut self, request: RequestId, routed: &Routed, call: ShardCall) {
+    fn send(&mut self, request: RequestId, routed: &mut Routed, call: ShardCall) {
         let ShardCall { id, shard, body, range_end, deadline, seen, max_staleness } = call;
         let (node, group, now) = (routed.node, routed.id.shard(shard), self.env.now());
         self.env.checks.on_routed(now, node, group);
+        routed.connection.iter_mut().for_each(|connection| connection.on_request(routed.id, id, &body));
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());
         let due = due(now, routed.timeout);
@@ -251,7 +267,11 @@ impl<'a> RedisFrontEnd<'a> {
             node,
             id,
             &request.body,
-            if range_end == router::UNSHARDED { routed.seen } else { LogIndex(0) },
+            if range_end == router::UNSHARDED {
+                routed.seen
+            } else {
+                routed.connection.as_ref().map_or(LogIndex(0), |connection| connection.floor(group))
+            },
             routed.max_staleness,
             is_due.then_some(due),
         );

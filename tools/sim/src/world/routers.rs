@@ -1,6 +1,7 @@
 //! The routers that run on all hosts, and their requests to shards.
 
 use super::backup::BackupReader;
+use super::connection::Connection;
 use super::event::Timer;
 use crate::client::RequestId;
 use crate::scenario::Keyspace;
@@ -27,9 +28,11 @@ pub(super) struct Routed {
     pub is_retired: bool,
     /// Whether the drop of the keyspace was complete when the request began.
     pub is_after_drop: bool,
-    /// What the client requires of an unsharded keyspace. The oracle gets it from here, not from the router.
+    /// What the client requires. The oracle gets it from here, not from the router.
     pub seen: LogIndex,
     pub max_staleness: Option<Duration>,
+    /// Replaces `seen` if the keyspace is sharded.
+    pub connection: Option<Connection>,
     /// The timeout of each request to a shard.
     pub timeout: Duration,
     pub timer: Timer,
@@ -44,6 +47,8 @@ pub(super) struct Routers {
     running: BTreeMap<RequestId, Routed>,
     /// For each request to a shard, the request of the client and the router's name for it.
     calls: BTreeMap<RequestId, (RequestId, CallId)>,
+    /// By client and node.
+    pub connections: BTreeMap<(u64, NodeId), Connection>,
     last: u64,
 }
 
@@ -88,6 +93,7 @@ impl Routers {
 
     /// The routers of this node are gone.
     pub fn abort_at(&mut self, node: NodeId) {
+        self.connections.retain(|(_, to), _| *to != node);
         self.running.retain(|_, routed| routed.node != node);
         self.calls.retain(|_, (request, _)| self.running.contains_key(request));
     }

@@ -14,6 +14,7 @@ use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardResponse
 use quorate_resp::Reply;
 use quorate_router::{
     self as router, BackupFailure, BackupStep, Effect, ReplyBudget, RoutedResponse, SeenUpdates, Session,
+    ShardPositions,
 };
 use quorate_table::Snapshot;
 use quorate_types::{LogIndex, RequestFailure, Time};
@@ -30,8 +31,9 @@ pub struct RedisOptions<'a> {
     /// The log position that the client's session has [seen](RoutedResponse::seen). With a leader, the response is not
     /// older.
     pub seen: LogIndex,
-    /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces that are
-    /// sharded or have no leader.
+    /// The same for each shard with a leader. The node adds what the response shows.
+    pub positions: Option<&'a mut ShardPositions>,
+    /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces without a leader.
     pub max_staleness: Option<Duration>,
     /// The updates that a session has seen, if it moves between nodes of a keyspace without a leader. The node first
     /// waits for these updates, and adds those that the response shows.
@@ -134,12 +136,22 @@ impl Keyspace {
         input: router::Input,
         options: RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
-        let RedisOptions { seen, max_staleness, updates, quorum, unblocked, only_shards } = options;
-        let session = Session { seen, max_staleness, updates: updates.as_deref().cloned(), only_shards };
+        let RedisOptions { seen, mut positions, max_staleness, updates, quorum, unblocked, only_shards } =
+            options;
+        let session = Session {
+            seen,
+            positions: positions.as_deref_mut().map(std::mem::take).unwrap_or_default(),
+            max_staleness,
+            updates: updates.as_deref().cloned(),
+            only_shards,
+        };
         let mut routed = Routed::new(self, session, quorum, unblocked);
         let Effect::Respond(response) = routed.run(now, input).await else {
             unreachable!("a request is no backup")
         };
+        if let Some(positions) = positions {
+            *positions = std::mem::take(&mut routed.session().positions);
+        }
         if let Some(updates) = updates {
             *updates = routed.session().updates.take().unwrap_or_default();
         }

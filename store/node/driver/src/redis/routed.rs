@@ -13,6 +13,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Once;
 use std::task::Poll;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -193,6 +194,8 @@ impl Keyspace {
             (false, _) => self.send_to_machine(shard, ToMachine::Execute { requests: vec![request] }),
             (true, false) => shard.inbox.request(Event::Redis(group, request, quorum))?,
             (true, true) => {
+                // Only the machine knows what a stale read must show to clients that cache it.
+                let request = RedisRequest { max_staleness: Some(Duration::ZERO), ..request };
                 shard.inbox.request(Event::Input(quorate_node::Input::Redis {
                     group,
                     requests: vec![request],

@@ -20,6 +20,7 @@
 //! learned of that. If nobody is there to receive the response, the element is put back
 //! ([`quorate_redis_data::ShardRequest::Requeue`]).
 
+use super::nearby_reads::NearbyReads;
 use crate::coverage_points;
 use crate::forwarded::{fail, respond, send};
 use crate::forwarder::{Forwarder, REQUESTS_MAX, Route, forwarded};
@@ -87,6 +88,7 @@ pub(crate) struct Forwarding {
     /// The last request whose entry may have come with a snapshot. Its response is not in the log of this node.
     last_in_snapshot: u64,
     waiting: Vec<RedisRequest>,
+    pub nearby: NearbyReads,
     /// The last canceled requests of other members.
     canceled: VecDeque<Origin>,
     /// Until when clients of other members may wait at this leader.
@@ -110,6 +112,7 @@ impl Forwarding {
             forwarder: Forwarder::new(seed),
             last_in_snapshot: 0,
             waiting: Vec::new(),
+            nearby: NearbyReads::default(),
             canceled: VecDeque::new(),
             waiting_members: BTreeMap::new(),
             check_at: None,
@@ -122,7 +125,7 @@ impl Forwarding {
 
     /// How many requests wait.
     fn len(&self) -> usize {
-        self.waiting.len() + self.forwarder.sent().len()
+        self.waiting.len() + self.forwarder.sent().len() + self.nearby.len()
     }
 
     /// Whether requests must be checked now.
@@ -148,6 +151,14 @@ impl Forwarding {
             }
         }
         self.send(context, out);
+    }
+
+    /// Sends a read that may be stale to the replica `to`.
+    pub fn read_nearby(&mut self, context: Context, to: NodeId, read: RedisRequest, out: &mut Vec<Effect>) {
+        if self.len() >= REQUESTS_MAX {
+            return fail(context.group, read.origin, RequestFailure::Overloaded, out);
+        }
+        self.nearby.send(context.now, context.group, to, self.forwarder.take_number(), read, out);
     }
 
     /// Sends waiting requests to the leader, if one is known.
@@ -217,7 +228,12 @@ impl Forwarding {
         response: Result<RedisResponse, RequestFailure>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(Sent { request, .. }) = self.forwarder.take(number) else { return };
+        let Some(Sent { request, .. }) = self.forwarder.take(number) else {
+            if let Some(read) = self.nearby.on_response(context.group, number, response, out) {
+                self.forward(context, vec![read], out);
+            }
+            return;
+        };
         let still_waits = request.deadline > context.now && request.may_wait();
         if still_waits && response.as_ref().is_ok_and(is_empty) {
             coverage_points::WAIT_RENEWED.reach();
@@ -346,6 +362,7 @@ impl Forwarding {
     /// there are requests.
     pub fn check(&mut self, context: Context, out: &mut Vec<Effect>) {
         let Context { now, group, .. } = context;
+        self.waiting.extend(self.nearby.take_late(now));
         self.waiting.retain(|request| {
             let is_late = request.deadline <= now;
             if is_late {

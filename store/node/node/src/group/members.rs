@@ -12,6 +12,9 @@ impl Group {
         self.lost.extend(&list.lost);
         self.set_non_members(now, list);
         self.follow_splits(now, list, out);
+        self.forwarding
+            .iter_mut()
+            .for_each(|forwarding| forwarding.nearby.set_members(list, self.id, self.me));
         if let Some(InitialVoters { first_candidate, voters, .. }) = list.groups.get(&self.id) {
             let (members, campaigns) =
                 (Configuration::of_voters(voters.clone()), *first_candidate == self.me);

@@ -8,6 +8,7 @@ mod forwarding;
 mod invalid_messages;
 mod log;
 mod members;
+mod nearby_reads;
 mod non_members;
 mod pending;
 mod preferred_leader;
@@ -214,6 +215,11 @@ impl Group {
             Input::Archived { upto, unix_ms, .. } => self.on_archived(now, upto, unix_ms, out),
             Input::Recover(order) => self.on_recover(now, order, out),
             Input::Members { list } => self.on_members(now, &list, out),
+            Input::Distances { members } => {
+                if let Some(forwarding) = &mut self.forwarding {
+                    forwarding.nearby.proximity.set_distances(members);
+                }
+            }
             Input::Unreachable { members } => self.on_unreachable(now, members, out),
             Input::Stalled { duration } => self.raft_step(now, raft::Input::Stalled { duration }, out),
             Input::Tick { .. } => self.on_tick(now, out),

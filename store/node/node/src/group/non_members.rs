@@ -73,7 +73,7 @@ impl Group {
         self.non_members.removed = list.removed.keys().copied().filter(|_| placement.is_some()).collect();
         self.non_members.placed_on =
             placement.map(|placement| Configuration::of_voters(placement.nodes.iter().copied().collect()));
-        self.non_members.is_one = placement.is_some_and(|placement| !placement.nodes.contains(&self.me));
+        self.non_members.is_one = placement.is_some_and(|placement| !placement.contains(self.me));
         self.non_members.announce_at = (!self.non_members.nodes.is_empty()).then_some(now);
     }
 
@@ -147,7 +147,7 @@ impl Group {
         if target.voters().iter().all(|id| present.is_voter(*id) || has_caught_up(id)) {
             return raft::Input::ChangeMembers { target };
         }
-        let (voters, next) = (present.voters().to_vec(), target.voters().to_vec());
+        let (voters, next) = (present.voters().to_vec(), target.members().collect());
         raft::Input::ChangeMembers { target: Configuration::new(voters, Vec::new(), next) }
     }
 

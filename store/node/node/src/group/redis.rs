@@ -1,6 +1,7 @@
 //! The Raft group's side of its Redis machine: it proposes entries, confirms that this node leads, and exchanges
 //! requests with other members.
 
+use super::nearby_reads::{may_be_stale, received};
 use crate::coverage_points;
 use crate::forwarded;
 use crate::group::Group;
@@ -9,7 +10,7 @@ use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
 use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
-use quorate_types::{NO_WAITER, NodeId, Term, Time};
+use quorate_types::{NO_WAITER, NodeId, RequestFailure, Term, Time};
 
 /// This bit distinguishes the ids of the machine's reads from those of clients' reads.
 const ROUND: u64 = 1 << 63;
@@ -43,11 +44,23 @@ impl Group {
     pub(super) fn on_redis_requests(
         &mut self,
         now: Time,
-        requests: Vec<RedisRequest>,
+        mut requests: Vec<RedisRequest>,
         out: &mut Vec<Effect>,
     ) {
         let context = self.forwarding_context(now);
+        let is_stale =
+            |request: &RedisRequest| matches!(request.origin, Origin::Here(_)) && may_be_stale(request);
+        // With a replica here, the machine has tried that one.
+        let reads_nearby = requests.iter().any(is_stale) && self.is_elsewhere();
         let Some(forwarding) = &mut self.forwarding else { return };
+        if reads_nearby
+            && let Some(to) =
+                forwarding.nearby.nearest(now, context.leader, |id| !self.unreachable.contains(&id))
+        {
+            for read in requests.extract_if(.., |request| is_stale(request)) {
+                forwarding.read_nearby(context, to, read, out);
+            }
+        }
         forwarding.forward(context, requests, out);
         self.schedule_forwarding_check(now);
     }
@@ -110,6 +123,17 @@ impl Group {
                 forwarding.on_requests(context, from, sent_at, batch, out);
                 if !forwarding.is_idle() {
                     self.schedule_forwarding_check(now);
+                }
+            }
+            RedisMessage::StaleRead { number, max_staleness, read } => {
+                let read = received(Origin::Member(from, number), sent_at, max_staleness, *read);
+                if may_be_stale(&read) && !self.disk_failed && !self.checkpoints.has_diverged() {
+                    out.push(Effect::Redis {
+                        group: self.id,
+                        message: ToMachine::Execute { requests: vec![read] },
+                    });
+                } else {
+                    forwarded::fail(self.id, read.origin, RequestFailure::NoLeader, out);
                 }
             }
             RedisMessage::Response { number, response } => {

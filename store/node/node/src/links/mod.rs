@@ -18,5 +18,6 @@ mod monitor;
 
 pub use crate::envelope::{Envelope, Handling};
 pub use crate::link_report::Report;
+pub use crate::proximity::Distances;
 pub use detours::Detours;
 pub use monitor::{Connection, LinkMonitor, LinkStatus, Route};

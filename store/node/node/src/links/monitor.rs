@@ -7,6 +7,7 @@
 
 use crate::coverage_points;
 use crate::link_report::Report;
+use crate::proximity::Distances;
 use quorate_consensus::raft::Configuration;
 use quorate_types::{NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,8 @@ const HOLD_DOWN_MAX: Duration = Duration::from_secs(16);
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// A peer is unreachable after this time without a working link and without a relay.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
+/// The unit of [`Distances`].
+const DISTANCE_STEP_MS: u128 = 20;
 /// A new peer has this much longer, because the members of a cluster do not start at the same moment.
 const START_MAX: Duration = Duration::from_secs(3);
 
@@ -58,6 +61,8 @@ pub struct LinkStatus {
 /// All times are those of [`LinkMonitor::running`].
 struct Link {
     connection: Connection,
+    /// Since the connections were opened. Longer ones include queues.
+    shortest_round_trip: Duration,
     /// The last report that arrived directly.
     report: Option<Report>,
     heard_at: Time,
@@ -90,6 +95,7 @@ impl Link {
     fn new(now: Time, connection: Connection) -> Link {
         Link {
             connection,
+            shortest_round_trip: connection.round_trip,
             report: None,
             heard_at: now,
             route: Route::default(),
@@ -179,6 +185,8 @@ impl LinkMonitor {
         self.links.retain(|id, _| peers.contains_key(id));
         for (id, connection) in peers {
             let link = self.links.entry(*id).or_insert_with(|| Link::new(now, *connection));
+            let earlier = if connection.is_open { link.shortest_round_trip } else { Duration::MAX };
+            link.shortest_round_trip = connection.round_trip.min(earlier);
             link.connection = *connection;
             link.check(now);
         }
@@ -220,6 +228,14 @@ impl LinkMonitor {
     #[must_use]
     pub fn unreachable(&self) -> BTreeSet<NodeId> {
         self.peers(|link| self.running.since(link.reached_at) >= UNREACHABLE_AFTER)
+    }
+
+    #[must_use]
+    pub fn distances(&self) -> Distances {
+        let steps = |link: &Link| {
+            (link.shortest_round_trip.as_millis() / DISTANCE_STEP_MS).try_into().unwrap_or(u32::MAX)
+        };
+        self.links.iter().map(|(id, link)| (*id, steps(link))).filter(|(_, steps)| *steps > 0).collect()
     }
 
     /// For how long this node has reached no majority of `members`, if too many of them are unreachable.

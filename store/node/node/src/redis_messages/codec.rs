@@ -6,6 +6,7 @@ use quorate_redis_data::ShardRequest;
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged};
 use quorate_types::layout::or_zero;
 use quorate_types::{LogIndex, RequestFailure, Term, layout};
+use std::time::Duration;
 
 /// Requests with the declared quorum. Others have another number, and start with their quorum.
 const REQUESTS: u8 = 1;
@@ -16,6 +17,8 @@ const REQUESTS_WITH_QUORUM: u8 = 4;
 pub enum RedisMessage {
     /// Requests for the leader.
     Requests(RequestBatch),
+    /// A read for any replica whose data is at most this stale.
+    StaleRead { number: u64, max_staleness: Duration, read: Box<ForwardedRequest> },
     /// The response to a forwarded request.
     Response { number: u64, response: Result<RedisResponse, RequestFailure> },
     /// The client of this request has disconnected.
@@ -76,6 +79,7 @@ layout! {
         6 = Leads { term, members },
         7 = Present { is_uninformed },
         8 = Outcomes { term, since, seen, outcomes },
+        9 = StaleRead { number, max_staleness, read },
         in 1..=4 = Requests,
     }
     struct ForwardedRequest { timeout_ms, seen, range_end, body }
@@ -171,6 +175,8 @@ mod tests {
             let failure = RequestFailure::decode_as(number, &mut Reader::new(Bytes::new())).unwrap();
             check(RedisMessage::Response { number: 7, response: Err(failure) });
         }
+        let max_staleness = std::time::Duration::from_secs(10);
+        check(RedisMessage::StaleRead { number: 7, max_staleness, read: Box::new(request) });
         check(RedisMessage::Cancel { number: 1 << 40 });
         check(RedisMessage::ScriptRuns { number: 1 << 40 });
         let members = Configuration::of_voters(vec![NodeId(1), NodeId(300)]);

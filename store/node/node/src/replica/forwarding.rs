@@ -2,8 +2,8 @@
 //!
 //! **Problem:** clients connect to any node, but each shard of a sharded keyspace is only on a few nodes.
 //!
-//! **Idea:** the node forwards a request to a replica of the shard. It uses the same one as long as it responds, so
-//! that clients see their own writes.
+//! **Idea:** the node forwards a request to the nearest replica of the shard. Among equally near ones, it uses the same
+//! one as long as it responds, so that clients see their own writes.
 //!
 //! **Invariants:** no write is executed twice. It is sent to another replica only if the first one has certainly not
 //! executed it. No write is executed long after its client got an error, because it would overwrite newer data. A
@@ -19,6 +19,7 @@ use crate::coverage_points;
 use crate::forwarded::{fail, respond};
 use crate::forwarder::{self, Forwarder, REQUESTS_MAX, Route};
 use crate::input::Effect;
+use crate::proximity::Proximity;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch};
 use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
@@ -29,6 +30,8 @@ use std::time::Duration;
 /// If a replica does not respond within this time, another one is used. Reads are sent again, and writes may end with
 /// an unknown outcome. So replicas refuse requests that are older than this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// After a replica has failed, requests do not return to a nearer one for this long.
+const RETURN_DELAY: Duration = Duration::from_secs(5);
 /// After this time, a second replica gets the same read.
 const HEDGE_DELAY: Duration = Duration::from_millis(200);
 
@@ -49,6 +52,9 @@ pub struct Forwarding {
     waiting: Vec<(QuorumRequest, usize)>,
     /// Other replicas with the data, in order of preference.
     replicas: Vec<NodeId>,
+    pub(super) proximity: Proximity,
+    /// When requests can return to the nearest replica.
+    return_at: Time,
     /// The nodes that the failure detector suspects.
     suspected: Arc<BTreeSet<NodeId>>,
     /// The nodes that this one has not reached for seconds.
@@ -66,6 +72,8 @@ impl Forwarding {
             forwarder: Forwarder::new(seed),
             waiting: Vec::new(),
             replicas: Vec::new(),
+            proximity: Proximity::default(),
+            return_at: Time(0),
             suspected: Arc::default(),
             unreachable: Arc::default(),
             has_quorum_reads,
@@ -115,6 +123,13 @@ impl Forwarding {
         }
     }
 
+    /// The next requests go to a nearer replica, if one probably responds.
+    fn prefer_nearest(&mut self) {
+        let is_away = |node| self.suspected.contains(&node) || self.unreachable.contains(&node);
+        // The sort is stable, so the present replica stays before equally near ones.
+        self.replicas.sort_by_key(|node| (is_away(*node), self.proximity.distance(*node)));
+    }
+
     /// Whether another replica can execute requests.
     pub fn is_possible(&self) -> bool {
         !self.replicas.is_empty()
@@ -137,6 +152,9 @@ impl Forwarding {
             } else {
                 new.push((queued, 0));
             }
+        }
+        if now >= self.return_at {
+            self.prefer_nearest();
         }
         self.send(now, new, out);
     }
@@ -242,7 +260,7 @@ impl Forwarding {
         if !is_unable {
             return respond(self.group, queued.0.origin, response, out);
         }
-        self.give_up(to);
+        self.give_up(now, to);
         if attempts < self.replicas.len() {
             self.send(now, vec![(queued, attempts)], out);
         } else {
@@ -251,8 +269,9 @@ impl Forwarding {
     }
 
     /// Sends the next requests to another replica.
-    fn give_up(&mut self, replica: NodeId) {
+    fn give_up(&mut self, now: Time, replica: NodeId) {
         if self.replicas.first() == Some(&replica) {
+            self.return_at = now + RETURN_DELAY;
             self.replicas.rotate_left(1);
             self.avoid_suspected();
         }
@@ -271,7 +290,7 @@ impl Forwarding {
         self.hedge(now, out);
         let is_silent = |sent: &Sent| now.since(sent.at) >= RESPONSE_TIMEOUT;
         if let Some(to) = self.forwarder.sent().values().find(|sent| is_silent(sent)).map(|sent| sent.to) {
-            self.give_up(to);
+            self.give_up(now, to);
         }
         let mut again = std::mem::take(&mut self.waiting);
         let is_repeatable = |request: &RedisRequest| {
@@ -312,7 +331,7 @@ fn forwarded(now: Time, request: &RedisRequest) -> ForwardedRequest {
 
 #[cfg(test)]
 mod tests {
-    use super::{Forwarding, HEDGE_DELAY, QuorumRequest, RESPONSE_TIMEOUT};
+    use super::{Forwarding, HEDGE_DELAY, QuorumRequest, RESPONSE_TIMEOUT, RETURN_DELAY};
     use crate::input::Effect;
     use crate::peer::PeerMessage;
     use crate::redis_messages::{Origin, Quorum, RedisMessage, RedisRequest, RedisResponse};
@@ -361,6 +380,25 @@ mod tests {
             forwarding.forward(START, [queued(1, &["GET", "a"])], &mut out);
             assert_eq!(sent(&out)[0].0, NodeId(expect), "{suspected:?}");
         }
+    }
+
+    #[test]
+    fn requests_return_to_the_nearest_replica() {
+        let mut forwarding = forwarding(false);
+        let read = |forwarding: &mut Forwarding, now| {
+            let mut out = Vec::new();
+            forwarding.forward(now, [queued(1, &["GET", "a"])], &mut out);
+            sent(&out)[0]
+        };
+        forwarding.proximity.set_distances(Arc::new([(NodeId(2), 10), (NodeId(3), 4)].into()));
+        for (suspected, expect) in [(&[][..], 4), (&[4], 3), (&[], 4)] {
+            suspect(&mut forwarding, suspected);
+            assert_eq!(read(&mut forwarding, START).0, NodeId(expect), "{suspected:?}");
+        }
+        let (_, number) = read(&mut forwarding, START);
+        forwarding.on_response(START, number, Err(RequestFailure::Loading), &mut Vec::new());
+        assert_eq!(read(&mut forwarding, START).0, NodeId(3));
+        assert_eq!(read(&mut forwarding, START + RETURN_DELAY).0, NodeId(4));
     }
 
     #[test]

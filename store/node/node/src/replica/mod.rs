@@ -291,6 +291,7 @@ impl Replica {
             }
             Input::Members { list } => self.on_members(now, &list, out),
             Input::Suspected { members } => self.forwarding.set_suspected(members),
+            Input::Distances { members } => self.forwarding.proximity.set_distances(members),
             Input::Unreachable { members } => self.forwarding.set_unreachable(members),
             Input::Durable { index, .. } => self.on_rows_durable(now, index, out),
             Input::LogGrown { .. } => self.rows.hurry(now),
