@@ -24,6 +24,8 @@ pub struct Info {
     pub nodes: Vec<Node>,
     /// The shards of the keyspace, in order.
     pub shards: Vec<ShardInfo>,
+    /// Whether there can be more of them at any time.
+    pub may_split: bool,
     /// Databases with keys, by number.
     pub databases: Vec<DatabaseInfo>,
     /// How many keys reads have found on this node, and how many were missing.

@@ -449,6 +449,7 @@ impl Store for RedisStore {
             position: shards.iter().map(|status| status.applied.0).sum(),
             term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),
             nodes: self.inner.nodes(keyspace, &shards),
+            may_split: keyspace.declaration().may_split(),
             shards: numbers.iter().zip(&shards).map(shard).collect(),
             databases,
             lookups,

@@ -174,6 +174,7 @@ fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("quorate_nodes", info.nodes.len());
     lines.put("quorate_reachable_nodes", info.nodes.iter().filter(|node| node.is_connected).count());
     lines.put("quorate_shards", info.shards.len());
+    lines.put("quorate_may_split", u8::from(info.may_split));
     if info.is_leader {
         let followers: Vec<&Node> = info.others().filter(|node| node.position.is_some()).collect();
         lines.put("role", "master");

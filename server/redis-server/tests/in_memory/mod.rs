@@ -448,6 +448,7 @@ impl Store for InMemory {
             node: "in-memory".to_owned(),
             is_leader: leader.is_none(),
             is_in_minority: self.is_cut_off(0),
+            may_split: false,
             shards: vec![ShardInfo {
                 slots: 0..=SLOTS - 1,
                 leader: leader.as_ref().map(|node| node.id),

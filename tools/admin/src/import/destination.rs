@@ -133,7 +133,9 @@ impl Destination {
     async fn count_shards(&mut self, database: u64) -> io::Result<Result<Attempt, Failure>> {
         let reply = self.connected(database).await?.send_request(&[b"INFO", b"replication"]).await?;
         let Reply::Bulk(info) = &reply else { return Ok(self.refused(&[], &[reply])) };
-        self.is_sharded.insert(database, super::info_number(info, "quorate_shards") > Some(1));
+        let number = |name| super::info_number(info, name);
+        self.is_sharded
+            .insert(database, number("quorate_shards") > Some(1) || number("quorate_may_split") == Some(1));
         Ok(Ok(Attempt::Done))
     }
 
