@@ -206,11 +206,7 @@ impl Args {
         };
         let health = Api::new(&self.connection)?.get::<Health>("/v1/health").await;
         let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
-        let status = keyspaces(&self.connection).await.into_iter().flatten().find(|of| of.name == keyspace);
-        let missing = found
-            .zip(status)
-            .map(|(health, of)| unavailable_shards(health, &of.declaration))
-            .unwrap_or_default();
+        let missing = found.map(unavailable_shards).unwrap_or_default();
         if missing.is_empty() {
             return Err(failure);
         }
@@ -244,16 +240,12 @@ impl Args {
     }
 }
 
-fn unavailable_shards(health: &KeyspaceHealth, keyspace: &Keyspace) -> Vec<u32> {
-    let unavailable = keyspace.shard_set().iter().zip(&health.shards).filter(|(_, shard)| {
-        // Without a leader, any replica is enough.
-        if health.level.has_leader() {
-            !shard.accepts_writes
-        } else {
-            health.uncounted_shards.contains(&shard.number)
-        }
-    });
-    unavailable.map(|(number, _)| number as u32).collect()
+fn unavailable_shards(keyspace: &KeyspaceHealth) -> Vec<u32> {
+    if !keyspace.level.has_leader() {
+        // Any replica is enough.
+        return keyspace.uncounted_shards.clone();
+    }
+    keyspace.shards.iter().filter(|shard| !shard.accepts_writes).map(|shard| shard.number).collect()
 }
 
 /// Names the shards that were left out, if there are any.
