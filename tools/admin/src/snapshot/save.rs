@@ -19,6 +19,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tempfile::{Builder, NamedTempFile};
 
 /// Save a backup of a running cluster, from one of its nodes
@@ -48,6 +49,9 @@ pub(crate) struct Args {
 
 /// The file in a partial backup that names what it lacks.
 const MISSING_FILE: &str = "MISSING.txt";
+/// A node needs some seconds to find out which shards are unavailable. So a backup is tried this often.
+const ATTEMPTS_MAX: u32 = 8;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A backup of one keyspace.
 struct Saved {
@@ -200,19 +204,29 @@ impl Args {
         keyspace: &str,
         part: &NamedTempFile,
     ) -> Result<(u64, Vec<u32>), Failure> {
-        let failure = match self.receive(client, &[], part).await {
-            Err(failure @ Failure::Client(_)) if keyspace != DEFAULT_KEYSPACE => failure,
-            whole => return Ok((whole?, Vec::new())),
-        };
-        let health = Api::new(&self.connection)?.get::<Health>("/v1/health").await;
-        let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
-        let missing = found.map(unavailable_shards).unwrap_or_default();
-        if missing.is_empty() {
-            return Err(failure);
+        let (mut missing, mut attempts) = (Vec::new(), 0);
+        loop {
+            attempts += 1;
+            let error = match self.receive(client, &missing, part).await {
+                Err(Failure::Client(error)) if keyspace != DEFAULT_KEYSPACE && attempts < ATTEMPTS_MAX => {
+                    error
+                }
+                received => return Ok((received?, missing)),
+            };
+            let health = Api::new(&self.connection)?.get::<Health>("/v1/health").await;
+            let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
+            let is_refused = matches!(error, quorate_client::Error::Refused { .. });
+            let Some(found) =
+                found.filter(|of| (of.shards.len() > 1 || !unavailable_shards(of).is_empty()) && !is_refused)
+            else {
+                return Err(error.into());
+            };
+            if std::mem::replace(&mut missing, unavailable_shards(found)) == missing {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
+            emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
         }
-        let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
-        emptied.map_err(|source| Failure::File { path: part.path().to_owned(), source })?;
-        Ok((self.receive(client, &missing, part).await?, missing))
     }
 
     /// Writes the stream to a file and syncs it. Returns its length.
