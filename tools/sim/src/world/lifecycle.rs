@@ -26,14 +26,18 @@ impl World {
             return;
         }
         self.counts.starts += 1;
-        match self.hosts[&id].start(self.healed_at.is_none(), &mut self.env) {
-            Ok(opened) if opened.bootstrap.is_pending() => self.on_pending(id, &opened.bootstrap),
-            Ok(opened) => self.on_opened(id, opened),
-            Err(_) if self.hosts[&id].disk.files().is_without_power() => {
+        let started = self.hosts[&id].start(self.healed_at.is_none(), &mut self.env);
+        // A start ignores that its last write does not fit on the disk, even if the power fails during it.
+        let has_power = !self.hosts[&id].disk.files().is_without_power();
+        match started {
+            interrupted if !has_power => {
+                drop(interrupted);
                 coverage_points::CRASH_WHILE_STARTING.reach();
                 self.host(id).disk.restore_power();
                 self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
+            Ok(opened) if opened.bootstrap.is_pending() => self.on_pending(id, &opened.bootstrap),
+            Ok(opened) => self.on_opened(id, opened),
             // An operator frees space and then restarts the node.
             Err(_) if self.hosts[&id].disk.is_full() => {
                 self.host(id).disk.kill_processes();
