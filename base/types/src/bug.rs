@@ -145,6 +145,7 @@ bugs! {
     LocksIgnored, "locks-ignored", "A command uses a key that a cross-shard transaction has locked.";
     ShardPositionIgnored, "shard-position-ignored", "A stale read of a shard can show older data than its connection has seen.";
     OwnTransactionMissed, "own-transaction-missed", "A stale read can miss a cross-shard transaction of its own connection.";
+    UncommittedKeyRead, "uncommitted-key-read", "A leader serves a stale read of a key that an uncommitted entry has changed.";
     ForwardedBoundIgnored, "forwarded-bound-ignored", "A replica serves the stale read of another node, however old its data is.";
     FollowerIgnoresLocks, "follower-ignores-locks", "A follower shows a key that a cross-shard transaction has locked.";
     ReadKeysUnlocked, "read-keys-unlocked", "A cross-shard transaction does not lock the keys that it only reads or watches.";

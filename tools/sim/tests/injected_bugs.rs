@@ -217,6 +217,7 @@ const HUNTS: &[Hunt] = &[
     Hunt { workloads: &[W::Deletes], ..cross_shard(Bug::FollowerIgnoresLocks, 400) },
     with_stale_reads(Bug::ShardPositionIgnored, 200),
     with_stale_reads(Bug::ForwardedBoundIgnored, 200),
+    with_stale_reads(Bug::UncommittedKeyRead, 200),
     cross_shard(Bug::ReadKeysUnlocked, 200),
     cross_shard(Bug::DecisionAnnouncedEarly, 400),
     Hunt { faults: SLOW, ..cross_shard(Bug::DecisionForgottenEarly, 1600) },

@@ -39,6 +39,7 @@ quorate_types::coverage_points! {
     CHILD_NEEDS_SNAPSHOT, "split: a replica of the new shard got nothing from its parent";
     VOID_ENTRY, "node: an entry with Redis effects was void because an earlier one was lost";
     READ_ON_FOLLOWER, "node: a follower served a Redis read";
+    STALE_READ_OVERTOOK, "node: a leader served a stale Redis read while other requests waited for a quorum";
     FOLLOWER_BEHIND, "node: Redis reads went to the leader because the follower had not caught up in time";
     REQUESTS_FORWARDED, "node: Redis requests were forwarded to the leader";
     REQUEST_REPEATED, "node: a forwarded Redis request arrived twice";

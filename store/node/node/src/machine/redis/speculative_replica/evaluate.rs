@@ -252,7 +252,7 @@ impl SpeculativeReplica {
     /// Proposes an entry. `before` is the data before its effects.
     fn propose(&mut self, term: Term, before: Savepoint, entry: Bytes, out: &mut Vec<MachineEffect>) {
         let hash = self.dataset.state_hash();
-        let number = self.in_flight.push(term, entry.len(), before, hash);
+        let number = self.in_flight.push(term, entry.clone(), before, hash);
         out.push(self.to_group(ToGroup::Propose { entry, number, term }));
     }
 

@@ -9,7 +9,7 @@
 //! If this takes too long, reads go to the leader until a round shows that this replica has caught up.
 //!
 //! The leader needs a round too, because another one may have replaced it. If the keyspace permits stale reads, it
-//! serves them without one, like any replica.
+//! serves them without one, like any replica. They wait for a commit only if an entry in flight changes their keys.
 //!
 //! Source: Raft dissertation §6.4 (read index, followers).
 
@@ -179,10 +179,52 @@ impl SpeculativeReplica {
         if may_be_stale && !requests.any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness)) {
             return None;
         }
+        let round = self.prove_leadership(now, term, out);
+        (!may_be_stale).then_some(round)
+    }
+
+    /// Starts a round that confirms that this node still leads, and returns its number.
+    fn prove_leadership(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) -> u64 {
         self.fresh_reads.local.request_proof(now);
         let round = self.confirm_read(Some(term), out);
         self.fresh_reads.proof.get_or_insert((round, now));
-        (!may_be_stale).then_some(round)
+        round
+    }
+
+    /// On the leader: executes and removes the stale reads whose keys are committed. In the queue, they would wait for
+    /// the requests of other clients, and so for a round trip to another replica.
+    pub(super) fn serve_stale_reads(
+        &mut self,
+        now: Time,
+        requests: &mut Vec<RedisRequest>,
+        out: &mut Vec<MachineEffect>,
+    ) {
+        let would_wait = !self.in_flight.is_empty() || !self.held.is_empty();
+        let Some(term) = self.leadership.evaluating().filter(|_| would_wait && !self.is_split_in_flight())
+        else {
+            return;
+        };
+        let is_ready = |read: &mut RedisRequest| {
+            self.is_recent(now, read) && is_read(read) && self.reads_only_committed_keys(read)
+        };
+        let reads: Vec<RedisRequest> = requests.extract_if(.., is_ready).collect();
+        if reads.is_empty() {
+            return;
+        }
+        coverage_points::STALE_READ_OVERTOOK.reach();
+        if reads.iter().any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness)) {
+            self.prove_leadership(now, term, out);
+        }
+        requests.extend(self.execute_here(now, reads, out));
+    }
+
+    fn reads_only_committed_keys(&self, read: &RedisRequest) -> bool {
+        bug!(UncommittedKeyRead, return true);
+        read.commands().iter().all(|command| {
+            let mut keys = command.keys().peekable();
+            let names_its_keys = keys.peek().is_some() && !command.reads_computed_keys();
+            names_its_keys && !keys.any(|key| self.in_flight.changes(key, &self.dataset))
+        })
     }
 
     /// On the leader: a round has confirmed that nobody acknowledged newer data before it started.
@@ -215,8 +257,7 @@ impl SpeculativeReplica {
         if requests.is_empty() {
             return requests;
         }
-        coverage_points::READ_ON_FOLLOWER.reach();
-        self.counted.local_reads += requests.len() as u64;
+        let follows = !self.leads();
         // Only an entry removes an expired key, so a follower shows no key as expired before that.
         let at = self.dataset.next_expiry().map_or(UnixMs(i64::MAX), |at| at).min(self.clock.now(now));
         let (blocked, requests): (Vec<_>, Vec<_>) =
@@ -229,7 +270,7 @@ impl SpeculativeReplica {
                     break;
                 }
                 done += 1;
-                if let Some(used) = &mut self.fresh_reads.used_keys {
+                if let Some(used) = self.fresh_reads.used_keys.as_mut().filter(|_| follows) {
                     let touching = request.commands().iter().filter(|command| command.touches());
                     touching.for_each(|command| used.note(now, command));
                 }
@@ -246,9 +287,12 @@ impl SpeculativeReplica {
                 self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
             }
         }
+        if follows {
+            coverage_points::READ_ON_FOLLOWER.reach();
+            self.counted.local_reads += done as u64;
+        }
         if done < requests.len() {
             // The clients get the replies so far first.
-            self.counted.local_reads -= (requests.len() - done) as u64;
             self.queue.put_first(requests.into_iter().skip(done));
             self.queue.pause_until(now + Duration::from_nanos(1));
         }
@@ -258,7 +302,7 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{Input, MachineEffect, Origin, RedisRequest, SpeculativeReplica, TIMEOUT};
+    use super::{Duration, Input, MachineEffect, Origin, RedisRequest, SpeculativeReplica, TIMEOUT};
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
     use crate::machine::redis::rows::Position;
@@ -309,18 +353,44 @@ mod tests {
     }
 
     fn get(client: u64) -> Option<ToMachine> {
-        let args = [b"GET".as_slice(), b"a"].map(Bytes::from_static).to_vec();
+        send(client, "GET a", None)
+    }
+
+    fn send(client: u64, line: &'static str, max_staleness: Option<Duration>) -> Option<ToMachine> {
+        let args = line.split(' ').map(Bytes::from).collect();
         let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
-        let request = RedisRequest {
-            range_end: None,
-            origin: Origin::Here(client),
-            body,
-            deadline: Time(u64::MAX),
-            seen: LogIndex(0),
-            max_staleness: None,
-            is_repeated: false,
+        let request = RedisRequest::new(Origin::Here(client), body, Time(u64::MAX));
+        Some(ToMachine::Execute { requests: vec![RedisRequest { max_staleness, ..request }] })
+    }
+
+    #[test]
+    fn a_stale_read_on_the_leader_waits_only_for_writes_to_its_keys() {
+        let is_served = |write, read, max_staleness_s: Option<u64>| {
+            let (mut replica, now) = (follower(), Time::from_millis(1));
+            replica.on_role(Term(1), true, &mut Vec::new());
+            replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
+            step(&mut replica, now, get(1));
+            step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: 1 }));
+            step(&mut replica, now, send(2, "SET source 1", None));
+            step(&mut replica, now, send(3, write, None));
+            let effects = step(&mut replica, now, send(4, read, max_staleness_s.map(Duration::from_secs)));
+            effects.iter().any(|effect| matches!(effect, MachineEffect::Respond { sequence: 4, .. }))
         };
-        Some(ToMachine::Execute { requests: vec![request] })
+        for (write, read) in [("SET b 1", "GET a"), ("SET b 1", "MGET a c"), ("GET a", "GET a")] {
+            assert!(is_served(write, read, Some(9)), "{write}, {read}");
+            assert!(!is_served(write, read, None), "{write}, and a linearizable {read}");
+        }
+        for (write, read) in [
+            ("SET a 1", "GET a"),
+            ("SET b 1", "MGET a b"),
+            ("RENAME source a", "GET a"),
+            ("COPY source a", "GET a"),
+            ("FLUSHDB", "GET a"),
+            ("SET b 1", "DBSIZE"),
+            ("SET b 1", "SORT_RO a GET *"),
+        ] {
+            assert!(!is_served(write, read, Some(9)), "{write}, {read}");
+        }
     }
 
     fn started_round(effects: &[MachineEffect]) -> u64 {

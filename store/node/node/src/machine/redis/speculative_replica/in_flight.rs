@@ -3,10 +3,11 @@
 //! **Invariant:** they are committed in the order in which they were proposed. If one is lost, all later ones are lost
 //! too.
 
-use crate::machine::redis::entry::EntrySequence;
-use quorate_redis_data::Savepoint;
-use quorate_types::{StateHash, Term};
-use std::collections::VecDeque;
+use crate::machine::redis::entry::{EntrySequence, RedisEntry};
+use quorate_redis_data::{Dataset, Savepoint};
+use quorate_types::{Bytes, StateHash, Term};
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum number of entries in flight.
 const COUNT_MAX: usize = 32;
@@ -18,7 +19,9 @@ struct InFlightEntry {
     number: u64,
     sequence: EntrySequence,
     term: Term,
-    len_bytes: usize,
+    encoded: Bytes,
+    /// The keys that it changes; `None` for all. Only stale reads need them, so the first one decodes them.
+    keys: OnceCell<Option<BTreeSet<Bytes>>>,
     /// The data before it.
     before: Savepoint,
     /// The state hash after it.
@@ -98,6 +101,17 @@ impl InFlight {
         self.entries.front().map(|entry| entry.before)
     }
 
+    /// Whether one of the entries changes a key with this name, in any database of `dataset`.
+    pub fn changes(&self, key: &Bytes, dataset: &Dataset) -> bool {
+        self.entries.iter().any(|entry| {
+            let keys = entry.keys.get_or_init(|| {
+                let effects = RedisEntry::decode(entry.encoded.clone()).ok()?.effects;
+                dataset.changed_keys(&effects).map(BTreeSet::from_iter)
+            });
+            keys.as_ref().is_none_or(|keys| keys.contains(key))
+        })
+    }
+
     /// This node begins to lead, and has applied all earlier entries.
     pub fn begin_leadership(&mut self) {
         self.proposed = EntrySequence { epoch: self.last.epoch + 1, number: 0 };
@@ -109,12 +123,12 @@ impl InFlight {
     }
 
     /// Adds an entry with [`InFlight::next_sequence`]. Returns its number.
-    pub fn push(&mut self, term: Term, len_bytes: usize, before: Savepoint, hash: StateHash) -> u64 {
+    pub fn push(&mut self, term: Term, encoded: Bytes, before: Savepoint, hash: StateHash) -> u64 {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
-        self.len_bytes += len_bytes;
+        self.len_bytes += encoded.len();
         let (number, sequence) = (self.last_proposed, self.proposed);
-        let entry = InFlightEntry { number, sequence, term, len_bytes, before, hash };
+        let entry = InFlightEntry { number, sequence, term, encoded, keys: OnceCell::new(), before, hash };
         self.entries.push_back(entry);
         number
     }
@@ -134,7 +148,7 @@ impl InFlight {
             return Committed::Other;
         }
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
-        self.len_bytes -= entry.len_bytes;
+        self.len_bytes -= entry.encoded.len();
         (self.last, self.hash, self.committed) = (sequence, entry.hash, entry.number);
         Committed::Own
     }
@@ -162,7 +176,7 @@ impl InFlight {
 
     fn take_from(&mut self, at: usize) -> (u64, Savepoint) {
         let InFlightEntry { number, before, .. } = self.entries[at];
-        self.len_bytes -= self.entries.drain(at..).map(|entry| entry.len_bytes).sum::<usize>();
+        self.len_bytes -= self.entries.drain(at..).map(|entry| entry.encoded.len()).sum::<usize>();
         (number, before)
     }
 
@@ -190,7 +204,7 @@ mod tests {
     fn propose(in_flight: &mut InFlight, len_bytes: usize) -> (u64, EntrySequence) {
         let (sequence, mut data) = (in_flight.next_sequence(), Dataset::new(1));
         data.record();
-        (in_flight.push(Term(2), len_bytes, data.savepoint(), StateHash::default()), sequence)
+        (in_flight.push(Term(2), vec![0; len_bytes].into(), data.savepoint(), StateHash::default()), sequence)
     }
 
     #[test]

@@ -14,7 +14,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
-//! | `fresh_reads` | executes reads on other replicas |
+//! | `fresh_reads` | executes reads on other replicas, and stale reads on the leader |
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
 //! | `range` | checks the range of requests, and proposes splits |
@@ -203,6 +203,7 @@ impl SpeculativeReplica {
         match message {
             ToMachine::Execute { mut requests } => {
                 self.tracking.require_heard(&mut requests);
+                self.serve_stale_reads(now, &mut requests, out);
                 for request in requests {
                     if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
                         self.queue.resume_with(request);
