@@ -203,7 +203,8 @@ async fn a_keyspace_with_data_gets_replicas_and_splits() {
     for board in ["plain", "{tagged}", "spread SHARDS 4"] {
         expect(cluster, 0, 2, &format!("LB.CREATE {board}"), "OK");
     }
-    check(cluster, "split redis", 1, "replicas");
+    check(cluster, "split default", 1, "only linearizable keyspaces with Redis data");
+    check(cluster, "split redis", 1, "--replicas 3");
     check(cluster, "alter redis --replicas 3", 1, "leaderboard \"plain\" in database 2");
     expect(cluster, 0, 2, "LB.DROP plain", "Integer");
     check(cluster, "alter redis --replicas 3 --split-bytes 1kb", 1, "at least");

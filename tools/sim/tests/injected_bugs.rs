@@ -139,7 +139,11 @@ const HUNTS: &[Hunt] = &[
     in_splits(Bug::EvaluatesDuringSplit, 1000),
     in_splits(Bug::SplitInMemory, 1000),
     in_splits(Bug::ChildWithOldMembers, 1000),
-    in_splits(Bug::SplitInTwoBatches, 1000),
+    Hunt {
+        faults: &[F::Crash, F::SlowDisk],
+        workloads: &[W::Register],
+        ..in_splits(Bug::SplitInTwoBatches, 1600)
+    },
     in_splits(Bug::ChildWithoutCounters, 1000),
     in_splits(Bug::OfferOverData, 1000),
     in_splits(Bug::OfferUnsynced, 1000),

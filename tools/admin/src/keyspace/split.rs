@@ -1,10 +1,11 @@
 //! `quorate keyspace split`.
 
 use super::api::Api;
-use super::{name, refused, report};
+use super::{name, refused};
 use quorate_api::KeyspaceInfo;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
+use quorate_command::output::print_json;
 use quorate_node::declaration::ChangeRefusal;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -50,7 +51,12 @@ impl Args {
                 println!("split shard {} into {} and {}", pair[0], pair[0], pair[1]);
             }
         }
-        report(&format!("keyspace {name} has {} shards", now.shards.len()), &now, json)
+        if json {
+            return Ok(print_json(&json!(now))?);
+        }
+        // Members without the newest catalog are not worth a report: they learn of a shard from its parent.
+        println!("keyspace {name} has {} shards", now.shards.len());
+        Ok(())
     }
 
     /// Waits until no shard of the keyspace splits.

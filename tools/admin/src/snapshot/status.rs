@@ -1,7 +1,7 @@
 //! `quorate snapshot status`: shows the contents of a backup.
 
 use super::redis_file::{self, KeyCounts};
-use super::say_origin;
+use super::{KEYSPACES_FILE, say_origin};
 use quorate_backup::{Backup, BackupError, BackupStatus};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
@@ -32,6 +32,11 @@ impl Args {
     pub(super) fn run(&self) -> Result<(), Failure> {
         if redis_file::is_one(&self.file) {
             return self.show_redis();
+        } else if self.file.join(KEYSPACES_FILE).exists() {
+            return Err(Failure::new(format!(
+                "{} has a backup of each keyspace: name one of its .db or .rdb files",
+                self.file.display()
+            )));
         }
         let read = || -> Result<_, BackupError> {
             let backup = Backup::open(&self.file, self.skip_hash_check)?;

@@ -6,7 +6,9 @@
 //! **Idea:** a change that clients will rely on is complete only when all members have confirmed it. A name or number
 //! gets another keyspace only after all members have stopped accepting writes for it.
 
-use super::{DEFAULT_KEYSPACE, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog};
+use super::{
+    DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
+};
 use quorate_membership::{CatalogChange, CatalogEntry, KeyspaceState, Members};
 use quorate_types::{GroupId, NodeId, bug};
 
@@ -87,11 +89,12 @@ pub enum ChangeRefusal {
          that was created without `select`"
     )]
     Numbered { other: String },
-    #[error(
-        "keyspace {name:?} cannot split: it must be linearizable, have Redis data, and declare `replicas`. Add them with \
-         `quorate keyspace alter {name} --replicas 3`"
-    )]
+    #[error("keyspace {name:?} cannot split: only linearizable keyspaces with Redis data can")]
     NotSplittable { name: String },
+    #[error(
+        "keyspace {name:?} cannot split without `replicas`: add them with `quorate keyspace alter {name} --replicas 3`"
+    )]
+    SplitWithoutReplicas { name: String },
     #[error("a shard of keyspace {name:?} is being split: try again when that is complete")]
     Splitting { name: String },
     #[error("a shard of keyspace {name:?} begins at bucket {at} already")]
@@ -251,8 +254,10 @@ impl Planner<'_> {
 
     fn split(&self, name: &str, at: u8) -> Result<Entry, ChangeRefusal> {
         let (was, name) = (self.serving(name)?, name.to_owned());
-        if !was.may_split() {
+        if was.level != Level::Linearizable || was.data != Data::Redis {
             return Err(ChangeRefusal::NotSplittable { name });
+        } else if !was.may_split() {
+            return Err(ChangeRefusal::SplitWithoutReplicas { name });
         } else if was.splitting.is_some() {
             return Err(ChangeRefusal::Splitting { name });
         } else if was.shard_set().contains(at.into()) {

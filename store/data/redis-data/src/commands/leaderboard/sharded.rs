@@ -50,7 +50,8 @@ impl Spread {
 pub(super) fn refusal(rules: &Rules) -> Failure {
     let (order, count) =
         (if rules.best == ScoreOrder::Lowest { LOWEST } else { HIGHEST }, rules.shards.unwrap_or(1));
-    let text = "the players of this leaderboard are in several shards: use LB commands, outside of MULTI";
+    let text = "the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read with LB commands, \
+                ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts";
     Failure::made([CODE, format!("{order} {count}: {text}").as_bytes()].concat())
 }
 
