@@ -238,6 +238,8 @@ bugs! {
     MarkedWithoutRoom, "marked-without-room", "A member is marked as dead although the others have no room for its replicas.";
     ShardsShrink, "shards-shrink", "A dead member loses replicas that no other member can take.";
     MarkNeverEnds, "mark-never-ends", "A member stays marked as dead although it responds again.";
+    LeaderRemovesItself, "leader-removes-itself", "A leader leaves a moving shard without a handover, so its clients get unknown outcomes.";
+    LeaverUninformed, "leaver-uninformed", "A node that has just left a shard knows no leader for up to a second.";
     // Forced recovery.
     LostNodeAccepted, "lost-node-accepted", "A node that was declared lost is treated like any removed one.";
     RecoveredBeforeFence, "recovered-before-fence", "A shard is recovered while a survivor may still accept the lost nodes.";

@@ -306,7 +306,8 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 7] = [
+const TOO_RARE: [Bug; 8] = [
+    Bug::LeaverUninformed,
     Bug::ElectionDuringVote,
     Bug::UnneededElsewhere,
     Bug::ElectionsWithoutBackoff,

@@ -9,7 +9,8 @@ use quorate_types::Bug;
 /// Runs a scenario with a bug or without one, and returns whether the result is right.
 pub type Case = (Bug, fn(Option<Bug>) -> bool);
 
-pub const CASES: [Case; 5] = [
+pub const CASES: [Case; 6] = [
+    (Bug::LeaderRemovesItself, moves_fail_no_write),
     (Bug::MarkNeverEnds, |bug| marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])),
     (Bug::ShardsShrink, |bug| marks(&cluster(4, 4, &[(4, 1, 7)], bug), &[])),
     (Bug::MarkedInOutage, |bug| marks(&cluster(5, 3, &[(4, 1, 7), (5, 1, 7)], bug), &[])),
@@ -46,6 +47,29 @@ pub fn cluster(nodes: u64, replicas: u8, down: &[(u64, u64, u64)], bug: Option<B
         operations: writes(700).collect(),
         ..crate::members::with(&[], down.iter().map(crash).collect())
     }
+}
+
+/// Three nodes join at once, so that some shards lose all their first members. Clients write meanwhile.
+fn moves_fail_no_write(bug: Option<Bug>) -> bool {
+    let call = |at_us, client, node, call| Operation { at_us, client, node, call };
+    let add = |member| call(1_000_000, 20 + member, 1, ApiCall::AddMember { member });
+    let write = |n: u64| {
+        call(1_000_000 + 500 * n, 1 + n % 12, 1 + n % 3, ApiCall::Put { key: 1 + n % 16, value: 1 + n })
+    };
+    let scenario = Scenario {
+        new_members: 3,
+        core: (1..=6).collect(),
+        settings: Settings::plain(6),
+        leaderless: Vec::new(),
+        operations: (4..=6).map(add).chain((0..2_000).map(write)).collect(),
+        ..cluster(3, 3, &[], bug)
+    };
+    let Outcome { violation, counts, .. } = run(&scenario, false);
+    println!(
+        "{bug:?}: {} done, {} failed, {} unknown, {violation:?}",
+        counts.done, counts.failed, counts.unknown
+    );
+    violation.is_none() && counts.done > 1_000 && counts.failed + counts.unknown == 0
 }
 
 /// Sixteen writes to each keyspace.

@@ -398,6 +398,7 @@ impl Group {
             self.hurry_split(now);
         }
         self.raft_step(now, raft::Input::Applied { index }, out);
+        self.announce_members(now, out);
         bug!(CompactBeforeDurable, self.on_durable(now, index, out));
         if self.pending.has_unsent() && self.retry_at.is_none() {
             self.submit(now, out);

@@ -12,7 +12,7 @@ use crate::input::Effect;
 use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::Members;
-use quorate_types::{LogIndex, NodeId, Term, Time};
+use quorate_types::{LogIndex, NodeId, Term, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub(crate) struct NonMembers {
     is_one: bool,
     /// When this leader announces itself next.
     announce_at: Option<Time>,
+    /// The members in its last announcement.
+    announced: Configuration,
     hint: Option<LeaderHint>,
     /// The nodes that were removed from the cluster.
     removed: Vec<NodeId>,
@@ -128,7 +130,8 @@ impl Group {
     }
 
     /// The next step of this leader towards these members. While a shard moves, the old members stay until the new ones
-    /// have caught up. A leader that is to leave tries to hand over first, so that no request waits for it.
+    /// have caught up. A leader that is to leave stays a voter until it has tried to hand over. After its own removal,
+    /// it would never learn whether its last entries are committed.
     pub(super) fn step_towards(&mut self, target: Configuration) -> raft::Input {
         let present = self.raft.configuration();
         let has_caught_up = |id: &NodeId| self.raft.has_caught_up(*id);
@@ -137,14 +140,15 @@ impl Group {
         }
         let mut successors = target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
         let term = Some(self.raft.term());
-        if !target.voters().contains(&self.me)
-            && self.non_members.handed_over != term
-            && let Some(to) = successors.next().copied()
-        {
+        let mut must_hand_over = !target.voters().contains(&self.me) && self.non_members.handed_over != term;
+        if must_hand_over && let Some(to) = successors.next().copied() {
             self.non_members.handed_over = term;
             return raft::Input::TransferLeadership { to };
         }
+        bug!(LeaderRemovesItself, must_hand_over = false);
         if target.voters().iter().all(|id| present.is_voter(*id) || has_caught_up(id)) {
+            let voters = target.voters().iter().copied().chain(must_hand_over.then_some(self.me)).collect();
+            let target = Configuration::new(voters, Vec::new(), target.learners().to_vec());
             return raft::Input::ChangeMembers { target };
         }
         let (voters, next) = (present.voters().to_vec(), target.members().collect());
@@ -168,6 +172,7 @@ impl Group {
         self.non_members.announce_at = leads.then(|| now + INTERVAL);
         if leads {
             let (term, members) = (self.raft.term(), self.raft.configuration().clone());
+            self.non_members.announced = members.clone();
             let message = RedisMessage::Leads { term, members };
             self.non_members().into_iter().for_each(|to| send(self.id, to, message.clone(), out));
         }
@@ -178,6 +183,14 @@ impl Group {
         if !self.non_members.nodes.is_empty() {
             self.non_members.announce_at = Some(now);
             self.announce_leader(now, out);
+        }
+    }
+
+    /// A member that has just left gets no more heartbeats. Its clients must not wait for the next announcement.
+    pub(super) fn announce_members(&mut self, now: Time, out: &mut Vec<Effect>) {
+        bug!(LeaverUninformed, return);
+        if self.raft.role() == Role::Leader && self.raft.configuration() != &self.non_members.announced {
+            self.on_new_leader(now, out);
         }
     }
 
