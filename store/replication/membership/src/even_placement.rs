@@ -32,6 +32,8 @@ pub(crate) struct Shard {
     pub(crate) nodes: BTreeSet<NodeId>,
     /// Whether [its bytes and its load](crate::balance) decide about moves, instead of the number of shards.
     pub(crate) is_measured: bool,
+    /// Whether a split is creating it. It moves before others: its clients lose their `WATCH`es anyway.
+    pub(crate) is_new: bool,
 }
 
 /// The shards of a keyspace have consecutive ids, which differ only in the last byte.
@@ -171,7 +173,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
             pairs.extend(fuller.filter(is_fuller).map(|from| (*from, *to)));
         }
         for (from, to) in pairs {
-            let can_move = |shard: &&mut Shard| {
+            let can_move = |shard: &Shard| {
                 let is_there = shard.nodes.contains(&from) && !shard.nodes.contains(&to);
                 is_there && (self.can_hold)(shard.group, to) && {
                     let mut moved = shard.nodes.clone();
@@ -180,9 +182,10 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
                     self.regions(&moved) >= self.regions(&shard.nodes)
                 }
             };
-            if let Some(shard) = shards.iter_mut().find(can_move) {
-                self.remove(shard, from);
-                self.add(shard, to);
+            let new = shards.iter().position(|shard| shard.is_new && can_move(shard));
+            if let Some(at) = new.or_else(|| shards.iter().position(can_move)) {
+                self.remove(&mut shards[at], from);
+                self.add(&mut shards[at], to);
                 return true;
             }
         }
@@ -212,6 +215,7 @@ mod tests {
                 replication_factor,
                 nodes: BTreeSet::new(),
                 is_measured: false,
+                is_new: false,
             })
             .collect()
     }
@@ -231,6 +235,18 @@ mod tests {
         place_evenly(&candidates, &mut shards, |_, _| true);
         assert_eq!(shards, placed, "nothing moves without a reason");
         loads(&candidates, &shards)
+    }
+
+    #[test]
+    fn a_split_moves_only_the_new_shard() {
+        for (nodes, replication_factor) in [(3, 1), (4, 3), (6, 3)] {
+            let (first, mut halves) =
+                ((1..=replication_factor).map(NodeId), shards(2, replication_factor as usize));
+            halves.iter_mut().for_each(|half| half.nodes = first.clone().collect());
+            halves[1].is_new = true;
+            place_evenly(&candidates(&vec![1; nodes], 1), &mut halves, |_, _| true);
+            assert!(halves[0].nodes.iter().copied().eq(first) && halves[1].nodes != halves[0].nodes);
+        }
     }
 
     #[test]

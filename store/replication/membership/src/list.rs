@@ -164,6 +164,8 @@ impl Members {
             replication_factor: replication_factor.map_or(usize::MAX, usize::from),
             nodes,
             is_measured: self.is_measured(group),
+            is_new: (self.catalog.keyspaces.get(&group.keyspace()))
+                .is_some_and(|entry| entry.splitting.map(usize::from) == Some(group.number())),
         };
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
         let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);
