@@ -93,7 +93,8 @@ async fn shards_continue_from_a_stale_copy_or_empty() {
         let now = shards(&cluster, "linearizable");
         now.iter().map(|of| of.accepts_writes).eq(placed.iter().map(|of| left(of, lost).len() > 1))
     });
-    check_partial_backup(&cluster, placed.iter().filter(|of| left(of, lost).len() > 1).count());
+    let (file, _) = partial_backup(&cluster, at(&stale[0]), "linearizable", "all keys in the shards");
+    assert_eq!(count(&file, "new"), placed.iter().filter(|of| left(of, lost).len() > 1).count());
 
     check(&cluster, &format!("recover {}", lost[0]), 1, "may have newer data");
     check(&cluster, &format!("{recover} --dry-run"), 0, &format!("writes that had not reached {}", stale[0]));
@@ -115,13 +116,39 @@ async fn shards_continue_from_a_stale_copy_or_empty() {
     expect(&cluster, client, 1, &format!("MSET {} 1", KEYS.join(" 1 ")), "OK");
 }
 
-fn check_partial_backup(cluster: &Cluster, keys: usize) {
+/// Saves all keyspaces from one node. Returns the file of one of them, and the note on what is missing.
+fn partial_backup(cluster: &Cluster, at: usize, keyspace: &str, expect: &str) -> (Vec<u8>, String) {
     let dir = tempfile::tempdir().unwrap();
     let (whole, partial) = (dir.path().join("backup"), dir.path().join("backup.partial"));
-    check(cluster, &format!("snapshot save --all {}", whole.display()), 1, "of keyspace linearizable");
-    assert!(!whole.exists() && partial.join("MISSING.txt").exists());
-    let file = std::fs::read(partial.join("linearizable.rdb")).unwrap();
-    assert_eq!(file.windows(3).filter(|bytes| bytes == b"new").count(), keys);
+    let output =
+        run(&["snapshot", "save", "--all", whole.to_str().unwrap(), "--endpoints", cluster.endpoint(at)]);
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.code() == Some(1) && text.contains(expect) && !whole.exists(), "{text}");
+    let note = std::fs::read_to_string(partial.join("MISSING.txt")).unwrap();
+    assert!(note.contains(&format!("of keyspace {keyspace}")), "{note}");
+    (std::fs::read(partial.join(format!("{keyspace}.rdb"))).unwrap(), note)
+}
+
+fn count(file: &[u8], value: &str) -> usize {
+    file.windows(value.len()).filter(|bytes| *bytes == value.as_bytes()).count()
+}
+
+#[tokio::test]
+async fn the_last_of_three_nodes_saves_its_replicas() {
+    let mut cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS]).await;
+    check(&cluster, "keyspace alter redis --replicas 3", 0, "altered");
+    KEYS.iter().for_each(|key| expect(&cluster, 2, 0, &format!("SET {key} survivor"), "OK"));
+    check(&cluster, "keyspace split redis --to 4", 0, "has 4 shards");
+    wait_until("the copies are complete", || {
+        let statuses = survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|of| of.status);
+        let shards = statuses.filter_map(|of| Some(of.keyspace("redis")?.shards.clone())).flatten();
+        shards.filter(|shard| shard.replica.as_ref().is_some_and(|replica| replica.keys == 2)).count() == 12
+    });
+    (0..2).for_each(|node| cluster.kill(node));
+    let (file, note) =
+        partial_backup(&cluster, 2, "redis", "the newest writes in the shards [0, 64, 128, 192]");
+    assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");
+    check(&cluster, "recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
 }
 
 #[test]

@@ -50,7 +50,13 @@ impl Args {
     pub fn run(&self) -> Result<(), Failure> {
         block_on(async {
             let api = Api::new(&self.connection)?;
-            let plan = self.round(&api, false, false).await?;
+            let plan = self.round(&api, false, false).await.map_err(|failure| match failure {
+                Failure::Unreachable(text) => Failure::Unreachable(format!(
+                    "{text}. This command needs a majority of the nodes. Without one, follow \
+                     docs/operating/members.md#recover-from-a-lost-majority"
+                )),
+                other => other,
+            })?;
             if self.json {
                 print_json(&json!(plan))?;
             } else {
@@ -62,7 +68,13 @@ impl Args {
             if !self.yes {
                 confirm("This cannot be undone. Type `recover` to continue: ", &["recover"])?;
             }
+            let may_empty = plan.shards.iter().any(|shard| shard.outcome == ShardOutcome::NoCopy);
             self.execute(&api, plan).await?;
+            if may_empty && self.allow_empty {
+                eprintln!(
+                    "Shards that restarted empty have no functions: load yours with FUNCTION LOAD REPLACE."
+                );
+            }
             eprintln!("All shards work again. `quorate status` shows when they have all their replicas.");
             Ok(())
         })

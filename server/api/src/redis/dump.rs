@@ -5,6 +5,7 @@ use quorate_driver::{BackupFailure, BackupStep, Keyspace};
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::UnixMs;
+use quorate_table::Snapshot;
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,13 +23,16 @@ pub(crate) enum DumpError {
 }
 
 /// Writes everything that was acknowledged before this call to an unnamed file in `scratch`. With leaders, it
-/// shows one moment. Stops early if `is_wanted` returns false.
+/// shows one moment. Of the `skipped_shards`, it has only this node's replicas. Stops early if `is_wanted` returns
+/// false.
 pub(crate) async fn dump(
     keyspace: &Keyspace,
     skipped_shards: BTreeSet<usize>,
     scratch: PathBuf,
     is_wanted: impl Fn() -> bool + Clone + Send + 'static,
 ) -> Result<Exported, DumpError> {
+    let replica = |shard: &usize| Some((*shard, keyspace.replica_rows(*shard)?));
+    let mut replicas: Vec<_> = skipped_shards.iter().filter_map(replica).collect();
     let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
     if let BackupStep::Local { upto } = step {
@@ -40,12 +44,22 @@ pub(crate) async fn dump(
     }
     let has_leader = keyspace.level().has_leader();
     let mut export = blocking(move || Export::new(has_leader, &scratch)).await?;
-    while let BackupStep::Rows { rows, is_first, is_last, .. } = step {
+    // The file gets the shards from the highest to the lowest.
+    let mut next = None;
+    loop {
+        let shard = if let BackupStep::Rows { shard, .. } = step { Some(shard) } else { None };
+        while let Some((number, rows)) = replicas.pop_if(|(number, _)| Some(*number) > shard) {
+            let is_wanted = is_wanted.clone();
+            export = blocking(move || export.add_replica(&*rows, next, &is_wanted).map(|()| export)).await?;
+            next = u8::try_from(number).ok();
+        }
+        let BackupStep::Rows { shard, rows, is_first, is_last } = step else {
+            return blocking(move || export.finish()).await;
+        };
         let is_wanted = is_wanted.clone();
         export = blocking(move || export.add(&rows, is_first, is_last, &is_wanted).map(|()| export)).await?;
-        step = backup.next().await?;
+        (next, step) = (u8::try_from(shard).ok(), backup.next().await?);
     }
-    blocking(move || export.finish()).await
 }
 
 /// A file that gets the rows of one shard after the other.
@@ -76,6 +90,20 @@ impl Export {
                 export.add_shard(&*rows, wall_clock_ahead_ms(&*rows)?, is_wanted)
             }
             Export::WithoutLeaders(export) => export.add_rows(chunk, is_first, is_last, is_wanted),
+        }
+    }
+
+    fn add_replica(
+        &mut self,
+        rows: &dyn Snapshot,
+        next: Option<u8>,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), ExportError> {
+        match self {
+            Export::WithLeaders(export) => {
+                export.add_replica(rows, next, wall_clock_ahead_ms(rows)?, is_wanted)
+            }
+            Export::WithoutLeaders(_) => unreachable!("only shards with a leader have such replicas"),
         }
     }
 

@@ -38,7 +38,7 @@ fn explain(reason: &RepairWithheld) -> (String, &'static str, &'static str) {
         RepairWithheld::Outage => (
             "a third or more of the nodes are down".to_owned(),
             "quorate member remove NAME",
-            "for each machine that is lost; start the others",
+            "for each machine that is lost; start the others. If a shard has no leader, use `quorate recover`",
         ),
         RepairWithheld::TooFewNodes => {
             ("too few nodes or regions are left".to_owned(), ADD, "in the region of the node that is down")

@@ -57,8 +57,8 @@ fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> 
     let problem = format!("{} has no leader.", keyspace.part(&shards));
     let finding = Finding::new(Kind::NoLeader, Severity::Critical, problem).impact(impact);
     let mut finding = start_nodes(finding, cluster, keyspace, &shards);
-    let has_majority =
-        2 * cluster.members.keys().filter(|name| cluster.is_up(name)).count() > cluster.members.len();
+    let voters = || cluster.members.iter().filter(|(_, member)| !member.listed.is_learner);
+    let has_majority = 2 * voters().filter(|(name, _)| cluster.is_up(name)).count() > voters().count();
     if has_majority && keyspace.declaration.replicas.is_some() {
         finding.fix += &format!("\n{}", super::RECOVER_SHARDS);
     }

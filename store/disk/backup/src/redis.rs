@@ -96,22 +96,47 @@ impl ShardsExport {
         self.add_dataset(Dataset::load_chunk(rows, 0, 1)?, ahead_ms, is_wanted)
     }
 
+    /// The same for a replica that may be behind. It may have missed a split, so it omits the buckets from `next` on:
+    /// the file has them from a higher shard.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn add_replica(
+        &mut self,
+        rows: &dyn Snapshot,
+        next: Option<u8>,
+        ahead_ms: i64,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), ExportError> {
+        let mut shard = self.begin_shard(Dataset::load_chunk(rows, 0, 1)?)?;
+        if let Some(next) = next.filter(|next| u16::from(*next) < shard.buckets().end) {
+            drop(shard.split_off(next));
+        }
+        write_dataset(&mut self.writer, &shard, self.now, ahead_ms, is_wanted)
+    }
+
     /// The same for a shard in memory.
     ///
     /// # Errors
     /// As above.
     pub fn add_dataset(
         &mut self,
-        mut shard: Dataset,
+        shard: Dataset,
         ahead_ms: i64,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), ExportError> {
+        let shard = self.begin_shard(shard)?;
+        write_dataset(&mut self.writer, &shard, self.now, ahead_ms, is_wanted)
+    }
+
+    /// Returns the shard without open transactions.
+    fn begin_shard(&mut self, mut shard: Dataset) -> io::Result<Dataset> {
         // All shards have the same functions.
         if self.decided.is_none() {
             write_functions(&mut self.writer, &shard)?;
         }
         shard.finish_all(self.decided.get_or_insert_default());
-        write_dataset(&mut self.writer, &shard, self.now, ahead_ms, is_wanted)
+        Ok(shard)
     }
 
     /// Ends the file.

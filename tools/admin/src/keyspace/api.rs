@@ -116,6 +116,11 @@ impl Api {
         self.exchange(path, body, CHANGE_TIMEOUT, nodes).await
     }
 
+    /// The endpoint that has responded last.
+    pub(crate) fn endpoint(&self) -> &String {
+        &self.endpoints[self.first.get()]
+    }
+
     /// Tries up to this many nodes, until one responds or may have made the change.
     async fn exchange(
         &self,

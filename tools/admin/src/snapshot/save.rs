@@ -9,7 +9,7 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
 use quorate_health::text::bytes;
-use quorate_health::{Health, KeyspaceHealth};
+use quorate_health::{Health, KeyspaceHealth, NodeStatus};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Keyspace};
 use quorate_serve::serving::StopSignals;
 use serde_json::json;
@@ -30,7 +30,7 @@ use tempfile::{Builder, NamedTempFile};
   quorate snapshot save redis.rdb --keyspace redis
   quorate snapshot save --all /backup/$(date +%F)
 
-A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, names the missing ones, and exits with 1.")]
+A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, with the replicas that this node has of them. It names what may be missing, and exits with 1.")]
 pub(crate) struct Args {
     /// The file to write; an existing file is replaced. With --all, the directory to create
     file: PathBuf,
@@ -58,7 +58,21 @@ struct Saved {
     keyspace: String,
     file: PathBuf,
     len_bytes: u64,
-    missing_shards: Vec<u32>,
+    gaps: Gaps,
+}
+
+/// The unavailable shards of a keyspace.
+#[derive(Default, PartialEq)]
+struct Gaps {
+    missing: Vec<u32>,
+    /// Saved from a replica that can lack the newest writes.
+    stale: Vec<u32>,
+}
+
+impl Gaps {
+    fn all(&self) -> Vec<u32> {
+        [&self.missing[..], &self.stale].concat()
+    }
 }
 
 impl Args {
@@ -79,7 +93,7 @@ impl Args {
         self.print(&saved)?;
         if let Some(missing) = missing(&saved) {
             return Err(Failure::new(format!(
-                "{} lacks the keys of unavailable shards: {missing}. Start their nodes, or see `quorate recover --help`",
+                "some shards are unavailable, so {} lacks {missing}. `quorate status` shows what to do",
                 self.destination(true).display()
             )));
         }
@@ -101,8 +115,14 @@ impl Args {
 
     fn print(&self, saved: &[Saved]) -> Result<(), Failure> {
         if self.json {
-            let saved = saved.iter().map(|Saved { keyspace, file, len_bytes, missing_shards }| {
-                json!({ "keyspace": keyspace, "file": file, "len_bytes": len_bytes, "missing_shards": missing_shards })
+            let saved = saved.iter().map(|Saved { keyspace, file, len_bytes, gaps }| {
+                json!({
+                    "keyspace": keyspace,
+                    "file": file,
+                    "len_bytes": len_bytes,
+                    "missing_shards": gaps.missing,
+                    "stale_shards": gaps.stale,
+                })
             });
             return Ok(print_json(&saved.collect::<serde_json::Value>())?);
         }
@@ -123,11 +143,10 @@ impl Args {
         let failed = |source| Failure::File { path: self.file.clone(), source };
         let part = begin(dir_of(&self.file), name).map_err(failed)?;
         let keyspace = self.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned();
-        let (len_bytes, missing_shards) =
-            self.receive_available(&self.connection.client()?, &keyspace, &part).await?;
-        let file = self.destination(!missing_shards.is_empty());
+        let (len_bytes, gaps) = self.receive_available(self.connection.client()?, &keyspace, &part).await?;
+        let file = self.destination(gaps != Gaps::default());
         put_in_place(part, &file).map_err(failed)?;
-        Ok(Saved { keyspace, file, len_bytes, missing_shards })
+        Ok(Saved { keyspace, file, len_bytes, gaps })
     }
 
     /// Saves each keyspace to a file in a new directory, which gets its name at the end.
@@ -148,16 +167,14 @@ impl Args {
         let keyspaces = keyspaces(&self.connection).await?;
         let declarations: Vec<Keyspace> = keyspaces.into_iter().map(|of| of.declaration).collect();
         for Keyspace { name: keyspace, data, .. } in &declarations {
-            let client = self.connection.connect_with(&self.connection.endpoints(), |config| {
-                config.keyspace = Some(keyspace.clone());
-            })?;
+            let client = self.client(&self.connection.endpoints(), keyspace)?;
             let file = begin(part.path(), keyspace.as_ref()).map_err(failed)?;
-            let received = self.receive_available(&client, keyspace, &file).await;
-            let (len_bytes, missing_shards) =
+            let received = self.receive_available(client, keyspace, &file).await;
+            let (len_bytes, gaps) =
                 received.map_err(|error| Failure::new(format!("keyspace {keyspace}: {error}")))?;
             let name = file_name(keyspace, *data);
             put_in_place(file, &part.path().join(&name)).map_err(failed)?;
-            saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, missing_shards });
+            saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, gaps });
         }
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
         let text = text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
@@ -174,6 +191,10 @@ impl Args {
         fs::rename(part.path(), &dir).map_err(|source| Failure::File { path: dir, source })?;
         File::open(dir_of(&self.file)).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(saved)
+    }
+
+    fn client(&self, endpoints: &[String], keyspace: &str) -> Result<Client, Failure> {
+        self.connection.connect_with(endpoints, |config| config.keyspace = Some(keyspace.to_owned()))
     }
 
     fn destination(&self, is_partial: bool) -> PathBuf {
@@ -197,23 +218,24 @@ impl Args {
         names.filter(|name| name != DEFAULT_KEYSPACE).collect()
     }
 
-    /// Receives a whole keyspace, or else its available shards. Returns the length, and the missing shards.
+    /// Receives a whole keyspace, or else its available shards. Returns the length, and the other shards.
     async fn receive_available(
         &self,
-        client: &Client,
+        mut client: Client,
         keyspace: &str,
         part: &NamedTempFile,
-    ) -> Result<(u64, Vec<u32>), Failure> {
-        let (mut missing, mut attempts) = (Vec::new(), 0);
+    ) -> Result<(u64, Gaps), Failure> {
+        let (mut gaps, mut attempts) = (Gaps::default(), 0);
         loop {
             attempts += 1;
-            let error = match self.receive(client, &missing, part).await {
+            let error = match self.receive(&client, &gaps.all(), part).await {
                 Err(Failure::Client(error)) if keyspace != DEFAULT_KEYSPACE && attempts < ATTEMPTS_MAX => {
                     error
                 }
-                received => return Ok((received?, missing)),
+                received => return Ok((received?, gaps)),
             };
-            let health = Api::new(&self.connection)?.get::<Health>("/v1/health").await;
+            let api = Api::new(&self.connection)?;
+            let health = api.get::<Health>("/v1/health").await;
             let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
             let is_refused = matches!(error, quorate_client::Error::Refused { .. });
             let Some(found) =
@@ -221,7 +243,20 @@ impl Args {
             else {
                 return Err(error.into());
             };
-            if std::mem::replace(&mut missing, unavailable_shards(found)) == missing {
+            // The node that sends the backup adds its own replicas.
+            let status = api.get::<NodeStatus>("/v1/status").await?;
+            client = self.client(std::slice::from_ref(api.endpoint()), keyspace)?;
+            let own = status
+                .keyspace(keyspace)
+                .filter(|_| found.level.has_leader())
+                .map_or(&[][..], |of| &of.shards);
+            let has_replica = |number: &u32| {
+                let replica =
+                    own.iter().find(|shard| shard.number == *number).and_then(|shard| shard.replica.as_ref());
+                replica.is_some_and(|replica| replica.applied_index > 0 && !replica.has_diverged)
+            };
+            let (stale, missing) = unavailable_shards(found).into_iter().partition(has_replica);
+            if std::mem::replace(&mut gaps, Gaps { missing, stale }) == gaps {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             let emptied = part.as_file().set_len(0).and_then(|()| part.as_file().rewind());
@@ -262,12 +297,18 @@ fn unavailable_shards(keyspace: &KeyspaceHealth) -> Vec<u32> {
     keyspace.shards.iter().filter(|shard| !shard.accepts_writes).map(|shard| shard.number).collect()
 }
 
-/// Names the shards that were left out, if there are any.
+/// Names what the backups lack, if anything.
 fn missing(saved: &[Saved]) -> Option<String> {
-    let partial = saved.iter().filter(|saved| !saved.missing_shards.is_empty());
-    let named: Vec<String> =
-        partial.map(|of| format!("shards {:?} of keyspace {}", of.missing_shards, of.keyspace)).collect();
-    (!named.is_empty()).then(|| named.join(", "))
+    let mut named = Vec::new();
+    for Saved { keyspace, gaps, .. } in saved {
+        for (what, shards) in [("all keys", &gaps.missing), ("perhaps the newest writes", &gaps.stale)] {
+            named.extend(
+                (!shards.is_empty())
+                    .then(|| format!("{what} in the shards {shards:?} of keyspace {keyspace}")),
+            );
+        }
+    }
+    (!named.is_empty()).then(|| named.join(", and "))
 }
 
 /// Creates a file beside the backup, which only its owner may read. It is removed when the result is dropped. Each run

@@ -189,6 +189,17 @@ impl Keyspace {
         Ok(self.shard().group.stored().rows)
     }
 
+    /// The rows of this node's replica of a shard with a leader, if it has one. It asks no other node, so they can lack
+    /// acknowledged writes.
+    #[must_use]
+    pub fn replica_rows(&self, number: usize) -> Option<Arc<dyn Snapshot>> {
+        let shard = self.opened_shards().find(|shard| shard.number == number)?;
+        let group = &shard.shard().group;
+        let is_member = self.has_leader() && group.status.borrow().members.contains(self.node.me);
+        let stored = group.stored();
+        (is_member && shard.diverged().is_none() && stored.at.index > LogIndex(0)).then_some(stored.rows)
+    }
+
     /// The memory that this node has for the replies to commands that arrived together.
     #[must_use]
     pub fn reply_budget(&self) -> ReplyBudget {
