@@ -224,4 +224,25 @@ async fn a_keyspace_with_data_gets_replicas_and_splits() {
     for board in ["{tagged}", "spread"] {
         expect(cluster, 1, 2, &format!("LB.INFO {board}"), "players");
     }
+
+    // One key has more than half of the limit, which a split would divide.
+    let limits = "--replicas 3 --maxmemory 4mb --split-bytes 1mb";
+    check(
+        cluster,
+        &format!("create cache --level linearizable --data redis --select 5 {limits}"),
+        0,
+        "created",
+    );
+    expect(cluster, 0, 5, "SETRANGE large 2500000 x", "Integer");
+    let is_reported = || {
+        let status =
+            quorate().args(["doctor", "--json", "--endpoints", &cluster.endpoints()]).output().unwrap();
+        String::from_utf8_lossy(&status.stdout).contains("shard-too-large")
+    };
+    wait_until("the shard is too large", is_reported);
+    check(cluster, "split cache", 1, "shard 0 was not split");
+    check(cluster, "alter cache --maxmemory 16mb", 0, "altered");
+    wait_until("the halves fit", || !is_reported());
+    check(cluster, "split cache", 0, "has 2 shards");
+    expect(cluster, 0, 5, "SET large x", "OK");
 }

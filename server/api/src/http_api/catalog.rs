@@ -32,6 +32,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 /// How long a dropped keyspace keeps its data by default.
 const KEEP_S: u64 = 24 * 3600;
@@ -200,7 +201,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     if found.as_ref().is_err_and(|refusal| refusal.status() == StatusCode::NOT_FOUND) {
         return keys::respond(Node(server), request).await;
     }
-    let (server, (mut parts, body)) = (&*server, request.into_parts());
+    let (server, (mut parts, body)) = (&server, request.into_parts());
     let visitor = authenticate(server, &parts).await?;
     let (action, arguments) = found?;
     let (name, query) = (&*arguments.text("keyspace"), &arguments.query);
@@ -319,7 +320,7 @@ struct SplitOptions {
 
 /// Begins to split a shard in the middle; by default the largest one.
 async fn split(
-    server: &Server,
+    server: &Arc<Server>,
     target: Target<'_>,
     SplitOptions { shard }: SplitOptions,
 ) -> Result<KeyspaceInfo, Response> {
@@ -333,7 +334,7 @@ async fn split(
     };
     let is_meant = |one: &usize| shard.is_none_or(|shard| *one == usize::from(shard));
     let largest = shards.iter().filter(is_meant).filter(|one| shards.middle(*one).is_some()).max_by_key(size);
-    let Some(at) = largest.and_then(|shard| shards.middle(shard)) else {
+    let Some((parent, at)) = largest.and_then(|shard| Some((shard, shards.middle(shard)?))) else {
         return Err(invalid(&match shard {
             Some(shard) if !shards.contains(shard.into()) => format!(
                 "keyspace {name:?} has no shard {shard}: `quorate keyspace show {name}` lists its shards"
@@ -344,6 +345,19 @@ async fn split(
     if server.handle.disk_is_low() {
         let text = "a disk of the cluster is almost full, so nothing was split: free space, and try again";
         return Err(json_error(ErrorCode::OutOfSpace, text));
+    }
+    if keyspace.may_split() && keyspace.eviction().is_some() {
+        let collected = crate::monitor::collect(server).await;
+        let reports = collected.others.iter().chain([&collected.own]).filter_map(|node| node.keyspace(name));
+        let shards =
+            reports.flat_map(|report| &report.shards).filter(|shard| shard.number as usize == parent);
+        if shards.filter_map(|shard| shard.replica.as_ref()).any(|replica| replica.split_exceeds_limit) {
+            let text = format!(
+                "shard {parent} was not split: each half would get half of its memory limit, and one has more data than \
+                 that. Raise the maxmemory or quota_bytes of keyspace {name:?}, or give fewer keys the same {{tag}}"
+            );
+            return Err(json_error(ErrorCode::Conflict, &text));
+        }
     }
     let change = |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
     described(server, server.handle.change_keyspace(change).await)

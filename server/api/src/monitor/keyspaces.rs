@@ -66,6 +66,7 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
         keys,
         len_bytes,
         can_evict,
+        split_exceeds_limit: status.split_exceeds_limit,
         has_diverged: shard.diverged().is_some(),
         ..Default::default()
     }

@@ -119,24 +119,28 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
     };
     let mut refusals = keyspace.reports.iter().flat_map(|(_, report)| &report.refusals);
     let refuses = refusals.any(|refusals| refusals.cause == RefusalCause::Memory);
-    let (near, limit) = (from(ALMOST_PERCENT), bytes(max));
+    let setting = if keyspace.declaration.maxmemory.is_some() { "maxmemory" } else { "quota-bytes" };
+    let whose = if keyspace.shards.len() > 1 { "its share, by hash slots, of the" } else { "its" };
+    let (near, limit) = (from(ALMOST_PERCENT), format!("{whose} {setting} of {}", bytes(max)));
     let full = if refuses { near.clone() } else { from(100) };
     let finding = if !full.is_empty() {
-        let problem = format!("{} has reached its maxmemory of {limit}.", keyspace.part(&full));
+        let problem = format!("{} has reached {limit}.", keyspace.part(&full));
         Finding::new(Kind::MemoryFull, Severity::Critical, problem)
             .shards(full)
             .impact("Writes that add data get the error OOM. Reads and deletes succeed.")
     } else if !near.is_empty() {
-        let problem = format!("{} is near its maxmemory of {limit}.", keyspace.part(&near));
+        let problem = format!("{} is near {limit}.", keyspace.part(&near));
         Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem)
             .shards(near)
             .impact("At the limit, writes that add data will get the error OOM.")
     } else {
         return None;
     };
-    let database = keyspace.declaration.select.unwrap_or(0);
-    let finding = finding.fix(format!("redis-cli -n {database} --bigkeys"), "shows which keys to delete");
-    let setting = if keyspace.declaration.maxmemory.is_some() { "maxmemory" } else { "quota-bytes" };
+    let command = match keyspace.declaration.select {
+        Some(database) => format!("redis-cli -n {database} --bigkeys"),
+        None => "redis-cli --bigkeys".to_owned(),
+    };
+    let finding = finding.fix(command, format!("as a user of {}: shows which keys to delete", keyspace.name));
     Some(
         finding.fix(format!("quorate keyspace alter {} --{setting} SIZE", keyspace.name), "raises the limit"),
     )

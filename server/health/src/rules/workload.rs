@@ -76,11 +76,14 @@ fn stuck_split(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding
 fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let max = keyspace.declaration.may_split().then(|| keyspace.declaration.split_len_bytes())?;
     let shards = keyspace.numbers(|shard| {
-        shard.newest.replica.as_ref().is_some_and(|replica| replica.len_bytes > max)
-            && keyspace.buckets_of(shard) == 1
+        let large = shard.newest.replica.as_ref().filter(|replica| replica.len_bytes > max);
+        large.is_some_and(|replica| replica.split_exceeds_limit || keyspace.buckets_of(shard) == 1)
     });
-    let problem =
-        format!("{} is larger than {}, and cannot split again.", keyspace.part(&shards), bytes(max));
+    let problem = format!(
+        "{} is larger than {}, and its keys are too uneven for a split.",
+        keyspace.part(&shards),
+        bytes(max)
+    );
     (!shards.is_empty()).then(|| {
         Finding::new(Kind::ShardTooLarge, Severity::Note, problem)
             .shards(shards)

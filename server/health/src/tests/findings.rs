@@ -104,6 +104,13 @@ const CASES: &[Case] = &[
         },
         "note shard-too-large players",
     ),
+    (
+        |world| {
+            let replica = world.replica(1, 1);
+            (replica.len_bytes, replica.split_exceeds_limit) = (2 * GB, true);
+        },
+        "note shard-too-large players",
+    ),
     (|world| use_key(world, 1, 100), ""),
     (|world| use_key(world, 1, 600), "warning hot-key players"),
     (|world| use_key(world, 0, 200), "note hot-key default"),

@@ -85,6 +85,12 @@ impl Dataset {
         self.state().memory_bytes()
     }
 
+    /// The part of that which [`Dataset::split_off`] would remove.
+    #[must_use]
+    pub fn memory_bytes_from(&self, at: u8) -> u64 {
+        self.state().selectable().iter().map(|database| database.keys().memory_bytes_from(at) as u64).sum()
+    }
+
     /// The size of the strings that [`Dataset::stage`] would copy.
     #[must_use]
     pub fn unwritten_len_bytes(&self) -> usize {

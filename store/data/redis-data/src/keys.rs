@@ -130,6 +130,11 @@ impl Keys {
         self.memory_bytes
     }
 
+    /// The part of the memory that is in the buckets from `at` on.
+    pub(crate) fn memory_bytes_from(&self, at: u8) -> usize {
+        self.buckets.iter().skip(at.into()).flatten().map(|bucket| bucket.memory_bytes).sum()
+    }
+
     pub(crate) fn unwritten_len_bytes(&self) -> usize {
         self.unwritten_len_bytes
     }

@@ -61,7 +61,7 @@ fn observe(shard: &Keyspace, list: &Members) -> Option<Observation> {
             group: group.id,
             len_bytes: data.memory_bytes,
             load,
-            is_changing: data.shares_pages || !is_placed,
+            must_stay_whole: data.shares_pages || data.split_exceeds_limit || !is_placed,
         }
     })
 }

@@ -28,8 +28,8 @@ pub struct Observation {
     pub len_bytes: u64,
     /// Since the last observation.
     pub load: Load,
-    /// Whether it still moves, or shares pages with its other half.
-    pub is_changing: bool,
+    /// Whether it still moves, shares pages with its other half, or has keys too uneven for its memory limit.
+    pub must_stay_whole: bool,
 }
 
 /// The work of a shard's state machine in some period.

@@ -97,7 +97,7 @@ impl ShardPolicy {
                     shard.len_bytes > keyspace.split_len_bytes() && cluster.has_spare_nodes(keyspace);
                 let is_due = is_large || led.is_overloaded() && cluster.has_room_for(usage);
                 let at = entry.shard_set().middle(shard.group.number());
-                due.extend(at.filter(|_| is_due && !shard.is_changing).map(|at| (at, usage)));
+                due.extend(at.filter(|_| is_due && !shard.must_stay_whole).map(|at| (at, usage)));
             }
             if entry.splitting.is_none() && !cluster.is_disk_low && cluster.declarations.has_room_for_shard()
             {

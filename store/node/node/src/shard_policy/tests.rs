@@ -18,7 +18,7 @@ struct World {
     /// For each bucket: its MiB, and its ms of work per second.
     buckets: Vec<(u64, u64)>,
     silent: BTreeSet<NodeId>,
-    is_changing: bool,
+    must_stay_whole: bool,
     is_disk_low: bool,
 }
 
@@ -53,7 +53,7 @@ impl World {
         let samples: BTreeMap<u8, u64> = buckets().map(|(at, (_, ms))| (at, ms)).collect();
         let load = Load { busy: Duration::from_millis(samples.values().sum()), samples };
         let len_bytes = buckets().map(|(_, (mib, _))| mib << 20).sum();
-        Observation { group, len_bytes, load, is_changing: self.is_changing }
+        Observation { group, len_bytes, load, must_stay_whole: self.must_stay_whole }
     }
 
     /// Returns the number of proposals.
@@ -105,7 +105,7 @@ fn data_spreads_over_new_nodes_and_then_nothing_is_logged() {
 fn splits_and_moves_wait_while_they_could_harm() {
     let mut world = World::new(4, (6, 0));
     for obstacles in [(true, false), (false, true)] {
-        (world.is_changing, world.is_disk_low) = obstacles;
+        (world.must_stay_whole, world.is_disk_low) = obstacles;
         world.run(20);
         assert_eq!(world.shards().len(), 1);
     }

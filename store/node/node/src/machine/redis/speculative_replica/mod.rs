@@ -99,7 +99,7 @@ pub(crate) struct SpeculativeReplica {
     supervisor: Option<Arc<dyn ScriptSupervisor>>,
     rows: Rows,
     tracking: Tracking,
-    /// Only its counters are up to date.
+    /// Only the fields that [`SpeculativeReplica::status`] does not set are up to date.
     counted: RedisStatus,
 }
 

@@ -27,6 +27,8 @@ const FIRST_WAIT: Duration = Duration::from_millis(50);
 const DOUBLINGS: u32 = 5;
 /// The pause after an attempt, as a multiple of its time.
 const PAUSE_FACTOR: u32 = 4;
+/// A half counts as even unless it exceeds its share of the data by one in this many bytes.
+const UNEVEN_ONE_OF: u64 = 10;
 
 /// What the keyspace declares for a shard before any split.
 pub(super) struct Declared {
@@ -94,6 +96,23 @@ impl SpeculativeReplica {
         self.cache = super::CacheLimit::new(eviction);
         self.dataset.set_slots((end != UNSHARDED).then(|| slots_of(buckets)));
         self.splitting.range_end.set(self.dataset.buckets().end);
+        self.compare_halves();
+    }
+
+    /// Finds out whether a split in the middle would evict keys or refuse writes: each half gets the limit of its
+    /// buckets, wherever the keys are.
+    pub(super) fn compare_halves(&mut self) {
+        let (start, end) = (self.group.number() as u16, self.range_end());
+        let limit = self.declared.eviction.filter(|_| end != UNSHARDED && end > start + 1);
+        self.counted.split_exceeds_limit = limit.is_some_and(|limit| {
+            let (middle, all) = (start.midpoint(end), self.dataset.memory_bytes());
+            let upper = self.dataset.memory_bytes_from(middle as u8);
+            // The halves of a full cache are never exactly equal.
+            let even_bytes = (all + all / UNEVEN_ONE_OF) / u64::from(end - start);
+            let bucket_max_bytes = even_bytes.max(limit.max_memory_bytes / u64::from(BUCKETS));
+            let exceeds = |len_bytes, buckets: u16| len_bytes > bucket_max_bytes * u64::from(buckets);
+            exceeds(all - upper, middle - start) || exceeds(upper, end - middle)
+        });
     }
 
     pub(super) fn has_range_of(&self, request: &RedisRequest) -> bool {

@@ -62,6 +62,7 @@ impl SpeculativeReplica {
         spare_bytes: u64,
     ) -> (SnapshotMeta, Batch) {
         assert!(self.may_stage(), "tables contain only committed data");
+        self.compare_halves();
         let (index, term) = self.applied();
         let position = self.position(now, SnapshotMeta { index, term, configuration });
         let batch = self.rows.stage(now, &mut self.dataset, &position, spare_bytes);
