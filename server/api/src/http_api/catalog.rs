@@ -347,7 +347,7 @@ async fn split(
         return Err(json_error(ErrorCode::OutOfSpace, text));
     }
     if keyspace.may_split() && keyspace.eviction().is_some() {
-        let collected = crate::monitor::collect(server).await;
+        let collected = crate::monitor::collect_within(server, std::time::Duration::ZERO).await;
         let reports = collected.others.iter().chain([&collected.own]).filter_map(|node| node.keyspace(name));
         let shards =
             reports.flat_map(|report| &report.shards).filter(|shard| shard.number as usize == parent);

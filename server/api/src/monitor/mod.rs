@@ -68,8 +68,13 @@ pub(crate) async fn status(server: &Arc<Server>) -> NodeStatus {
 
 /// The statuses of the other members, and the health that follows. They need neither a leader nor a majority.
 pub(crate) async fn collect(server: &Arc<Server>) -> Arc<Collected> {
+    collect_within(server, KEPT_FOR).await
+}
+
+/// The same, unless they are older than `max_age`.
+pub(crate) async fn collect_within(server: &Arc<Server>, max_age: Duration) -> Arc<Collected> {
     let mut newest = server.options.monitor.collected.lock().await;
-    if let Some(collected) = newest.as_ref().filter(|collected| collected.at.elapsed() < KEPT_FOR) {
+    if let Some(collected) = newest.as_ref().filter(|collected| collected.at.elapsed() < max_age) {
         return collected.clone();
     }
     let encoded = server.handle.member_statuses().await;

@@ -188,8 +188,7 @@ impl Raft {
             coverage_points::CHANGE_ENDED.reach();
             return self.append_configuration(next, out);
         }
-        let leadership = self.leadership.as_mut().expect("checked above");
-        leadership.retain_followers(|id, _| present.contains(id));
+        // Former members stay followers until they know of this commit: see `forget_former_members`.
         if !present.is_voter(self.config.id) {
             self.leave_leadership(out);
         }
