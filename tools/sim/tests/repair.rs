@@ -49,7 +49,7 @@ pub fn cluster(nodes: u64, replicas: u8, down: &[(u64, u64, u64)], bug: Option<B
     }
 }
 
-/// Three nodes join at once, so that some shards lose all their first members. Clients write meanwhile.
+/// Six nodes join at once, so that some shards lose all their first members. Clients write meanwhile.
 fn moves_fail_no_write(bug: Option<Bug>) -> bool {
     let call = |at_us, client, node, call| Operation { at_us, client, node, call };
     let add = |member| call(1_000_000, 20 + member, 1, ApiCall::AddMember { member });
@@ -57,11 +57,11 @@ fn moves_fail_no_write(bug: Option<Bug>) -> bool {
         call(1_000_000 + 500 * n, 1 + n % 12, 1 + n % 3, ApiCall::Put { key: 1 + n % 16, value: 1 + n })
     };
     let scenario = Scenario {
-        new_members: 3,
-        core: (1..=6).collect(),
-        settings: Settings::plain(6),
+        new_members: 6,
+        core: (1..=9).collect(),
+        settings: Settings::plain(9),
         leaderless: Vec::new(),
-        operations: (4..=6).map(add).chain((0..2_000).map(write)).collect(),
+        operations: (4..=9).map(add).chain((0..1_000).map(write)).collect(),
         ..cluster(3, 3, &[], bug)
     };
     let Outcome { violation, counts, .. } = run(&scenario, false);
@@ -69,7 +69,7 @@ fn moves_fail_no_write(bug: Option<Bug>) -> bool {
         "{bug:?}: {} done, {} failed, {} unknown, {violation:?}",
         counts.done, counts.failed, counts.unknown
     );
-    violation.is_none() && counts.done > 1_000 && counts.failed + counts.unknown == 0
+    violation.is_none() && counts.done > 500 && counts.failed + counts.unknown == 0
 }
 
 /// Sixteen writes to each keyspace.
