@@ -82,16 +82,16 @@ class Node:
 class Cluster(contextlib.ExitStack):
     """Its Redis clients get the linearizable keyspace `data`."""
 
-    def __init__(self, quorate, *flags):
+    def __init__(self, quorate, *flags, name="cluster"):
         super().__init__()
-        self.quorate, self.flags, self.nodes = quorate, flags, []
-        self.push(lambda error, *_: None if error else shutil.rmtree("data"))
+        self.quorate, self.flags, self.name, self.nodes = quorate, flags, name, []
+        self.push(lambda error, *_: None if error else shutil.rmtree(name))
 
     def start(self, settings):
-        Path("keyspaces.toml").write_text(f'[[keyspace]]\nname = "data"\nlevel = "linearizable"\ndata = "redis"\n{settings}')
+        Path(f"{self.name}.toml").write_text(f'[[keyspace]]\nname = "data"\nlevel = "linearizable"\ndata = "redis"\n{settings}')
         nodes = [Node(number) for number in (1, 2, 3)]
         for node in nodes:
-            self.serve(node, "--config", "keyspaces.toml", "--cluster", ",".join(f"{of.name}={of.peer}" for of in nodes))
+            self.serve(node, "--config", f"{self.name}.toml", "--cluster", ",".join(f"{of.name}={of.peer}" for of in nodes))
         until(lambda: [Client(node).send(["DBSIZE"]) for node in nodes])
 
     def spawn(self, name, *command):
@@ -101,8 +101,8 @@ class Cluster(contextlib.ExitStack):
 
     def serve(self, node, *flags):
         listen = ["--listen-client", node.endpoint, "--listen-redis", f"127.0.0.1:{node.port}"]
-        own = ["--name", node.name, "--data", f"data/{node.name}", "--until-stdin-closes"]
-        node.process = self.spawn(node.name, self.quorate, "serve", *own, *listen, *flags, *self.flags)
+        own = ["--name", node.name, "--data", f"{self.name}/{node.name}", "--until-stdin-closes"]
+        node.process = self.spawn(f"{self.name}-{node.name}", self.quorate, "serve", *own, *listen, *flags, *self.flags)
         self.nodes.append(node)
 
     def add(self):

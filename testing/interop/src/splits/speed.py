@@ -14,33 +14,39 @@ from nodes import VALUE_BYTES, Client, Cluster, run, until
 parser = argparse.ArgumentParser(prog="cargo xtask split-speed")
 parser.add_argument("quorate")
 parser.add_argument("--only", choices=["cpu", "split"])
-parser.add_argument("--rounds", type=int, default=5)
-parser.add_argument("--requests", type=int, default=100_000, help="in each round; five times as many with pipelines")
+parser.add_argument("--rounds", type=int, default=16)
+parser.add_argument("--requests", type=int, default=20_000, help="in each round; five times as many with pipelines")
 parser.add_argument("--shard-mib", type=int, default=1024)
 parser.add_argument("--seconds", type=int, default=30, help="how long clients work before and after the split")
 options = parser.parse_args()
 
 
 def cpu():
-    costs, kinds = collections.defaultdict(lambda: collections.defaultdict(list)), ["", "replicas = 3"]
-    for number in range(options.rounds):
-        for kind in kinds[:: -1 if number % 2 else 1]:
-            with Cluster(options.quorate, "--election-ms", "1000") as cluster:
-                cluster.start(kind)
-                # The preferred leader takes over meanwhile.
-                time.sleep(4)
-                for command, pipeline in [("SET", 1), ("GET", 1), ("SET", 16), ("GET", 16)]:
-                    port, requests = until(cluster.leader).port, options.requests * min(pipeline, 5)
-                    before_s = sum(node.cpu_s() for node in cluster.nodes)
-                    run("redis-benchmark", "-p", port, "-t", command, "-P", pipeline, "-n", requests, "-r", 100_000, "-d", 100)
-                    costs[command, pipeline][kind].append((sum(node.cpu_s() for node in cluster.nodes) - before_s) * 1e6 / requests)
-                assert len(cluster.keyspace()["shards"]) == 1
-    print("CPU time of three nodes in µs per request: the median, and the range of the rounds.\n")
-    print("| command | pipeline | plain | `replicas = 3` | difference |\n|---|---:|---:|---:|---:|")
-    for (command, pipeline), of in costs.items():
-        cells = " | ".join(f"{statistics.median(of[kind]):.2f} ({min(of[kind]):.2f} to {max(of[kind]):.2f})" for kind in kinds)
-        plain, sharded = (statistics.median(of[kind]) for kind in kinds)
-        print(f"| {command} | {pipeline} | {cells} | {sharded / plain - 1:+.1%} |")
+    """The speed of a machine drifts. So both clusters run all the time, and each round compares two short loads."""
+    clusters = {name: Cluster(options.quorate, "--election-ms", "1000", name=name) for name in ["plain", "sharded"]}
+    with clusters["plain"], clusters["sharded"]:
+        clusters["plain"].start("")
+        clusters["sharded"].start("replicas = 3")
+        # The preferred leaders take over meanwhile.
+        time.sleep(4)
+
+        def cost_us(cluster, command, pipeline):
+            port, requests = until(cluster.leader).port, options.requests * min(pipeline, 5)
+            before_s = sum(node.cpu_s() for node in cluster.nodes)
+            run("redis-benchmark", "-p", port, "-t", command, "-P", pipeline, "-n", requests, "-r", 100_000, "-d", 100)
+            # Rows are written within a second.
+            time.sleep(1.1 * (command == "SET"))
+            return (sum(node.cpu_s() for node in cluster.nodes) - before_s) * 1e6 / requests
+
+        print("CPU time of three nodes in µs per request: the medians of the rounds, and the quartiles of their differences.\n")
+        print("| command | pipeline | plain | `replicas = 3` | difference |\n|---|---:|---:|---:|---:|")
+        for command, pipeline in [("SET", 16), ("SET", 1), ("GET", 16), ("GET", 1)]:
+            orders = (list(clusters)[:: -1 if number % 2 else 1] for number in range(options.rounds))
+            rounds = [{name: cost_us(clusters[name], command, pipeline) for name in order} for order in orders]
+            plain, sharded = (statistics.median(of[name] for of in rounds) for name in clusters)
+            low, median, high = statistics.quantiles(of["sharded"] / of["plain"] - 1 for of in rounds)
+            print(f"| {command} | {pipeline} | {plain:.1f} | {sharded:.1f} | {median:+.1%} ({low:+.1%} to {high:+.1%}) |")
+        assert len(clusters["sharded"].keyspace()["shards"]) == 1
 
 
 def work(node, keys, is_over):
