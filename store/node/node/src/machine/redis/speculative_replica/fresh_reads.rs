@@ -376,7 +376,9 @@ mod tests {
             let effects = step(&mut replica, now, send(4, read, max_staleness_s.map(Duration::from_secs)));
             effects.iter().any(|effect| matches!(effect, MachineEffect::Respond { sequence: 4, .. }))
         };
-        for (write, read) in [("SET b 1", "GET a"), ("SET b 1", "MGET a c"), ("GET a", "GET a")] {
+        for (write, read) in
+            [("SET b 1", "GET a"), ("SET aA 1", "GET a"), ("SET b 1", "MGET a c"), ("GET a", "GET a")]
+        {
             assert!(is_served(write, read, Some(9)), "{write}, {read}");
             assert!(!is_served(write, read, None), "{write}, and a linearizable {read}");
         }
@@ -385,6 +387,7 @@ mod tests {
             ("SET b 1", "MGET a b"),
             ("RENAME source a", "GET a"),
             ("COPY source a", "GET a"),
+            ("ZADD a@0 1 player", "ZSCORE a player"),
             ("FLUSHDB", "GET a"),
             ("SET b 1", "DBSIZE"),
             ("SET b 1", "SORT_RO a GET *"),
@@ -454,8 +457,8 @@ mod tests {
         check(1099, get(4), (1, None));
         check(1100, get(5), (0, Some(3)));
         check(1110, Some(ToMachine::ReadConfirmed { round: 2 }), (0, None));
-        check(1120, get(6), (0, None));
-        check(1130, Some(ToMachine::ReadConfirmed { round: 3 }), (2, None));
+        check(1120, get(6), (1, None));
+        check(1130, Some(ToMachine::ReadConfirmed { round: 3 }), (1, None));
     }
 
     #[test]

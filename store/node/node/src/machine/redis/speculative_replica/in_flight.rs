@@ -101,14 +101,18 @@ impl InFlight {
         self.entries.front().map(|entry| entry.before)
     }
 
-    /// Whether one of the entries changes a key with this name, in any database of `dataset`.
+    /// Whether one of the entries changes a key with this name, in any database of `dataset`. A leaderboard has its
+    /// scores in keys that begin with its name and `@`, so these count, too.
     pub fn changes(&self, key: &Bytes, dataset: &Dataset) -> bool {
+        let seasons = [b"@", b"A"].map(|end| Bytes::from([&key[..], end].concat()));
         self.entries.iter().any(|entry| {
             let keys = entry.keys.get_or_init(|| {
                 let effects = RedisEntry::decode(entry.encoded.clone()).ok()?.effects;
                 dataset.changed_keys(&effects).map(BTreeSet::from_iter)
             });
-            keys.as_ref().is_none_or(|keys| keys.contains(key))
+            keys.as_ref().is_none_or(|keys| {
+                keys.contains(key) || keys.range::<Bytes, _>(&seasons[0]..&seasons[1]).next().is_some()
+            })
         })
     }
 
