@@ -125,7 +125,8 @@ impl Backup {
     }
 
     fn on_paused(&mut self, context: &mut Context<'_>) {
-        for call in context.take_calls().into_iter().filter(|call| call.outcome.is_ok()) {
+        // Other shards may be paused for another backup.
+        for call in context.take_calls().into_iter().filter(|call| call.outcome == Ok(ShardResponse::Done)) {
             context.send(call.shard, ShardRequest::Barrier(BarrierRequest::Resume { upto: call.seen }));
         }
         self.state = BackupRound::Resume;

@@ -542,6 +542,11 @@ fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
             .round(&["0 Begin", "1 Begin"], [Ok(ShardResponse::Done), Ok(ShardResponse::Done)])
             .round(&["0 Resume", "1 Resume"], [barrier(Some(7)), barrier(last)]);
     };
+    test.round(&["0 multi ", "1 multi "], [replies([]), replies([])])
+        .round(&["0 Begin", "1 Begin"], [barrier(None), Ok(ShardResponse::Done)])
+        .round(&["1 Resume"], [barrier(Some(7))])
+        .round(&["1 End", "0 End"], [])
+        .wait();
     pause(&mut test, None);
     test.round(&["1 End", "0 End"], []).wait();
     pause(&mut test, Some(7));

@@ -9,17 +9,27 @@
 //!
 //! **Invariant:** only the confirmation decides whether a barrier counts. The pause makes it likely, and ends by
 //! itself.
+//!
+//! **Invariant:** a backup that has paused shards never waits for another backup. Else, each could hold a shard that
+//! the other needs.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
 use crate::coverage_points;
+use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::EntryKind;
-use quorate_redis_data::{BarrierRequest, ShardResponse};
+use crate::redis_messages::{Origin, RedisRequest, RedisResponse};
+use quorate_redis_data::{BarrierRequest, ShardRequest, ShardResponse};
 use quorate_types::{LogIndex, Time, bug};
 use std::time::Duration;
 
 /// How long a shard waits for the barriers of the others.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Whether the request asks for a barrier.
+pub(super) fn begins(request: &RedisRequest) -> bool {
+    matches!(request.body, ShardRequest::Barrier(BarrierRequest::Begin { .. }))
+}
 
 impl SpeculativeReplica {
     /// The log index of the barrier, if it is the last entry that the data contains.
@@ -50,10 +60,75 @@ impl SpeculativeReplica {
     }
 
     /// An entry of this kind was proposed.
-    pub(super) fn pause_after(&mut self, now: Time, kind: EntryKind) {
+    pub(super) fn pause_after(&mut self, now: Time, kind: EntryKind, out: &mut Vec<MachineEffect>) {
         bug!(BackupUnconfirmed, return);
         if matches!(kind, EntryKind::Barrier(_)) {
-            self.queue.pause_until(now + PAUSE_MAX);
+            self.queue.pause_at_barrier(now + PAUSE_MAX);
+            for other in self.queue.iter().filter(|request| begins(request)) {
+                self.refuse_barrier(other.origin, out);
+            }
+            self.queue.retain(|request| !begins(request));
         }
+    }
+
+    /// Another backup has paused the shard.
+    pub(super) fn refuse_barrier(&self, origin: Origin, out: &mut Vec<MachineEffect>) {
+        let response = RedisResponse { body: ShardResponse::Barrier(None), seen: LogIndex(0) };
+        self.respond(origin, Ok(response), out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BarrierRequest, MachineEffect, Origin, RedisRequest, ShardRequest, ShardResponse};
+    use super::{LogIndex, PAUSE_MAX, SpeculativeReplica, Time};
+    use crate::machine::redis::speculative_replica::ToMachine;
+    use quorate_table::MemoryTables;
+    use quorate_types::Term;
+
+    const NOW: Time = Time(7);
+
+    fn leader() -> SpeculativeReplica {
+        let mut replica = SpeculativeReplica::of(&MemoryTables::default());
+        replica.on_role(Term(1), true, &mut Vec::new());
+        replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
+        replica
+    }
+
+    /// Returns the backups that are refused.
+    fn begin(replica: &mut SpeculativeReplica, backups: &[u64]) -> Vec<u64> {
+        let request = |&backup: &u64| {
+            let body = ShardRequest::Barrier(BarrierRequest::Begin { backup });
+            RedisRequest::new(Origin::Here(backup), body, NOW + 10 * PAUSE_MAX)
+        };
+        let (requests, mut out) = (backups.iter().map(request).collect(), Vec::new());
+        replica.on_message(NOW, ToMachine::Execute { requests }, &mut out);
+        replica.work(NOW, &mut out);
+        let refused = |effect| match effect {
+            MachineEffect::Respond { sequence, response: Ok(response) } => {
+                (response.body == ShardResponse::Barrier(None)).then_some(sequence)
+            }
+            _ => None,
+        };
+        out.into_iter().filter_map(refused).collect()
+    }
+
+    #[test]
+    fn a_backup_does_not_wait_for_another_one() {
+        let mut replica = leader();
+        assert_eq!(begin(&mut replica, &[1, 2, 3]), [2, 3]);
+        assert_eq!(begin(&mut replica, &[4]), [4]);
+        assert!(replica.queue.is_empty() && replica.queue.paused_until() == Some(NOW + PAUSE_MAX));
+    }
+
+    #[test]
+    fn a_rejected_barrier_is_proposed_again_before_its_pause_would_end() {
+        let mut replica = leader();
+        begin(&mut replica, &[1]);
+        let number = replica.in_flight.newest();
+        replica.on_message(NOW, ToMachine::Rejected { number }, &mut Vec::new());
+        assert!(replica.in_flight.is_empty());
+        replica.work(NOW + PAUSE_MAX / 10, &mut Vec::new());
+        assert!(!replica.in_flight.is_empty() && replica.queue.is_at_barrier());
     }
 }

@@ -201,7 +201,7 @@ impl SpeculativeReplica {
             self.timers.proposed_at = now;
             self.propose(term, before, entry, out);
             self.coordinator.on_proposed(self.in_flight.newest());
-            self.pause_after(now, batch.kind);
+            self.pause_after(now, batch.kind, out);
             None
         } else if batch.responses.is_empty() || self.leadership.is_sole_in(term) {
             None

@@ -206,7 +206,10 @@ impl SpeculativeReplica {
                 self.serve_stale_reads(now, &mut requests, out);
                 for request in requests {
                     if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
-                        self.queue.resume_with(request);
+                        self.queue.resume();
+                        self.queue.push_first(request);
+                    } else if self.queue.is_at_barrier() && barrier::begins(&request) {
+                        self.refuse_barrier(request.origin, out);
                     } else if let ShardRequest::Shrink(share) = request.body {
                         self.on_shrink(now, share);
                         let body = ShardResponse::Done;
@@ -398,6 +401,10 @@ impl SpeculativeReplica {
         bug!(LostEffectsKept, return self.held.take_from(number));
         self.dataset.retract(before);
         self.coordinator.undo_from(number);
+        // A barrier is the newest entry, and its request must not wait for its own pause.
+        if self.queue.is_at_barrier() {
+            self.queue.resume();
+        }
         // The lock that they wait for may be gone.
         self.queue.put_first(self.participant.take_waiting());
         self.held.take_from(number)

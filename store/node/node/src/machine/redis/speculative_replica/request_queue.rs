@@ -19,6 +19,8 @@ pub(super) struct RequestQueue {
     runs_alone: bool,
     /// Nothing is executed before this time.
     paused_until: Option<Time>,
+    /// Whether a backup has caused the pause.
+    is_at_barrier: bool,
 }
 
 impl RequestQueue {
@@ -114,15 +116,25 @@ impl RequestQueue {
         self.paused_until = self.paused_until.max(Some(until));
     }
 
-    /// Ends the pause for a request that comes before all others.
-    pub fn resume_with(&mut self, request: RedisRequest) {
-        self.paused_until = None;
-        self.push_first(request);
+    pub fn pause_at_barrier(&mut self, until: Time) {
+        self.pause_until(until);
+        self.is_at_barrier = true;
+    }
+
+    pub fn is_at_barrier(&self) -> bool {
+        self.is_at_barrier
+    }
+
+    /// Ends the pause.
+    pub fn resume(&mut self) {
+        (self.paused_until, self.is_at_barrier) = (None, false);
     }
 
     /// Ends the pause if it is over.
     pub fn wake(&mut self, now: Time) {
-        self.paused_until = self.paused_until.filter(|until| *until > now);
+        if self.paused_until.is_some_and(|until| until <= now) {
+            self.resume();
+        }
     }
 
     pub fn paused_until(&self) -> Option<Time> {
