@@ -143,6 +143,33 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_split_moves_only_the_new_shard() {
+        let id = GroupId(256);
+        for (nodes, is_measured) in (3..=9).flat_map(|nodes| [(nodes, false), (nodes, true)]) {
+            let member = |id| Member::new(NodeId(id), "n", &format!("host{id}:1"));
+            let list = Members::of((1..=nodes).map(member), 7);
+            let mut list = list.apply(&declare(&list, id.0, 1, true, Some(3))).unwrap();
+            if is_measured {
+                let usage = crate::Usage { len_bytes: 1 << 30, busy_percent: 0, hot_bucket: None };
+                list = list.apply(&MemberCommand::Report { shards: [(id, usage)].into() }).unwrap();
+            }
+            for at in [128, 64, 192] {
+                let (before, entry) = (list.clone(), list.catalog.keyspaces[&id].clone());
+                let (splits, child) = (entry.splits.iter().chain([at]).collect(), id.shard(at));
+                let entry = CatalogEntry { splits, splitting: Some(at as u8), ..entry };
+                let (parent, _) = entry.pending_split(id).unwrap();
+                list = list.apply(&put(&list, id, entry)).unwrap();
+                list = list.apply(&MemberCommand::SplitCompleted { child }).unwrap();
+                list = list.apply(&MemberCommand::Rebalance).unwrap();
+                let leader = |list: &Members, group| list.placement(group).unwrap().leader;
+                let case = format!("{nodes} nodes, shard {at}, measured: {is_measured}");
+                assert_eq!(leader(&list, parent), leader(&before, parent), "{case}");
+                assert!(at != 128 || leader(&list, child) != leader(&list, parent), "{case}");
+            }
+        }
+    }
+
+    #[test]
     fn a_change_needs_the_version_that_it_was_checked_against() {
         let list = of_two();
         let (first, second) = (declare(&list, 256, 1, true, None), declare(&list, 512, 1, true, None));

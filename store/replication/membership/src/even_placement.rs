@@ -172,20 +172,21 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
                 |from: &&NodeId| self.utilization(*to, true).is_less(self.utilization(**from, false));
             pairs.extend(fuller.filter(is_fuller).map(|from| (*from, *to)));
         }
-        for (from, to) in pairs {
-            let can_move = |shard: &Shard| {
+        let with_pairs = |only_new| pairs.iter().map(move |pair| (only_new, *pair));
+        let has_new = shards.iter().any(|shard| shard.is_new);
+        for (only_new, (from, to)) in with_pairs(true).filter(|_| has_new).chain(with_pairs(false)) {
+            let can_move = |shard: &&mut Shard| {
                 let is_there = shard.nodes.contains(&from) && !shard.nodes.contains(&to);
-                is_there && (self.can_hold)(shard.group, to) && {
+                is_there && (shard.is_new || !only_new) && (self.can_hold)(shard.group, to) && {
                     let mut moved = shard.nodes.clone();
                     moved.remove(&from);
                     moved.insert(to);
                     self.regions(&moved) >= self.regions(&shard.nodes)
                 }
             };
-            let new = shards.iter().position(|shard| shard.is_new && can_move(shard));
-            if let Some(at) = new.or_else(|| shards.iter().position(can_move)) {
-                self.remove(&mut shards[at], from);
-                self.add(&mut shards[at], to);
+            if let Some(shard) = shards.iter_mut().find(can_move) {
+                self.remove(shard, from);
+                self.add(shard, to);
                 return true;
             }
         }
@@ -235,18 +236,6 @@ mod tests {
         place_evenly(&candidates, &mut shards, |_, _| true);
         assert_eq!(shards, placed, "nothing moves without a reason");
         loads(&candidates, &shards)
-    }
-
-    #[test]
-    fn a_split_moves_only_the_new_shard() {
-        for (nodes, replication_factor) in [(3, 1), (4, 3), (6, 3)] {
-            let (first, mut halves) =
-                ((1..=replication_factor).map(NodeId), shards(2, replication_factor as usize));
-            halves.iter_mut().for_each(|half| half.nodes = first.clone().collect());
-            halves[1].is_new = true;
-            place_evenly(&candidates(&vec![1; nodes], 1), &mut halves, |_, _| true);
-            assert!(halves[0].nodes.iter().copied().eq(first) && halves[1].nodes != halves[0].nodes);
-        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
 use crate::coverage_points;
 use crate::list::Members;
 use crate::member::Member;
-use quorate_types::NodeId;
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
 impl Members {
@@ -50,7 +50,7 @@ impl Members {
                 // The data belongs where it did before. There is such a command for each shard that moves.
                 return Ok(list);
             }
-            MemberCommand::SplitCompleted { child } => list.catalog.complete_split(*child),
+            MemberCommand::SplitCompleted { child } => list.complete_split(*child),
             MemberCommand::Report { shards } => {
                 list.record_usage(shards);
                 return Ok(list);
@@ -110,6 +110,12 @@ impl Members {
     pub fn of_backup(keyspaces: &crate::CatalogChange) -> Result<Members, MemberRefusal> {
         let mut list = Members::default();
         list.catalog.change(keyspaces).map(|()| list)
+    }
+
+    fn complete_split(&mut self, child: GroupId) {
+        // Placement moves the new half rather than the old one, and only a pending split tells them apart.
+        self.place_groups();
+        self.catalog.complete_split(child);
     }
 
     fn remove(&mut self, id: NodeId) -> Result<(), MemberRefusal> {
