@@ -139,12 +139,28 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
     check(&cluster, "keyspace alter redis --replicas 3", 0, "altered");
     KEYS.iter().for_each(|key| expect(&cluster, 2, 0, &format!("SET {key} survivor"), "OK"));
     check(&cluster, "keyspace split redis --to 4", 0, "has 4 shards");
+    check(
+        &cluster,
+        "keyspace create whole --level linearizable --data redis --select 5 --replicas 3",
+        0,
+        "created",
+    );
+    expect(&cluster, 2, 5, "MSET a 1 b 2", "OK");
     wait_until("the copies are complete", || {
         let statuses = survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|of| of.status);
-        let shards = statuses.filter_map(|of| Some(of.keyspace("redis")?.shards.clone())).flatten();
-        shards.filter(|shard| shard.replica.as_ref().is_some_and(|replica| replica.keys == 2)).count() == 12
+        let shards = statuses
+            .flat_map(|of| of.keyspaces)
+            .filter(|of| of.declaration.replicas.is_some())
+            .flat_map(|of| of.shards);
+        shards.filter(|shard| shard.replica.as_ref().is_some_and(|replica| replica.keys == 2)).count() == 15
     });
     (0..2).for_each(|node| cluster.kill(node));
+    // The node does not know yet that the others are down.
+    let dir = tempfile::tempdir().unwrap();
+    let (file, endpoint) = (dir.path().join("whole.rdb"), cluster.endpoint(2));
+    let output =
+        run(&["snapshot", "save", file.to_str().unwrap(), "--keyspace", "whole", "--endpoints", endpoint]);
+    assert!(file.with_extension("rdb.partial").exists(), "{output:?}");
     let (file, note) =
         partial_backup(&cluster, 2, "redis", "the newest writes in the shards [0, 64, 128, 192]");
     assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");

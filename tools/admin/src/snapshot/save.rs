@@ -238,11 +238,7 @@ impl Args {
             let health = api.get::<Health>("/v1/health").await;
             let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
             let is_refused = matches!(error, quorate_client::Error::Refused { .. });
-            let Some(found) =
-                found.filter(|of| (of.shards.len() > 1 || !unavailable_shards(of).is_empty()) && !is_refused)
-            else {
-                return Err(error.into());
-            };
+            let Some(found) = found.filter(|_| !is_refused) else { return Err(error.into()) };
             // The node that sends the backup adds its own replicas.
             let status = api.get::<NodeStatus>("/v1/status").await?;
             client = self.client(std::slice::from_ref(api.endpoint()), keyspace)?;
