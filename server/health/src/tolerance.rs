@@ -17,15 +17,17 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
     };
     let spare = keyspace.shards.iter().map(|shard| shard.spare(|node| counts(shard, node)).unwrap_or(0));
     let nodes = spare.min().unwrap_or(0) as u32;
-    let survives = |region: &&str| {
-        let remains = |shard: &Shard<'_>, node: &str| counts(shard, node) && !is_in(cluster, node, region);
+    let survives = |lost: &[&str]| {
+        let remains = |shard: &Shard<'_>, node: &str| {
+            counts(shard, node) && !lost.iter().any(|region| is_in(cluster, node, region))
+        };
         keyspace.shards.iter().all(|shard| shard.spare(|node| remains(shard, node)).is_some())
     };
     let mut all = regions(cluster);
     all.retain(|region| {
         cluster.members.keys().any(|node| cluster.is_up(node) && is_in(cluster, node, region))
     });
-    let regions: Vec<String> = all.iter().copied().filter(survives).map(str::to_owned).collect();
+    let regions: Vec<&str> = all.iter().copied().filter(|region| survives(&[*region])).collect();
     let of_nodes = match nodes {
         0 => "It cannot lose another node".to_owned(),
         1 => "It can lose 1 more node".to_owned(),
@@ -35,10 +37,10 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
         _ if all.is_empty() => format!("{of_nodes}."),
         [] => format!("{of_nodes}. It cannot lose a region."),
         _ if regions.len() == all.len() => format!("{of_nodes}. It can lose any one region."),
-        [one] => format!("{of_nodes}. Of the regions, it can lose only {one}."),
+        lost if survives(lost) => format!("{of_nodes}. Of the regions, it can lose only {}.", list(lost)),
         several => format!("{of_nodes}. Of the regions, it can lose only one of {}.", list(several)),
     };
-    Tolerance { nodes: Some(nodes), regions, summary }
+    Tolerance { nodes: Some(nodes), regions: regions.into_iter().map(str::to_owned).collect(), summary }
 }
 
 /// The regions of the members. Empty unless there are several.

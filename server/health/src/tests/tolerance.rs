@@ -51,7 +51,9 @@ fn regions_count_with_the_members_that_are_up() {
     let spread = ["eu", "eu", "us", "us", "ap"];
     check(&spread, None, "It can lose 2 more nodes. It can lose any one region.", "");
     check(&spread, Some(5), "It can lose 1 more node. It cannot lose a region.", "warning node-down n5");
-    let not_eu = "It can lose 2 more nodes. Of the regions, it can lose only one of ap and us.";
+    let not_both = "It can lose 1 more node. Of the regions, it can lose only one of ap and us.";
+    check(&["eu", "eu", "us", "ap", "ap"], Some(5), not_both, "warning node-down n5");
+    let not_eu = "It can lose 2 more nodes. Of the regions, it can lose only ap and us.";
     check(&["eu", "eu", "eu", "us", "ap"], None, not_eu, "warning region-holds-majority default eu");
     check(&["eu"; 5], None, "It can lose 2 more nodes.", "");
 }
