@@ -240,9 +240,8 @@ async fn a_keyspace_with_data_gets_replicas_and_splits() {
         String::from_utf8_lossy(&status.stdout).contains("shard-too-large")
     };
     wait_until("the shard is too large", is_reported);
-    check(cluster, "split cache", 1, "shard 0 was not split");
+    check(cluster, "split cache", 1, "of keyspace \"cache\" to at least");
     check(cluster, "alter cache --maxmemory 16mb", 0, "altered");
-    wait_until("the halves fit", || !is_reported());
     check(cluster, "split cache", 0, "has 2 shards");
     expect(cluster, 0, 5, "SET large x", "OK");
 }

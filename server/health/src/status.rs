@@ -263,8 +263,8 @@ pub struct ReplicaStatus {
     pub len_bytes: u64,
     /// Whether it is a cache with keys that it may evict.
     pub can_evict: bool,
-    /// Whether its keys are so uneven that a half would exceed its part of the memory limit.
-    pub split_exceeds_limit: bool,
+    /// The memory limit that the keyspace needs if this shard splits; 0 if its halves are even.
+    pub split_needs_bytes: u64,
     /// Whether its data differs from the leader's.
     pub has_diverged: bool,
     /// Without a leader: while it copies rows from other replicas.

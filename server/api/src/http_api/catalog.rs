@@ -351,10 +351,13 @@ async fn split(
         let reports = collected.others.iter().chain([&collected.own]).filter_map(|node| node.keyspace(name));
         let shards =
             reports.flat_map(|report| &report.shards).filter(|shard| shard.number as usize == parent);
-        if shards.filter_map(|shard| shard.replica.as_ref()).any(|replica| replica.split_exceeds_limit) {
+        let needed = shards.filter_map(|shard| Some(shard.replica.as_ref()?.split_needs_bytes)).max();
+        if let Some(needed) = needed.filter(|needed| !keyspace.has_memory_for(*needed)) {
+            let mib = needed.div_ceil(1 << 20);
             let text = format!(
                 "shard {parent} was not split: each half would get half of its memory limit, and one has more data than \
-                 that. Raise the maxmemory or quota_bytes of keyspace {name:?}, or give fewer keys the same {{tag}}"
+                 that. Raise the maxmemory or quota_bytes of keyspace {name:?} to at least {mib}mb, or give fewer keys the \
+                 same {{tag}}"
             );
             return Err(json_error(ErrorCode::Conflict, &text));
         }

@@ -66,7 +66,7 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
         keys,
         len_bytes,
         can_evict,
-        split_exceeds_limit: status.split_exceeds_limit,
+        split_needs_bytes: status.split_needs_bytes,
         has_diverged: shard.diverged().is_some(),
         ..Default::default()
     }

@@ -33,8 +33,8 @@ pub struct RedisStatus {
     pub memory_bytes: u64,
     /// Whether its tables still have rows from before a split.
     pub shares_pages: bool,
-    /// Whether its keys are so uneven that a half would exceed its part of the memory limit. Up to a second old.
-    pub split_exceeds_limit: bool,
+    /// The memory limit that the keyspace needs if this shard splits; 0 if its halves are even. Up to a second old.
+    pub split_needs_bytes: u64,
     /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
     /// This node has everything that was acknowledged before this time of its own clock. Only for a replica that serves
@@ -65,7 +65,7 @@ impl Add for RedisStatus {
             evicted: self.evicted + other.evicted,
             memory_bytes: self.memory_bytes + other.memory_bytes,
             shares_pages: self.shares_pages || other.shares_pages,
-            split_exceeds_limit: self.split_exceeds_limit || other.split_exceeds_limit,
+            split_needs_bytes: self.split_needs_bytes.max(other.split_needs_bytes),
             cache: None,
             up_to_date_at: self.up_to_date_at.min(other.up_to_date_at),
         }

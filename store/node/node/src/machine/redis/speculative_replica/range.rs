@@ -99,20 +99,22 @@ impl SpeculativeReplica {
         self.compare_halves();
     }
 
-    /// Finds out whether a split in the middle would evict keys or refuse writes: each half gets the limit of its
-    /// buckets, wherever the keys are.
+    /// Finds the memory limit below which a split in the middle would evict keys or refuse writes: each half gets the
+    /// share of its buckets, wherever the keys are.
     pub(super) fn compare_halves(&mut self) {
         let (start, end) = (self.group.number() as u16, self.range_end());
-        let limit = self.declared.eviction.filter(|_| end != UNSHARDED && end > start + 1);
-        self.counted.split_exceeds_limit = limit.is_some_and(|limit| {
-            let (middle, all) = (start.midpoint(end), self.dataset.memory_bytes());
-            let upper = self.dataset.memory_bytes_from(middle as u8);
-            // The halves of a full cache are never exactly equal.
-            let even_bytes = (all + all / UNEVEN_ONE_OF) / u64::from(end - start);
-            let bucket_max_bytes = even_bytes.max(limit.max_memory_bytes / u64::from(BUCKETS));
-            let exceeds = |len_bytes, buckets: u16| len_bytes > bucket_max_bytes * u64::from(buckets);
-            exceeds(all - upper, middle - start) || exceeds(upper, end - middle)
-        });
+        self.counted.split_needs_bytes = 0;
+        if self.declared.eviction.is_none() || end == UNSHARDED || end <= start + 1 {
+            return;
+        }
+        let (middle, all) = (start.midpoint(end), self.dataset.memory_bytes());
+        let upper = self.dataset.memory_bytes_from(middle as u8);
+        let limit_for = |len_bytes: u64, buckets: u16| len_bytes * u64::from(BUCKETS) / u64::from(buckets);
+        let needed = limit_for(all - upper, middle - start).max(limit_for(upper, end - middle));
+        // The halves of a full cache are never exactly equal.
+        if needed > limit_for(all + all / UNEVEN_ONE_OF, end - start) {
+            self.counted.split_needs_bytes = needed;
+        }
     }
 
     pub(super) fn has_range_of(&self, request: &RedisRequest) -> bool {
