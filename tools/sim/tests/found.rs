@@ -34,6 +34,7 @@ fn found_bugs_stay_fixed() {
 fn other_scenarios_that_once_failed_pass() {
     for text in [
         include_str!("regressions/added-before-recorded.toml"),
+        include_str!("regressions/bootstrap-starved.toml"),
         include_str!("regressions/restored-group-unrecorded.toml"),
         include_str!("regressions/unlisted-group-spread.toml"),
     ] {

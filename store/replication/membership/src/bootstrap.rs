@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// After this time without a result, the command is proposed again.
 const RETRY: Duration = Duration::from_millis(500);
+/// Later waits are up to this many times shorter. With a fixed wait, the command could always meet another periodic
+/// entry, and not fit beside it within the limit of uncommitted bytes.
+const SHORTER_MAX: u32 = 5;
 
 /// Proposes the initial members and keyspaces. By default there is nothing to record.
 #[derive(Clone, Default)]
@@ -20,6 +23,8 @@ pub struct Bootstrapper {
     /// `None` once there is a list.
     command: Option<MemberCommand>,
     retry_at: Option<Time>,
+    /// In this leadership.
+    attempts: u32,
 }
 
 impl Bootstrapper {
@@ -28,7 +33,7 @@ impl Bootstrapper {
     pub fn new(members: Vec<Member>, bootstrap_id: u64, keyspaces: CatalogChange) -> Self {
         let is_initial = !members.is_empty();
         let command = is_initial.then_some(MemberCommand::Bootstrap { members, bootstrap_id, keyspaces });
-        Bootstrapper { command, retry_at: None }
+        Bootstrapper { command, ..Bootstrapper::default() }
     }
 
     /// When the next [`Bootstrapper::step`] is due even if nothing else happens.
@@ -43,13 +48,14 @@ impl Bootstrapper {
             self.command = None;
         }
         let Some(command) = self.command.as_ref().filter(|_| leads) else {
-            self.retry_at = None;
+            (self.retry_at, self.attempts) = (None, 0);
             return None;
         };
         if self.retry_at.is_some_and(|retry_at| now < retry_at) {
             return None;
         }
-        self.retry_at = Some(now + RETRY);
+        self.attempts = SHORTER_MAX.min(self.attempts + 1);
+        self.retry_at = Some(now + RETRY / self.attempts);
         Some(command.clone())
     }
 }
