@@ -136,25 +136,38 @@ impl Repair {
         if is_outage && self.silent.union(&list.dead).count() > 1 {
             return Some(Withheld::Outage);
         }
-        let mut planned = list.clone();
-        let is_new = planned.dead.insert(id);
-        planned.place_replicas();
-        planned.place_groups();
+        let planned = with_dead(list, [id]);
         let [before, after] = [list, &planned].map(|list| list.shards_placed_on(id).count());
-        if !is_new || before > 0 && after >= before {
+        if list.dead.contains(&id) || before > 0 && after >= before || self.needs_silent_member(list) {
             return Some(Withheld::TooFewNodes);
         } else if is_outage {
             return Some(Withheld::Outage);
         }
         bug!(MarkedWithoutRoom, return None);
-        let receives = |other: &NodeId| {
-            let had: BTreeSet<GroupId> = list.shards_placed_on(*other).collect();
-            !self.silent.contains(other)
-                && planned.shards_placed_on(*other).any(|shard| !had.contains(&shard))
-        };
+        let receives = |other: &NodeId| !self.silent.contains(other) && gains_shards(*other, list, &planned);
         let mut receivers = list.present.keys().copied().filter(receives);
         receivers.find(|other| !has_room(*other, &planned, capacities)).map(Withheld::NoRoom)
     }
+
+    /// Whether shards could only move from one silent member to another, as in a region that is lost.
+    fn needs_silent_member(&self, list: &Members) -> bool {
+        let planned = with_dead(list, self.silent.iter().copied());
+        self.silent.iter().any(|id| gains_shards(*id, list, &planned))
+    }
+}
+
+/// The list as it would be with marks for these members.
+fn with_dead(list: &Members, ids: impl IntoIterator<Item = NodeId>) -> Members {
+    let mut planned = list.clone();
+    planned.dead.extend(ids);
+    planned.place_replicas();
+    planned.place_groups();
+    planned
+}
+
+fn gains_shards(id: NodeId, list: &Members, planned: &Members) -> bool {
+    let had: BTreeSet<GroupId> = list.shards_placed_on(id).collect();
+    planned.shards_placed_on(id).any(|shard| !had.contains(&shard))
 }
 
 /// Whether `id` is known to have room for all that it still has to copy, also for earlier moves.
@@ -219,6 +232,9 @@ mod tests {
         check("aabcc", &[1], 999, None);
         check("aaaaaa", &[1, 2], 999, Some(Withheld::Outage));
         check("aaaaaaa", &[1, 2], 999, None);
+        check("aabbccc", &[1, 2], 999, Some(Withheld::TooFewNodes));
+        check("aabbccc", &[1, 3], 999, None);
+        check("aaabbcc", &[1, 2], 999, None);
     }
 
     #[test]
