@@ -164,6 +164,7 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
     let (file, note) =
         partial_backup(&cluster, 2, "redis", "the newest writes in the shards [0, 64, 128, 192]");
     assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");
+    assert!(note.contains("of keyspace default"), "{note}");
     check(&cluster, "recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
 }
 

@@ -10,10 +10,10 @@ use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
 use quorate_health::text::bytes;
 use quorate_health::{Health, KeyspaceHealth, NodeStatus};
-use quorate_node::declaration::{DEFAULT_KEYSPACE, Keyspace};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Keyspace};
 use quorate_serve::serving::StopSignals;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
@@ -176,6 +176,13 @@ impl Args {
             put_in_place(file, &part.path().join(&name)).map_err(failed)?;
             saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, gaps });
         }
+        // A node sends etcd keys without asking a leader.
+        let unavailable = self.unavailable_keyspaces().await?;
+        for (saved, declaration) in saved.iter_mut().zip(&declarations) {
+            if declaration.data == Data::Keys && unavailable.contains(&saved.keyspace) {
+                saved.gaps.stale = vec![0];
+            }
+        }
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
         let text = text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
         let mut file = begin(part.path(), KEYSPACES_FILE.as_ref()).map_err(failed)?;
@@ -191,6 +198,21 @@ impl Args {
         fs::rename(part.path(), &dir).map_err(|source| Failure::File { path: dir, source })?;
         File::open(dir_of(&self.file)).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(saved)
+    }
+
+    /// The keyspaces that are unavailable for longer than an election takes.
+    async fn unavailable_keyspaces(&self) -> Result<BTreeSet<String>, Failure> {
+        let api = Api::new(&self.connection)?;
+        let look = async || -> BTreeSet<String> {
+            let all = api.get::<Health>("/v1/health").await.into_iter().flat_map(|health| health.keyspaces);
+            all.filter(|of| !unavailable_shards(of).is_empty()).map(|of| of.name).collect()
+        };
+        let first = look().await;
+        if first.is_empty() {
+            return Ok(first);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        Ok(&first & &look().await)
     }
 
     fn client(&self, endpoints: &[String], keyspace: &str) -> Result<Client, Failure> {
