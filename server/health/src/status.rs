@@ -263,7 +263,7 @@ pub struct ReplicaStatus {
     pub len_bytes: u64,
     /// Whether it is a cache with keys that it may evict.
     pub can_evict: bool,
-    /// The memory limit that the keyspace needs if this shard splits; 0 if its halves are even.
+    /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the halves are even.
     pub split_needs_bytes: u64,
     /// Whether its data differs from the leader's.
     pub has_diverged: bool,

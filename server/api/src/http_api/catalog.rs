@@ -33,7 +33,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+/// How long a split waits for current reports of the replicas. Members renew theirs each second.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a dropped keyspace keeps its data by default.
 const KEEP_S: u64 = 24 * 3600;
 const KEEP_MAX_S: u64 = 30 * KEEP_S;
@@ -346,13 +349,9 @@ async fn split(
         let text = "a disk of the cluster is almost full, so nothing was split: free space, and try again";
         return Err(json_error(ErrorCode::OutOfSpace, text));
     }
-    if keyspace.may_split() && keyspace.eviction().is_some() {
-        let collected = crate::monitor::collect_within(server, std::time::Duration::ZERO).await;
-        let reports = collected.others.iter().chain([&collected.own]).filter_map(|node| node.keyspace(name));
-        let shards =
-            reports.flat_map(|report| &report.shards).filter(|shard| shard.number as usize == parent);
-        let needed = shards.filter_map(|shard| Some(shard.replica.as_ref()?.split_needs_bytes)).max();
-        if let Some(needed) = needed.filter(|needed| !keyspace.has_memory_for(*needed)) {
+    if let Some(limit) = keyspace.eviction().filter(|_| keyspace.may_split()) {
+        let needed = split_needs_bytes(server, keyspace, parent).await;
+        if needed > limit.max_memory_bytes {
             let mib = needed.div_ceil(1 << 20);
             let text = format!(
                 "shard {parent} was not split: each half would get half of its memory limit, and one has more data than \
@@ -364,6 +363,30 @@ async fn split(
     }
     let change = |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
     described(server, server.handle.change_keyspace(change).await)
+}
+
+/// The memory limit that the keyspace needs if `parent` splits, as its replicas report it.
+async fn split_needs_bytes(server: &Arc<Server>, keyspace: &Keyspace, parent: usize) -> u64 {
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
+    loop {
+        let collected = crate::monitor::collect_within(server, Duration::ZERO).await;
+        let reports = collected.others.iter().chain([&collected.own]);
+        let (mut needed, mut are_current) = (0, true);
+        for report in reports.filter_map(|node| node.keyspace(&keyspace.name)) {
+            let shard = report.shards.iter().find(|shard| shard.number as usize == parent);
+            if let Some(replica) = shard.and_then(|shard| shard.replica.as_ref()) {
+                needed = needed.max(replica.split_needs_bytes);
+                let has_all_splits =
+                    report.split.is_none() && report.shards.len() == keyspace.shard_set().len();
+                are_current &= has_all_splits && report.declaration.eviction().is_some();
+            }
+        }
+        // A report from before the last split describes other halves. During a split, the next one is refused anyway.
+        if are_current || keyspace.splitting.is_some() || Instant::now() >= deadline {
+            return needed;
+        }
+        tokio::time::sleep(REPORTS_TIMEOUT / 10).await;
+    }
 }
 
 /// `was` with other settings. Null stands for the default of a setting.

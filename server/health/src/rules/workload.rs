@@ -77,9 +77,7 @@ fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let max = keyspace.declaration.may_split().then(|| keyspace.declaration.split_len_bytes())?;
     let shards = keyspace.numbers(|shard| {
         let large = shard.newest.replica.as_ref().filter(|replica| replica.len_bytes > max);
-        large.is_some_and(|replica| {
-            !keyspace.declaration.has_memory_for(replica.split_needs_bytes) || keyspace.buckets_of(shard) == 1
-        })
+        large.is_some_and(|replica| replica.split_needs_bytes > 0 || keyspace.buckets_of(shard) == 1)
     });
     let problem = format!(
         "{} is larger than {}, and its keys are too uneven for a split.",

@@ -106,9 +106,8 @@ const CASES: &[Case] = &[
     ),
     (
         |world| {
-            limit_players(world, 100 * GB);
             let replica = world.replica(1, 1);
-            (replica.len_bytes, replica.split_needs_bytes) = (2 * GB, 101 * GB);
+            (replica.len_bytes, replica.split_needs_bytes) = (2 * GB, 4 * GB);
         },
         "note shard-too-large players",
     ),

@@ -57,12 +57,11 @@ fn observe(shard: &Keyspace, list: &Members) -> Option<Observation> {
     status.is_leader().then(|| {
         let is_placed =
             list.configuration(group.id).is_some_and(|target| target.voters() == status.members.voters());
-        let halves_fit = shard.declaration().has_memory_for(data.split_needs_bytes);
         Observation {
             group: group.id,
             len_bytes: data.memory_bytes,
             load,
-            must_stay_whole: data.shares_pages || !halves_fit || !is_placed,
+            must_stay_whole: data.shares_pages || data.split_needs_bytes > 0 || !is_placed,
         }
     })
 }

@@ -61,12 +61,6 @@ impl Keyspace {
         let policy = self.eviction.map_or(EvictionPolicy::NoEviction, |Policy(policy)| policy);
         Some(Eviction { policy, max_memory_bytes })
     }
-
-    /// Whether its memory limit is at least this large, or it has none.
-    #[must_use]
-    pub fn has_memory_for(&self, len_bytes: u64) -> bool {
-        self.eviction().is_none_or(|limit| len_bytes <= limit.max_memory_bytes)
-    }
 }
 
 /// Whether the keyspace can have the limit that it declares.

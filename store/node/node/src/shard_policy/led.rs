@@ -28,7 +28,7 @@ pub struct Observation {
     pub len_bytes: u64,
     /// Since the last observation.
     pub load: Load,
-    /// Whether it still moves, shares pages with its other half, or has keys too uneven for its memory limit.
+    /// Whether it still moves, shares pages with its other half, or has a memory limit and uneven halves.
     pub must_stay_whole: bool,
 }
 

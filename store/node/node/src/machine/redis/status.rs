@@ -33,7 +33,8 @@ pub struct RedisStatus {
     pub memory_bytes: u64,
     /// Whether its tables still have rows from before a split.
     pub shares_pages: bool,
-    /// The memory limit that the keyspace needs if this shard splits; 0 if its halves are even. Up to a second old.
+    /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the halves are even.
+    /// Up to a second old.
     pub split_needs_bytes: u64,
     /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
