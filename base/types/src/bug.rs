@@ -126,6 +126,8 @@ bugs! {
     StalenessUnderestimated, "staleness-underestimated", "The staleness of Redis reads is measured from when the leader's response arrived, not \
          from when it was requested.";
     RowsAheadOfLog, "rows-ahead-of-log", "Redis data is written to the tables with effects that may be in no log.";
+    TimeOfEarlierLeader, "time-of-earlier-leader", "After a restart, keys of a later leader expire by the time that was stored under an earlier one.";
+    WallClockOfSender, "wall-clock-of-sender", "After a restart, a node compares its wall clock with the one in a snapshot of another node.";
     // The router.
     PipelineReordered, "pipeline-reordered", "A command with keys in several shards overtakes the previous command of its pipeline.";
     ExecutedCommandsRepeated, "executed-commands-repeated", "After a shard has stopped at a script, the commands before it are sent again.";

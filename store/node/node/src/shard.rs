@@ -34,7 +34,7 @@
 //! `reset`.
 //!
 //! [`Shard::Leaderless`] also takes [`Input::Durable`], [`Input::LogGrown`] and [`Input::Suspected`], and gives
-//! [`Effect::Persist`], [`Effect::PublishMessages`], [`Effect::ChangeMembers`] and [`Effect::TablesFailed`].
+//! [`Effect::PublishMessages`], [`Effect::ChangeMembers`] and [`Effect::TablesFailed`].
 //!
 //! All other inputs and effects are only for [`Shard::Raft`]. They connect it to its data, which is in a
 //! [`crate::Machine`] on another thread. Protocols that store their data themselves, on the thread of the node, do not

@@ -89,8 +89,8 @@ pub enum Local {
         /// The last entry that they contained when this began.
         index: LogIndex,
     },
-    /// Persists the rows of a leaderless replica.
-    ReplicaPersisted {
+    /// Persists the tables of a shard that has requested it.
+    PersistedOnRequest {
         group: GroupId,
         /// The log index that the rows correspond to.
         index: LogIndex,
@@ -120,7 +120,7 @@ impl Local {
             | Local::MachineDone { group }
             | Local::Persist { group }
             | Local::Persisted { group, .. }
-            | Local::ReplicaPersisted { group, .. }
+            | Local::PersistedOnRequest { group, .. }
             | Local::ReadSnapshot { group, .. } => Some(*group),
             _ => None,
         }

@@ -15,7 +15,7 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage};
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
-use quorate_types::{Bytes, GroupId, NodeId, RequestFailure, Time};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Time};
 use std::collections::BTreeMap;
 
 impl World {
@@ -68,10 +68,7 @@ impl World {
                     running.machine(group).schedule_persist(&mut self.env);
                 }
             }
-            Local::ReplicaPersisted { group, index } => {
-                let input = running.persist_replica(group, index, disk, env);
-                self.step(id, input);
-            }
+            Local::PersistedOnRequest { group, index } => self.persist(id, group, index),
             Local::ReadSnapshot { group, request } => {
                 let input = running.machine(group).read_snapshot(&request);
                 if let Input::SnapshotRead { chunk: Some(chunk), .. } = &input {
@@ -85,6 +82,17 @@ impl World {
             Local::BackupJob { id: job_id, job, fails } => self.on_backup_job(id, job_id, job, fails),
             Local::Caches => self.tick_caches(id),
             Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
+        }
+    }
+
+    /// Executes [`Effect::Persist`].
+    fn persist(&mut self, id: NodeId, group: GroupId, index: LogIndex) {
+        let (running, disk) = self.hosts[&id].up_with_disk();
+        if running.group(group).is_none() {
+            let input = running.persist_replica(group, index, disk, &mut self.env);
+            self.step(id, input);
+        } else if running.machine(group).persist(disk, &mut self.env) {
+            self.step(id, Input::Durable { group, index });
         }
     }
 
@@ -163,7 +171,7 @@ impl World {
                 host.queue_log(LogJob::Append { group, write, log, then }, env);
             }
             Effect::Persist { group, index } => {
-                host.up().schedule_persist_replica(group, index, &mut env.timeline);
+                host.up().request_persist(group, index, &mut env.timeline);
             }
             Effect::TablesFailed { detail, .. } => {
                 let (running, disk) = host.up_with_disk();

@@ -285,6 +285,12 @@ impl MachineWorker {
         Some(true)
     }
 
+    /// Persists the tables at once. Returns false if the state machine has failed, now or before.
+    pub fn persist(&mut self, disk: &HostDisk, env: &mut Environment) -> bool {
+        let Some(tables) = self.persist_handle() else { return false };
+        tables.persist().inspect_err(|error| self.on_failure(&error.to_string(), disk, env)).is_ok()
+    }
+
     /// Reads a chunk of a snapshot, and returns it as an input for the node.
     pub fn read_snapshot(&mut self, request: &ChunkRequest) -> Input {
         // If a chunk cannot be read, the leader starts the snapshot again, as with the driver's maintenance thread.

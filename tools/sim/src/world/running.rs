@@ -218,10 +218,10 @@ impl Running {
         is_due
     }
 
-    /// Schedules persisting the rows of a leaderless replica.
-    pub fn schedule_persist_replica(&self, group: GroupId, index: LogIndex, timeline: &mut Timeline) {
+    /// Schedules what [`quorate_node::Effect::Persist`] requests.
+    pub fn request_persist(&self, group: GroupId, index: LogIndex, timeline: &mut Timeline) {
         let delay = timeline.decide(Topic::Persist, self.owner.node).below(PERSIST_MAX_NS);
-        timeline.schedule_local(self.owner, delay, Local::ReplicaPersisted { group, index });
+        timeline.schedule_local(self.owner, delay, Local::PersistedOnRequest { group, index });
     }
 
     /// Persists the rows of a leaderless replica. Returns the report for the node.

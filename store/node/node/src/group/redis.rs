@@ -85,6 +85,7 @@ impl Group {
             ToGroup::ScriptRuns { to, number } => {
                 forwarded::send(self.id, to, RedisMessage::ScriptRuns { number }, out);
             }
+            ToGroup::Persist { index } => out.push(Effect::Persist { group: self.id, index }),
             ToGroup::Offered => out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer }),
             ToGroup::Accepted { at, campaigns } => self.on_accepted(now, at, campaigns, out),
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),

@@ -133,6 +133,8 @@ pub enum ToGroup {
         round: u64,
         term: Option<Term>,
     },
+    /// Make the tables durable now. They contain the log up to `index`.
+    Persist { index: LogIndex },
     /// Send this response to a client of another member.
     Respond {
         to: NodeId,

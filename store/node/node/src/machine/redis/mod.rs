@@ -53,7 +53,7 @@ use crate::input::Input;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
 use crate::machine::tables::{StoredState, TableSpace};
-use crate::redis_messages::ToMachine;
+use crate::redis_messages::{ToGroup, ToMachine};
 use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
@@ -90,6 +90,8 @@ pub struct RedisMachine {
     configuration: Configuration,
     /// The position that the tables contain.
     stored: SnapshotMeta,
+    /// The term of the last leader whose time this machine has made durable in these tables.
+    clock_term: Option<Term>,
     backups: Backups,
 }
 
@@ -118,6 +120,7 @@ impl RedisMachine {
             replica,
             configuration,
             stored,
+            clock_term: None,
             backups: Backups::default(),
         })
     }
@@ -310,6 +313,13 @@ impl RedisMachine {
         self.tables.commit(batch)?;
         self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));
+        let clock_term = self.replica.clock_term(now);
+        if clock_term > self.clock_term {
+            // Until this time is durable, keys would not age after a crash of all replicas.
+            self.clock_term = clock_term;
+            let message = ToGroup::Persist { index: self.stored.index };
+            out.push(MachineEffect::ToNode(Input::FromMachine { group: self.group, message }));
+        }
         Ok(())
     }
 
@@ -346,7 +356,7 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(LogIndex, Term), MachineFailure> {
         // This replica may never apply the ends of these backups.
-        (self.tables, self.backups) = (tables, Backups::default());
+        (self.tables, self.backups, self.clock_term) = (tables, Backups::default(), None);
         let position = Position::read(&*self.tables)?;
         let at = position.at.clone();
         self.replica.reload(now, &*self.tables, dataset, position, out)?;

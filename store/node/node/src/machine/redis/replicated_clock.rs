@@ -14,9 +14,13 @@
 //! restart, it adds the time on its wall clock since then. It does so until it applies an entry of a leader that has
 //! been elected since the restart, because this leader knows the time better. If there is no such entry, it does so
 //! until it becomes the leader itself.
+//!
+//! A stored time holds only for one leader and one wall clock. The time of the next leader is behind by as long as the
+//! last entry took to reach it, and a snapshot has the wall clock of its sender. In both cases, a restart adds nothing.
+//! So a replica with keys that expire makes its own time durable for each leader.
 
 use quorate_redis_data::UnixMs;
-use quorate_types::{Term, Time};
+use quorate_types::{NodeId, Term, Time, bug};
 use std::time::Duration;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -31,20 +35,26 @@ const INEXACT_MS: i64 = 100;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
     pub at: UnixMs,
-    /// This node's wall clock at that moment; 0 if it was not known.
+    /// The term of the leader whose time `at` continues.
+    pub term: Term,
+    /// The wall clock of `node` at that moment; 0 if it was not known.
     pub unix: UnixMs,
+    pub node: NodeId,
 }
 
 impl Moment {
-    pub const NONE: Moment = Moment { at: UnixMs(0), unix: UnixMs(0) };
+    pub const NONE: Moment = Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), node: NodeId(0) };
 }
 
 #[derive(Debug)]
 pub(super) struct ReplicatedClock {
+    me: NodeId,
     /// The wall clock minus this node's time, in ms.
     offset_ms: Option<i64>,
     /// A replicated time, and this node's time at that moment if it is known.
     anchor: (UnixMs, Option<Time>),
+    /// The term of the leader whose time the anchor has.
+    term: Term,
     /// How far the wall clock is ahead of the replicated time.
     ahead_ms: i64,
     /// The last stored time from before the restart, until it is no longer needed.
@@ -59,9 +69,19 @@ fn ms(time: Time) -> i64 {
 
 impl ReplicatedClock {
     /// Continues from the last stored time.
-    pub fn new(last: Moment) -> ReplicatedClock {
-        let stopped = (last.unix.0 > 0).then_some(last);
-        ReplicatedClock { offset_ms: None, anchor: (last.at, None), ahead_ms: 0, stopped, first_term: None }
+    pub fn new(me: NodeId, last: Moment) -> ReplicatedClock {
+        let mut is_own = last.node == me;
+        bug!(WallClockOfSender, is_own = true);
+        let stopped = (is_own && last.unix.0 > 0).then_some(last);
+        ReplicatedClock {
+            me,
+            offset_ms: None,
+            anchor: (last.at, None),
+            term: last.term,
+            ahead_ms: 0,
+            stopped,
+            first_term: None,
+        }
     }
 
     /// Sets this node's time, which was not known when the clock was created.
@@ -107,19 +127,22 @@ impl ReplicatedClock {
 
     /// An entry of another leader, of `term`, has this time.
     pub fn follow(&mut self, now: Time, at: UnixMs, term: Term) {
-        // An entry of an earlier leader can be from before the stop. It does not show what has passed since.
-        if self.first_term.is_some_and(|first| term >= first) {
+        let mut is_other_leader = term != self.term;
+        bug!(TimeOfEarlierLeader, is_other_leader = false);
+        // An entry of a leader from before the restart does not show what has passed since the stop.
+        if is_other_leader || self.first_term.is_some_and(|first| term >= first) {
             self.stopped = None;
         }
-        self.anchor = (at, Some(now));
+        (self.anchor, self.term) = ((at, Some(now)), term);
     }
 
     /// This node is the leader and has applied all earlier entries. From now on, only its monotonic clock is used.
-    pub fn lead(&mut self, now: Time) {
+    pub fn lead(&mut self, now: Time, term: Term) {
         if self.since_stop(now).is_some() {
             self.anchor = (self.now(now), Some(now));
             self.stopped = None;
         }
+        self.term = term;
         self.compare(now);
     }
 
@@ -139,8 +162,13 @@ impl ReplicatedClock {
     /// The time to store in the tables.
     pub fn moment(&self, now: Time) -> Moment {
         // While the stored time is in use, the next restart also needs it.
-        self.stopped
-            .unwrap_or_else(|| Moment { at: self.now(now), unix: self.unix(now).unwrap_or(UnixMs(0)) })
+        self.stopped.unwrap_or_else(|| self.present(now))
+    }
+
+    /// The current time, also while the stored one is in use.
+    pub fn present(&self, now: Time) -> Moment {
+        let unix = self.unix(now).unwrap_or(UnixMs(0));
+        Moment { at: self.now(now), term: self.term, unix, node: self.me }
     }
 
     /// When [`ReplicatedClock::now`] will be later than `at`, in this node's time.
@@ -155,7 +183,10 @@ impl ReplicatedClock {
 mod tests {
     use super::{Moment, ReplicatedClock};
     use quorate_redis_data::UnixMs;
-    use quorate_types::{Term, Time};
+    use quorate_types::{Bug, NodeId, Term, Time};
+
+    const ME: NodeId = NodeId(1);
+    const STOPPED: Moment = Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), node: ME };
 
     fn at(ms: u64) -> Time {
         Time::from_millis(ms)
@@ -163,7 +194,7 @@ mod tests {
 
     #[test]
     fn time_follows_the_leaders_monotonic_clock_and_not_its_wall_clock() {
-        let mut clock = ReplicatedClock::new(Moment::NONE);
+        let mut clock = ReplicatedClock::new(ME, Moment::NONE);
         clock.begin(at(100));
         clock.set_wall_clock(at(100), UnixMs(5_000));
         assert_eq!(clock.now(at(200)), UnixMs(5_100), "it starts with the first wall clock");
@@ -174,13 +205,13 @@ mod tests {
         assert_eq!((clock.now(at(300)), clock.wall_clock_ahead_ms()), (UnixMs(5_200), 0));
         // Another node leads, and this one takes over from it.
         clock.follow(at(400), UnixMs(5_290), Term(1));
-        clock.lead(at(1_000));
+        clock.lead(at(1_000), Term(9));
         assert_eq!(clock.now(at(1_000)), UnixMs(5_890));
     }
 
     #[test]
     fn a_replica_that_has_caught_up_converts_times_like_the_others() {
-        let mut clock = ReplicatedClock::new(Moment::NONE);
+        let mut clock = ReplicatedClock::new(ME, Moment::NONE);
         // How old the last entry is when it is applied, and the difference that clients get.
         let ages = [(499, 0), (2_000, 2_000), (1_900, 2_000), (400, 0), (500, 500), (499, 500), (129, 0)];
         for (age_ms, expect) in ages {
@@ -192,13 +223,12 @@ mod tests {
 
     #[test]
     fn the_time_since_the_stop_is_added_unless_an_entry_has_a_later_time() {
-        let stopped = Moment { at: UnixMs(1_000), unix: UnixMs(5_000) };
         let check = |followed: Option<i64>, expect: i64| {
-            let mut clock = ReplicatedClock::new(stopped);
+            let mut clock = ReplicatedClock::new(ME, STOPPED);
             clock.begin(at(7));
             clock.set_wall_clock(at(7), UnixMs(65_000));
             followed.into_iter().for_each(|moment| clock.follow(at(7), UnixMs(moment), Term(1)));
-            clock.lead(at(7));
+            clock.lead(at(7), Term(9));
             assert_eq!(clock.now(at(7)), UnixMs(expect), "{followed:?}");
             clock.set_wall_clock(at(8), UnixMs(3_665_001));
             assert_eq!(clock.now(at(8)), UnixMs(expect + 1), "a leader uses its monotonic clock");
@@ -212,13 +242,13 @@ mod tests {
     #[test]
     fn the_time_of_a_running_leader_replaces_the_wall_clock() {
         let check = |term: Term, expect: i64| {
-            let mut clock = ReplicatedClock::new(Moment { at: UnixMs(1_000), unix: UnixMs(5_000) });
+            let mut clock = ReplicatedClock::new(ME, Moment { term, ..STOPPED });
             clock.begin(at(7));
             // The node was down for two seconds, and its wall clock is an hour ahead now.
             clock.set_wall_clock(at(7), UnixMs(3_607_000));
             clock.on_leader(Term(4));
             clock.follow(at(7), UnixMs(3_000), term);
-            clock.lead(at(8));
+            clock.lead(at(8), Term(9));
             assert_eq!(clock.now(at(8)), UnixMs(expect), "{term:?}");
         };
         check(Term(4), 3_001);
@@ -229,20 +259,40 @@ mod tests {
 
     #[test]
     fn the_time_of_the_stop_is_stored_until_this_node_leads() {
-        let stopped = Moment { at: UnixMs(1_000), unix: UnixMs(5_000) };
-        let mut clock = ReplicatedClock::new(stopped);
+        let mut clock = ReplicatedClock::new(ME, STOPPED);
         clock.begin(at(7));
         clock.set_wall_clock(at(7), UnixMs(65_000));
         clock.follow(at(7), UnixMs(1_200), Term(1));
-        assert_eq!(clock.moment(at(8)), stopped, "the node may stop again");
-        clock.lead(at(8));
-        assert_eq!(clock.moment(at(8)), Moment { at: UnixMs(60_901), unix: UnixMs(65_001) });
+        assert_eq!(clock.moment(at(8)), STOPPED, "the node may stop again");
+        clock.lead(at(8), Term(9));
+        assert_eq!(
+            clock.moment(at(8)),
+            Moment { at: UnixMs(60_901), term: Term(9), unix: UnixMs(65_001), node: ME }
+        );
+    }
+
+    /// Otherwise, the keys of the last entry would expire early.
+    #[test]
+    fn the_stored_time_of_another_leader_or_another_node_adds_nothing() {
+        let time = |me, term| {
+            let mut clock = ReplicatedClock::new(me, STOPPED);
+            clock.set_wall_clock(at(7), UnixMs(65_000));
+            clock.follow(at(7), UnixMs(1_200), term);
+            clock.lead(at(7), Term(9));
+            clock.now(at(7)).0
+        };
+        for (bug, me, term) in
+            [(Bug::TimeOfEarlierLeader, ME, Term(2)), (Bug::WallClockOfSender, NodeId(2), Term(1))]
+        {
+            assert_eq!(time(me, term), 1_200, "{bug:?}");
+            assert_eq!(bug.inject_into(|| time(me, term)).unwrap(), 60_900, "{bug:?}");
+        }
     }
 
     #[test]
     fn when_after_returns_the_first_later_moment() {
         for latest in [0, 4_999, 70_000] {
-            let mut clock = ReplicatedClock::new(Moment::NONE);
+            let mut clock = ReplicatedClock::new(ME, Moment::NONE);
             clock.follow(at(100), UnixMs(latest), Term(1));
             for expiry in [latest, latest + 1, latest + 12_345] {
                 let when = clock.when_after(UnixMs(expiry));

@@ -151,6 +151,8 @@ impl Position {
         }
         row.put_signed(moment.at.0);
         row.put_signed(moment.unix.0);
+        moment.term.encode(&mut row);
+        moment.node.encode(&mut row);
         self.causes.encode(&mut row);
         self.splits.encode(&mut row);
         row.extend_from_slice(&keep(&at.configuration));
@@ -161,7 +163,8 @@ impl Position {
         let mut row = Reader::new(row);
         let (index, term) = (LogIndex(row.varint()?), Term(row.varint()?));
         let last = EntrySequence { epoch: row.varint()?, number: row.varint()? };
-        let moment = Moment { at: UnixMs(row.signed()?), unix: UnixMs(row.signed()?) };
+        let (at, unix) = (UnixMs(row.signed()?), UnixMs(row.signed()?));
+        let moment = Moment { at, unix, term: row.read()?, node: row.read()? };
         let (causes, splits) = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();
         Ok(Position {
@@ -189,7 +192,7 @@ pub fn is_deleted(tables: &dyn Read) -> Result<bool, TableError> {
 /// # Errors
 /// [`TableError`] if the rows cannot be read or are damaged.
 pub fn wall_clock_ahead_ms(tables: &dyn Read) -> Result<i64, TableError> {
-    let Moment { at, unix } = Position::read(tables)?.moment;
+    let Moment { at, unix, .. } = Position::read(tables)?.moment;
     Ok(if unix.0 == 0 { 0 } else { unix.0.saturating_sub(at.0) })
 }
 

@@ -66,7 +66,7 @@ impl SpeculativeReplica {
         if !self.leads() {
             self.follow(now, out);
         } else if let Some(term) = self.leadership.evaluating() {
-            self.clock.lead(now);
+            self.clock.lead(now, term);
             self.take_proof(now);
             self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
             self.try_split(now, term, out);

@@ -123,7 +123,7 @@ impl SpeculativeReplica {
             dataset,
             cache: None,
             leadership: Leadership::new(at.index, at.term, sole_leader),
-            clock: ReplicatedClock::new(moment),
+            clock: ReplicatedClock::new(me, moment),
             timers: Timers::default(),
             queue: RequestQueue::default(),
             held: HeldResponses::default(),
@@ -443,7 +443,7 @@ impl SpeculativeReplica {
         self.follow_range();
         self.dataset.set_memory_meter(meter);
         self.tracking.on_loaded((at.index, at.term), is_deleted);
-        self.clock.follow(now, moment.at, at.term);
+        self.clock.follow(now, moment.at, moment.term);
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
         self.splitting.done = splits;
@@ -539,6 +539,7 @@ mod tests {
         let mut tables = MemoryTables::default();
         let mut before = SpeculativeReplica::of(&tables);
         before.set_unix_time(Time::from_millis(5), UnixMs(STOPPED));
+        before.clock.follow(Time::from_millis(5), UnixMs(STOPPED), Term(1));
         tables.commit(before.stage(Time::from_millis(5), Configuration::default(), 0).1).unwrap();
         let mut replica = SpeculativeReplica::of(&tables);
         replica.set_unix_time(now, UnixMs(STOPPED + HOUR_MS as i64));

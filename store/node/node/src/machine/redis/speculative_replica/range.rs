@@ -11,7 +11,6 @@ use crate::coverage_points;
 use crate::declaration::Keyspace;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::EntryKind;
-use crate::machine::redis::replicated_clock::Moment;
 use crate::machine::redis::rows::{Position, Rows};
 use crate::redis_messages::{RedisRequest, RedisResponse};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
@@ -213,8 +212,7 @@ impl SpeculativeReplica {
                 .for_each(|request| self.refuse_moved(request, out));
         });
         self.requeue_waiting();
-        let moment =
-            Moment { at: self.clock.now(now), unix: self.clock.unix(now).unwrap_or(Moment::NONE.unix) };
+        let moment = self.clock.present(now);
         let mut position =
             Position { moment, ..self.position(now, SnapshotMeta { index, term, configuration }) };
         position.splits.retain(|split| split.child == usize::from(at));

@@ -4,7 +4,7 @@ use super::SpeculativeReplica;
 use crate::machine::redis::rows::{Position, UNWRITTEN_LEN_BYTES};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
 use quorate_table::{Batch, Read, TableError};
-use quorate_types::{LogIndex, Time, bug};
+use quorate_types::{LogIndex, Term, Time, bug};
 
 impl SpeculativeReplica {
     /// Whether the data can be written to tables: only if all of it is committed.
@@ -67,6 +67,12 @@ impl SpeculativeReplica {
         let position = self.position(now, SnapshotMeta { index, term, configuration });
         let batch = self.rows.stage(now, &mut self.dataset, &position, spare_bytes);
         (position.at, batch)
+    }
+
+    /// The term of the leader whose time is stored now. `None` if no key expires, or the wall clock is not known.
+    pub fn clock_term(&self, now: Time) -> Option<Term> {
+        let moment = self.clock.moment(now);
+        (moment.unix.0 > 0 && self.dataset.next_expiry().is_some()).then_some(moment.term)
     }
 
     /// Runs [`quorate_redis_data::Dataset::sweep`].
