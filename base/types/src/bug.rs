@@ -242,6 +242,7 @@ bugs! {
     MarkNeverEnds, "mark-never-ends", "A member stays marked as dead although it responds again.";
     LeaderRemovesItself, "leader-removes-itself", "A leader leaves a moving shard without a handover, so its clients get unknown outcomes.";
     LeaverUninformed, "leaver-uninformed", "A node that has just left a shard knows no leader for up to a second.";
+    HandoverToLearner, "handover-to-learner", "A leader tries to hand over to a replica without a vote, and delays the handovers of other shards.";
     // Forced recovery.
     LostNodeAccepted, "lost-node-accepted", "A node that was declared lost is treated like any removed one.";
     RecoveredBeforeFence, "recovered-before-fence", "A shard is recovered while a survivor may still accept the lost nodes.";

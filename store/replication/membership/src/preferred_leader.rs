@@ -6,12 +6,13 @@
 
 use crate::handover_turns::HandoverTurns;
 use crate::list::Members;
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_types::{GroupId, NodeId, Time, bug};
 use std::time::Duration;
 
 /// A new leader stays at least this long: the one before may be shutting down.
 const FIRST_STAY: Duration = Duration::from_secs(2);
-/// A leader repeats a failed handover after this time. It is longer than a turn, so that other groups get theirs.
+/// A leader repeats a failed handover after this time, and waits twice as long after each further one. Otherwise, two
+/// groups whose handovers fail would take all turns.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// A member that gets the leadership back stays this long, because the preferred member may be too slow to lead.
 const SECOND_STAY: Duration = Duration::from_secs(30);
@@ -32,6 +33,8 @@ pub struct PreferredLeader {
     handed_over_at: Option<Time>,
     /// How long its current or last leadership had to last.
     stay: Duration,
+    /// How long it waits if the next handover fails.
+    retry_interval: Duration,
 }
 
 impl PreferredLeader {
@@ -47,6 +50,7 @@ impl PreferredLeader {
             stays_until: None,
             handed_over_at: None,
             stay: FIRST_STAY,
+            retry_interval: RETRY_INTERVAL,
         }
     }
 
@@ -84,12 +88,12 @@ impl PreferredLeader {
             let is_back =
                 self.region.is_none() && self.handed_over_at.is_some_and(|at| now.since(at) < LONGEST_STAY);
             self.stay = if is_back { (self.stay * 2).clamp(SECOND_STAY, LONGEST_STAY) } else { FIRST_STAY };
-            self.stays_until = Some(now + self.stay);
+            (self.stays_until, self.retry_interval) = (Some(now + self.stay), RETRY_INTERVAL);
         }
     }
 
-    /// The member to which this leader should hand over now. A leader calls this regularly. `can_lead`: the member is
-    /// known to have the log, and responds.
+    /// The member to which this leader should hand over now. A leader calls this regularly. `can_lead`: the member has
+    /// a vote, is known to have the log, and responds.
     pub fn successor(&mut self, now: Time, me: NodeId, can_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         self.stays_until.filter(|until| *until <= now)?;
         let better = match self.members.iter().position(|member| *member == me) {
@@ -101,7 +105,9 @@ impl PreferredLeader {
         if !self.turns.begin(now) {
             return None;
         }
-        (self.handed_over_at, self.stays_until) = (Some(now), Some(now + RETRY_INTERVAL));
+        (self.handed_over_at, self.stays_until) = (Some(now), Some(now + self.retry_interval));
+        bug!(HandoverToLearner, return Some(next));
+        self.retry_interval = LONGEST_STAY.min(self.retry_interval * 2);
         Some(next)
     }
 }
@@ -174,6 +180,18 @@ mod tests {
             }
         }
         assert_eq!(began, [(0, 2_000), (1, 4_000), (2, 4_200), (0, 5_000)]);
+    }
+
+    #[test]
+    fn groups_whose_handovers_fail_leave_turns_to_all_others() {
+        let turns = HandoverTurns::default();
+        let mut groups = [0, 3, 6, 9, 12].map(|shard| (group(Some(shard), None, true, &turns), 0));
+        for now in (0..60_000).step_by(50).map(Time::from_millis) {
+            for (preferred, attempts) in &mut groups {
+                *attempts += usize::from(preferred.successor(now, NodeId(2), |_| true).is_some());
+            }
+        }
+        assert!(groups.iter().all(|(_, attempts)| *attempts > 0));
     }
 
     #[test]

@@ -3,14 +3,19 @@
 use super::Group;
 use crate::input::Effect;
 use quorate_consensus::raft::{self, Role};
-use quorate_types::Time;
+use quorate_types::{Time, bug};
 
 impl Group {
     /// A leader gets here with each heartbeat.
     pub(super) fn move_leadership(&mut self, now: Time, out: &mut Vec<Effect>) {
         let leads = self.raft.role() == Role::Leader;
         let Some(preferred) = self.preferred_leader.as_mut().filter(|_| leads) else { return };
-        if let Some(to) = preferred.successor(now, self.me, |member| self.raft.has_caught_up(member)) {
+        // The new replicas of a move have no vote until all of them have caught up.
+        let can_lead = |member| {
+            bug!(HandoverToLearner, return self.raft.has_caught_up(member));
+            self.raft.configuration().is_voter(member) && self.raft.has_caught_up(member)
+        };
+        if let Some(to) = preferred.successor(now, self.me, can_lead) {
             self.raft_step(now, raft::Input::TransferLeadership { to }, out);
         }
     }
