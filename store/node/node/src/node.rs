@@ -1,6 +1,6 @@
 //! The shards of one node.
 
-use crate::declaration::Keyspace;
+use crate::declaration::{DEFAULT_GROUP, Keyspace};
 use crate::group::Group;
 use crate::input::{Effect, Input};
 use crate::peer::PeerMessage;
@@ -108,7 +108,7 @@ impl Node {
     /// The members and leaders that the shards of this node need. This determines which nodes can connect.
     #[must_use]
     pub fn needs(&self) -> GroupNeeds {
-        let mut needs = GroupNeeds { members: Some(BTreeSet::new()), is_led: false };
+        let mut needs = GroupNeeds { members: Some(BTreeSet::new()), is_led: false, is_in_shard: false };
         self.groups().for_each(|group| add_needs(group, &mut needs));
         // A removed member can have updates that no other node has, until the others have confirmed their new set.
         if let Some(members) = &mut needs.members {
@@ -151,7 +151,8 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
         return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));
     }
     let (leader, members) = (group.raft.leader(), group.raft.possible_members());
-    needs.is_led |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
+    let has_contact = if group.id == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
+    *has_contact |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
     match (leader, &mut needs.members) {
         (Some(leader), Some(all)) if !members.is_empty() => all.extend(members.into_iter().chain([leader])),
         // Without members or a leader, the next leader may be a node that has joined since.

@@ -46,8 +46,10 @@ pub enum AccessRefusal {
 pub struct GroupNeeds {
     /// The members whose votes they may need. `None`: it may be anyone, because a group knows no leader.
     pub members: Option<BTreeSet<NodeId>>,
-    /// Whether a leader contacts one of the groups, or this node leads other members.
+    /// Whether a leader contacts the group of the default keyspace, or this node leads other members there.
     pub is_led: bool,
+    /// The same for any other group.
+    pub is_in_shard: bool,
 }
 
 /// One node's view of the members. Decides which nodes it accepts messages from.
@@ -175,6 +177,7 @@ impl KnownMembers {
             is_notified: std::mem::take(&mut self.is_notified),
             is_listed: self.list.removed.contains_key(&self.me),
             is_led: self.needs.values().any(|needs| needs.is_led),
+            is_in_shard: self.needs.values().any(|needs| needs.is_in_shard),
         };
         self.removal.step(now, evidence, election_max) || self.is_lost
     }
@@ -200,7 +203,7 @@ mod tests {
 
     fn need(known: &mut KnownMembers, ids: Option<&[u64]>) {
         let members = ids.map(|ids| ids.iter().copied().map(NodeId).collect());
-        let _ = known.set_needs(0, GroupNeeds { members, is_led: true });
+        let _ = known.set_needs(0, GroupNeeds { members, is_led: true, is_in_shard: false });
     }
 
     #[test]

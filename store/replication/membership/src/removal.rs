@@ -7,8 +7,11 @@
 //! when another member notifies it again after that time: that member has a leader in each of its groups. If no other
 //! member responds any more, it stops after a much longer time, because its own copy of the list says that it was
 //! removed.
+//!
+//! The leader of the default keyspace contacts each removed member that any group needs. Other leaders delay the stop
+//! only once. Otherwise, removed nodes that have missed the purge of a keyspace would keep each other running.
 
-use quorate_types::Time;
+use quorate_types::{Time, bug};
 use std::time::Duration;
 
 /// Time for a group to elect a leader and remove a member, as a multiple of the longest election timeout.
@@ -23,14 +26,17 @@ pub struct RemovalEvidence {
     pub is_notified: bool,
     /// This node's own copy of the list says so.
     pub is_listed: bool,
-    /// A leader contacts one of its groups.
+    /// The leader of the default keyspace contacts it.
     pub is_led: bool,
+    /// The leader of another group contacts it.
+    pub is_in_shard: bool,
 }
 
 /// Decides when a removed member stops.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RemovalTimer {
     since: Option<Time>,
+    was_in_shard: bool,
 }
 
 impl RemovalTimer {
@@ -42,11 +48,14 @@ impl RemovalTimer {
 
     /// Processes the current evidence. Returns whether the node stops.
     pub fn step(&mut self, now: Time, evidence: RemovalEvidence, election_max: Duration) -> bool {
-        let RemovalEvidence { is_notified, is_listed, is_led } = evidence;
-        if is_led {
+        let RemovalEvidence { is_notified, is_listed, is_led, is_in_shard } = evidence;
+        let mut was_in_shard = std::mem::replace(&mut self.was_in_shard, is_in_shard);
+        bug!(RemovedNodesStay, was_in_shard = false);
+        if is_led || is_in_shard != was_in_shard {
             self.since = None;
             return false;
         }
+        let is_listed = is_listed && !is_in_shard;
         if is_notified || is_listed {
             self.since.get_or_insert(now);
         }
@@ -69,6 +78,7 @@ mod tests {
                 is_notified: evidence.contains("notified"),
                 is_listed: false,
                 is_led: evidence.contains("led"),
+                is_in_shard: evidence.contains("shard"),
             };
             timer.step(Time(now), evidence, Duration::from_nanos(10))
         };
@@ -80,9 +90,13 @@ mod tests {
         assert!(!step(1170, "notified, and led"), "a leader relies on it");
         assert!(!step(2000, "notified"), "so the time starts again");
         assert!(step(2100, "notified"));
+        assert!(!step(2110, "notified, in a shard"), "the others may not know that yet");
+        assert!(!step(3000, "notified, in a shard"));
+        assert!(step(3100, "notified, in a shard"), "they no longer have that shard");
         let mut timer = RemovalTimer::default();
         let mut alone = |now| {
-            let evidence = RemovalEvidence { is_notified: false, is_listed: true, is_led: false };
+            let evidence =
+                RemovalEvidence { is_notified: false, is_listed: true, is_led: false, is_in_shard: false };
             timer.step(Time(now), evidence, Duration::from_nanos(10))
         };
         assert!(!alone(1000) && !alone(400_999) && alone(401_000));
