@@ -145,7 +145,7 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
         0,
         "created",
     );
-    expect(&cluster, 2, 5, "MSET a 1 b 2", "OK");
+    expect(&cluster, 2, 5, "MSET a logged b logged", "OK");
     wait_until("the copies are complete", || {
         let statuses = survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|of| of.status);
         let shards = statuses
@@ -161,6 +161,15 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
     let output =
         run(&["snapshot", "save", file.to_str().unwrap(), "--keyspace", "whole", "--endpoints", endpoint]);
     assert!(file.with_extension("rdb.partial").exists(), "{output:?}");
+    // The newest writes are only in its log.
+    cluster.kill(2);
+    cluster.launch(2);
+    wait_until("the node has applied its log", || {
+        let statuses = survey(cluster.endpoint(2)).endpoints.into_iter().filter_map(|of| of.status);
+        statuses.filter_map(|of| Some(of.keyspace("whole")?.keys)).eq([2])
+    });
+    let (file, _) = partial_backup(&cluster, 2, "whole", "the newest writes in the shards [0]");
+    assert_eq!(count(&file, "logged"), 2);
     let (file, note) =
         partial_backup(&cluster, 2, "redis", "the newest writes in the shards [0, 64, 128, 192]");
     assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");

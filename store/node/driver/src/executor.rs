@@ -413,6 +413,9 @@ impl Executor {
             Effect::CompactLog { group, upto, retention } => {
                 self.disk.log.send(LogJob::Compact { group, upto, retention });
             }
+            Effect::RecordCommit { group, index } => {
+                self.disk.log.send(LogJob::RecordCommit { group, index });
+            }
             Effect::ReadLog { group, request } => {
                 self.disk.log.send(LogJob::Read { group, request, reader: self.disk.maintenance.clone() });
             }

@@ -47,6 +47,8 @@ pub enum LogJob {
     },
     /// Executes [`quorate_node::Effect::CompactLog`].
     Compact { group: GroupId, upto: LogIndex, retention: Retention },
+    /// Executes [`quorate_node::Effect::RecordCommit`].
+    RecordCommit { group: GroupId, index: LogIndex },
     /// Finds entries for a follower, which the maintenance thread then reads.
     Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
     /// Finds entries for the continuous backup. There is no response if `first` is not written yet.
@@ -279,6 +281,7 @@ fn write_batch(
                 }
             }
             LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
+            LogJob::RecordCommit { group, index } => to.record_commit(group, index)?,
             LogJob::Read { .. } | LogJob::Locate { .. } => reads.push(job),
             LogJob::Limit(limits) => to.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits)),
             LogJob::Stop => go_on = false,

@@ -265,6 +265,8 @@ pub enum Effect {
     TablesFailed { group: GroupId, detail: Arc<str> },
     /// This node no longer needs the log up to `upto`, inclusive. Other members may need some of it.
     CompactLog { group: GroupId, upto: LogIndex, retention: Retention },
+    /// Record in the log that it is committed up to `index`, inclusive. Nothing waits for the sync.
+    RecordCommit { group: GroupId, index: LogIndex },
     /// The role, the term or the known leader of a group has changed.
     Became {
         group: GroupId,

@@ -72,6 +72,14 @@ impl Log {
         }
     }
 
+    /// Runs [`Wal::record_commit`].
+    ///
+    /// # Errors
+    /// [`WalError`]; the log takes no more writes.
+    pub fn record_commit(&mut self, group: GroupId, index: LogIndex) -> Result<(), WalError> {
+        self.wal().map_or(Ok(()), |wal| wal.record_commit(group, index))
+    }
+
     /// Nothing of `group` is needed any more.
     ///
     /// # Errors

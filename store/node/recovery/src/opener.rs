@@ -242,10 +242,11 @@ impl Opener {
             reset(log, id, snapshot.clone())?;
             return Ok(Restored { snapshot, ..Restored::default() });
         }
-        let RecoveredGroup { hard_state, snapshot, entries } = group.unwrap_or_default();
+        let RecoveredGroup { hard_state, snapshot, entries, commit } = group.unwrap_or_default();
         let behind = |source| OpenError::TablesBehindLog { keyspace: keyspace.name.clone(), source };
         let (restored, reset) =
-            quorate_node::restore(RecoveredLog { hard_state, snapshot, entries }, at).map_err(behind)?;
+            quorate_node::restore(RecoveredLog { hard_state, snapshot, entries, commit }, at)
+                .map_err(behind)?;
         if let Some(write) = reset {
             let tables = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
             machine.persist_handle().persist().map_err(tables)?;

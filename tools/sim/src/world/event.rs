@@ -158,6 +158,10 @@ pub enum LogJob {
         /// Messages to send afterwards.
         then: Vec<(NodeId, PeerMessage)>,
     },
+    RecordCommit {
+        group: GroupId,
+        index: LogIndex,
+    },
     /// Deletes old entries.
     Compact {
         group: GroupId,
@@ -166,9 +170,14 @@ pub enum LogJob {
         retention: Retention,
     },
     /// Reads old entries for a follower.
-    Read { group: GroupId, request: LogRequest },
+    Read {
+        group: GroupId,
+        request: LogRequest,
+    },
     /// Reports when the earlier writes are durable. The log then forgets the `closed` shards.
-    Barrier { closed: Vec<GroupId> },
+    Barrier {
+        closed: Vec<GroupId>,
+    },
 }
 
 /// The event queue: in order of time, then in order of scheduling.

@@ -180,6 +180,9 @@ impl World {
             Effect::CompactLog { group, upto, retention } => {
                 host.queue_log(LogJob::Compact { group, upto, retention }, env);
             }
+            Effect::RecordCommit { group, index } => {
+                host.queue_log(LogJob::RecordCommit { group, index }, env);
+            }
             Effect::ReadLog { group, request } => host.read_log(group, request, env),
             Effect::Send { to, group, message } => self.send(id, to, group, &message),
             Effect::Apply { group, entries } => {

@@ -45,6 +45,7 @@ fn write_batch(log: &mut Log, jobs: impl Iterator<Item = LogJob>) -> Result<Batc
                 batch.writes.push((group, what));
             }
             LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
+            LogJob::RecordCommit { group, index } => log.record_commit(group, index)?,
             LogJob::Read { group, request } => batch.reads.push((group, request)),
             LogJob::Barrier { closed } => batch.barrier = Some(closed),
         }

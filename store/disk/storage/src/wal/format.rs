@@ -30,6 +30,7 @@
 //!   3 entries      count (varint), then entries; whatever the log held from the first one's index on is replaced
 //!   4 floor        as reset; entries up to its index are not needed any more, the others stay
 //!   5 forget       nothing: the group no longer exists
+//!   6 commit       an index: the entries up to it are committed
 //! ```
 //!
 //! Position and segment are part of the checksum. So a batch from an earlier use of a file, or one that the disk wrote
@@ -39,7 +40,7 @@
 use super::WalOptions;
 use quorate_consensus::raft::{Entry, HardState, LogWrite, SnapshotMeta};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
-use quorate_types::{Bytes, ClusterId, GroupId, NodeId};
+use quorate_types::{Bytes, ClusterId, GroupId, LogIndex, NodeId};
 use std::ops::Range;
 
 /// The alignment: the largest unit that disks write.
@@ -60,6 +61,7 @@ const RESET: u8 = 2;
 const ENTRIES: u8 = 3;
 const FLOOR: u8 = 4;
 const FORGET: u8 = 5;
+const COMMIT: u8 = 6;
 
 /// `len_bytes` rounded up to whole blocks.
 pub(super) fn padded(len_bytes: usize) -> u64 {
@@ -230,6 +232,11 @@ pub(super) fn put_floor(batch: &mut Vec<u8>, group: GroupId, floor: &SnapshotMet
     floor.encode(batch);
 }
 
+pub(super) fn put_commit(batch: &mut Vec<u8>, group: GroupId, index: LogIndex) {
+    put_kind(batch, COMMIT, group);
+    index.encode(batch);
+}
+
 pub(super) fn put_forget(batch: &mut Vec<u8>, group: GroupId) {
     put_kind(batch, FORGET, group);
 }
@@ -247,6 +254,7 @@ pub(super) enum Record {
     Entries(Vec<Entry>),
     Floor(SnapshotMeta),
     Forget,
+    Commit(LogIndex),
 }
 
 /// The records of a valid batch, each with its place in the batch. Payloads share the memory of `batch`.
@@ -269,6 +277,7 @@ pub(super) fn record(reader: &mut Reader) -> Result<(GroupId, Record), DecodeErr
         ENTRIES => Record::Entries(entries(reader)?),
         FLOOR => Record::Floor(reader.read()?),
         FORGET => Record::Forget,
+        COMMIT => Record::Commit(reader.read()?),
         _ => return Err(DecodeError::Invalid { field: "record type" }),
     };
     Ok((group, record))

@@ -12,6 +12,7 @@ use quorate_types::{LogIndex, Term};
 #[derive(Default)]
 pub(super) struct GroupLog {
     pub(super) hard_state: HardState,
+    pub(super) commit: LogIndex,
     floor: SnapshotMeta,
     last: LogIndex,
     terms: Vec<(LogIndex, Term)>,
@@ -23,6 +24,7 @@ impl GroupLog {
         let mut log = GroupLog { hard_state: group.hard_state, ..GroupLog::default() };
         log.reset(group.snapshot.clone());
         log.append(&group.entries);
+        log.commit = group.commit;
         log
     }
 
@@ -37,6 +39,7 @@ impl GroupLog {
     pub(super) fn reset(&mut self, meta: SnapshotMeta) {
         self.last = meta.index;
         self.floor = meta;
+        self.commit = LogIndex(0);
         self.terms.clear();
         self.configurations.clear();
     }

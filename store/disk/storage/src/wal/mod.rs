@@ -271,6 +271,23 @@ impl Wal {
         Ok(())
     }
 
+    /// Records that the entries of `group` up to and including `index` are committed. This is durable with the next
+    /// sync. Positions after the end of the log are ignored.
+    ///
+    /// # Errors
+    /// [`WalError::Stopped`].
+    pub fn record_commit(&mut self, group: GroupId, index: LogIndex) -> Result<(), WalError> {
+        self.check_running()?;
+        if let Some(log) = self.groups.get_mut(&group)
+            && log.commit.max(log.floor().index) < index
+            && index <= log.last()
+        {
+            log.commit = index;
+            format::put_commit(&mut self.buffer, group, index);
+        }
+        Ok(())
+    }
+
     /// Nothing of `group` is needed any more, not even its votes. It may exist again after a restart, until the next
     /// sync.
     ///
@@ -364,6 +381,9 @@ impl Wal {
     fn roll(&mut self) -> Result<(), DiskError> {
         for (group, log) in &self.groups {
             format::put_floor(&mut self.buffer, *group, log.floor());
+            if log.commit > log.floor().index {
+                format::put_commit(&mut self.buffer, *group, log.commit);
+            }
             bug!(RollForgetsHardState, continue);
             format::put_hard_state(&mut self.buffer, *group, log.hard_state);
         }

@@ -124,7 +124,7 @@ impl Index {
                     });
                 }
                 Record::Reset(_) | Record::Forget => _ = self.groups.remove(&group),
-                Record::HardState(_) | Record::Floor(_) => {}
+                Record::HardState(_) | Record::Floor(_) | Record::Commit(_) => {}
             }
         }
         self.end = offset + format::padded(batch.len());

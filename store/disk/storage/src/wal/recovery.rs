@@ -60,6 +60,8 @@ pub struct RecoveredGroup {
     pub snapshot: SnapshotMeta,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
+    /// The last [recorded commit index](super::Wal::record_commit); 0 unless it is after the snapshot.
+    pub commit: LogIndex,
 }
 
 /// Where the log was truncated.
@@ -182,6 +184,7 @@ struct GroupReplay {
     floor: SnapshotMeta,
     compacted_terms: CompactedTerms,
     entries: Vec<Entry>,
+    commit: LogIndex,
     /// Everything up to here is not in the existing segments, so the floor must turn out to be at least this.
     missing_upto: LogIndex,
 }
@@ -202,6 +205,7 @@ impl Logs {
                 log.append(first, entries);
             }
             Record::Floor(meta) => log.raise_floor(meta),
+            Record::Commit(index) => log.commit = index,
             Record::Forget => {
                 self.groups.remove(&group);
                 self.usage.on_forgotten(group);
@@ -212,12 +216,13 @@ impl Logs {
     fn finish(&mut self, last: &Scanned) -> Result<BTreeMap<GroupId, RecoveredGroup>, WalError> {
         let mut groups = BTreeMap::new();
         for (id, log) in std::mem::take(&mut self.groups) {
-            let GroupReplay { hard_state, floor: snapshot, entries, missing_upto, .. } = log;
+            let GroupReplay { hard_state, floor: snapshot, entries, commit, missing_upto, .. } = log;
             let follows = entries.first().is_none_or(|entry| entry.index == snapshot.index.next());
             if missing_upto > snapshot.index || !follows {
                 return Err(last.corrupt("the entries of a group have a gap"));
             }
-            groups.insert(id, RecoveredGroup { hard_state, snapshot, entries });
+            let commit = if commit > snapshot.index { commit } else { LogIndex(0) };
+            groups.insert(id, RecoveredGroup { hard_state, snapshot, entries, commit });
         }
         Ok(groups)
     }

@@ -71,9 +71,13 @@ fn write_log(disk: &FaultyDisk) -> Groups {
         hard_state: hard_state(2, Some(1)).unwrap_or_default(),
         snapshot: floor,
         entries: [vec![kept], replaced].concat(),
+        commit: LogIndex(0),
     };
-    let users_log =
-        RecoveredGroup { hard_state: hard_state(10, Some(3)).unwrap_or_default(), snapshot, entries: vec![] };
+    let users_log = RecoveredGroup {
+        hard_state: hard_state(10, Some(3)).unwrap_or_default(),
+        snapshot,
+        ..RecoveredGroup::default()
+    };
     Groups::from([(orders, orders_log), (users, users_log)])
 }
 

@@ -30,6 +30,7 @@ pub type Groups = BTreeMap<GroupId, RecoveredGroup>;
 pub enum Step {
     Append(GroupId, LogWrite),
     Compact(GroupId, LogIndex),
+    Commit(GroupId, LogIndex),
     Sync,
     Maintain,
 }
@@ -42,6 +43,7 @@ pub fn apply(groups: &mut Groups, step: &Step) {
             if let Some(meta) = &write.reset {
                 group.snapshot = meta.clone();
                 group.entries.clear();
+                group.commit = LogIndex(0);
             }
             group.hard_state = write.hard_state.unwrap_or(group.hard_state);
             if let Some(first) = write.entries.first() {
@@ -57,6 +59,16 @@ pub fn apply(groups: &mut Groups, step: &Step) {
                 if let Payload::Configuration(configuration) = payload {
                     group.snapshot.configuration = configuration;
                 }
+            }
+            if group.commit <= group.snapshot.index {
+                group.commit = LogIndex(0);
+            }
+        }
+        Step::Commit(id, index) => {
+            let has_entry =
+                |group: &&mut RecoveredGroup| group.entries.iter().any(|entry| entry.index == *index);
+            if let Some(group) = groups.get_mut(id).filter(has_entry) {
+                group.commit = group.commit.max(*index);
             }
         }
         Step::Sync | Step::Maintain => {}
@@ -76,6 +88,7 @@ pub fn draw(rng: &mut Rng, groups: &Groups, len: usize) -> Vec<Step> {
             0..20 => Step::Sync,
             20..45 => Step::Maintain,
             45..57 => Step::Compact(id, LogIndex(group.snapshot.index.0 + rng.below(40))),
+            57..62 => Step::Commit(id, LogIndex(group.snapshot.index.0 + rng.below(10))),
             _ => Step::Append(id, draw_write(rng, group)),
         };
         apply(&mut groups, &step);
@@ -104,7 +117,7 @@ fn draw_write(rng: &mut Rng, group: &RecoveredGroup) -> LogWrite {
         4..6 => LogWrite {
             hard_state: Some(draw_hard_state(rng, term)),
             entries: {
-                let first = rng.between(floor, last) + 1;
+                let first = rng.between(floor.max(group.commit.0), last) + 1;
                 draw_entries(rng, first, term)
             },
             reset: None,
@@ -145,6 +158,7 @@ pub fn run(mut wal: Wal, groups: &Groups, script: &[Step]) -> Run {
         let done = match step {
             Step::Append(group, write) => wal.append(*group, write).map(|()| false),
             Step::Compact(group, upto) => wal.compact(*group, *upto).map(|()| false),
+            Step::Commit(group, index) => wal.record_commit(*group, *index).map(|()| false),
             Step::Sync => wal.sync().map(|()| true),
             Step::Maintain => wal.maintain().map(|_| true),
         };

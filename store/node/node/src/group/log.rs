@@ -7,6 +7,10 @@ use crate::input::Effect;
 use crate::peer::PeerMessage;
 use quorate_consensus::raft::{self, LogWrite, WriteId};
 use quorate_types::{NodeId, Time};
+use std::time::Duration;
+
+/// The log gets the commit index this long after an entry is applied. A log without other writes needs a sync for it.
+const COMMIT_RECORD_DELAY: Duration = Duration::from_millis(250);
 
 impl Group {
     /// Sends a write to the log. If the write is acknowledged immediately, the messages that wait for it are sent at
@@ -46,6 +50,23 @@ impl Group {
         if upto > self.compacted.0 || *retention != self.compacted.1 {
             self.compacted = (upto, retention.clone());
             out.push(Effect::CompactLog { group: self.id, upto, retention: retention.clone() });
+        }
+    }
+
+    /// Entries were applied. With their commit index in the log, a restart applies them again without a majority.
+    pub(super) fn plan_commit_record(&mut self, now: Time) {
+        // A majority can lose what it has acknowledged from memory.
+        if self.unsynced.is_none() {
+            self.record_commit_at.get_or_insert(now + COMMIT_RECORD_DELAY);
+        }
+    }
+
+    /// Passes the commit index to the log, if that is due.
+    pub(super) fn record_commit(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let is_due = self.record_commit_at.take_if(|at| *at <= now).is_some();
+        // After a failure, the log on disk can have other entries. A forced recovery counts only with its snapshot.
+        if is_due && self.unsynced.is_none() && !self.disk_failed && !self.raft.is_installing() {
+            out.push(Effect::RecordCommit { group: self.id, index: self.raft.commit() });
         }
     }
 

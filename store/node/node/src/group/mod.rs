@@ -61,6 +61,8 @@ pub struct Group {
     wall_clock: Option<(Time, i64)>,
     /// The content of the last [`Effect::CompactLog`].
     compacted: (LogIndex, Retention),
+    /// When the next [`Effect::RecordCommit`] is due.
+    record_commit_at: Option<Time>,
     retry_at: Option<Time>,
     sweep_at: Option<Time>,
     reconciler: MembershipReconciler,
@@ -96,6 +98,7 @@ impl Group {
             clock_offset_ns: None,
             wall_clock: None,
             compacted,
+            record_commit_at: None,
             retry_at: None,
             sweep_at: None,
             reconciler: MembershipReconciler::default(),
@@ -144,7 +147,13 @@ impl Group {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let forwarding = self.forwarding.as_ref().and_then(|forwarding| forwarding.check_at);
-        let own = [self.retry_at, self.sweep_at, forwarding, self.reconciler.next_deadline()];
+        let own = [
+            self.retry_at,
+            self.sweep_at,
+            self.record_commit_at,
+            forwarding,
+            self.reconciler.next_deadline(),
+        ];
         let others = [self.raft.next_deadline(), self.non_members.next_deadline(), self.splits.due_at];
         own.into_iter().chain(others).flatten().min()
     }
@@ -398,6 +407,7 @@ impl Group {
             self.hurry_split(now);
         }
         self.raft_step(now, raft::Input::Applied { index }, out);
+        self.plan_commit_record(now);
         self.announce_members(now, out);
         bug!(CompactBeforeDurable, self.on_durable(now, index, out));
         if self.pending.has_unsent() && self.retry_at.is_none() {
@@ -502,6 +512,7 @@ impl Group {
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
         self.raft_step(now, raft::Input::Tick, out);
+        self.record_commit(now, out);
         self.reconcile_members(now, out);
         self.advance_split(now, out);
         self.move_leadership(now, out);

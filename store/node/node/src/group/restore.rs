@@ -19,6 +19,8 @@ pub struct RecoveredLog {
     pub snapshot: SnapshotMeta,
     /// The entries after `snapshot`, without gaps.
     pub entries: Vec<Entry>,
+    /// The entries up to here are known to be committed.
+    pub commit: LogIndex,
 }
 
 /// The tables end before the log starts. The entries between them are lost on this node.
@@ -41,7 +43,7 @@ pub fn restore(
     log: RecoveredLog,
     stored: SnapshotMeta,
 ) -> Result<(Restored, Option<LogWrite>), TablesBehindLog> {
-    let RecoveredLog { mut hard_state, snapshot, entries } = log;
+    let RecoveredLog { mut hard_state, snapshot, entries, commit } = log;
     let (mut applied, applied_term) = (stored.index, stored.term);
     if applied < snapshot.index {
         return Err(TablesBehindLog { applied, start: snapshot.index });
@@ -50,8 +52,8 @@ pub fn restore(
     if applied == snapshot.index || entries.iter().any(agrees) {
         bug!(ApplyTwiceAfterRestart, applied = snapshot.index);
         // The log and the machine agree up to this position. It is committed, so no leader can replace it.
-        let restored =
-            Restored { hard_state, snapshot, entries, applied, committed: applied, ..Restored::default() };
+        let committed = applied.max(commit);
+        let restored = Restored { hard_state, snapshot, entries, applied, committed, ..Restored::default() };
         return Ok((restored, None));
     }
     coverage_points::LOG_RESET.reach();
@@ -84,12 +86,13 @@ mod tests {
             hard_state: HardState { term: Term(5), vote: Some(NodeId(1)) },
             snapshot: SnapshotMeta { index: LogIndex(10), term: Term(3), ..SnapshotMeta::default() },
             entries: vec![entry(11), entry(12)],
+            commit: LogIndex(11),
         };
         let stored = SnapshotMeta { index: LogIndex(applied), term: Term(term), ..SnapshotMeta::default() };
         let found = restore(log, stored).map(|(restored, write)| {
             let Restored { hard_state, snapshot, entries, applied: restored_applied, committed, .. } =
                 restored;
-            assert_eq!((restored_applied, committed), (LogIndex(applied), LogIndex(applied)));
+            assert_eq!((restored_applied, committed), (LogIndex(applied), LogIndex(applied.max(11))));
             assert_eq!(hard_state.vote.is_some(), hard_state.term == Term(5), "a new term has no vote");
             if let Some(write) = &write {
                 let expect =

@@ -122,6 +122,12 @@ impl Raft {
         }
     }
 
+    /// Whether the state machine is idle, although it lacks committed entries. That is so only after a restart.
+    pub(super) fn must_replay(&self) -> bool {
+        let is_behind = self.apply.emitted < self.commit && self.apply.in_flight.is_empty();
+        is_behind && !self.is_installing() && !self.needs_snapshot()
+    }
+
     pub(super) fn on_applied(&mut self, index: LogIndex, out: &mut Vec<Effect>) {
         self.apply.on_applied(index);
         self.emit_committed(out);

@@ -200,8 +200,8 @@ pub struct Restored {
     pub compacted_terms: CompactedTerms,
     /// The last entry that the state machine has applied; at least `snapshot.index`.
     pub applied: LogIndex,
-    /// The log is known to be committed up to here. This is the applied position if the term there is the same in the
-    /// log and the state machine. 0 if nothing is known.
+    /// The log is known to be committed up to here. The core emits these entries without waiting for a leader. 0 if
+    /// nothing is known.
     pub committed: LogIndex,
     /// Entries of earlier terms that this member had acknowledged may be lost. This can happen to members that
     /// acknowledge entries before they are on disk. Until the log ends in this term or a later one, the vote of this

@@ -208,7 +208,11 @@ impl Raft {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let Some(leadership) = &self.leadership else {
-            return [Some(self.election.deadline()), self.reads_deadline()].into_iter().flatten().min();
+            let replay = self.must_replay().then_some(self.now);
+            return [Some(self.election.deadline()), self.reads_deadline(), replay]
+                .into_iter()
+                .flatten()
+                .min();
         };
         let stall = self.disk.stalls_at(self.config.disk_stall_timeout);
         // A stall that was already noticed is checked again with each heartbeat.
@@ -220,6 +224,7 @@ impl Raft {
         if self.leadership.is_some() {
             self.on_leader_tick(out);
         } else {
+            self.emit_committed(out);
             if self.now >= self.election.deadline() {
                 self.on_election_timeout(out);
             }
