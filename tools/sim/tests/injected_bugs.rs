@@ -306,7 +306,10 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 8] = [
+const TOO_RARE: [Bug; 11] = [
+    Bug::TimeOfEarlierLeader,
+    Bug::HandoverToLearner,
+    Bug::RemovedNodesStay,
     Bug::LeaverUninformed,
     Bug::ElectionDuringVote,
     Bug::UnneededElsewhere,
@@ -325,9 +328,9 @@ const STAGED: [Bug; 4] = [
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// Three by `quorate-crdt`, because simulated runs are too short to read many rows. The next one by
-/// `quorate-redis-data`, three by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
+/// `quorate-redis-data`, four by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
 /// `LateResponseSaved` on by the services.
-const ELSEWHERE: [Bug; 48] = [
+const ELSEWHERE: [Bug; 49] = [
     Bug::NestedTxnUnchecked,
     Bug::OldPermissionsAccepted,
     Bug::LateWriteUnread,
@@ -337,6 +340,7 @@ const ELSEWHERE: [Bug; 48] = [
     Bug::WatchOutlivesLeader,
     Bug::ReadWaitsForDeletedCopy,
     Bug::RepeatedAfterRestart,
+    Bug::WallClockOfSender,
     Bug::FormerMemberPromoted,
     Bug::VoteBeforeMembership,
     Bug::IncarnationUnconfirmed,
