@@ -86,7 +86,10 @@ impl Args {
                 }
             };
             tokio::select! {
-                saved = save => saved,
+                saved = save => match saved {
+                    Err(failure) => Err(self.explain(failure).await),
+                    saved => saved,
+                },
                 _ = stop.wait(&[]) => Err(Failure::new("stopped before the backup was complete")),
             }
         })?;
@@ -136,6 +139,19 @@ impl Args {
         let header = ["KEYSPACE", "SIZE", "FILE"].map(str::to_owned);
         print_columns(&std::iter::once(header).chain(saved.iter().map(row)).collect::<Vec<_>>());
         Ok(())
+    }
+
+    /// Adds what to do if the command has a password that no majority can confirm.
+    async fn explain(&self, failure: Failure) -> Failure {
+        let lacks_majority =
+            async || self.unavailable_keyspaces().await.is_ok_and(|all| all.contains(DEFAULT_KEYSPACE));
+        if self.connection.user.is_none() || !lacks_majority().await {
+            return failure;
+        }
+        Failure::Unreachable(format!(
+            "{failure}. Without a majority, no node can confirm a password. Instead of --user, use --cert and --key \
+             with a client certificate whose common name is root"
+        ))
     }
 
     async fn save_one(&self) -> Result<Saved, Failure> {
