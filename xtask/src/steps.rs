@@ -80,7 +80,7 @@ pub fn find_bugs(root: &Path) -> Result<(), String> {
     let packages = ["quorate-leaderless", "quorate-crdt", "quorate-node"];
     let packages = packages.map(|package| ["--package", package]).concat();
     cargo(root, &[&test[..], &packages].concat(), &environment)?;
-    let tests = ["injected_bugs::", "found::"];
+    let tests = ["injected_bugs::", "found::", "its_bug_is_found"];
     let simulator =
         [&["--package", "quorate-sim", "--test", "all", "--", "--nocapture"], &tests[..]].concat();
     cargo(root, &[&test[..], &simulator].concat(), &environment)
