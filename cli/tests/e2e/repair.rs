@@ -177,6 +177,32 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
     check(&cluster, "recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
 }
 
+#[tokio::test]
+async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
+    let mut cluster = Cluster::of(5, &["--listen-redis", FREE_ADDRESS]).await;
+    check(&cluster, "keyspace create causal --level causal --data redis --select 3", 0, "created");
+    for (level, database) in [("linearizable", 1), ("eventual", 2)] {
+        create(&cluster, level, database);
+        wait_for_replicas(&cluster, level, &[]);
+    }
+    // Two nodes that share a shard of each keyspace.
+    let placed = ["linearizable", "eventual"].map(|name| shards(&cluster, name));
+    let name = |at: usize| format!("n{}", at + 1);
+    let share = |pair: &[usize; 2]| {
+        placed.iter().all(|all| all.iter().any(|of| pair.iter().all(|at| of.replicas.contains(&name(*at)))))
+    };
+    let pair = (0..5).flat_map(|one| (0..one).map(move |other| [one, other])).find(share).unwrap();
+    let remove = format!("member remove {}", name(pair[0]));
+    cluster.kill(pair[0]);
+    cluster.kill(pair[1]);
+    for level in ["linearizable", "eventual", "causal"] {
+        check(&cluster, &format!("keyspace drop {level} --yes"), 0, "");
+    }
+    check(&cluster, &remove, 1, "the dropped keyspace \"linearizable\"");
+    check(&cluster, &remove, 1, "the dropped keyspace \"eventual\"");
+    check(&cluster, &format!("{remove} --force"), 1, "\"causal\"");
+}
+
 #[test]
 fn only_root_can_recover() {
     let (_turn, dir) = (take_turn(), tempfile::tempdir().unwrap());

@@ -240,8 +240,8 @@ pub(crate) fn auth_failed_without_majority() -> Status {
 /// Without this member, too few would be left that have all data of a keyspace.
 pub(crate) fn still_copying(keyspace: &str) -> Status {
     let text = format!(
-        "re-configuration failed: new members are still copying the keyspace {keyspace:?}; try again later. If it takes long, \
-         check that their configuration declares this keyspace"
+        "re-configuration failed: other members are still copying the keyspace {keyspace:?}; try again later. \
+         `quorate status` shows the progress"
     );
     status(Code::FailedPrecondition, &text)
 }

@@ -98,7 +98,7 @@ fn accepts_writes_alone(call: &Rpc, list: &Members, id: NodeId) -> Option<String
         list.replicas.get(group).is_some_and(|placement| placement.replicas.current.contains_key(&id))
     };
     let declarations = call.server.handle.declarations();
-    let keyspace = declarations.iter().find(|keyspace| {
+    let keyspace = declarations.hosted().find(|keyspace| {
         (keyspace.level == Level::Causal || keyspace.writes == Some(1))
             && keyspace.shards().iter().any(has_data)
     });

@@ -56,8 +56,9 @@ impl<'a> Removal<'a> {
         }
         let (mut affected, mut silent, mut copying) = (Vec::new(), BTreeSet::new(), None);
         let declarations = handle.declarations();
-        for keyspace in handle.keyspaces() {
-            let Some(declared) = declarations.get(keyspace.name()) else { continue };
+        // A dropped keyspace counts, because it can be restored.
+        for declared in declarations.hosted() {
+            let Some(keyspace) = handle.hosted_keyspace(declared.id) else { continue };
             let mut numbers = Vec::new();
             for shard in keyspace.shards() {
                 let number = shard.number();
@@ -76,7 +77,9 @@ impl<'a> Removal<'a> {
                     None => {}
                 }
             }
-            affected.extend((!numbers.is_empty()).then(|| describe(declared, &numbers)));
+            let state = if declarations.get(&declared.name) == Some(declared) { "" } else { "the dropped " };
+            affected
+                .extend((!numbers.is_empty()).then(|| format!("{state}{}", describe(declared, &numbers))));
         }
         if !affected.is_empty() {
             let silent: Vec<String> = silent.into_iter().map(|id| self.name(id)).collect();
