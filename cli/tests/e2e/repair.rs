@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, FREE_ADDRESS};
 use crate::keyspaces::{expect, wait_until};
 use crate::process::{quorate, run, survey, take_turn};
 use crate::secured::SecuredNode;
-use quorate_health::ShardHealth;
+use quorate_health::{NodeState, ShardHealth};
 
 /// Runs a command without input, and checks how it ends.
 fn check(cluster: &Cluster, line: &str, code: i32, expect: &str) {
@@ -174,6 +174,7 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
         partial_backup(&cluster, 2, "redis", "the newest writes in the shards [0, 64, 128, 192]");
     assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");
     assert!(note.contains("of keyspace default"), "{note}");
+    check(&cluster, &format!("snapshot save {}", dir.path().join("keys").display()), 1, "keys.partial lacks");
     check(&cluster, "recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
 }
 
@@ -194,7 +195,16 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     let pair = (0..5).flat_map(|one| (0..one).map(move |other| [one, other])).find(share).unwrap();
     let remove = format!("member remove {}", name(pair[0]));
     cluster.kill(pair[0]);
+    let dir = tempfile::tempdir().unwrap();
+    let save = |name: &str| format!("snapshot save {} --keyspace {name}", dir.path().join(name).display());
+    check(&cluster, &save("causal"), 0, "saved");
     cluster.kill(pair[1]);
+    wait_until("both are known to be down", || {
+        survey(&cluster.endpoints()).health.nodes.iter().filter(|of| of.state == NodeState::Down).count() == 2
+    });
+    for level in ["eventual", "causal"] {
+        check(&cluster, &save(level), 1, ".partial lacks perhaps the newest writes");
+    }
     for level in ["linearizable", "eventual", "causal"] {
         check(&cluster, &format!("keyspace drop {level} --yes"), 0, "");
     }

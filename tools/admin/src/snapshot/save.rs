@@ -9,8 +9,8 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
 use quorate_health::text::bytes;
-use quorate_health::{Health, KeyspaceHealth, NodeStatus};
-use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Keyspace};
+use quorate_health::{Health, KeyspaceHealth, NodeStatus, ShardHealth};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Data, Keyspace};
 use quorate_serve::serving::StopSignals;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +96,8 @@ impl Args {
         self.print(&saved)?;
         if let Some(missing) = missing(&saved) {
             return Err(Failure::new(format!(
-                "some shards are unavailable, so {} lacks {missing}. `quorate status` shows what to do",
+                "some shards are unavailable, so {} lacks {missing}. If another node has replicas of them, \
+                 save these, too, with only its address in --endpoints. `quorate status` shows what to do",
                 self.destination(true).display()
             )));
         }
@@ -143,8 +144,9 @@ impl Args {
 
     /// Adds what to do if the command has a password that no majority can confirm.
     async fn explain(&self, failure: Failure) -> Failure {
-        let lacks_majority =
-            async || self.unavailable_keyspaces().await.is_ok_and(|all| all.contains(DEFAULT_KEYSPACE));
+        let lacks_majority = async || {
+            self.stale_shards().await.is_ok_and(|all| all.iter().any(|(name, _)| name == DEFAULT_KEYSPACE))
+        };
         if self.connection.user.is_none() || !lacks_majority().await {
             return failure;
         }
@@ -160,9 +162,11 @@ impl Args {
         let part = begin(dir_of(&self.file), name).map_err(failed)?;
         let keyspace = self.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned();
         let (len_bytes, gaps) = self.receive_available(self.connection.client()?, &keyspace, &part).await?;
-        let file = self.destination(gaps != Gaps::default());
-        put_in_place(part, &file).map_err(failed)?;
-        Ok(Saved { keyspace, file, len_bytes, gaps })
+        let mut saved = Saved { keyspace, file: PathBuf::new(), len_bytes, gaps };
+        self.note_stale_shards(std::slice::from_mut(&mut saved)).await?;
+        saved.file = self.destination(saved.gaps != Gaps::default());
+        put_in_place(part, &saved.file).map_err(failed)?;
+        Ok(saved)
     }
 
     /// Saves each keyspace to a file in a new directory, which gets its name at the end.
@@ -192,13 +196,7 @@ impl Args {
             put_in_place(file, &part.path().join(&name)).map_err(failed)?;
             saved.push(Saved { keyspace: keyspace.clone(), file: name.into(), len_bytes, gaps });
         }
-        // A node sends etcd keys without asking a leader.
-        let unavailable = self.unavailable_keyspaces().await?;
-        for (saved, declaration) in saved.iter_mut().zip(&declarations) {
-            if declaration.data == Data::Keys && unavailable.contains(&saved.keyspace) {
-                saved.gaps.stale = vec![0];
-            }
-        }
+        self.note_stale_shards(&mut saved).await?;
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
         let text = text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
         let mut file = begin(part.path(), KEYSPACES_FILE.as_ref()).map_err(failed)?;
@@ -216,19 +214,38 @@ impl Args {
         Ok(saved)
     }
 
-    /// The keyspaces that are unavailable for longer than an election takes.
-    async fn unavailable_keyspaces(&self) -> Result<BTreeSet<String>, Failure> {
+    /// Adds the gaps that did not make the transfer fail.
+    async fn note_stale_shards(&self, saved: &mut [Saved]) -> Result<(), Failure> {
+        let stale = self.stale_shards().await?;
+        for Saved { keyspace, gaps, .. } in saved {
+            let own =
+                stale.iter().filter(|(name, number)| name == keyspace && !gaps.missing.contains(number));
+            gaps.stale.extend(own.map(|(_, number)| number));
+        }
+        Ok(())
+    }
+
+    /// The keyspace and the number of each shard that [may be stale](may_be_stale) for longer than an election takes.
+    async fn stale_shards(&self) -> Result<BTreeSet<(String, u32)>, Failure> {
         let api = Api::new(&self.connection)?;
-        let look = async || -> BTreeSet<String> {
-            let all = api.get::<Health>("/v1/health").await.into_iter().flat_map(|health| health.keyspaces);
-            all.filter(|of| !unavailable_shards(of).is_empty()).map(|of| of.name).collect()
+        let look = async || {
+            // etcd has neither.
+            let health = api.get::<Health>("/v1/health").await.ok()?;
+            let status = api.get::<NodeStatus>("/v1/status").await.ok()?;
+            let mut stale = BTreeSet::new();
+            for of in &health.keyspaces {
+                let Some(own) = status.keyspace(&of.name) else { continue };
+                let shards = of.shards.iter().filter(|shard| may_be_stale(&health, &own.declaration, shard));
+                stale.extend(shards.map(|shard| (of.name.clone(), shard.number)));
+            }
+            Some(stale)
         };
-        let first = look().await;
+        let first = look().await.unwrap_or_default();
         if first.is_empty() {
             return Ok(first);
         }
         tokio::time::sleep(RETRY_PAUSE).await;
-        Ok(&first & &look().await)
+        Ok(look().await.map(|second| &first & &second).unwrap_or(first))
     }
 
     fn client(&self, endpoints: &[String], keyspace: &str) -> Result<Client, Failure> {
@@ -321,6 +338,17 @@ impl Args {
         file.sync_all().map_err(failed)?;
         Ok(len_bytes)
     }
+}
+
+/// Whether a node sends this shard without an error, although it may lack writes that an earlier backup had.
+fn may_be_stale(health: &Health, declared: &Keyspace, shard: &ShardHealth) -> bool {
+    if declared.level.has_leader() {
+        // A node sends etcd keys without asking a leader.
+        return declared.data == Data::Keys && !shard.accepts_writes;
+    }
+    let silent = health.nodes.iter().filter(|node| !node.responds && shard.replicas.contains(&node.name));
+    // A keyspace that acknowledges single copies accepts that one node takes the newest writes with it.
+    silent.count() >= declared.writes.unwrap_or(0).max(DEFAULT_WRITE_QUORUM).into()
 }
 
 fn unavailable_shards(keyspace: &KeyspaceHealth) -> Vec<u32> {
