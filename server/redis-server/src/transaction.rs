@@ -29,6 +29,8 @@ pub(crate) struct Transaction {
     detached: usize,
     /// Whether a command was rejected. `EXEC` then does nothing.
     pub(crate) is_aborted: bool,
+    /// Whether a command with a key was queued.
+    pub(crate) has_keys: bool,
 }
 
 impl Transaction {
@@ -40,6 +42,7 @@ impl Transaction {
             other_bytes: 0,
             detached: 0,
             is_aborted: false,
+            has_keys: false,
         }
     }
 

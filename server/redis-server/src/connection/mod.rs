@@ -184,7 +184,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.state.touches {
             command.leave_untouched();
         }
-        if self.transaction.is_some() {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.has_keys |= command.keys().next().is_some();
             self.queue(Queued::Data(command));
             return Ok(());
         }
@@ -201,7 +202,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// The leader's address, if the client must use it for this key.
     fn moved(&self, database: u16, is_read: bool, key: Option<&Bytes>) -> Option<Reply> {
-        let is_taken_here = !self.state.is_cluster_client() || (is_read && self.state.reads_here);
+        // The first key of a transaction chooses the node. The others may have other leaders.
+        let has_chosen =
+            !self.watched.is_empty() || self.transaction.as_ref().is_some_and(|open| open.has_keys);
+        let is_taken_here =
+            has_chosen || !self.state.is_cluster_client() || (is_read && self.state.reads_here);
         let key = key.filter(|_| !is_taken_here)?;
         let leader = self.session.leader_elsewhere((database, key), is_read)?;
         Some(Reply::error(format!("MOVED {} {leader}", slot(key))))

@@ -268,8 +268,8 @@ impl Session for InMemorySession {
         true
     }
 
-    fn leader_elsewhere(&self, _key: (u16, &Bytes), _is_read: bool) -> Option<Address> {
-        self.store.leader.clone()
+    fn leader_elsewhere(&self, (_, key): (u16, &Bytes), _is_read: bool) -> Option<Address> {
+        self.store.leader.clone().filter(|_| key != "led-here")
     }
 
     fn list_only_own_shards(&mut self, _is_limited: bool) {}

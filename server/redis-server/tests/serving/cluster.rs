@@ -36,6 +36,22 @@ fn a_follower_names_the_leader() {
 }
 
 #[test]
+fn the_first_key_of_a_transaction_chooses_the_node() {
+    let (leader, follower) = pair();
+    let mut client = follower.connect();
+    client.check(
+        "MULTI\r\nINCR led-here\r\nINCR foo\r\nEXEC\r\n",
+        "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:1\r\n:1\r\n",
+    );
+    client.check("WATCH led-here\r\nWATCH foo\r\nGET foo\r\n", "+OK\r\n+OK\r\n$1\r\n1\r\n");
+    client.check("MULTI\r\nINCR foo\r\nEXEC\r\n", "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n");
+    client.check(
+        "MULTI\r\nDBSIZE\r\nGET foo\r\n",
+        &format!("+OK\r\n+QUEUED\r\n-MOVED 12182 {}\r\n", leader.address),
+    );
+}
+
+#[test]
 fn clients_learn_who_leads() {
     let (leader, follower) = pair();
     let (port, id) = (leader.address.port(), format!("{:040x}", 10));
