@@ -194,6 +194,13 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     };
     let pair = (0..5).flat_map(|one| (0..one).map(move |other| [one, other])).find(share).unwrap();
     let remove = format!("member remove {}", name(pair[0]));
+    expect(
+        &cluster,
+        (0..5).find(|at| !pair.contains(at)).unwrap(),
+        3,
+        &format!("SET large {}", "x".repeat(10_000)),
+        "OK",
+    );
     cluster.kill(pair[0]);
     let dir = tempfile::tempdir().unwrap();
     let save = |name: &str| format!("snapshot save {} --keyspace {name}", dir.path().join(name).display());
@@ -208,6 +215,12 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     for level in ["linearizable", "eventual", "causal"] {
         check(&cluster, &format!("keyspace drop {level} --yes"), 0, "");
     }
+    wait_until("a repair would count their size", || {
+        survey(&cluster.endpoints())
+            .statuses()
+            .flat_map(|of| &of.dropped_shards)
+            .any(|shard| shard.1 >= 10_000)
+    });
     check(&cluster, &remove, 1, "the dropped keyspace \"linearizable\"");
     check(&cluster, &remove, 1, "the dropped keyspace \"eventual\"");
     check(&cluster, &format!("{remove} --force"), 1, "\"causal\"");

@@ -5,7 +5,7 @@ use crate::server::Server;
 use quorate_driver::MemberState;
 use quorate_health::NodeStatus;
 use quorate_membership::{Capacity, MemberCommand, Members, Repair};
-use quorate_types::{Lock, NodeId, Time};
+use quorate_types::{GroupId, Lock, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +59,8 @@ fn capacities<'a>(
         let shards = keyspaces
             .flat_map(|(id, of)| of.shards.iter().map(move |shard| (id.shard(shard.number as usize), shard)));
         let sizes = shards.filter_map(|(group, shard)| Some((group, shard.replica.as_ref()?.len_bytes)));
+        let sizes =
+            sizes.chain(status.dropped_shards.iter().map(|(group, len_bytes)| (GroupId(*group), *len_bytes)));
         Some((*id, Capacity { free_bytes: status.room_bytes(), shard_bytes: sizes.collect() }))
     };
     statuses.filter_map(capacity).collect()

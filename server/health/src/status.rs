@@ -42,6 +42,8 @@ pub struct NodeStatus {
     pub members: Vec<MemberStatus>,
     /// Sorted by name.
     pub keyspaces: Vec<KeyspaceStatus>,
+    /// The group id and the size in bytes of its replicas of dropped keyspaces.
+    pub dropped_shards: Vec<(u32, u64)>,
     pub disk: DiskStatus,
     pub memory: MemoryStatus,
     pub connections: ConnectionStatus,

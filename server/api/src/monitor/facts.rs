@@ -57,6 +57,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         is_exposed: options.monitor.is_exposed.get() == Some(&true),
         members: of_members(server, members, default.members(), &names),
         keyspaces: handle.keyspaces().map(of_keyspace).collect(),
+        dropped_shards: keyspaces::dropped_shards(handle),
         disk: disk(handle),
         memory: memory(server),
         connections: ConnectionStatus {
