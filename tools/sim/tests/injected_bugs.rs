@@ -128,6 +128,7 @@ use Workload as W;
 
 const PARTITIONS: &[FaultClass] = &[F::Partition, F::OneWay, F::Pause];
 const SLOW: &[FaultClass] = &[F::Partition, F::OneWay, F::Pause, F::SlowDisk];
+const DELAYS: &[FaultClass] = &[F::Clog, F::Degrade];
 const READS: &[Workload] = &[W::Register, W::CompareAndSet];
 
 /// The limits are about four times what is needed today, so that harmless changes of the random choices do not break
@@ -171,7 +172,7 @@ const HUNTS: &[Hunt] = &[
     among(Bug::CommitBeyondMatched, 800, PARTITIONS, READS),
     among(Bug::AcceptStaleTerm, 1600, PARTITIONS, READS),
     anywhere(Bug::IgnoreRejectionHint, 20),
-    anywhere(Bug::LogDroppedDuringSnapshot, 2000),
+    Hunt { nodes: Some(3), new_members: 2, ..among(Bug::LogDroppedDuringSnapshot, 2000, DELAYS, &[]) },
     anywhere(Bug::TombstonesDroppedEarly, 400),
     anywhere(Bug::GarbageIgnored, 400),
     anywhere(Bug::MergeKeepsInputs, 400),
@@ -194,7 +195,7 @@ const HUNTS: &[Hunt] = &[
     anywhere(Bug::SnapshotWithoutLeases, 200),
     with_numbers(Bug::SnapshotWithoutSessions, 20),
     with_numbers(Bug::NumberedWriteRepeated, 20),
-    with_numbers(Bug::LateWriteRepeated, 400),
+    Hunt { numbered: true, nodes: Some(3), ..among(Bug::LateWriteRepeated, 400, DELAYS, &[W::Counters]) },
     with_numbers(Bug::RepeatedWriteNewRevision, 20),
     anywhere(Bug::CompactOneTooMany, 200),
     among(Bug::LeaseExpiryUnfenced, 800, &[], &[W::Leases]),
@@ -243,7 +244,12 @@ const HUNTS: &[Hunt] = &[
     cross_shard(Bug::DecisionInMemory, 100),
     cross_shard(Bug::FinishInMemory, 100),
     cross_shard(Bug::NewTermInMemory, 100),
-    cross_shard(Bug::BackupUnconfirmed, 400),
+    Hunt {
+        nodes: Some(3),
+        faults: &[F::Degrade],
+        workloads: &[W::Transfers],
+        ..cross_shard(Bug::BackupUnconfirmed, 400)
+    },
     cross_shard(Bug::BackupIgnoresPrepared, 100),
     in_pipelines(Bug::PipelineReordered, 50),
     in_pipelines(Bug::ExecutedCommandsRepeated, 50),
@@ -256,7 +262,7 @@ const HUNTS: &[Hunt] = &[
     cross_shard(Bug::ScriptNotSearched, 100),
     Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ClientWatchIgnored, 200) },
     Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ValuesReadUnwatched, 400) },
-    in_pipelines(Bug::UnknownWriteRepeated, 1600),
+    Hunt { nodes: Some(3), faults: &[F::Degrade, F::Crash], ..in_pipelines(Bug::UnknownWriteRepeated, 1600) },
     on_redis(Bug::TimeoutCalledNotApplied, 100),
     on_replicas(Bug::SessionNotAdvanced, 100),
     on_placed_groups(Bug::DeletedCopyServed, 400),
