@@ -29,13 +29,14 @@ fn found_bugs_stay_fixed() {
     assert!(count > 0);
 }
 
-/// These found bugs in mechanisms that no longer exist, so there is no bug to inject.
+/// These found bugs that cannot be injected.
 #[test]
 fn other_scenarios_that_once_failed_pass() {
     for text in [
         include_str!("regressions/added-before-recorded.toml"),
         include_str!("regressions/bootstrap-starved.toml"),
         include_str!("regressions/restored-group-unrecorded.toml"),
+        include_str!("regressions/recovery-failed.toml"),
         include_str!("regressions/unlisted-group-spread.toml"),
     ] {
         let scenario = Scenario::from_toml(text).expect("a valid scenario");

@@ -177,17 +177,10 @@ impl MachineWorker {
                 env.on_apply(id, group, entry);
             }
         }
-        if let (MachineInput::Redis { message: ToMachine::Recover(order), .. }, Machine::Redis(redis)) =
-            (&input, &*machine)
-        {
-            let at = order.meta();
-            // The skipped positions must be like entries that change nothing.
-            for index in (redis.state().0.0 + 1..=at.index.0).map(LogIndex) {
-                let payload = Payload::Configuration(at.configuration.clone());
-                env.on_apply(id, group, &Entry { index, term: at.term, payload });
-            }
-            env.timeline.note(id, || format!("it recovers shard {group}"));
-        }
+        let recovers = match &input {
+            MachineInput::Redis { message: ToMachine::Recover(order), .. } => Some(order.meta()),
+            _ => None,
+        };
         let installs = installs_snapshot(&input);
         let before = if let Machine::Redis(machine) = machine { machine.state().0 } else { LogIndex(0) };
         let applies = match &input {
@@ -198,6 +191,14 @@ impl MachineWorker {
         if let Err(failure) = machine.step(local, input, &mut effects) {
             self.on_failure(&failure.to_string(), disk, env);
             return None;
+        }
+        if let Some(at) = recovers {
+            // The skipped positions must be like entries that change nothing.
+            for index in (before.0 + 1..=at.index.0).map(LogIndex) {
+                let payload = Payload::Configuration(at.configuration.clone());
+                env.on_apply(id, group, &Entry { index, term: at.term, payload });
+            }
+            env.timeline.note(id, || format!("it recovers shard {group}"));
         }
         if let Machine::Redis(machine) = machine {
             machine.check_invariants();
