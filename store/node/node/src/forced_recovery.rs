@@ -178,7 +178,8 @@ impl Recovery {
         Plan {
             shards: gone.map(|(group, _)| (*group, Verdict::NoCopy)).collect(),
             is_fenced,
-            command: (*lost != list.lost).then_some(command),
+            // Before the initial members are logged, it would only take their room in the log.
+            command: (*lost != list.lost && !list.present.is_empty()).then_some(command),
             orders: Vec::new(),
         }
     }
