@@ -38,6 +38,7 @@ fn other_scenarios_that_once_failed_pass() {
         include_str!("regressions/restored-group-unrecorded.toml"),
         include_str!("regressions/recovery-failed.toml"),
         include_str!("regressions/recovery-before-members.toml"),
+        include_str!("regressions/purged-backup-deleted-early.toml"),
         include_str!("regressions/unlisted-group-spread.toml"),
     ] {
         let scenario = Scenario::from_toml(text).expect("a valid scenario");

@@ -9,11 +9,12 @@ use crate::history::{self, History, Span};
 use crate::interface::{Confirmed, Effect, Input, Job, JobId, Outcome, Policy, Round};
 use crate::manifest::Manifest;
 use crate::writer::ShardWriter;
-use quorate_membership::{CatalogEntry, KeyspaceState};
+use quorate_membership::{CatalogEntry, KeyspaceState, Members};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
 use quorate_types::{GroupId, Rng, Term};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// How many shards store a segment at the same time. This limits the memory.
 const SEGMENTS_MAX: usize = 4;
@@ -25,6 +26,8 @@ const STALLED_ROUNDS: u64 = 32;
 pub struct Archiver {
     /// What the bucket is known to list.
     published: Manifest,
+    /// The catalog and the time just before the last read of the bucket. Other nodes may have stored more since.
+    last_read: Option<(Arc<Members>, i64)>,
     writers: BTreeMap<GroupId, ShardWriter>,
     jobs: BTreeMap<JobId, Purpose>,
     last_job: u64,
@@ -50,7 +53,7 @@ pub struct Archiver {
 
 enum Purpose {
     /// These shards wait for the history that earlier leaders have written.
-    ReadManifests(Vec<Confirmed>),
+    ReadManifests(Vec<Confirmed>, (Arc<Members>, i64)),
     WriteManifest(Manifest),
     Log(GroupId, Term),
     /// With the id of the snapshot.
@@ -65,6 +68,7 @@ impl Archiver {
     pub fn new(mut rng: Rng) -> Archiver {
         Archiver {
             published: Manifest::default(),
+            last_read: None,
             writers: BTreeMap::new(),
             jobs: BTreeMap::new(),
             last_job: 0,
@@ -145,8 +149,9 @@ impl Archiver {
         let (known, new): (Vec<_>, Vec<_>) =
             confirmed.into_iter().partition(|one| self.writers.contains_key(&one.group));
         let is_over = |history: &&History| {
+            let Some((members, read_ms)) = &self.last_read else { return false };
             members.catalog.is_purged(history.group)
-                && history.spans.iter().all(|span| span.until_ms < now_ms - policy.keep_ms)
+                && history.spans.iter().all(|span| span.until_ms < now_ms.min(*read_ms) - policy.keep_ms)
         };
         // Only a node that reaches a majority knows the time.
         let over =
@@ -166,8 +171,8 @@ impl Archiver {
             || !new.is_empty()
             || self.is_blocked
             || self.round % REFRESH_ROUNDS == 1;
-        if must_read && self.running(|purpose| matches!(purpose, Purpose::ReadManifests(_))) == 0 {
-            self.run(Purpose::ReadManifests(new), Job::ReadManifests, out);
+        if must_read && self.running(|purpose| matches!(purpose, Purpose::ReadManifests(..))) == 0 {
+            self.run(Purpose::ReadManifests(new, (members, now_ms)), Job::ReadManifests, out);
         }
     }
 
@@ -192,8 +197,8 @@ impl Archiver {
 
     fn on_done(&mut self, purpose: Purpose, outcome: Option<Outcome>, out: &mut Vec<Effect>) {
         match (purpose, outcome) {
-            (Purpose::ReadManifests(new), Some(Outcome::Manifest(read))) => {
-                self.is_blocked = false;
+            (Purpose::ReadManifests(new, began), Some(Outcome::Manifest(read))) => {
+                (self.is_blocked, self.last_read) = (false, Some(began));
                 self.published.merge(read);
                 for one in new {
                     if self.published.shards.get(&one.group).is_none_or(|known| known.version.0 <= one.term) {
@@ -209,7 +214,7 @@ impl Archiver {
                 }
                 self.published.merge(written);
             }
-            (Purpose::ReadManifests(_), _) => self.is_blocked = true,
+            (Purpose::ReadManifests(..), _) => self.is_blocked = true,
             (Purpose::WriteManifest(_), None) => (self.is_blocked, self.slot) = (true, self.rng.next_u64()),
             (Purpose::Log(group, term), outcome) => {
                 let writer = self.writers.get_mut(&group).filter(|writer| writer.term() == term);
@@ -278,7 +283,7 @@ impl Archiver {
     /// Writes the manifest of a round when its segments are stored, or else when the next round begins.
     fn write_manifest(&mut self, out: &mut Vec<Effect>) {
         let is_busy =
-            self.running(|purpose| matches!(purpose, Purpose::Log(..) | Purpose::ReadManifests(_))) > 0;
+            self.running(|purpose| matches!(purpose, Purpose::Log(..) | Purpose::ReadManifests(..))) > 0;
         let round = self.round - u64::from(is_busy);
         let is_writing = self.running(|purpose| matches!(purpose, Purpose::WriteManifest(_))) > 0;
         if round <= self.manifest_round || is_writing || self.writers.is_empty() {
