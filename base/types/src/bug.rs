@@ -244,6 +244,7 @@ bugs! {
     LeaverUninformed, "leaver-uninformed", "A node that has just left a shard knows no leader for up to a second.";
     HandoverToLearner, "handover-to-learner", "A leader tries to hand over to a replica without a vote, and delays the handovers of other shards.";
     RemovedNodesStay, "removed-nodes-stay", "Removed nodes never stop, because they are a majority of a shard that was purged.";
+    RemovalNoticeEarly, "removal-notice-early", "A node lets a removed member stop before it knows which shards need that member.";
     // Forced recovery.
     LostNodeAccepted, "lost-node-accepted", "A node that was declared lost is treated like any removed one.";
     RecoveredBeforeFence, "recovered-before-fence", "A shard is recovered while a survivor may still accept the lost nodes.";

@@ -312,7 +312,8 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 11] = [
+const TOO_RARE: [Bug; 12] = [
+    Bug::RemovalNoticeEarly,
     Bug::TimeOfEarlierLeader,
     Bug::HandoverToLearner,
     Bug::RemovedNodesStay,

@@ -23,6 +23,7 @@ const ALL: &[(&str, &str)] = &[
     scenario!("scenarios", "own-transaction-missed"),
     scenario!("scenarios", "promise-before-sync"),
     scenario!("scenarios", "recover-without-disk"),
+    scenario!("scenarios", "removal-notice-early"),
     scenario!("scenarios", "removed-nodes-stay"),
     scenario!("scenarios", "second-read-ignores-locks"),
     scenario!("scenarios", "stale-time"),

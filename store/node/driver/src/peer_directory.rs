@@ -284,7 +284,7 @@ mod tests {
         let peer_directory = PeerDirectory::new(NodeId(1), &[member(1)], false);
         let need = |ids: Option<&[u64]>| {
             let members = ids.map(|ids| ids.iter().copied().map(NodeId).collect());
-            peer_directory.set_needs(0, GroupNeeds { members, is_led: true, is_in_shard: false });
+            peer_directory.set_needs(0, GroupNeeds { members, is_led: true, ..GroupNeeds::default() });
         };
         need(Some(&[1, 2]));
         let list = Members::of([member(1), member(2)], 7);
@@ -305,7 +305,7 @@ mod tests {
         peer_directory.set_list(Arc::new(Members::of([member(1), member(2)], 0)));
         check(&peer_directory, &[(2, &["h2:1", "new:1"])]);
         introduce(&peer_directory, 2, "newest:1");
-        peer_directory.set_needs(0, GroupNeeds { members: None, is_led: false, is_in_shard: false });
+        peer_directory.set_needs(0, GroupNeeds { members: None, is_led: false, ..GroupNeeds::default() });
         check(&peer_directory, &[(2, &["h2:1", "new:1", "newest:1"])]);
     }
 

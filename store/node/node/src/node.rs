@@ -108,7 +108,11 @@ impl Node {
     /// The members and leaders that the shards of this node need. This determines which nodes can connect.
     #[must_use]
     pub fn needs(&self) -> GroupNeeds {
-        let mut needs = GroupNeeds { members: Some(BTreeSet::new()), is_led: false, is_in_shard: false };
+        let is_unknown = |group: &Group| group.is_elsewhere() && group.leader().1.is_none();
+        let known =
+            self.shards.iter().filter(|(_, hosted)| !hosted.shard.raft_group().is_some_and(is_unknown));
+        let groups = known.map(|(id, _)| *id).collect();
+        let mut needs = GroupNeeds { members: Some(BTreeSet::new()), groups, ..GroupNeeds::default() };
         self.groups().for_each(|group| add_needs(group, &mut needs));
         // A removed member can have updates that no other node has, until the others have confirmed their new set.
         if let Some(members) = &mut needs.members {

@@ -14,7 +14,7 @@
 use crate::list::Members;
 use crate::member::Member;
 use crate::removal::{ELECTIONS, RemovalEvidence, RemovalTimer};
-use quorate_types::{NodeId, Time, bug};
+use quorate_types::{GroupId, NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,10 +42,12 @@ pub enum AccessRefusal {
 }
 
 /// The members that some groups of a node rely on.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupNeeds {
     /// The members whose votes they may need. `None`: it may be anyone, because a group knows no leader.
     pub members: Option<BTreeSet<NodeId>>,
+    /// The groups that `members` speaks for, in order. Any other group of the list may need any removed member.
+    pub groups: Vec<GroupId>,
     /// Whether a leader contacts the group of the default keyspace, or this node leads other members there.
     pub is_led: bool,
     /// The same for any other group.
@@ -103,8 +105,10 @@ impl KnownMembers {
 
     /// Sets the members that the groups of an executor rely on. Returns whether this changes which nodes are accepted.
     pub fn set_needs(&mut self, executor: usize, needs: GroupNeeds) -> bool {
-        let members = needs.members.clone();
-        self.needs.insert(executor, needs).is_none_or(|before| before.members != members)
+        let is_other = |before: &GroupNeeds| before.members != needs.members || before.groups != needs.groups;
+        let has_changed = self.needs.get(&executor).is_none_or(is_other);
+        self.needs.insert(executor, needs);
+        has_changed
     }
 
     /// Whether a group here may need the vote of `id`.
@@ -150,10 +154,17 @@ impl KnownMembers {
         } else if self.needs(from) {
             Ok(if is_unproved { Access::AsLeader } else { Access::Full })
         } else if self.list.removed.contains_key(&from) {
-            Err(AccessRefusal::Removed)
+            if self.knows_all_groups() { Err(AccessRefusal::Removed) } else { Ok(Access::Full) }
         } else {
             Err(AccessRefusal::Unknown)
         }
+    }
+
+    /// A node gets the list before it has opened its groups, and before their leaders have contacted it.
+    fn knows_all_groups(&self) -> bool {
+        bug!(RemovalNoticeEarly, return true);
+        let is_known = |group| self.needs.values().any(|needs| needs.groups.binary_search(group).is_ok());
+        self.list.groups.keys().chain(self.list.replicas.keys()).all(is_known)
     }
 
     /// Another member says that this node was removed.
@@ -193,7 +204,7 @@ impl KnownMembers {
 mod tests {
     use super::{Access, AccessRefusal, GroupNeeds, KnownMembers};
     use crate::{Member, MemberCommand, Members};
-    use quorate_types::{NodeId, Time};
+    use quorate_types::{GroupId, NodeId, Time};
     use std::sync::Arc;
     use std::time::Duration;
 
@@ -203,7 +214,7 @@ mod tests {
 
     fn need(known: &mut KnownMembers, ids: Option<&[u64]>) {
         let members = ids.map(|ids| ids.iter().copied().map(NodeId).collect());
-        let _ = known.set_needs(0, GroupNeeds { members, is_led: true, is_in_shard: false });
+        let _ = known.set_needs(0, GroupNeeds { members, is_led: true, ..GroupNeeds::default() });
     }
 
     #[test]
@@ -221,6 +232,19 @@ mod tests {
         check(&known, [Ok(Access::Full), Ok(Access::Full)]);
         need(&mut known, Some(&[1]));
         check(&known, [Err(AccessRefusal::Removed), Err(AccessRefusal::Unknown)]);
+    }
+
+    #[test]
+    fn a_removed_member_is_accepted_while_a_group_is_unknown() {
+        let (mut known, list) =
+            (KnownMembers::new(NodeId(1), Vec::new(), false), Members::of(members(&[1, 2]), 7));
+        let list = list.apply(&crate::catalog_rules::tests::declare(&list, 256, 2, true, None)).unwrap();
+        known.set_list(Arc::new(list.apply(&MemberCommand::Remove { id: NodeId(2) }).unwrap()));
+        for (executor, group, expect) in [(0, 256, Ok(Access::Full)), (1, 384, Err(AccessRefusal::Removed))] {
+            let (members, groups) = (Some([NodeId(1)].into()), vec![GroupId(group)]);
+            assert!(known.set_needs(executor, GroupNeeds { members, groups, ..GroupNeeds::default() }));
+            assert_eq!(known.access(NodeId(2), 0), expect);
+        }
     }
 
     #[test]
