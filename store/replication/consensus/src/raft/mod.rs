@@ -314,7 +314,7 @@ impl Raft {
             }
             Body::ReadIndex { id } => self.on_read_index(from, id, out),
             Body::ReadIndexReply { id, index } => self.on_read_index_reply(id, index, out),
-            Body::Retain { retention } => self.apply.retention = retention,
+            Body::Retain { retention } => self.on_retain(retention),
             Body::TimeoutNow => self.on_timeout_now(from),
         }
     }

@@ -59,6 +59,15 @@ impl Raft {
         self.apply.retention.0.extend(need);
     }
 
+    /// A new leader can know an older position of the backup. If the entries after it are gone here, the log would
+    /// keep none for the backup.
+    pub(super) fn on_retain(&mut self, mut retention: Retention) {
+        if let Some(need) = retention.0.iter_mut().find(|need| need.member == BACKUP) {
+            need.after = need.after.max(self.apply.retention.of(BACKUP).after);
+        }
+        self.apply.retention = retention;
+    }
+
     fn backup_need(&self) -> Option<Need> {
         bug!(BackupLogDropped, return None);
         let known = self.apply.retention.of(BACKUP);
