@@ -124,7 +124,7 @@ impl Leaderless {
             reads: Reads::default(),
             announce_at: now,
             is_stopped: false,
-            arrival: Arrival::new(now),
+            arrival: Arrival::new(now, [].into()),
             data,
             config,
             replicas,

@@ -30,11 +30,15 @@ pub(crate) struct Arrival {
     since: Time,
     /// When it last reported its arrival.
     reported_at: Option<Time>,
+    /// The nodes that may still use a smaller quorum.
+    outdated: BTreeSet<NodeId>,
+    /// Those that were outdated at any time in this epoch.
+    awaited: BTreeSet<NodeId>,
 }
 
 impl Arrival {
-    pub(crate) fn new(now: Time) -> Self {
-        Arrival { since: now, reported_at: None }
+    pub(crate) fn new(now: Time, outdated: BTreeSet<NodeId>) -> Self {
+        Arrival { since: now, reported_at: None, awaited: outdated.clone(), outdated }
     }
 
     pub(crate) fn on_reported(&mut self, now: Time) {
@@ -43,6 +47,12 @@ impl Arrival {
 }
 
 impl Leaderless {
+    /// These nodes may still use smaller quorums than this one. So no move completes without their updates.
+    pub fn set_outdated(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.arrival.awaited.extend(nodes);
+        self.arrival.outdated.clone_from(nodes);
+    }
+
     pub(crate) fn on_replicas(&mut self, replicas: Replicas) {
         let (since, is_known) = (replicas.since(self.replica.node), self.replicas.is_known());
         // A node that has left remembers in which epoch. After a restart, its copy of the list may still be an older
@@ -74,7 +84,7 @@ impl Leaderless {
             }
         });
         self.log.journal.stage_before_sending(Record::Replicas(logged));
-        (self.replicas, self.arrival) = (replicas, Arrival::new(self.now));
+        (self.replicas, self.arrival) = (replicas, Arrival::new(self.now, self.arrival.outdated.clone()));
         if self.data == Data::Missing && has_data(&self.replicas, self.log.version(), self.replica.node) {
             self.data = Data::Present;
         }
@@ -123,7 +133,10 @@ impl Leaderless {
             self.now.since(self.arrival.since) >= REMOVED_TIMEOUTS * self.config.response_timeout;
         let is_gone = |node: &NodeId| has_waited || !self.is_active(*node);
         let needed = (old + 1 - smallest_quorum.min(old)).min(old - removed.len());
-        count >= needed && removed.iter().all(|node| responded.contains(node) || is_gone(node))
+        let mut silent = self.arrival.awaited.difference(responded);
+        count >= needed
+            && !silent.any(|node| current.contains_key(node) && !removed.contains(node))
+            && removed.iter().all(|node| responded.contains(node) || is_gone(node))
     }
 }
 

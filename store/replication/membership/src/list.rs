@@ -83,6 +83,11 @@ impl Members {
         (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
             || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
             || before.lost != self.lost
+            || self
+                .catalog
+                .keyspaces
+                .values()
+                .any(|entry| !entry.has_leader && entry.awaited_version > before.catalog.version)
             || is_splitting(before)
             || is_splitting(self)
     }

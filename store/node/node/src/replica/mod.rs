@@ -49,7 +49,7 @@ use requests::Requests;
 use responses::{PendingResponse, Responses};
 use rows::{Durable, Reader, RowStore};
 use status::ReplicaStatus;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use wall_clock::WallClock;
@@ -104,6 +104,8 @@ pub struct Replica {
     placement: Option<Placement>,
     /// Whether this node is in that list.
     is_member: bool,
+    /// The members that have not confirmed the last change to a stronger guarantee.
+    outdated: BTreeSet<NodeId>,
     /// The updates in the message that is being processed.
     decoded: BTreeMap<Dot, DecodedUpdate>,
     /// Effects of the core that must wait until the data matches its version.
@@ -159,6 +161,7 @@ impl Replica {
             forwarding,
             placement: None,
             is_member: true,
+            outdated: BTreeSet::new(),
             decoded: BTreeMap::new(),
             deferred: VecDeque::new(),
             scratch: Vec::new(),

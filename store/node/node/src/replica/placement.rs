@@ -23,6 +23,9 @@ impl Replica {
             self.forwarding.set_replicas(others(placement, list, me));
         }
         self.placement = Some(placement.clone());
+        let awaited_version =
+            list.catalog.keyspaces.get(&self.id.keyspace()).map_or(0, |entry| entry.awaited_version);
+        self.outdated = list.unconfirmed(awaited_version).collect();
         self.is_member = list.present.contains_key(&me);
         self.follow_placement(now, out);
     }
@@ -39,6 +42,7 @@ impl Replica {
         if has_left && self.is_member || is_restored && !replicas.current.contains_key(&me) {
             return self.leave(now, replicas.epoch, out);
         }
+        self.core.set_outdated(&self.outdated);
         self.feed(now, leaderless::Input::Replicas(replicas), out);
         if has_left {
             // The other replicas send no more confirmations to this node.
