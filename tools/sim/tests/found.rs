@@ -41,6 +41,7 @@ fn other_scenarios_that_once_failed_pass() {
         include_str!("regressions/purged-backup-deleted-early.toml"),
         include_str!("regressions/backup-position-lowered.toml"),
         include_str!("regressions/move-ignores-smaller-quorum.toml"),
+        include_str!("regressions/removed-replica-counted.toml"),
         include_str!("regressions/unlisted-group-spread.toml"),
     ] {
         let scenario = Scenario::from_toml(text).expect("a valid scenario");

@@ -132,10 +132,10 @@ impl Leaderless {
         let has_waited =
             self.now.since(self.arrival.since) >= REMOVED_TIMEOUTS * self.config.response_timeout;
         let is_gone = |node: &NodeId| has_waited || !self.is_active(*node);
-        let needed = (old + 1 - smallest_quorum.min(old)).min(old - removed.len());
-        let mut silent = self.arrival.awaited.difference(responded);
-        count >= needed
-            && !silent.any(|node| current.contains_key(node) && !removed.contains(node))
+        // The response of a removed replica does not stand for the updates of a silent one.
+        let is_enough = count + smallest_quorum.min(old) > old;
+        let mut silent = current.keys().filter(|node| !responded.contains(node) && !removed.contains(node));
+        silent.all(|node| is_enough && !self.arrival.awaited.contains(node))
             && removed.iter().all(|node| responded.contains(node) || is_gone(node))
     }
 }
