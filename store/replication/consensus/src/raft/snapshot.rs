@@ -203,7 +203,13 @@ impl Raft {
             return self.install(meta, out);
         }
         match self.incoming.on_chunk(&meta, self.hard_state.term, sequence, last) {
-            Received::Store => out.push(Effect::StoreSnapshot { meta, sequence, data, last }),
+            Received::Store => {
+                // This can be the first message of a later term. The state machine must stop leading first.
+                if self.announced.0 == super::Role::Leader {
+                    self.announce(out);
+                }
+                out.push(Effect::StoreSnapshot { meta, sequence, data, last });
+            }
             Received::Repeated => {}
             Received::Wanted(next) => {
                 self.send(leader, Body::SnapshotProgress { index: meta.index, next }, out);
