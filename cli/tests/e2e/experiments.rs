@@ -64,8 +64,6 @@ fn every_ready_made_experiment_runs() {
     let mut chaos = start(&chaos, &dir.path().join("chaos.log"));
     chaos.wait_for("The API listens");
     let config = file("gateway.toml", gateway(&clients, [&proxied, &service]));
-    let mut front = start(&["gateway", "--config", &config], &dir.path().join("gateway.log"));
-    front.wait_for("serves clients");
 
     let is_over = Arc::new(AtomicBool::new(false));
     load(clients.clone(), is_over.clone());
@@ -75,7 +73,6 @@ fn every_ready_made_experiment_runs() {
         ("URL", format!("http://{clients}/")),
         ("PROXY", format!("http://{api}/proxies/web")),
         ("PROXIED", format!("http://{proxied}/")),
-        ("PID", front.id().to_string()),
         ("BUSY", format!("http://{clients}/")),
         ("USERS", "5".to_owned()),
         ("API", format!("http://{api}")),
@@ -97,10 +94,15 @@ fn every_ready_made_experiment_runs() {
         }
         let text = quorate().args(["experiment", "init", name]).output().unwrap().stdout;
         let path = file(name, String::from_utf8(text).unwrap());
-        let run = quorate().args(["experiment", &path]).envs(settings.clone()).output().unwrap();
+        // After a fault, a gateway avoids the host for a while. The next fault would then meet no request.
+        let mut front = start(&["gateway", "--config", &config], &dir.path().join(format!("{name}.log")));
+        front.wait_for("serves clients");
+        let settings = settings.iter().cloned().chain([("PID", front.id().to_string())]);
+        let run = quorate().args(["experiment", &path]).envs(settings).output().unwrap();
         let [output, error] = [run.stdout, run.stderr].map(|text| String::from_utf8(text).unwrap());
         assert!(run.status.success(), "{name}: {output}{error}");
+        assert!(front.terminate().success());
     }
     is_over.store(true, Ordering::Relaxed);
-    assert!(front.terminate().success() && chaos.terminate().success());
+    assert!(chaos.terminate().success());
 }
