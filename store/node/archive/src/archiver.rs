@@ -191,7 +191,7 @@ impl Archiver {
         let history = || self.published.shards.get(&confirmed.group).cloned().unwrap_or_default();
         let new = || ShardWriter::new(history(), confirmed.clone(), self.rng.fork());
         let writer = self.writers.entry(confirmed.group).or_insert_with(new);
-        let done = writer.on_confirmed(confirmed, &self.policy, out);
+        let done = writer.on_confirmed(confirmed, &self.policy, &self.published, out);
         self.note(done);
     }
 

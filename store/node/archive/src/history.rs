@@ -149,11 +149,14 @@ impl History {
         self.spans.push(Span { end, ..span });
     }
 
-    /// Forgets what only moments before `horizon_ms` need.
-    pub(crate) fn expire(&mut self, horizon_ms: i64) {
+    /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still be applied.
+    pub(crate) fn expire(&mut self, horizon_ms: i64, needed: Option<LogIndex>) {
         let base_of = |span: &Span| {
             bug!(BackupExpiredEarly, return span.snapshots.iter().position(|one| one.at_ms > horizon_ms));
-            span.snapshots.iter().rposition(|snapshot| snapshot.at_ms <= horizon_ms.min(span.until_ms))
+            span.snapshots.iter().rposition(|snapshot| {
+                snapshot.at_ms <= horizon_ms.min(span.until_ms)
+                    && needed.is_none_or(|index| snapshot.index < index)
+            })
         };
         let base = self.spans.iter().enumerate().rev().find_map(|(at, span)| Some((at, base_of(span)?)));
         let Some((span, snapshot)) = base else { return };

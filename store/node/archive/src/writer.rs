@@ -4,10 +4,11 @@
 
 use crate::history::{History, Position, Snapshot, Span};
 use crate::interface::{Confirmed, Effect, Job, LogRead, Outcome, Policy, ShardState};
+use crate::manifest::Manifest;
 use crate::segment::{self, Segment};
 use crate::upload::Upload;
 use quorate_consensus::raft::Entry;
-use quorate_node::{last_entry, splits};
+use quorate_node::{Split, last_entry, splits};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Rng, Term, bug};
@@ -92,6 +93,7 @@ impl ShardWriter {
         &mut self,
         target: Confirmed,
         policy: &Policy,
+        published: &Manifest,
         out: &mut Vec<Effect>,
     ) -> Result<(), TableError> {
         if target.group == target.keyspace.id {
@@ -100,8 +102,7 @@ impl ShardWriter {
         }
         self.target = target;
         let now_ms = self.target.ended_ms;
-        // The margin lets a restore to the oldest moment finish.
-        self.history.expire(now_ms - policy.keep_ms - policy.keep_ms / 16);
+        self.expire(policy, published);
         let Some(state) = self.target.state.clone() else {
             let is_recent = |last: &Snapshot| {
                 last.at_ms >= policy.requested_ms.max(self.lost_ms)
@@ -131,6 +132,22 @@ impl ShardWriter {
             self.begin_snapshot(&state)?;
         }
         Ok(())
+    }
+
+    /// A child is restored from this history until its first own snapshot. So the way to its split is kept until those
+    /// moments have expired, but for at most one more retention period.
+    fn expire(&mut self, policy: &Policy, published: &Manifest) {
+        // The margin lets a restore to the oldest moment finish.
+        let horizon_ms = self.target.ended_ms - policy.keep_ms - policy.keep_ms / 16;
+        let group = self.history.group;
+        let is_needed = |split: &&Split| {
+            let child = published.shards.get(&group.keyspace().shard(split.child));
+            split.parent == group.number()
+                && split.at_ms > horizon_ms - policy.keep_ms
+                && child.is_none_or(|child| child.snapshots().any(|snapshot| snapshot.parts == 0))
+        };
+        let needed = self.history.splits.values().filter(is_needed).map(|split| split.index).min();
+        self.history.expire(horizon_ms, needed);
     }
 
     /// The history of a new shard begins at its split, so that no moment is missing until its first snapshot.
