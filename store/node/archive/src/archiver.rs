@@ -218,7 +218,7 @@ impl Archiver {
             (Purpose::WriteManifest(_), None) => (self.is_blocked, self.slot) = (true, self.rng.next_u64()),
             (Purpose::Log(group, term), outcome) => {
                 let writer = self.writers.get_mut(&group).filter(|writer| writer.term() == term);
-                let done = writer.map_or(Ok(()), |writer| writer.on_log_done(outcome, out));
+                let done = writer.map_or(Ok(()), |writer| writer.on_log_done(outcome, &self.policy, out));
                 self.note(done);
             }
             (Purpose::Snapshot(group, id), outcome) => {

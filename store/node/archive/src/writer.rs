@@ -40,7 +40,10 @@ pub(crate) struct ShardWriter {
 
 enum LogState {
     Ready,
-    Reading,
+    /// With the entries that earlier reads have returned for the same segment.
+    Reading(Vec<Entry>),
+    /// A read ends with its file of the local log. The segment has room for more than these entries.
+    Partial(Vec<Entry>),
     /// A segment waits for its upload. The span will be like this afterwards, except for its snapshots.
     Built(Bytes, Span),
     Storing(Span),
@@ -208,7 +211,7 @@ impl ShardWriter {
 
     /// Whether a segment waits in memory.
     pub fn has_segment(&self) -> bool {
-        matches!(self.log, LogState::Built(..))
+        matches!(self.log, LogState::Partial(_) | LogState::Built(..))
     }
 
     /// The next job for the log, if there is one. Its result goes to [`ShardWriter::on_log_done`].
@@ -227,17 +230,22 @@ impl ShardWriter {
                 None
             }
             LogState::Ready => {
-                self.log = LogState::Reading;
+                self.log = LogState::Reading(Vec::new());
                 let first = if self.is_checked { span.last.index.next() } else { span.last.index };
                 let (group, max_bytes) = (self.target.group, policy.object_len_bytes);
                 Some(Job::ReadLog { group, first, last: state.applied, max_bytes })
+            }
+            LogState::Partial(entries) => {
+                let (first, max_bytes) = (entries.last()?.index.next(), room_bytes(entries, policy));
+                self.log = LogState::Reading(std::mem::take(entries));
+                Some(Job::ReadLog { group: self.target.group, first, last: state.applied, max_bytes })
             }
             LogState::Built(content, next) => {
                 let (content, number) = (std::mem::take(content), span.end);
                 self.log = LogState::Storing(std::mem::take(next));
                 Some(Job::Put { name: self.history.segment_name(number), content })
             }
-            LogState::Reading | LogState::Storing(_) | LogState::Paused => None,
+            LogState::Reading(_) | LogState::Storing(_) | LogState::Paused => None,
         }
     }
 
@@ -245,12 +253,22 @@ impl ShardWriter {
     pub fn on_log_done(
         &mut self,
         mut outcome: Option<Outcome>,
+        policy: &Policy,
         out: &mut Vec<Effect>,
     ) -> Result<(), TableError> {
         bug!(BackupBeforeStored, outcome = outcome.or(Some(Outcome::Done)));
         match (std::mem::replace(&mut self.log, LogState::Paused), outcome) {
-            (LogState::Reading, Some(Outcome::Log(LogRead::Entries(entries)))) => {
-                self.on_entries(entries, out)?;
+            (LogState::Reading(mut earlier), outcome) if !earlier.is_empty() => {
+                self.log = match outcome {
+                    Some(Outcome::Log(LogRead::Entries(entries))) if !entries.is_empty() => {
+                        earlier.extend(entries);
+                        self.gather(earlier, policy)
+                    }
+                    _ => self.build(earlier),
+                };
+            }
+            (LogState::Reading(_), Some(Outcome::Log(LogRead::Entries(entries)))) => {
+                self.on_entries(entries, policy, out)?;
             }
             (LogState::Storing(next), Some(_)) => {
                 let span = self.span();
@@ -266,8 +284,12 @@ impl ShardWriter {
         Ok(())
     }
 
-    fn on_entries(&mut self, mut entries: Vec<Entry>, out: &mut Vec<Effect>) -> Result<(), TableError> {
-        let state = self.target.state.clone().expect("only shards with a leader have a log");
+    fn on_entries(
+        &mut self,
+        mut entries: Vec<Entry>,
+        policy: &Policy,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), TableError> {
         let continues = match (std::mem::replace(&mut self.is_checked, true), entries.is_empty()) {
             (true, is_empty) => !is_empty,
             // The log keeps only the later entries for the backup.
@@ -276,13 +298,28 @@ impl ShardWriter {
         };
         if !continues {
             // The log may lack the entries after these tables, too. So reading continues in the next round.
-            return self.begin_span(&state, out);
+            return self.begin_span(&self.state().clone(), out);
         }
-        self.log = if entries.is_empty() { LogState::Ready } else { self.build(entries, &state) };
+        self.log = if entries.is_empty() { LogState::Ready } else { self.gather(entries, policy) };
         Ok(())
     }
 
-    fn build(&mut self, entries: Vec<Entry>, state: &ShardState) -> LogState {
+    fn state(&self) -> &ShardState {
+        self.target.state.as_ref().expect("only shards with a leader have a log")
+    }
+
+    /// Reading continues until the segment is half full, or has all entries.
+    fn gather(&mut self, entries: Vec<Entry>, policy: &Policy) -> LogState {
+        let has_more = entries.last().is_some_and(|last| last.index < self.state().applied);
+        if has_more && room_bytes(&entries, policy) > policy.object_len_bytes / 2 {
+            LogState::Partial(entries)
+        } else {
+            self.build(entries)
+        }
+    }
+
+    fn build(&mut self, entries: Vec<Entry>) -> LogState {
+        let ShardState { applied, hash, .. } = *self.state();
         let (ended_ms, span) = (self.target.ended_ms, self.span());
         let mut next =
             Span { snapshots: Vec::new(), end: span.end + 1, causes: span.causes.clone(), ..*span };
@@ -295,7 +332,7 @@ impl ShardWriter {
             (next.until_ms, entry)
         };
         let entries = entries.into_iter().map(stamp).collect();
-        next.hash = (next.last.index == state.applied).then_some(state.hash);
+        next.hash = (next.last.index == applied).then_some(hash);
         if next.hash.is_some() {
             next.until_ms = next.until_ms.max(self.target.began_ms);
         }
@@ -344,4 +381,9 @@ impl ShardWriter {
         }
         span.snapshots.push(snapshot);
     }
+}
+
+/// How much more fits into a segment with these entries.
+fn room_bytes(entries: &[Entry], policy: &Policy) -> usize {
+    policy.object_len_bytes.saturating_sub(entries.iter().map(Entry::len_bytes).sum())
 }
