@@ -191,10 +191,15 @@ impl Leaderless {
 
     fn copied_to(&self, node: NodeId) -> Option<&VersionVector> {
         if node == self.replica.node {
-            Some(self.copied_here())
-        } else {
-            Some(&self.peers.get(&node)?.version)
+            return Some(self.copied_here());
         }
+        let peer = self.peers.get(&node)?;
+        bug!(CopyClaimedBeforeSync, return Some(&peer.version));
+        // The peer may have missed a change of the durability.
+        Some(match self.config.durability {
+            Durability::Disk => &peer.durable,
+            Durability::Memory => &peer.version,
+        })
     }
 
     /// Whether writes wait for a copy on `node`. They do not wait for one that is active but lacks an update for too
@@ -209,7 +214,7 @@ impl Leaderless {
     fn is_keeping_up(&self, node: NodeId, max_lag: Duration) -> bool {
         let Some(peer) = self.peers.get(&node) else { return true };
         let has_data = peer.epoch.is_some() || self.replicas.current.contains_key(&node);
-        let copied = peer.version.get(self.replica).unwrap_or(0);
+        let copied = self.copied_by(node);
         bug!(LaggingReplicaAwaited, return has_data && self.is_active(node));
         has_data && self.is_active(node) && copied >= self.recent_writes.upto(self.now, max_lag)
     }
