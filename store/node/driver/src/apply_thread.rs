@@ -278,7 +278,7 @@ fn replaces_tables(input: &MachineInput) -> bool {
         input,
         MachineInput::StoreSnapshot { .. }
             | MachineInput::Redis {
-                message: ToMachine::DeleteData | ToMachine::AcceptOffer | ToMachine::Recover(_),
+                message: ToMachine::DeleteData { .. } | ToMachine::AcceptOffer | ToMachine::Recover(_),
                 ..
             }
     )

@@ -99,6 +99,8 @@ pub(crate) struct Forwarding {
     pub known_leader: Option<NodeId>,
     /// The entry that is being proposed.
     pub proposing: Option<u64>,
+    /// The number of the machine's last entry that the core has accepted.
+    pub appended: u64,
     /// The newest round that the core has not confirmed.
     pub unconfirmed: Option<u64>,
     /// Shared with the machine.
@@ -118,6 +120,7 @@ impl Forwarding {
             check_at: None,
             known_leader: None,
             proposing: None,
+            appended: 0,
             unconfirmed: None,
             sole_leader,
         }

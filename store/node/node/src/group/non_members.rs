@@ -100,7 +100,8 @@ impl Group {
         let has_applied_all = raft.applied() == raft.commit() && raft.commit() > LogIndex(0);
         if self.is_elsewhere() && has_applied_all && !raft.lacks_data() && !raft.is_installing() {
             self.raft_step(now, raft::Input::DataDeleted, out);
-            out.push(Effect::Redis { group: self.id, message: ToMachine::DeleteData });
+            let appended = self.forwarding.as_ref().map_or(0, |forwarding| forwarding.appended);
+            out.push(Effect::Redis { group: self.id, message: ToMachine::DeleteData { appended } });
         }
     }
 
@@ -130,8 +131,8 @@ impl Group {
     }
 
     /// The next step of this leader towards these members. While a shard moves, the old members stay until the new ones
-    /// have caught up. A leader that is to leave stays a voter until it has tried to hand over. After its own removal,
-    /// it would never learn whether its last entries are committed.
+    /// have caught up. A leader that is to leave stays a voter until it has tried to hand over. During its own
+    /// removal, it accepts no writes.
     pub(super) fn step_towards(&mut self, target: Configuration) -> raft::Input {
         let present = self.raft.configuration();
         let has_caught_up = |id: &NodeId| self.raft.has_caught_up(*id);
@@ -271,7 +272,7 @@ mod tests {
             group.step(Time(1), input, &mut effects);
             effects
                 .iter()
-                .any(|effect| matches!(effect, Effect::Redis { message: ToMachine::DeleteData, .. }))
+                .any(|effect| matches!(effect, Effect::Redis { message: ToMachine::DeleteData { .. }, .. }))
         };
         let payload = Payload::Configuration(Configuration::of_voters(vec![leader]));
         let entries = vec![Entry { index, term, payload }];

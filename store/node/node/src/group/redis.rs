@@ -100,7 +100,7 @@ impl Group {
                 let proposals = vec![Proposal { id, command: entry }];
                 self.raft_step(now, raft::Input::Propose { proposals }, out);
                 if let Some(forwarding) = &mut self.forwarding {
-                    forwarding.proposing = None;
+                    forwarding.appended = forwarding.proposing.take().unwrap_or(forwarding.appended);
                 }
             }
             ToGroup::ConfirmRead { round, .. } => {

@@ -197,7 +197,8 @@ pub enum ToMachine {
     /// Accept the first state of this shard, if its parent has offered one.
     AcceptOffer,
     /// Other nodes keep this group now: delete the data. Everything that was committed is applied.
-    DeleteData,
+    /// The proposals with numbers above `appended` are in no log.
+    DeleteData { appended: u64 },
     /// Store the present data as the snapshot of this order, and respond with [`crate::Input::SnapshotStored`].
     /// Deleted data counts as empty.
     Recover(Box<crate::forced_recovery::Order>),

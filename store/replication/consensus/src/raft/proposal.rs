@@ -131,7 +131,10 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) -> Option<(Vec<ProposalId>, Rejection)> {
         let leadership = self.leadership.as_ref().expect("only a leader accepts proposals");
-        if leadership.is_transferring() {
+        // After its own removal, a leader would never learn whether later entries are committed.
+        let mut is_leaving = !self.log.configuration().contains(self.config.id);
+        bug!(LeaderRemovesItself, is_leaving = false);
+        if leadership.is_transferring() || is_leaving {
             coverage_points::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
         }

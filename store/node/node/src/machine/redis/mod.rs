@@ -213,7 +213,9 @@ impl RedisMachine {
                 self.accept_offer(now, out)?;
                 self.replica.set_unix_time(now, unix);
             }
-            MachineInput::Redis { message: ToMachine::DeleteData, .. } => self.delete_data(now, out)?,
+            MachineInput::Redis { message: ToMachine::DeleteData { appended }, .. } => {
+                self.delete_data(now, appended, out)?;
+            }
             MachineInput::Redis { message: ToMachine::Recover(order), .. } => {
                 self.recover(now, &order, out)?;
             }
@@ -324,7 +326,13 @@ impl RedisMachine {
     }
 
     /// Other nodes keep the group now. Only the log position remains.
-    fn delete_data(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), MachineFailure> {
+    fn delete_data(
+        &mut self,
+        now: Time,
+        appended: u64,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), MachineFailure> {
+        self.replica.on_left(appended, out);
         let rows = self.replica.without_data(now, self.configuration.clone());
         let tables = self.space.replace(rows)?;
         self.replace_tables(now, tables, out).map(drop)

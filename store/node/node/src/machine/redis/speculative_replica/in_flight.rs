@@ -178,6 +178,12 @@ impl InFlight {
         Some(self.take_from(at))
     }
 
+    /// Removes the entries after this one. Returns the data before them, if there are any.
+    pub fn take_after(&mut self, number: u64) -> Option<(u64, Savepoint)> {
+        let at = self.entries.iter().position(|entry| entry.number > number)?;
+        Some(self.take_from(at))
+    }
+
     fn take_from(&mut self, at: usize) -> (u64, Savepoint) {
         let InFlightEntry { number, before, .. } = self.entries[at];
         self.len_bytes -= self.entries.drain(at..).map(|entry| entry.encoded.len()).sum::<usize>();

@@ -230,7 +230,7 @@ impl SpeculativeReplica {
                 }
             }
             ToMachine::Split { at } => self.request_split(now, at),
-            ToMachine::DeleteData | ToMachine::AcceptOffer | ToMachine::Recover(_) => {
+            ToMachine::DeleteData { .. } | ToMachine::AcceptOffer | ToMachine::Recover(_) => {
                 unreachable!("the machine does this")
             }
             ToMachine::Forget { origin } => drop(self.cancel(origin, out)),
@@ -380,6 +380,15 @@ impl SpeculativeReplica {
         let lost = self.undo(first);
         self.requeue(lost);
         self.queue.pause(now);
+    }
+
+    /// This node has left the group, so no entry of the next leader shows which proposals came too late. Those after
+    /// `appended` did. Their requests go to that leader.
+    pub fn on_left(&mut self, appended: u64, out: &mut Vec<MachineEffect>) {
+        if let Some(first) = self.in_flight.take_after(appended) {
+            let lost = self.undo(first);
+            self.return_requests(lost, out);
+        }
     }
 
     /// Puts requests whose effects were undone before all others.
