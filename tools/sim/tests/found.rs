@@ -47,6 +47,7 @@ fn other_scenarios_that_once_failed_pass() {
         include_str!("regressions/backup-of-small-segments.toml"),
         include_str!("regressions/copy-in-memory-counted.toml"),
         include_str!("regressions/leaving-leader-takes-write.toml"),
+        include_str!("regressions/common-time-steps-back.toml"),
         include_str!("regressions/unlisted-group-spread.toml"),
     ] {
         let scenario = Scenario::from_toml(text).expect("a valid scenario");

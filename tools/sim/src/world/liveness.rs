@@ -80,6 +80,15 @@ impl<'a> LivenessCheck<'a> {
             return;
         }
         self.wait(replicas_settling_ns);
+        // Removals can leave no majority of right clocks. If the common time then steps back, keys expire later.
+        let offsets = replica_offsets_ms(&core, &self.world.hosts, &self.world.env);
+        let behind_ms = offsets.map(|(_, ahead_ms)| ahead_ms.min(0).unsigned_abs()).max().unwrap_or(0);
+        if behind_ms > DIFFERENCE_MAX_MS
+            && !has_right_clocks(&core, &self.world.hosts, &self.world.env)
+            && members_change
+        {
+            self.wait(behind_ms * MS);
+        }
         for id in &core {
             self.check_serves(*id, &core);
             if self.world.violation().is_some() {
@@ -252,20 +261,32 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     }
 }
 
-/// Checks that the replicas of healed nodes use the right time, if most clocks show it.
-fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
-    let members = env.checks.members();
+/// Whether most members are healed and have a right clock.
+fn has_right_clocks(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
     let is_right = |id: &&NodeId| hosts[id].wall_clock.is_right();
-    let is_known = 2 * core.iter().filter(is_right).count() > members.present.len();
-    if !is_known {
-        return;
-    }
-    let times = core.iter().filter_map(|id| {
+    2 * core.iter().filter(is_right).count() > env.checks.members().present.len()
+}
+
+/// How far the time of each node's leaderless replicas is ahead.
+fn replica_offsets_ms(
+    core: &[NodeId],
+    hosts: &Hosts,
+    env: &Environment,
+) -> impl Iterator<Item = (NodeId, i64)> {
+    core.iter().filter_map(|id| {
         let host = &hosts[id];
         let replica = host.running.as_ref()?.node.replicas().next()?;
-        Some((id, replica.unix(host.clock.local(env.now())).0 - true_unix_ms(env.now())))
-    });
-    let wrong = times.into_iter().find(|(_, ahead_ms)| ahead_ms.unsigned_abs() > DIFFERENCE_MAX_MS);
+        Some((*id, replica.unix(host.clock.local(env.now())).0 - true_unix_ms(env.now())))
+    })
+}
+
+/// Checks that the replicas of healed nodes use the right time, if most clocks show it.
+fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
+    if !has_right_clocks(core, hosts, env) {
+        return;
+    }
+    let wrong = replica_offsets_ms(core, hosts, env)
+        .find(|(_, ahead_ms)| ahead_ms.unsigned_abs() > DIFFERENCE_MAX_MS);
     if let Some((id, ahead_ms)) = wrong {
         let description = format!(
             "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
