@@ -212,6 +212,8 @@ fn with_stale_reads(seed: u64, options: &DrawOptions) -> Scenario {
 fn add_backup(seed: u64, settings: &mut crate::scenario::Settings) {
     // A restore uses the limit of production.
     (settings.backup, settings.sessions_max) = (true, quorate_kv::SESSIONS_MAX as u64);
+    // The read that confirms a leadership for the backup leaves room for one of a client.
+    settings.bounds.pending_reads = settings.bounds.pending_reads.max(2);
     let kib = &mut settings.bounds.log_retention_kib;
     *kib = if seed % 4 == 3 { (*kib).max(1) } else { crate::scenario::Bounds::AMPLE_LOG_KIB };
 }
