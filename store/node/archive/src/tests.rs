@@ -26,6 +26,7 @@ struct World {
     now_ms: i64,
     objects: BTreeMap<String, Bytes>,
     is_bucket_gone: bool,
+    reported_gaps: usize,
 }
 
 impl Source for World {
@@ -51,6 +52,7 @@ impl World {
             now_ms: 0,
             objects: BTreeMap::new(),
             is_bucket_gone: false,
+            reported_gaps: 0,
         };
         world.run(rounds);
         world
@@ -86,6 +88,7 @@ impl World {
             let mut effects = Vec::new();
             self.archiver.step(self.now_ms, Input::Round(round), &mut effects);
             while let Some(effect) = effects.pop() {
+                self.reported_gaps += usize::from(matches!(effect, Effect::Gap { .. }));
                 if let Effect::Run(id, job) = effect {
                     let result = self.execute(job);
                     self.archiver.step(self.now_ms, Input::Done(id, result), &mut effects);
@@ -162,6 +165,19 @@ fn an_outage_leaves_a_gap_only_if_the_log_is_gone() {
         world.run(5);
         assert_eq!(world.windows_s(), expect);
         world.check_all_moments();
+    }
+}
+
+#[test]
+fn only_a_leader_that_is_confirmed_again_reports_a_gap() {
+    for (next_term, expect) in [(1, 1), (2, 0)] {
+        let mut world = World::after(5);
+        world.write(Command::Tick);
+        world.log.clear();
+        world.run(1);
+        world.term = Term(next_term);
+        world.run(3);
+        assert_eq!(world.reported_gaps, expect);
     }
 }
 

@@ -35,6 +35,9 @@ pub(crate) struct ShardWriter {
     upload: Option<Upload>,
     /// When an object was last found to be missing. A later snapshot does not need it.
     lost_ms: i64,
+    /// The start of a gap that is reported if the next round confirms this leader. Otherwise, the log may lack the
+    /// entries because a new leader has stored them, and its history counts.
+    gap_since_ms: Option<i64>,
     rng: Rng,
 }
 
@@ -62,6 +65,7 @@ impl ShardWriter {
             is_checked: false,
             upload: None,
             lost_ms: 0,
+            gap_since_ms: None,
             rng,
         };
         writer.renew_id();
@@ -103,6 +107,7 @@ impl ShardWriter {
             self.history.declaration = serde_json::json!(*target.keyspace).to_string();
             self.history.names.insert(target.keyspace.name.clone());
         }
+        out.extend(self.gap_since_ms.take().map(|since_ms| Effect::Gap { group: target.group, since_ms }));
         self.target = target;
         let now_ms = self.target.ended_ms;
         self.expire(policy, published);
@@ -186,7 +191,7 @@ impl ShardWriter {
         let (group, (_, causes)) = (self.history.group, last_entry(&*state.stored.rows)?);
         let before = self.history.spans.last().and_then(Span::window);
         let is_repeated = before.is_none() && !self.history.spans.is_empty();
-        out.extend(before.map(|window| Effect::Gap { group, since_ms: window.until_ms }));
+        self.gap_since_ms = self.gap_since_ms.or(before.map(|window| window.until_ms));
         out.push(Effect::Archived { group, upto: state.stored.at.index });
         self.history.begin_span(Span { last: state.stored_at(), causes, ..Span::default() });
         (self.is_checked, self.upload) = (true, None);
