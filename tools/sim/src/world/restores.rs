@@ -7,7 +7,8 @@ use super::wall_clocks::true_unix_ms;
 use crate::scenario::{Bounds, FaultKind};
 use crate::violation::Invariant;
 use quorate_archive::{
-    ArchivedKeyspace, Archiver, Confirmed, Manifest, ObjectError, Policy, ReadError, Reader, Restored, Source,
+    ArchivedKeyspace, Archiver, Confirmed, Manifest, ObjectError, Policy, ReadError, Reader, Restored,
+    Source, Window,
 };
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::declaration::{DATABASES_MAX, Data};
@@ -38,8 +39,8 @@ pub struct NodeBackup {
 #[derive(Default)]
 pub struct Backups {
     pub objects: BTreeMap<String, Bytes>,
-    /// The oldest moment of each keyspace at the last check.
-    oldest_ms: BTreeMap<GroupId, i64>,
+    /// The moments of each keyspace at the last check.
+    windows: BTreeMap<GroupId, Vec<Window>>,
     /// When each leadership was first and last confirmed since the healing.
     confirmed: BTreeMap<(GroupId, Term), (Time, Time)>,
 }
@@ -142,14 +143,10 @@ impl Backups {
     ) -> Result<(), String> {
         let (Some(oldest), error_ms) = (keyspace.windows.first(), clock_error_ms(env)) else { return Ok(()) };
         let kept_ms = true_unix_ms(env.now()) - policy(env).keep_ms + error_ms.unwrap_or(0);
-        let before_ms = self.oldest_ms.insert(keyspace.declaration.id, oldest.from_ms);
-        let is_own = |group: &GroupId| group.keyspace() == keyspace.declaration.id.keyspace();
-        let has_gaps = keyspace.windows.len() > 1
-            || manifest.shards.iter().any(|(group, history)| is_own(group) && history.windows().len() > 1);
-        if error_ms.is_some()
-            && !has_gaps
-            && before_ms.is_some_and(|before_ms| oldest.from_ms > before_ms.max(kept_ms))
-        {
+        let before =
+            self.windows.insert(keyspace.declaration.id, keyspace.windows.clone()).unwrap_or_default();
+        let kept = before.iter().find(|window| window.until_ms >= kept_ms);
+        if error_ms.is_some() && kept.is_some_and(|kept| oldest.from_ms > kept.from_ms.max(kept_ms)) {
             return Err("moments have expired too early".to_owned());
         }
         let reader =
