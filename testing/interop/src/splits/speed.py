@@ -22,9 +22,9 @@ options = parser.parse_args()
 
 
 def cpu():
-    """The speed of a machine drifts. So both clusters run all the time, and each round compares two short loads."""
+    """The speed of a machine changes within seconds. So each round loads both clusters at the same time."""
     clusters = {name: Cluster(options.quorate, "--election-ms", "1000", name=name) for name in ["plain", "sharded"]}
-    with clusters["plain"], clusters["sharded"]:
+    with clusters["plain"], clusters["sharded"], ThreadPoolExecutor(2) as pool:
         clusters["plain"].start("")
         clusters["sharded"].start("replicas = 3")
         # The preferred leaders take over meanwhile.
@@ -42,7 +42,8 @@ def cpu():
         print("| command | pipeline | plain | `replicas = 3` | difference |\n|---|---:|---:|---:|---:|")
         for command, pipeline in [("SET", 16), ("SET", 1), ("GET", 16), ("GET", 1)]:
             orders = (list(clusters)[:: -1 if number % 2 else 1] for number in range(options.rounds))
-            rounds = [{name: cost_us(clusters[name], command, pipeline) for name in order} for order in orders]
+            started = ({name: pool.submit(cost_us, clusters[name], command, pipeline) for name in order} for order in orders)
+            rounds = [{name: load.result() for name, load in loads.items()} for loads in started]
             plain, sharded = (statistics.median(of[name] for of in rounds) for name in clusters)
             low, median, high = statistics.quantiles(of["sharded"] / of["plain"] - 1 for of in rounds)
             print(f"| {command} | {pipeline} | {plain:.1f} | {sharded:.1f} | {median:+.1%} ({low:+.1%} to {high:+.1%}) |")
