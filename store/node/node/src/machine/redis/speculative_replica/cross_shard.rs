@@ -18,6 +18,11 @@ use std::time::Duration;
 /// The number of requests to other shards whose responses the coordinator does not wait for.
 const UNNUMBERED: u64 = 0;
 
+/// Asks the coordinator of a prepared transaction for its outcome.
+fn query(id: TransactionId, deadline: Time) -> Action {
+    Action::Send { shard: id.coordinator, number: UNNUMBERED, body: ShardRequest::Query { id }, deadline }
+}
+
 impl SpeculativeReplica {
     /// Whether cross-shard transactions need any work, now or later.
     pub(super) fn has_transactions(&self) -> bool {
@@ -58,7 +63,9 @@ impl SpeculativeReplica {
         let Some(keys) = self.participant.conflict(&request.body, own_step, &self.dataset, batch.at) else {
             return Some(request);
         };
-        if let ShardRequest::Prepare { waits: false, .. } = request.body {
+        if let ShardRequest::Prepare { waits: false, id, .. } = request.body {
+            let orphans = self.participant.take_orphans(id, self.dataset.prepared_transactions());
+            self.act(orphans.into_iter().map(|id| query(id, request.deadline)).collect(), out);
             batch.responses.push((request, ShardResponse::Vote(Vote::Locked)));
         } else {
             self.wait_for_locks(request, keys, out);
@@ -253,8 +260,7 @@ impl SpeculativeReplica {
         if self.leadership.evaluating().is_some() {
             self.coordinator.resend_decisions(now, &self.dataset, &mut actions);
             for id in self.participant.take_queries(now, &self.dataset) {
-                let (body, deadline) = (ShardRequest::Query { id }, now + MESSAGE_TIMEOUT);
-                actions.push(Action::Send { shard: id.coordinator, number: UNNUMBERED, body, deadline });
+                actions.push(query(id, now + MESSAGE_TIMEOUT));
             }
         }
         self.act(actions, out);

@@ -10,7 +10,7 @@ use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
     Command, Dataset, Effect, Group, LockId, ShardRequest, Step, TransactionId, UnixMs, Watched,
 };
-use quorate_types::{Bytes, Time, bug};
+use quorate_types::{Bytes, Term, Time, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(in super::super) struct Participant {
     router_locks: RouterLocks,
     /// When to query the outcome of each prepared transaction.
     query_at: BTreeMap<TransactionId, Time>,
+    /// For each coordinator, the term before which its transactions were queried early.
+    queried_before: BTreeMap<usize, Term>,
 }
 
 /// How a request uses keys.
@@ -218,6 +220,22 @@ impl Participant {
         due
     }
 
+    /// The transaction `blocked` has found a key locked. Returns those of `prepared` that earlier leaders of its
+    /// coordinator have begun, once for each term. Nobody sends an abort for these, so they must be queried now.
+    pub fn take_orphans(
+        &mut self,
+        blocked: TransactionId,
+        prepared: impl Iterator<Item = TransactionId>,
+    ) -> Vec<TransactionId> {
+        bug!(PrepareNeverResolved, return Vec::new());
+        let before = self.queried_before.entry(blocked.coordinator).or_default();
+        if *before >= blocked.term {
+            return Vec::new();
+        }
+        *before = blocked.term;
+        prepared.filter(|id| id.coordinator == blocked.coordinator && id.term < blocked.term).collect()
+    }
+
     /// This leadership is over. Returns the waiting requests.
     pub fn clear(&mut self) -> VecDeque<RedisRequest> {
         std::mem::take(self).take_waiting()
@@ -228,7 +246,6 @@ impl Participant {
 mod tests {
     use super::*;
     use quorate_redis_data::Transaction;
-    use quorate_types::Term;
 
     const ID: TransactionId = TransactionId { coordinator: 1, term: Term(1), number: 1 };
     const NOW: Time = Time(1);
@@ -314,5 +331,13 @@ mod tests {
         let queries = [0, 499, 500, 600, 1_000]
             .map(|ms| participant.take_queries(Time::from_millis(ms), &dataset).len());
         assert_eq!(queries, [0, 0, 1, 0, 1]);
+    }
+
+    #[test]
+    fn transactions_of_a_former_coordinator_are_queried_once_when_its_successor_is_blocked() {
+        let id = |coordinator, term| TransactionId { coordinator, term: Term(term), number: 1 };
+        let (mut participant, prepared) = (Participant::default(), [id(5, 2), id(5, 3), id(6, 1)]);
+        let orphans = [2, 3, 2, 3].map(|term| participant.take_orphans(id(5, term), prepared.into_iter()));
+        assert_eq!(orphans, [vec![], vec![id(5, 2)], vec![], vec![]]);
     }
 }
