@@ -220,6 +220,12 @@ test("tokens grow from holder to holder, and a lost lock writes nothing", async 
   await assert.rejects(last.put(name, "late"), LockLost);
 });
 
+test("a session remembers that a key is missing", async () => {
+  const client = Client.fromEnv();
+  assert.equal(await client.get("redis", `shop/${randomUUID()}`), null);
+  assert.notEqual(client.session, "");
+});
+
 test("a session moves between nodes", async () => {
   const [client, key] = [Client.fromEnv(), `shop/${randomUUID()}`];
   await client.put("redis", key, Buffer.from([255]));

@@ -320,6 +320,11 @@ class Cluster(unittest.TestCase):
             self.assertIsNone(other.get("redis", self.key + "?"))
             self.assertRaises(QuorateError, other.get, "rediss", self.key)
 
+    def test_a_session_remembers_that_a_key_is_missing(self):
+        self.client.session = ""
+        self.assertIsNone(self.client.get("redis", self.key + "?"))
+        self.assertNotEqual(self.client.session, "")
+
     def test_tasks_share_a_client(self):
         effects = []
 

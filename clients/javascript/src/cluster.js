@@ -89,9 +89,8 @@ export class Cluster {
     if (path.startsWith("/v3/")) headers["grpc-metadata-hasleader"] = "true";
     try {
       const response = await this.#nodes[at].send(method, path, headers, body, timeoutMs);
-      const reply = replyOf(response);
       this.session = response.headers["quorate-session"] ?? this.session;
-      return reply;
+      return replyOf(response);
     } catch (error) {
       if (isFailureOfNode(error)) this.#leave(at);
       throw error;

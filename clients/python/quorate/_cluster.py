@@ -108,13 +108,12 @@ class Cluster:
             headers["grpc-metadata-hasleader"] = "true"
         try:
             response = await self._nodes[at].send(method, path, headers, body, timeout)
-            reply = _reply(response)
+            self.session = response.headers.get("quorate-session", self.session)
+            return _reply(response)
         except QuorateError as error:
             if _is_failure_of_node(error):
                 self._leave(at)
             raise
-        self.session = response.headers.get("quorate-session", self.session)
-        return reply
 
     def _leave(self, at: int) -> None:
         # Many requests can fail at the same node. Only the first one chooses the next node.
