@@ -52,6 +52,7 @@ codes! {
     RulesNotFound = NOT_FOUND "rules_not_found" "The domain has no rate limits",
     MethodNotAllowed = METHOD_NOT_ALLOWED "method_not_allowed" "The path does not support the method",
     Conflict = CONFLICT "conflict" "The current state does not allow the request",
+    SessionLost = CONFLICT "session_lost" "The session has seen writes that were lost with a node",
     WrongType = CONFLICT "wrong_type" "The key has a value of another type",
     InProgress = CONFLICT "in_progress" "A request with this idempotency key is still running; try again",
     Superseded = CONFLICT "superseded" "Another attempt has replaced this one",

@@ -137,6 +137,11 @@ impl Seen {
         *seen = position.max(*seen);
     }
 
+    /// Forgets the updates of a keyspace.
+    pub(crate) fn clear_updates(&mut self, keyspace: GroupId) {
+        self.updates.remove(&keyspace);
+    }
+
     /// The client has seen these updates.
     pub(crate) fn note_updates(&mut self, keyspace: GroupId, updates: &SeenUpdates) {
         if !updates.is_empty() {

@@ -48,6 +48,8 @@ fn other_scenarios_that_once_failed_pass() {
         include_str!("regressions/copy-in-memory-counted.toml"),
         include_str!("regressions/leaving-leader-takes-write.toml"),
         include_str!("regressions/common-time-steps-back.toml"),
+        include_str!("regressions/session-outlives-paused-node.toml"),
+        include_str!("regressions/session-outlives-removed-node.toml"),
         include_str!("regressions/unlisted-group-spread.toml"),
     ] {
         let scenario = Scenario::from_toml(text).expect("a valid scenario");

@@ -32,6 +32,7 @@ pub(super) const STALENESS: Parameter =
 pub(super) const ERRORS: &[ErrorCode] = &[
     ErrorCode::CommandFailed,
     ErrorCode::KeyspaceNotFound,
+    ErrorCode::SessionLost,
     ErrorCode::WrongType,
     ErrorCode::QuotaExceeded,
     ErrorCode::OutcomeUnknown,
@@ -130,6 +131,7 @@ pub(super) fn failed(text: &[u8]) -> Response {
 pub(super) fn code_of(text: &[u8]) -> ErrorCode {
     match text.split(|byte| *byte == b' ').next().unwrap_or_default() {
         b"ERR" if text.starts_with(b"ERR no such leaderboard") => ErrorCode::LeaderboardNotFound,
+        b"SESSIONLOST" => ErrorCode::SessionLost,
         b"WRONGTYPE" => ErrorCode::WrongType,
         b"NOPERM" => ErrorCode::PermissionDenied,
         b"CLUSTERDOWN" | b"LOADING" | b"TRYAGAIN" | b"MISCONF" => ErrorCode::Unavailable,

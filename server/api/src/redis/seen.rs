@@ -3,7 +3,7 @@
 //! **Problem.** After a session has moved to another node, that node may lack what the session has seen. **Idea.** For
 //! a keyspace with a leader, the session remembers a log index. Without a leader, the updates would have to come with
 //! each response. So they are recorded only from the moment when the client requests a token: before that, it cannot
-//! continue on another node. **Invariant.** What was seen never shrinks.
+//! continue on another node. **Invariant.** What was seen is kept until every replica has it, or it is lost.
 
 use crate::session::{self, Seen};
 use quorate_driver::{Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, ShardPositions};
@@ -137,7 +137,9 @@ impl SeenKeyspaces {
     /// [`RequestFailure`] if a keyspace does not respond. Then the session has no token yet.
     pub async fn for_token(&mut self, keyspaces: &[Keyspace]) -> Result<Seen, RequestFailure> {
         for keyspace in &self.used {
-            keyspaces[*keyspace].note_updates(self.updates.entry(*keyspace).or_default()).await?;
+            let mut shown = SeenUpdates::new();
+            keyspaces[*keyspace].note_updates(&mut shown).await?;
+            session::merge(self.updates.entry(*keyspace).or_default(), &shown);
         }
         self.used.clear();
         self.has_token = true;
@@ -146,6 +148,8 @@ impl SeenKeyspaces {
             if keyspace.level().has_leader() {
                 seen.note_position(keyspace.id(), self.positions[position]);
             } else if let Some(updates) = self.updates.get(&position) {
+                // Responses have dropped the updates that are everywhere or lost. Otherwise, a token would only grow.
+                seen.clear_updates(keyspace.id());
                 seen.note_updates(keyspace.id(), updates);
             }
         }

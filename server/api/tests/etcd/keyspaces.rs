@@ -9,6 +9,8 @@ use quorate_client::{Client, Config, Error};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_redis_server::{Session, Store};
 use quorate_resp::Reply;
+use quorate_types::codec::{Codec, Write};
+use quorate_types::{NodeId, ReplicaId, VersionVector};
 use std::net::{Ipv4Addr, SocketAddr};
 
 const KEYSPACES: &str = r#"
@@ -219,5 +221,31 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     assert_eq!(read, Response::Replies(vec![Reply::text("pears")]));
     let (_, body) = http("GET /v1/keyspaces/my-carts/keys/a", std::str::from_utf8(&token).unwrap()).await;
     assert!(body.contains("pears"), "{body}");
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn a_session_continues_after_one_error_for_lost_writes() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let handle = fixture.node.handle();
+    let carts = handle.keyspaces().find(|keyspace| !keyspace.level().has_leader()).unwrap().id();
+    let removed = ReplicaId { node: NodeId(77), incarnation: 1 };
+    let mut token = Vec::new();
+    token.put_varint(handle.cluster_id().0);
+    token.put_varint(1);
+    carts.encode(&mut token);
+    // The updates of one shard, the first.
+    token.extend([2, 1, 0]);
+    VersionVector::from_iter([(removed, 5)]).encode(&mut token);
+    token.extend(crc32c::crc32c(&token).to_le_bytes());
+    let http = async |method: &str, token: &str| {
+        let line = format!("{method} /v1/keyspaces/my-carts/keys/a");
+        send(fixture.front.address, &line, &format!("quorate-session: {token}\r\n"), "apples").await
+    };
+    for method in ["GET", "PUT", "DELETE"] {
+        let refused = http(method, &BASE64_URL_SAFE_NO_PAD.encode(&token)).await;
+        assert!(refused.status == 409 && refused.body.contains("session_lost"), "{}", refused.body);
+        assert_eq!(http("GET", refused.session()).await.status, 404);
+    }
     fixture.close().await;
 }

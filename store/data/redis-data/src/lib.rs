@@ -108,7 +108,8 @@ pub use request_budget::RequestLimit;
 pub use rights::Rights;
 pub use rows::{COVERAGE_POINTS, TABLES};
 pub use shard_request::{
-    BarrierRequest, CrossShardTransaction, Decision, DryRun, LockId, ShardRequest, ShardResponse, Step, Vote,
+    BarrierRequest, CrossShardTransaction, Decision, DryRun, LockId, SESSION_LOST, ShardRequest,
+    ShardResponse, Step, Vote,
 };
 pub use slot::{SLOTS, bucket, has_tag, slot, slots_of};
 pub use spec::{Group, Spec};

@@ -12,6 +12,12 @@ use quorate_resp::Reply;
 use quorate_types::{LogIndex, ShardSet, VersionVector};
 use std::collections::BTreeMap;
 
+/// The reply to a [session](ShardRequest::Session) that has seen updates which no replica has any more.
+pub const SESSION_LOST: Reply = Reply::Error(Bytes::from_static(
+    b"SESSIONLOST this session has seen writes that were lost with a node, so their shard did not execute the command: \
+      read the data again; the session continues without these writes",
+));
+
 /// The approximate encoded size of the numbers of a watched key.
 const NUMBERS_LEN_BYTES: usize = 16;
 

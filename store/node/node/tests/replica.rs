@@ -515,7 +515,7 @@ fn a_session_sees_no_older_data_on_another_node() {
 
 /// The only node with an update is lost, and a session has seen this update.
 #[test]
-fn a_session_does_not_wait_for_lost_updates() {
+fn a_session_gets_one_error_for_lost_updates() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     cluster.cut_off = vec![NodeId(3)];
@@ -529,9 +529,17 @@ fn a_session_does_not_wait_for_lost_updates() {
     assert_eq!(cluster.outcomes[&early], Err(RequestFailure::NotApplied), "node 3 may come back");
     cluster.change(&MemberCommand::Remove { id: NodeId(3) });
     cluster.run(6_000);
-    let read = cluster.request(1, in_session(&seen, "GET key"));
-    cluster.run(10);
-    assert_eq!(cluster.outcomes[&read], Ok(vec![Reply::Null]));
+    let commands = ["SET key 2", "GET key"].map(command).to_vec();
+    let request = Box::new(ShardRequest::Transaction { watched: Vec::new(), commands });
+    let transaction = ShardRequest::Session { seen: seen.clone(), request };
+    for request in [in_session(&seen, "GET key"), in_session(&seen, "SET key 2"), transaction] {
+        let refused = cluster.request(1, request);
+        cluster.run(10);
+        assert_eq!(cluster.outcomes[&refused], Ok(vec![quorate_redis_data::SESSION_LOST]));
+        let read = cluster.request(1, in_session(&cluster.shown[&refused], "GET key"));
+        cluster.run(10);
+        assert_eq!(cluster.outcomes[&read], Ok(vec![Reply::Null]));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@
 
 use crate::context::Context;
 use crate::shard_map::ShardMap;
-use quorate_redis_data::{CURSOR_BUCKET_SHIFT, Command, scan_cursor};
+use quorate_redis_data::{CURSOR_BUCKET_SHIFT, Command, SESSION_LOST, scan_cursor};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::{Bytes, RequestFailure, Rng, ShardSet, bug};
 use std::collections::BTreeMap;
@@ -232,6 +232,10 @@ impl FanOut {
 /// # Errors
 /// If one has failed. A write that other shards have executed has an unknown outcome.
 pub(crate) fn all_replies(outcomes: Vec<Outcome>, is_read: bool) -> Result<Vec<Reply>, RequestFailure> {
+    // A shard reports this only once, so no other error may hide it.
+    if outcomes.contains(&Ok(SESSION_LOST)) {
+        return Ok(vec![SESSION_LOST; outcomes.len()]);
+    }
     let failures = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     match failures.copied().max_by_key(|failure| failure.may_be_done()) {
         None => Ok(outcomes.into_iter().flatten().collect()),

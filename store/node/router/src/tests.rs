@@ -304,6 +304,14 @@ fn a_write_that_some_shards_have_done_has_an_unknown_outcome() {
 }
 
 #[test]
+fn the_failure_of_a_shard_does_not_hide_that_a_session_has_lost_writes() {
+    let outcomes = [Err(RequestFailure::TooFewReplicas), replies([quorate_redis_data::SESSION_LOST])];
+    Test::pipeline(LEADERLESS, "del foo bar")
+        .round(&["1 del bar", "2 del foo"], outcomes)
+        .ends_with_error("SESSIONLOST");
+}
+
+#[test]
 fn a_cross_shard_command_runs_between_its_neighbors_and_not_after_a_failure() {
     let begin = || Test::pipeline(SHARDED, "set foo 1; set bar 1; mset foo 2 bar 2; get foo");
     let (first, ok) = (["1 set bar 1", "2 set foo 1"], || replies([Reply::OK]));

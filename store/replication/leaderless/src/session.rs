@@ -47,6 +47,14 @@ impl Leaderless {
         seen.iter().all(covers)
     }
 
+    /// Whether a session has seen updates that this replica lacks. If the replica [covers](Self::covers) the session,
+    /// they are lost.
+    #[must_use]
+    pub fn lacks(&self, seen: &VersionVector) -> bool {
+        let here = |replica| self.log.version().get(replica).unwrap_or(0);
+        seen.iter().any(|(replica, sequence)| replica != EPOCH && here(replica) < sequence)
+    }
+
     /// Whether no replica has or will make updates of `replica` after this one. A version that a peer announced before
     /// it knew that the incarnation is over does not count: it could still receive more.
     fn is_gone(&self, replica: ReplicaId, sequence: u64) -> bool {

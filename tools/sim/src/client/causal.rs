@@ -2,10 +2,10 @@
 //!
 //! Without session tokens, a session consists of the calls of one client to one node, because only this node knows what
 //! the client has seen. Registers that are deleted or expire are omitted, because a reader cannot distinguish two
-//! deletions.
+//! deletions. A client that is told of lost writes begins a new session. This may happen only if members change.
 
 use super::command;
-use super::state::{End, number};
+use super::state::{End, Why, number};
 use crate::scenario::{ApiCall, FaultKind, Keyspace, Scenario};
 use quorate_check::history::{Builder, History, Invoke, Order, Return, Stamp, Value};
 use quorate_node::declaration::Level;
@@ -14,6 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct MergedRegisters {
     builder: Builder,
     has_tokens: bool,
+    members_change: bool,
+    /// How often each client was told of lost writes.
+    losses: BTreeMap<u64, usize>,
     left_out: BTreeSet<u64>,
     /// The session of each client with a pending call.
     open: BTreeMap<u64, String>,
@@ -45,7 +48,8 @@ impl MergedRegisters {
         let keys = calls.iter().filter_map(|call| register(call));
         let left_out = keys.filter(|key| ends(*key)).collect();
         let (builder, has_tokens) = (Builder::new(Order::Sessions), settings.session_tokens);
-        Some(MergedRegisters { builder, has_tokens, left_out, open: BTreeMap::new() })
+        let (members_change, losses) = (scenario.members_change(), BTreeMap::new());
+        Some(MergedRegisters { builder, has_tokens, members_change, losses, left_out, open: BTreeMap::new() })
     }
 
     pub(super) fn invoke(&mut self, client: u64, node: u64, call: &ApiCall) {
@@ -54,7 +58,11 @@ impl MergedRegisters {
             ApiCall::Put { value, .. } => ("write", number(*value)),
             _ => ("read", Value::Nil),
         };
-        let process = if self.has_tokens { client.to_string() } else { format!("{client} on node {node}") };
+        let process = match self.losses.get(&client) {
+            Some(losses) => format!("{client} after loss {losses}"),
+            None if self.has_tokens => client.to_string(),
+            None => format!("{client} on node {node}"),
+        };
         let called = Invoke {
             process: &process,
             session: None,
@@ -71,6 +79,10 @@ impl MergedRegisters {
     }
 
     pub(super) fn ended(&mut self, client: u64, end: &End) {
+        if end.why == Why::SessionLost {
+            assert!(self.members_change, "client {client} has lost writes, although no member was removed");
+            *self.losses.entry(client).or_default() += 1;
+        }
         let Some(process) = self.open.remove(&client) else { return };
         let (outcome, output) = end.recorded.clone();
         let ret = Return { outcome, output, at: Stamp::Next, line: 0, time: None };

@@ -14,7 +14,7 @@ use super::request::RedisWork;
 use super::state::{ClientMemory, End, Next, Request, Why, mops, number};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
-use quorate_redis_data::{Command, Request as RedisRequest, Response, Watched};
+use quorate_redis_data::{Command, Request as RedisRequest, Response, SESSION_LOST, Watched};
 use quorate_resp::Reply;
 use quorate_router::RoutedResponse;
 use quorate_types::Bytes;
@@ -348,6 +348,9 @@ impl Step {
         match (&mut *self, call, body) {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) && !knows.keyspace.has_leader() => {
                 Next::End(End::failed(Why::Message("the keys are in several shards")))
+            }
+            (_, _, Response::Replies(replies)) if replies.contains(&SESSION_LOST) => {
+                Next::End(End::unknown(Why::SessionLost))
             }
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {

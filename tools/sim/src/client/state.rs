@@ -80,11 +80,13 @@ pub(super) enum Why {
     Message(&'static str),
     Refused(Refusal),
     Failed(RequestFailure),
+    SessionLost,
 }
 
 impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Why::SessionLost => f.write_str("the session has seen writes that are lost"),
             Why::Done => f.write_str("done"),
             Why::Message(description) => f.write_str(description),
             Why::Refused(refusal) => write!(f, "refused: {refusal:?}"),

@@ -89,6 +89,12 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Whether nodes may join or be removed.
+    #[must_use]
+    pub fn members_change(&self) -> bool {
+        self.new_members > 0 || self.settings.repair_after_ms > 0 || !self.settings.lost_nodes.is_empty()
+    }
+
     #[must_use]
     pub fn keyspace_of(&self, client: u64) -> Keyspace {
         if let Some(used) = self.leaderless.iter().find(|settings| settings.clients.contains(&client)) {

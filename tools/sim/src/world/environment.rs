@@ -52,8 +52,7 @@ impl Environment {
     /// Whether this run has membership changes.
     #[must_use]
     pub fn members_change(&self) -> bool {
-        let settings = &self.scenario.settings;
-        self.scenario.new_members > 0 || settings.repair_after_ms > 0 || !settings.lost_nodes.is_empty()
+        self.scenario.members_change()
     }
 
     /// Whether an operator changes keyspaces in this run.

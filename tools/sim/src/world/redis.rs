@@ -15,7 +15,7 @@ use super::{MS, coverage_points};
 use crate::client::{RedisCall, RedisWork, RequestId, Response};
 use crate::violation::Invariant;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
-use quorate_redis_data::{Response as Replies, ShardRequest};
+use quorate_redis_data::{Response as Replies, SESSION_LOST, ShardRequest};
 use quorate_router::{
     self as router, BackupStep, CallId, Effect, RoutedResponse, Router, Routing, Session, ShardCall,
 };
@@ -222,6 +222,9 @@ impl<'a> RedisFrontEnd<'a> {
                 Response::Failed(RequestFailure::TimedOut)
             }
             Ok(response) if response.failures.is_empty() => Response::Redis(response),
+            Ok(response) if matches!(&response.body, Replies::Replies(all) if all.contains(&SESSION_LOST)) => {
+                Response::Redis(response)
+            }
             // Some commands were executed.
             Ok(_) => Response::Failed(RequestFailure::TimedOut),
             Err(failure) => Response::Failed(failure),

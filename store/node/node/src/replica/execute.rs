@@ -8,7 +8,7 @@ use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
 use quorate_redis_data::pubsub::SubscriberInterest;
-use quorate_redis_data::{Command, MemoryMeter, ShardRequest, ShardResponse};
+use quorate_redis_data::{Command, MemoryMeter, SESSION_LOST, ShardRequest, ShardResponse};
 use quorate_resp::Reply;
 use quorate_table::TableError;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
@@ -145,11 +145,18 @@ impl Replica {
             let failure = if is_slow { RequestFailure::Overloaded } else { RequestFailure::TooFewReplicas };
             return fail(self.id, origin, failure, out);
         }
-        let (request, is_in_session) = match request.body {
-            ShardRequest::Session { request, .. } => (*request, true),
-            request => (request, false),
+        let (request, seen) = match request.body {
+            ShardRequest::Session { request, seen } => (*request, Some(seen)),
+            request => (request, None),
         };
+        // The response replaces what the session has seen, so the session gets this error once.
+        let mut is_lost = seen.as_ref().is_some_and(|seen| self.core.lacks(seen));
+        bug!(TokenIgnored, is_lost = false);
         let executed = match request {
+            ShardRequest::Transaction { .. } if is_lost => {
+                Ok((ShardResponse::Replies(vec![SESSION_LOST]), None))
+            }
+            request if is_lost => Ok((request.refusal(SESSION_LOST), None)),
             ShardRequest::Commands(commands) => self.evaluate(now, &commands, false, batch),
             ShardRequest::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
             ShardRequest::ReadRows { backup, chunk } => {
@@ -172,7 +179,7 @@ impl Replica {
         // The position is set after the updates of the batch have positions.
         let dependencies = Dependencies { position: LogIndex(0), written };
         let response = PendingResponse { origin, body: Some(body), dependencies, write_quorum, deadline };
-        batch.executed.push((response, is_in_session));
+        batch.executed.push((response, seen.is_some()));
     }
 
     /// Executes commands. Returns the number of their update, if they have written anything.
