@@ -137,6 +137,7 @@ pub struct MemberStatus {
 #[serde(tag = "reason", rename_all = "kebab-case")]
 pub enum RepairWithheld {
     Outage,
+    AfterOutage,
     TooFewNodes,
     NoRoom { node: String },
 }

@@ -111,6 +111,7 @@ fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Nam
             is_dead: list.dead.contains(&member.id),
             repair_withheld: withheld.get(&member.id).map(|reason| match reason {
                 Withheld::Outage => RepairWithheld::Outage,
+                Withheld::AfterOutage => RepairWithheld::AfterOutage,
                 Withheld::TooFewNodes => RepairWithheld::TooFewNodes,
                 Withheld::NoRoom(id) => RepairWithheld::NoRoom { node: names.of(*id) },
             }),

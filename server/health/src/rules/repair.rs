@@ -40,6 +40,11 @@ fn explain(reason: &RepairWithheld) -> (String, &'static str, &'static str) {
             "quorate member remove NAME",
             "for each machine that is lost; start the others. If a shard has no leader, use `quorate recover`",
         ),
+        RepairWithheld::AfterOutage => (
+            "the wait paused while a third or more of the nodes were down".to_owned(),
+            "quorate member remove NAME",
+            "if the machine is lost; otherwise, the repair begins after the rest of --repair-after",
+        ),
         RepairWithheld::TooFewNodes => {
             ("too few nodes or regions are left".to_owned(), ADD, "in the region of the node that is down")
         }

@@ -26,6 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub enum Withheld {
     /// A third or more of the voters are silent or dead.
     Outage,
+    /// An outage has ended, and its time does not count.
+    AfterOutage,
     /// The other members are too few for the replicas of a keyspace, or in too few regions.
     TooFewNodes,
     /// This member lacks the memory or disk space for its share.
@@ -47,8 +49,9 @@ pub struct Repair {
     silent: BTreeSet<NodeId>,
     /// Since when each member has been silent, or has responded.
     since: BTreeMap<NodeId, Time>,
-    /// The last moment of an outage. It may have been this node that was cut off.
-    outage_at: Option<Time>,
+    /// How much of each silence fell into outages. It may have been this node that was cut off.
+    excused: BTreeMap<NodeId, Duration>,
+    observed_at: Time,
     decide_at: Time,
     withheld: BTreeMap<NodeId, Withheld>,
 }
@@ -69,10 +72,13 @@ impl Repair {
         };
         let started = list.present.values().filter(|member| member.has_started());
         self.since = started.map(|member| since(&member.id)).collect();
+        self.excused.retain(|id, _| silent.contains(id));
         if list.is_outage(|id| silent.contains(&id)) {
-            self.outage_at = Some(now);
+            for id in silent.intersection(&self.silent) {
+                *self.excused.entry(*id).or_default() += now.since(self.observed_at);
+            }
         }
-        self.silent = silent;
+        (self.silent, self.observed_at) = (silent, now);
         let overdue = if leads { self.overdue(now, list) } else { Vec::new() };
         self.withheld.retain(|id, _| overdue.contains(id));
         leads && now >= self.decide_at && (!overdue.is_empty() || self.returned(now, list).is_some())
@@ -89,14 +95,15 @@ impl Repair {
         if let Some(id) = self.returned(now, list) {
             return Some(MemberCommand::Mark { id, is_dead: false });
         }
-        // The members return from an outage one by one. So the wait begins again at its end.
-        let mut is_calm = self.outage_at.zip(self.after).is_none_or(|(at, after)| now.since(at) >= after);
-        bug!(MarkedAfterOutage, is_calm = true);
         for id in self.overdue(now, list) {
             self.withheld.remove(&id);
-            match self.danger(id, list, capacities) {
-                None if is_calm => return Some(MemberCommand::Mark { id, is_dead: true }),
-                danger => self.withheld.extend(list.shards_placed_on(id).next().and(Some(id)).zip(danger)),
+            // The members return from an outage one by one. So the wait pauses during it.
+            let excused = self.excused.get(&id).copied().unwrap_or_default();
+            let mut is_early = !self.has_lasted(now, id, self.after.unwrap_or_default() + excused);
+            bug!(MarkedAfterOutage, is_early = false);
+            match self.danger(id, list, capacities).or(is_early.then_some(Withheld::AfterOutage)) {
+                None => return Some(MemberCommand::Mark { id, is_dead: true }),
+                reason => self.withheld.extend(list.shards_placed_on(id).next().and(Some(id)).zip(reason)),
             }
         }
         None
@@ -235,6 +242,27 @@ mod tests {
         check("aabbccc", &[1, 2], 999, Some(Withheld::TooFewNodes));
         check("aabbccc", &[1, 3], 999, None);
         check("aaabbcc", &[1, 2], 999, None);
+    }
+
+    #[test]
+    fn an_outage_pauses_the_wait() {
+        let marked_at = |is_second_silent: fn(u64) -> bool| {
+            let (list, mut repair) = (cluster("aaaaa"), Repair::new(Some(Duration::from_secs(600))));
+            let capacities = list.present.keys().map(|id| (*id, Capacity::default())).collect();
+            (0..2_000).step_by(5).find(|s| {
+                let silent = (1..=1 + u64::from(is_second_silent(*s))).map(NodeId).collect();
+                let now = Time::from_millis(1000 * s);
+                let is_marked = repair.observe(now, &list, silent, true)
+                    && repair.decide(now, &list, &capacities) == Some(mark(1));
+                let reason = if is_second_silent(*s) { Withheld::Outage } else { Withheld::AfterOutage };
+                assert_eq!(repair.withheld().get(&NodeId(1)), (*s >= 600 && !is_marked).then_some(&reason));
+                is_marked
+            })
+        };
+        assert_eq!(marked_at(|s| (300..310).contains(&s)), Some(610), "a restart");
+        assert_eq!(marked_at(|s| s % 100 == 50), Some(630), "a node that flaps");
+        assert_eq!(marked_at(|s| s <= 700), Some(1_300), "both fail together");
+        assert_eq!(marked_at(|s| s > 590), None);
     }
 
     #[test]
