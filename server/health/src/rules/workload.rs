@@ -123,7 +123,7 @@ fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let problem = format!("{noun} {numbers} of {name} {verb} {load} of its {all} requests per second.");
     let database = keyspace.declaration.select.unwrap_or(0);
     let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
-        .impact("These keys are limited by the speed of one shard. More nodes do not help.")
+        .impact("The keys of a shard are limited by the speed of its leader, however many nodes there are.")
         .fix(
             "redis-cli monitor",
             format!("shows the keys in database {database}: give fewer of them the same {{tag}}"),

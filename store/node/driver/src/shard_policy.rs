@@ -33,13 +33,13 @@ pub async fn split_and_move(node: Handle) {
                         Ok(Change::Split { name: name(all).ok_or(ChangeRefusal::Overtaken)?, at })
                     };
                     if node.change_keyspace(split).await.is_ok() {
-                        let (keyspace, len_bytes, busy_percent) =
-                            (name(declarations), usage.len_bytes, usage.busy_percent);
+                        let (keyspace, len_bytes, busy_permille) =
+                            (name(declarations), usage.len_bytes, usage.busy_permille);
                         tracing::info!(
                             keyspace,
                             new_shard = at,
                             len_bytes,
-                            busy_percent,
+                            busy_permille,
                             "splitting a shard"
                         );
                     }

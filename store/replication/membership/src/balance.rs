@@ -14,8 +14,12 @@ use crate::usage::Usage;
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The size of an average member of weight 1. Also its load, or that of one busy core if this is more.
+/// The size of an average member of weight 1. Also its load, or a minimum for each role if this is more.
 const AVERAGE: i128 = 1 << 20;
+/// The minimum for leaders. With short commands, a node needs about one core to receive and replicate this load.
+const LEADER_LOAD_PERMILLE: i128 = 100;
+/// The minimum for replicas, whose moves cost more.
+const REPLICA_LOAD_PERMILLE: i128 = 500;
 /// A smaller difference between two members is no reason to move.
 const MARGIN: i128 = AVERAGE / 10;
 /// Load alone never makes a member fuller than this.
@@ -130,14 +134,17 @@ impl Members {
         let costs = measured.map(|(at, (group, _))| {
             let usage = self.usage[group];
             let size = if role == Role::Leader { 1 } else { usage.len_bytes.max(Usage::LEN_MIN_BYTES) };
-            (at, [size.into(), usage.busy_percent.into()])
+            (at, [size.into(), usage.busy_permille.into()])
         });
         let costs: Vec<(usize, Cost)> = costs.collect();
         let sum = |part: usize| -> i128 {
             costs.iter().map(|(at, cost)| cost[part] * placed[*at].1.len() as i128).sum()
         };
         // An idle leader costs little, so their number counts less than their load.
-        let sums = [sum(0) * if role == Role::Leader { 2 } else { 1 }, sum(1).max(100 * weight)];
+        let sums = match role {
+            Role::Leader => [2 * sum(0), sum(1).max(LEADER_LOAD_PERMILLE * weight)],
+            Role::Replica => [sum(0), sum(1).max(REPLICA_LOAD_PERMILLE * weight)],
+        };
         let relative = |cost: Cost| [0, 1].map(|part| cost[part] * AVERAGE * weight / sums[part].max(1));
         costs.iter().map(|(at, cost)| (*at, relative(*cost))).collect()
     }
@@ -160,11 +167,11 @@ mod tests {
         (1..=keyspaces).fold(Members::of(members, 7), add)
     }
 
-    /// `usage` returns MiB and percent.
-    fn report(list: &Members, mut usage: impl FnMut(GroupId) -> (u64, u8)) -> Members {
+    /// `usage` returns MiB and thousandths.
+    fn report(list: &Members, mut usage: impl FnMut(GroupId) -> (u64, u16)) -> Members {
         let shards = list.groups.keys().map(|group| {
-            let (mib, busy_percent) = usage(*group);
-            (*group, Usage { len_bytes: mib << 20, busy_percent, hot_bucket: None })
+            let (mib, busy_permille) = usage(*group);
+            (*group, Usage { len_bytes: mib << 20, busy_permille, hot_bucket: None })
         });
         let reported = list.apply(&MemberCommand::Report { shards: shards.collect() }).unwrap();
         assert_eq!(reported.groups, list.groups, "a report moves nothing");
@@ -228,7 +235,7 @@ mod tests {
         assert_eq!(moves(&joined, &repaired), joined.shards_placed_on(NodeId(1)).count());
         assert_eq!(settle(repaired).shards_placed_on(NodeId(1)).count(), 0);
         for _ in 0..20 {
-            let noisy = report(&list, |_| (450 + rng.below(100), 20 + rng.below(5) as u8));
+            let noisy = report(&list, |_| (450 + rng.below(100), 200 + 10 * rng.below(5) as u16));
             assert_eq!(settle(noisy).groups, list.groups);
         }
     }
@@ -238,7 +245,7 @@ mod tests {
         let list = cluster((1..=6).map(|id| member(id, 1)), 1, 32);
         let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == NodeId(1));
         let busy: Vec<GroupId> = led.copied().take(4).collect();
-        let list = settle(report(&list, |group| (500, if busy.contains(&group) { 55 } else { 0 })));
+        let list = settle(report(&list, |group| (500, if busy.contains(&group) { 550 } else { 0 })));
         let leaders: BTreeSet<_> = busy.iter().map(|group| list.placement(*group).unwrap().leader).collect();
         assert_eq!(leaders.len(), 4);
         assert!(fullest(&list) <= 125);

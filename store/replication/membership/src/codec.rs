@@ -33,7 +33,7 @@ layout! {
         73 = Lose { ids, abandons },
     }
     struct ClusterVersion(number)
-    struct Usage { len_bytes, busy_percent, hot_bucket }
+    struct Usage { len_bytes, busy_permille, hot_bucket }
     struct CatalogChange { version, first_candidate, keyspaces }
     struct CatalogEntry { declaration, state, shards, splits, splitting, has_leader, replication_factor, awaited_version }
     enum KeyspaceState: "keyspace state" {
@@ -130,7 +130,7 @@ mod tests {
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);
-        let usage = crate::Usage { len_bytes: 9, busy_percent: 70, hot_bucket: Some(3) };
+        let usage = crate::Usage { len_bytes: 9, busy_permille: 70, hot_bucket: Some(3) };
         check(&MemberCommand::Report { shards: [(GroupId(5), usage)].into() }, &[&[59, 1, 5, 9, 70, 1, 3]]);
         check(&MemberCommand::Rebalance, &[&[58]]);
         let member = Member { region: "eu".to_owned(), weight: 2, ..member };

@@ -5,8 +5,8 @@
 pub struct Usage {
     /// The memory of one replica.
     pub len_bytes: u64,
-    /// The share of the time in which its leader executes requests.
-    pub busy_percent: u8,
+    /// The share of the time in which its leader executes requests, in thousandths.
+    pub busy_permille: u16,
     /// The bucket with most of the requests, if the leader is too busy. No split helps it.
     pub hot_bucket: Option<u8>,
 }

@@ -32,8 +32,8 @@ impl Members {
             if let Some(parent) = parent.filter(|parent| parent.keyspace() == child.keyspace())
                 && let Some(whole) = self.usage.get(&parent)
             {
-                let (len_bytes, busy_percent) = (whole.len_bytes / 2, whole.busy_percent / 2);
-                let half = Usage { len_bytes, busy_percent, hot_bucket: None };
+                let (len_bytes, busy_permille) = (whole.len_bytes / 2, whole.busy_permille / 2);
+                let half = Usage { len_bytes, busy_permille, hot_bucket: None };
                 self.usage.extend([(parent, half), (*child, half)]);
             }
         }

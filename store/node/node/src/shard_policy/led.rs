@@ -9,9 +9,11 @@ use std::time::Duration;
 /// Load is the mean of such a period.
 const PERIOD: Duration = Duration::from_secs(60);
 /// From this load on, a shard should split. The node needs the rest of the core to receive and replicate its requests.
-const OVERLOADED_PERCENT: u8 = 60;
-/// A smaller change of the load is not reported.
-const LOAD_STEP_PERCENT: u8 = 15;
+const OVERLOADED_PERCENT: u16 = 60;
+/// A smaller load counts as none, and a smaller change is not reported.
+const LOAD_MIN_PERMILLE: u16 = 3;
+/// A load is reported if it has changed by one part in this many.
+const LOAD_STEPS: u16 = 4;
 /// A size is reported if it has changed by more than one in this many bytes.
 const SIZE_STEPS: u64 = 16;
 /// A decline is reported when it has lasted this long.
@@ -45,8 +47,8 @@ pub(super) struct Led {
     buckets: Range<u16>,
     since: Time,
     period: (Time, Load),
-    /// The load of the last whole period, and its samples.
-    last: Option<(u8, Load)>,
+    /// The load of the last whole period in thousandths, and its samples.
+    last: Option<(u16, Load)>,
     /// Since when it is smaller, and less busy, than recorded.
     declines: [Option<Time>; 2],
 }
@@ -70,13 +72,11 @@ impl Led {
         if has_shrunk || has_changed && (size > was || is_young) {
             usage.len_bytes = size;
         }
-        if let Some((percent, _)) = self.last {
-            let (percent, was) =
-                (if percent < LOAD_STEP_PERCENT { 0 } else { percent }, recorded.busy_percent);
-            let is_lower = percent < was && (percent == 0 || was - percent >= LOAD_STEP_PERCENT);
-            if lasts(&mut self.declines[1], now, is_lower) || percent.saturating_sub(was) >= LOAD_STEP_PERCENT
-            {
-                usage.busy_percent = percent;
+        if let Some((busy, _)) = self.last {
+            let (busy, was) = (if busy < LOAD_MIN_PERMILLE { 0 } else { busy }, recorded.busy_permille);
+            let has_changed = busy == 0 || busy.abs_diff(was) >= LOAD_MIN_PERMILLE.max(was / LOAD_STEPS);
+            if lasts(&mut self.declines[1], now, has_changed && busy < was) || has_changed && busy > was {
+                usage.busy_permille = busy;
             }
             usage.hot_bucket = self.overload().and_then(hot_bucket);
         }
@@ -89,8 +89,9 @@ impl Led {
     }
 
     fn overload(&self) -> Option<&Load> {
-        let (percent, load) = self.last.as_ref()?;
-        (*percent >= OVERLOADED_PERCENT && load.samples.values().sum::<u64>() >= SAMPLES_MIN).then_some(load)
+        let (permille, load) = self.last.as_ref()?;
+        (*permille >= 10 * OVERLOADED_PERCENT && load.samples.values().sum::<u64>() >= SAMPLES_MIN)
+            .then_some(load)
     }
 
     fn add(&mut self, now: Time, more: &Load) {
@@ -98,8 +99,8 @@ impl Led {
         load.busy += more.busy;
         more.samples.iter().for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);
         if now.since(*begun_at) >= PERIOD {
-            let percent = load.busy.as_millis() * 100 / now.since(*begun_at).as_millis();
-            (self.last, *begun_at) = (Some((percent.min(100) as u8, std::mem::take(load))), now);
+            let permille = load.busy.as_millis() * 1000 / now.since(*begun_at).as_millis();
+            (self.last, *begun_at) = (Some((permille.min(1000) as u16, std::mem::take(load))), now);
         }
     }
 }

@@ -151,9 +151,9 @@ impl Surroundings<'_> {
         let load = |id: NodeId| -> u64 {
             let leads = |group: GroupId| self.list.placement(group).is_some_and(|of| of.leader == id);
             let led = self.list.usage.iter().filter(|(group, _)| leads(**group));
-            led.map(|(_, usage)| u64::from(usage.busy_percent)).sum()
+            led.map(|(_, usage)| u64::from(usage.busy_permille)).sum()
         };
-        let busy = u64::from(shard.busy_percent);
+        let busy = u64::from(shard.busy_permille);
         let own = load(self.me).max(busy);
         self.holders().any(|id| id != self.me && !self.silent.contains(&id) && load(id) + busy * 3 / 4 <= own)
     }

@@ -3,7 +3,7 @@
 use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
 use crate::declaration::{Change, Data, Declarations, Keyspace};
 use quorate_membership::{Member, MemberCommand, Members};
-use quorate_types::{GroupId, NodeId, ShardSet, Time};
+use quorate_types::{GroupId, NodeId, Rng, ShardSet, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,6 +133,44 @@ fn lasting_load_splits_a_shard_if_another_node_has_room() {
     assert_eq!(shards_after(3, 2, 200), (1, 1), "half a core");
     assert_eq!(shards_after(1, 3, 200), (1, 1), "no other node");
     assert!(shards_after(3, 500, 900).0 <= 6, "all nodes are busy");
+}
+
+/// Five nodes with 16 shards of the same size.
+fn settled() -> World {
+    let mut world = World::new(5, (48, 0));
+    world.run(200);
+    assert_eq!(world.shards().len(), 16);
+    world
+}
+
+#[test]
+fn leaders_spread_although_short_commands_execute_for_little_time() {
+    for (ms, expect) in [(2, 1), (30, 3), (100, 3)] {
+        let mut world = settled();
+        let leader = |world: &World, group: &GroupId| world.list.placement(*group).unwrap().leader;
+        let led = world.list.groups.keys().filter(|group| leader(&world, group) == NodeId(1));
+        let busy: Vec<GroupId> = led.copied().take(3).collect();
+        busy.iter().for_each(|group| world.buckets[group.number()].1 = ms);
+        world.run(200);
+        let leaders: BTreeSet<_> = busy.iter().map(|group| leader(&world, group)).collect();
+        assert_eq!((leaders.len(), world.run(400)), (expect, 0), "{ms} ms");
+    }
+}
+
+#[test]
+fn an_even_load_that_swings_moves_nothing() {
+    for ms in [2, 10, 30, 200] {
+        let (mut world, mut rng) = (settled(), Rng::new(ms));
+        let mut run = |minutes| {
+            for _ in 0..minutes {
+                world.buckets.iter_mut().step_by(16).for_each(|bucket| bucket.1 = ms + rng.below(ms / 2 + 1));
+                world.run(60);
+            }
+            world.list.groups.clone()
+        };
+        let placed = run(10);
+        assert!((0..60).all(|_| run(1) == placed), "{ms} ms");
+    }
 }
 
 #[test]
