@@ -70,7 +70,9 @@ impl HealthMonitor {
                     tracing::info!(member = %id, "a member responds again");
                 }
                 Effect::Changed { id, state } => {
-                    tracing::info!(member = %id, ?state, "a member does not respond");
+                    // In the log, "dead" is the mark that begins a repair.
+                    let confirmed = state == MemberState::Dead;
+                    tracing::info!(member = %id, confirmed, "a member does not respond");
                 }
             }
         }
