@@ -40,22 +40,38 @@ export function tag(name, attributes, ...children) {
 }
 
 /**
- * Gives an element these children, but changes only what differs. So the focus, a selection and a scroll position
- * survive, and screen readers announce only changes.
+ * Says what an element stands for. `update` keeps the event handlers of an element, so the key must contain all
+ * that they depend on.
+ * @param {unknown} key
+ * @param {HTMLElement} element
+ */
+export function keyed(key, element) {
+  element.dataset.key = JSON.stringify(key);
+  return element;
+}
+
+const keyOf = (/** @type {Node | string} */ node) => node instanceof HTMLElement ? node.dataset.key : undefined;
+
+/**
+ * Gives an element these children, but changes only what differs. So a click, the focus, a selection and a scroll
+ * position survive, and screen readers announce only changes. An element is never reused for another key.
  * @param {Element} parent
  * @param {(Node | string)[]} children
  */
 export function update(parent, ...children) {
-  while (parent.childNodes.length > children.length) parent.lastChild?.remove();
+  const keys = new Set(children.map(keyOf));
+  for (const old of [...parent.childNodes]) if (!keys.has(keyOf(old))) old.remove();
   children.forEach((child, position) => {
     const [old, next] = [parent.childNodes[position], typeof child === "string" ? new Text(child) : child];
     if (!old) return parent.append(next);
+    if (keyOf(old) !== keyOf(next)) return old.before(next);
     if (old.isEqualNode(next)) return;
     if (!(old instanceof Element && next instanceof Element) || old.tagName !== next.tagName) return old.replaceWith(next);
     for (const name of old.getAttributeNames()) if (name !== "open" && !next.hasAttribute(name)) old.removeAttribute(name);
     for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
     update(old, ...next.childNodes);
   });
+  while (parent.childNodes.length > children.length) parent.lastChild?.remove();
 }
 
 /**

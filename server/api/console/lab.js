@@ -1,7 +1,7 @@
 // @ts-check
 // The lab: a diagram of the cluster whose links and nodes can be clicked, and what clients get from each node.
 
-import { count, find, html, svg } from "./draw.js";
+import { count, find, html, svg, update } from "./draw.js";
 import { follow, offer } from "./tour.js";
 
 /** @typedef {{ name: string, state: "running" | "paused" | "stopped", leads: string[], url: string, clock_ahead_s: number }} Member */
@@ -21,7 +21,6 @@ const PLACES = [[240, 88], [92, 276], [388, 276]];
 const KINDS = { a: "--ok", s: "--info-edge", e: "--refused-edge" };
 /** The number of results in a strip. */
 const PAST = 150;
-let drawnDiagram = "";
 
 /** @param {object} action */
 async function act(action) {
@@ -32,9 +31,12 @@ async function act(action) {
 /**
  * Makes an element of the diagram a button.
  * @param {SVGElement} element
- * @param {() => void} press
+ * @param {object} action
  */
-function button(element, press) {
+function button(element, action) {
+  // An update keeps the element and its handlers, and changes its attributes.
+  element.dataset.action = JSON.stringify(action);
+  const press = () => act(JSON.parse(element.dataset.action ?? ""));
   element.onclick = press;
   element.onkeydown = (event) => {
     if (event.key !== "Enter" && event.key !== " ") return;
@@ -46,17 +48,13 @@ function button(element, press) {
 
 /** @param {Lab} lab */
 function drawNetwork({ nodes, links, keyspaces }) {
-  const diagram = JSON.stringify([nodes, links]);
-  if (diagram === drawnDiagram) return;
-  drawnDiagram = diagram;
-  const focused = document.activeElement?.id;
   const level = (/** @type {string} */ name) => keyspaces.find((keyspace) => keyspace.name === name)?.name;
   const parts = links.map(({ between: [one, other], is_cut }) => {
     const ends = { x1: PLACES[one][0], y1: PLACES[one][1], x2: PLACES[other][0], y2: PLACES[other][1] };
     const description = `Link between ${nodes[one].name} and ${nodes[other].name}: ${is_cut ? "cut. Repair it" : "works. Cut it"}`;
     const group = svg("g", { id: `link-${one}-${other}`, class: `link ${is_cut ? "cut" : ""}`, tabindex: 0, role: "button", "aria-label": description },
       svg("line", { ...ends, class: "hit" }), svg("line", { ...ends, class: "wire" }));
-    return button(group, () => act({ do: "link", between: [one, other], cut: !is_cut }));
+    return button(group, { do: "link", between: [one, other], cut: !is_cut });
   });
   nodes.forEach((node, position) => {
     const [x, y] = PLACES[position];
@@ -70,10 +68,9 @@ function drawNetwork({ nodes, links, keyspaces }) {
       svg("circle", { cx: x, cy: y, r: 46 }),
       svg("text", { x, y: y + 6, class: "name" }, node.name), " ",
       svg("text", { x, y: y + (position ? 68 : -56), class: "role" }, text));
-    parts.push(button(group, () => act({ do: next, node: position })));
+    parts.push(button(group, { do: next, node: position }));
   });
-  find("network").replaceChildren(...parts);
-  if (focused?.startsWith("link-") || focused?.startsWith("node-")) find(focused).focus();
+  update(find("network"), ...parts);
 }
 
 /** @param {Lab} lab */

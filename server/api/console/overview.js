@@ -159,7 +159,7 @@ function drawTimeline({ from, to, nodes, keyspaces }) {
   }
   diagram.setAttribute("viewBox", `0 0 ${width} ${y}`);
   diagram.style.height = `${y}px`;
-  diagram.replaceChildren(...parts);
+  update(diagram, ...parts);
 }
 
 /** @param {string} kind @param {string} heading @param {(string | Node)[]} advice */

@@ -2,7 +2,7 @@
 // Sagas, locks, rate limits, and transactions in doubt. They are ordinary keys, so the user needs the rights to read them.
 
 import { Refused, attempt, button, call, rangeOf, redis, toBase64, toText } from "./api.js";
-import { clock, count, find, html, svg } from "./draw.js";
+import { clock, count, find, html, keyed, svg, update } from "./draw.js";
 import { showUser } from "./session.js";
 
 /** @typedef {import("./api.js").Pair} Pair */
@@ -43,7 +43,7 @@ function fill(id, rows, columns, nothing) {
   const cell = /** @type {HTMLTableCellElement} */ (html("td", nothing));
   cell.colSpan = columns;
   cell.className = "quiet";
-  find(id).replaceChildren(...(rows.length ? rows : [html("tr", cell)]));
+  update(find(id), ...(rows.length ? rows : [html("tr", cell)]));
 }
 
 /** @param {(string | Node)[]} cells */
@@ -65,7 +65,7 @@ async function listSagas() {
     const remark = saga.paused ? "paused" : saga.needs_operator ?? saga.repeated_because ?? saga.reason ?? "";
     const shown = row(button(saga.id, () => openSaga(saga.id), "link-button"), saga.definition, "", clock(saga.created_at_ms / 1000), remark);
     shown.children[2].replaceWith(badge(saga.status, !!saga.needs_operator));
-    return shown;
+    return keyed(saga.id, shown);
   });
   fill("sagas", rows, 5, "There are no such sagas.");
   find("no-sagas").textContent = next ? `These are the first ${rows.length}. Search for others.` : "";
@@ -75,10 +75,11 @@ async function listSagas() {
 /** Says why sagas need an operator, with the most frequent cause first. */
 async function showCauses() {
   const { groups } = await call("/v1/sagas?count&needs_operator");
-  find("causes").replaceChildren(...groups.map((/** @type {Cause} */ cause) => {
+  update(find("causes"), ...groups.map((/** @type {Cause} */ cause) => {
     const text = `${count(cause.count)} of ${cause.definition} need an operator: ${cause.because} `;
     // The last group can have several reasons.
-    return html("li", text, ...(cause.because?.startsWith("(") ? [] : [button("Call all again", () => retryAll(cause))]));
+    const retry = cause.because?.startsWith("(") ? [] : [button("Call all again", () => retryAll(cause))];
+    return keyed([cause.definition, cause.step, cause.because], html("li", text, ...retry));
   }));
 }
 
@@ -116,7 +117,7 @@ async function showSaga(isNew = false) {
   }
   find("detail").hidden = false;
   drawSteps(saga);
-  find("moments").replaceChildren(...saga.timeline.map(({ after_ms, text }) => html("li", html("time", `${count(after_ms)} ms`), html("span", text))));
+  update(find("moments"), ...saga.timeline.map(({ after_ms, text }) => html("li", html("time", `${count(after_ms)} ms`), html("span", text))));
   if (isNew) find("operations").replaceChildren(...(hasEnded ? [] : operations(saga)));
   if (hasEnded) find("operations").replaceChildren();
 }
@@ -142,7 +143,7 @@ function drawSteps(saga) {
   });
   diagram.setAttribute("viewBox", `0 0 ${width} ${saga.steps.length * ROW}`);
   diagram.style.height = `${saga.steps.length * ROW}px`;
-  diagram.replaceChildren(...parts);
+  update(diagram, ...parts);
 }
 
 /** The operator's actions for a saga that has not ended.
@@ -188,11 +189,12 @@ async function showLocks() {
       return `${name} is released.`;
     });
     const others = all === 1 ? "nobody" : `${count(all - 1)}${waiting.some(({ value }) => value) ? `: ${waiting.map(({ value }) => value).join(", ")}` : ""}`;
-    return row(name, holder.value || holder.key.slice(name.length + 1), count(holder.fencing_token), expiry(holder), others, release);
+    return keyed(holder.key, row(name, holder.value || holder.key.slice(name.length + 1), count(holder.fencing_token), expiry(holder), others, release));
   });
   const sagas = kvs.map((/** @type {Pair} */ { key, value }) => {
     const id = toText(value) ?? "";
-    return row((toText(key) ?? "").slice("sagas/locks/".length), button(`saga ${id}`, () => openSaga(id), "link-button"), "–", "when the saga has ended", "–", "");
+    const open = button(`saga ${id}`, () => openSaga(id), "link-button");
+    return keyed([key, id], row((toText(key) ?? "").slice("sagas/locks/".length), open, "–", "when the saga has ended", "–", ""));
   });
   fill("locks", [...rows, ...sagas], 6, "Nobody holds a lock.");
 }

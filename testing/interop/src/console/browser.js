@@ -358,6 +358,68 @@ async function showsFindings(browser, node) {
   console.log("console: shows shards and findings, and notices a silent node");
 }
 
+/** Holds back the next response for a path that contains `part`. The result delivers it, and waits for its effect. */
+async function delayResponse(page, part) {
+  await page.evaluate((part) => {
+    const { fetch } = window;
+    window.deliver = undefined;
+    window.fetch = async (path, options) => {
+      if (!path.includes(part)) return fetch(path, options);
+      window.fetch = fetch;
+      const response = await fetch(path, options);
+      const text = await response.text();
+      await new Promise((deliver) => { window.deliver = deliver; });
+      return Object.assign(response, { text: async () => text, json: async () => JSON.parse(text) });
+    };
+  }, part);
+  return async () => {
+    await page.waitForFunction(() => window.deliver, WAIT);
+    await page.evaluate(() => new Promise((done) => { window.deliver(); setTimeout(done); }));
+  };
+}
+
+/** The result of the search arrives in the middle of a click. */
+async function opensSaga(page) {
+  await shows(page, "sagas", "tour-");
+  await page.type("#text", "lamp");
+  const deliver = await delayResponse(page, "search=lamp");
+  await page.click("#search button");
+  await page.hover("#sagas button");
+  await page.mouse.down();
+  await deliver();
+  await page.mouse.up();
+  await shows(page, "moments", "reserve: undone");
+}
+
+/** The focus stays with its lock while other rows come and go. */
+async function releasesLock(page, node) {
+  const post = async (path, body) => (await fetch(node + path, { method: "POST", body: JSON.stringify(body) })).json();
+  const { ID: lease } = await post("/v3/lease/grant", { TTL: 600 });
+  const lock = async (name) => {
+    const { key } = await post("/v3/lock/lock", { name: btoa(name), lease });
+    await shows(page, "locks", name);
+    return key;
+  };
+  const [gone, chosen] = [await lock("row-c"), await lock("row-d")];
+  await page.$$eval("#locks tr", (rows) => rows.find((row) => row.textContent.startsWith("row-d")).querySelector("button").focus());
+  await post("/v3/lock/unlock", { key: gone });
+  const keys = [await lock("row-a"), await lock("row-b"), chosen];
+  match(await page.evaluate(() => document.activeElement.closest("tr")?.textContent ?? "the focus is lost"), /^row-d/);
+  page.once("dialog", (dialog) => dialog.accept());
+  await page.keyboard.press("Enter");
+  await shows(page, "message", "row-d is released");
+  deepEqual(await Promise.all(keys.map(async (key) => "kvs" in await post("/v3/kv/range", { key }))), [true, true, false]);
+}
+
+async function showsServices(browser, node) {
+  const page = await open(browser, `${node}/console/services.html`);
+  await opensSaga(page);
+  await isAccessible(page);
+  await releasesLock(page, node);
+  await page.close();
+  console.log("console: finds a saga, shows what happened to it, and releases a lock");
+}
+
 async function main(browser) {
   const page = await open(browser, lab);
   for (const node of [0, 1, 2]) await gives(page, node, Array(4).fill("reads and writes"));
@@ -369,9 +431,13 @@ async function main(browser) {
   // A node that leads nothing, so that its keyspaces do what their levels promise.
   const alone = await page.$$eval(".node", (nodes) => nodes.findIndex((node) => node.classList.contains("follower")));
   const links = await page.$$eval(".link", (links, alone) => links.map(({ id }) => id).filter((id) => id.includes(`-${alone}`)), alone);
-  await page.click(`#${links[0]} .hit`);
-  await page.waitForSelector(`#${links[0]}.cut`);
-  await page.$eval(`#${links[1]}`, (link) => link.focus());
+  const second = await page.$(`#${links[1]}`);
+  for (const state of [".cut", ":not(.cut)", ".cut"]) {
+    await page.click(`#${links[0]} .hit`);
+    await page.waitForSelector(`#${links[0]}${state}`);
+  }
+  ok(await second.evaluate((link) => link.isConnected), "an update has replaced a link");
+  await second.evaluate((link) => link.focus());
   await page.keyboard.press("Enter");
   await gives(page, alone, ["refuses", "reads only", "writes", "reads only"]);
   console.log("lab: a node that is cut off does what each level promises");
@@ -382,8 +448,8 @@ async function main(browser) {
   await shows(proof, "why", "order");
   await proof.close();
   const experiment = await page.evaluate(async () => (await fetch("lab/experiment.json")).json());
-  const names = experiment.method.map(({ name }) => name);
-  if (names.length !== 3 || !names[0].startsWith("cut the link")) throw new Error(`the experiment has other steps: ${names}`);
+  const names = experiment.method.map(({ name }) => name.split(" between")[0]);
+  deepEqual(names, ["cut the link", "repair the link", "cut the link", "cut the link", "check what the clients saw"]);
 
   await tour(page);
 
@@ -400,16 +466,7 @@ async function main(browser) {
   await showsOnePrefix(data);
   await data.page.close();
   console.log("console: finds keys, keeps their bytes, and overwrites nothing");
-  const services = await open(browser, `${node}/console/services.html`);
-  await shows(services, "sagas", "tour-");
-  await services.type("#text", "lamp");
-  await services.click("#search button");
-  await services.waitForSelector("#sagas button");
-  await services.click("#sagas button");
-  await shows(services, "moments", "reserve: undone");
-  await isAccessible(services);
-  await services.close();
-  console.log("console: finds a saga, and shows what happened to it");
+  await showsServices(browser, node);
   await protect(node);
   await overview.bringToFront();
   await overview.reload();
