@@ -37,6 +37,8 @@ const RETRIES = 100;
 const UNITS = /** @type {Record<string, number>} */ ({ second: 1, minute: 60, hour: 3600, day: 86400 });
 /** The saga that is open. */
 let opened = "";
+/** The number of the newest search. Responses can arrive in any order. */
+let searches = 0;
 
 /** @param {string} id @param {HTMLElement[]} rows @param {number} columns @param {string} nothing what the table says if it is empty */
 function fill(id, rows, columns, nothing) {
@@ -60,7 +62,9 @@ async function listSagas() {
   const text = /** @type {HTMLInputElement} */ (find("text")).value;
   const status = /** @type {HTMLSelectElement} */ (find("status")).value;
   const filter = status === "needs_operator" ? "&needs_operator" : status && `&status=${status}`;
+  const own = ++searches;
   const { sagas, next } = await call(`/v1/sagas?limit=100&search=${encodeURIComponent(text)}${filter}`);
+  if (own !== searches) return;
   const rows = sagas.map((/** @type {Saga} */ saga) => {
     const remark = saga.paused ? "paused" : saga.needs_operator ?? saga.repeated_because ?? saga.reason ?? "";
     const shown = row(button(saga.id, () => openSaga(saga.id), "link-button"), saga.definition, "", clock(saga.created_at_ms / 1000), remark);
@@ -107,8 +111,10 @@ async function openSaga(id) {
 /** @param {boolean} isNew whether the form must be created, too */
 async function showSaga(isNew = false) {
   const saga = /** @type {Saga} */ (await call(`/v1/sagas/${encodeURIComponent(opened)}`));
+  if (saga.id !== opened) return;
   const hasEnded = saga.ended_at_ms !== undefined;
-  find("saga").textContent = saga.id;
+  const isOther = find("saga").textContent !== saga.id;
+  update(find("saga"), saga.id);
   const state = saga.paused ? "paused" : saga.status;
   find("facts").textContent = `${saga.definition}, version ${saga.version}: ${state}. ${saga.needs_operator ?? saga.repeated_because ?? saga.reason ?? ""}`;
   const called = saga.steps.find((step) => step.state === "started");
@@ -118,7 +124,7 @@ async function showSaga(isNew = false) {
   find("detail").hidden = false;
   drawSteps(saga);
   update(find("moments"), ...saga.timeline.map(({ after_ms, text }) => html("li", html("time", `${count(after_ms)} ms`), html("span", text))));
-  if (isNew) find("operations").replaceChildren(...(hasEnded ? [] : operations(saga)));
+  if (isNew || isOther) find("operations").replaceChildren(...(hasEnded ? [] : operations(saga)));
   if (hasEnded) find("operations").replaceChildren();
 }
 

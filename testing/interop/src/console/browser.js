@@ -391,6 +391,30 @@ async function opensSaga(page) {
   await shows(page, "moments", "reserve: undone");
 }
 
+/** A response that arrives late must not replace a newer one. */
+async function ignoresLateResponses(page, node) {
+  const first = await page.$eval("#saga", (title) => title.textContent);
+  const { definition, input } = await (await fetch(`${node}/v1/sagas/${first}`)).json();
+  const started = await fetch(`${node}/v1/sagas/${definition}?id=second`, { method: "POST", body: JSON.stringify(input) });
+  ok(started.ok, await started.text());
+  const search = (text) => page.$eval("#text", (field, text) => { field.value = text; field.form.requestSubmit(); }, text);
+  const press = (id) => page.$$eval("#sagas button", (all, id) => all.find((button) => button.textContent === id).click(), id);
+
+  const deliverList = await delayResponse(page, "search=nothing");
+  await search("nothing");
+  await search("");
+  await shows(page, "sagas", "second");
+  await deliverList();
+  match(await page.$eval("#sagas", (table) => table.textContent), /second/);
+
+  const deliverSaga = await delayResponse(page, `/v1/sagas/${first}`);
+  await press(first);
+  await press("second");
+  await shows(page, "saga", "second");
+  await deliverSaga();
+  deepEqual(await page.$eval("#saga", (title) => title.textContent), "second");
+}
+
 /** The focus stays with its lock while other rows come and go. */
 async function releasesLock(page, node) {
   const post = async (path, body) => (await fetch(node + path, { method: "POST", body: JSON.stringify(body) })).json();
@@ -415,6 +439,7 @@ async function showsServices(browser, node) {
   const page = await open(browser, `${node}/console/services.html`);
   await opensSaga(page);
   await isAccessible(page);
+  await ignoresLateResponses(page, node);
   await releasesLock(page, node);
   await page.close();
   console.log("console: finds a saga, shows what happened to it, and releases a lock");
