@@ -30,6 +30,8 @@ pub struct NodeStatus {
     pub rejoined_ms: Option<u64>,
     /// The members that were down or shut down at any time in the last 20 seconds.
     pub absent_members: Vec<String>,
+    /// Its `--repair-after`. `None` if repairs are off.
+    pub repair_after_ms: Option<u64>,
     /// Whether clients have to log in.
     pub access_control: bool,
     /// Whether other machines can reach its client URLs.

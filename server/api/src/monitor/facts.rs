@@ -47,6 +47,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         failure,
         awaited_members: names.all(handle.awaited_members()),
         cut_off_ms: handle.cut_off_for().map(ms),
+        repair_after_ms: handle.repair_after().map(ms),
         access_control: default.auth().is_enabled()
             || options.gate.as_ref().is_some_and(|gate| gate.is_closed()),
         redis_address: handle.redis_address(handle.node_id()).filter(|address| !address.is_empty()),

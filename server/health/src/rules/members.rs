@@ -109,7 +109,33 @@ fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &
         let advice = "if you do not need it any more: it still counts toward the size of the majority";
         finding = finding.fix(format!("quorate member remove {name}"), advice);
     }
-    absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name])
+    finding = absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name]);
+    if let Some(left_ms) = repair_in_ms(cluster, keyspaces, name, member) {
+        finding.impact += &format!(" The repair of its shards is due in {}.", time(left_ms));
+    }
+    finding
+}
+
+/// The rest of `--repair-after`, if a shard of this member has a quorum, and another node that could take it.
+fn repair_in_ms(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    name: &str,
+    member: &Member<'_>,
+) -> Option<u64> {
+    let can_move = |shard: &Shard<'_>| {
+        keeps(shard, name)
+            && shard.has_quorum(cluster)
+            && cluster
+                .in_state(NodeState::Up)
+                .any(|(other, of)| !of.listed.is_learner && !keeps(shard, other))
+    };
+    let mut placed = keyspaces.iter().filter(|keyspace| keyspace.declaration.replicas.is_some());
+    if member.listed.is_dead || !placed.any(|keyspace| keyspace.shards.iter().any(can_move)) {
+        return None;
+    }
+    let after_ms = cluster.statuses.iter().filter_map(|(_, status)| status.repair_after_ms).max()?;
+    after_ms.checked_sub(member.silent_ms)
 }
 
 /// One finding that names all members that are down.

@@ -360,6 +360,21 @@ fn the_removal_of_a_leader_is_no_problem() {
 }
 
 #[test]
+fn a_node_that_is_down_says_when_its_repair_is_due() {
+    let due = |mut world: World, after_ms, silent_s| {
+        world.kill(3, silent_s);
+        world.statuses.iter_mut().for_each(|status| status.repair_after_ms = after_ms);
+        let down = world.health().findings.into_iter().find(|of| of.kind == Kind::NodeDown).unwrap();
+        down.impact.split_once("is due in ").map(|(_, left)| left.to_owned())
+    };
+    assert_eq!(due(World::new(5, &[PLAYERS]), Some(600_000), 120).as_deref(), Some("8 minutes."));
+    assert_eq!(due(World::new(5, &[PLAYERS]), Some(600_000), 700), None, "overdue");
+    assert_eq!(due(World::new(5, &[PLAYERS]), None, 120), None, "repairs are off");
+    assert_eq!(due(World::new(3, &[PLAYERS]), Some(600_000), 120), None, "no other node");
+    assert_eq!(due(World::new(5, &[]), Some(600_000), 120), None, "every node has all data");
+}
+
+#[test]
 fn many_members_that_are_down_give_one_finding() {
     let mut world = World::new(30, &[]);
     (21..=27).for_each(|node| world.kill(node, 9));
