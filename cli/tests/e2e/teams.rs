@@ -303,13 +303,17 @@ async fn copy_etcd_keys(cluster: &Cluster) {
 fn audit(cluster: &Cluster) {
     Redis::connect(cluster, 0).check("AUTH secret-value secret-value", "WRONGPASS");
     check(cluster, "shop", "audit", false, "permission denied");
+    root(cluster, "keyspace create grows --level linearizable --data redis --replicas 3");
+    root(cluster, "keyspace split grows");
     let log = root(cluster, "audit --json --last 10000");
+    assert!(!log.contains("shard=null"), "{log}");
     let events: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for (user, action, keyspace, outcome) in [
         ("root", "UserAdd", None, "ok"),
         ("root", "RoleGrantKeyspace", None, "ok"),
         ("root", "create keyspace", Some("shop"), "ok"),
         ("root", "swap keyspace", Some("carts"), "ok"),
+        ("root", "split keyspace", Some("grows"), "ok"),
         ("shop", "DeleteRange", Some("shop"), "ok"),
         ("shop", "Snapshot", Some("carts"), "started"),
         ("shop", "Put", Some("default"), "etcdserver: permission denied"),

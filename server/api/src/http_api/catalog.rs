@@ -224,8 +224,10 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     } else if action == Action::CopyKeyspace {
         return Ok(Page(copy(server, &parts, target, &parse(&body)?).await?));
     }
-    let settings =
-        parse::<Map<String, Value>>(&body)?.into_iter().map(|(name, value)| format!("{name}={value}"));
+    let mut settings = parse::<Map<String, Value>>(&body)?;
+    // Only in a change of settings does `null` differ from a missing field.
+    settings.retain(|_, value| !value.is_null() || action == Action::AlterKeyspace);
+    let settings = settings.into_iter().map(|(name, value)| format!("{name}={value}"));
     let verb = uri.path().rsplit('/').next().unwrap_or_default();
     let audited = begin_audit(server, &parts, verb, name, settings.collect());
     let info = match action {
