@@ -2,7 +2,7 @@
 //!
 //! Without session tokens, a session consists of the calls of one client to one node, because only this node knows what
 //! the client has seen. Registers that are deleted or expire are omitted, because a reader cannot distinguish two
-//! deletions. A client that is told of lost writes begins a new session. This may happen only if members change.
+//! deletions. A client that gets `SESSIONLOST` begins a new session. This may happen only if members change.
 
 use super::command;
 use super::state::{End, Why, number};
