@@ -32,6 +32,8 @@ import { showUser } from "./session.js";
 const NAMES_WIDTH = 90;
 const ROW = 24;
 const COUNTERS_MAX = 100;
+/** The longest wait between two updates, also after a timeout. */
+const REFRESH_MAX_MS = 30_000;
 /** How many sagas continue per second, if all with one cause are called again. */
 const RETRIES = 100;
 const UNITS = /** @type {Record<string, number>} */ ({ second: 1, minute: 60, hour: 3600, day: 86400 });
@@ -281,7 +283,7 @@ async function start() {
       await Promise.all([...tables, opened && showSaga().catch(() => {})]);
     }
     // A page that is open must cost the node little.
-    setTimeout(show, Math.max(2000, 50 * (performance.now() - begun)));
+    setTimeout(show, Math.min(REFRESH_MAX_MS, Math.max(2000, 50 * (performance.now() - begun))));
   };
   await Promise.all([listSagas(), show()]);
 }
