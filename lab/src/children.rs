@@ -170,7 +170,8 @@ impl Children {
             wait_until_ready(&name, &mut process).await?;
             pid_file.write(&process)?;
             children.pids.push(process.id().unwrap_or_default());
-            let (program, stop_requested) = (program.clone(), stopped.clone());
+            let program = program.clone();
+            let stop_requested = stopped.clone();
             let (sender, mut signals) = mpsc::unbounded_channel();
             children.signals.0.push(sender);
             children.tasks.spawn(async move {

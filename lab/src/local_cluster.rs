@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn the_next_run_has_the_declarations_and_others_find_the_nodes() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (data, given) = (dir.path(), dir.path().join("given.toml"));
+        let data = dir.path();
+        let given = dir.path().join("given.toml");
         assert_eq!(declaration_file(data, None), None);
         fs::write(&given, "first").expect("written");
         let running = Published::new(data, &["a:1", "b:2"], Some(&given)).expect("published");

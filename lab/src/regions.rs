@@ -86,7 +86,8 @@ impl RegionNetwork {
         regions: &[&str],
         members: &mut [Member],
     ) -> Result<RegionNetwork, Failure> {
-        let (mut nodes, mut listeners) = (BTreeMap::new(), Vec::new());
+        let mut nodes = BTreeMap::new();
+        let mut listeners = Vec::new();
         for (position, member) in members.iter_mut().enumerate() {
             let relay = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             let address = member.peer_address().to_owned();
@@ -97,7 +98,8 @@ impl RegionNetwork {
             listeners.push((relay, location.clone()));
             nodes.insert(member.id, location);
         }
-        let (round_trip_us, cut) = (AtomicU64::new(0), watch::Sender::default());
+        let round_trip_us = AtomicU64::new(0);
+        let cut = watch::Sender::default();
         let shared = Arc::new(Shared { nodes, regions: regions.len(), round_trip_us, cut });
         shared.set_round_trip(round_trip);
         let mut relays = JoinSet::new();
@@ -193,7 +195,8 @@ fn command(line: &str, names: &[String]) -> Option<Option<usize>> {
 }
 
 async fn accept(shared: Arc<Shared>, relay: TcpListener, node: Location) {
-    let (mut relay, mut connections) = (Listener::new(relay), JoinSet::new());
+    let mut relay = Listener::new(relay);
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             // If there are too many, the node that dialed tries again.
@@ -215,7 +218,8 @@ async fn connect(shared: Arc<Shared>, mut near: TcpStream, to: Location) -> io::
     timeout(CONNECT_TIMEOUT, route.connected()).await?;
     let far = timeout(CONNECT_TIMEOUT, TcpStream::connect(to.address)).await??;
     far.set_nodelay(true)?;
-    let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
+    let (from_near, to_near) = near.into_split();
+    let (from_far, to_far) = far.into_split();
     // Nodes close both directions of a connection together.
     tokio::select! {
         ended = route.carry(BytesMut::from(&head[..]), from_near, to_far) => ended,

@@ -210,7 +210,8 @@ impl Args {
             let sagas = start_sagas(&handle, vec![HostPattern::ALL], self.saga_credentials.clone())
                 .map_err(serving::no_sagas)?;
             let connections = connections.clone();
-            let (sagas, memory) = (Some(sagas), memory.clone());
+            let sagas = Some(sagas);
+            let memory = memory.clone();
             Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
         };
         let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;

@@ -141,7 +141,8 @@ fn low_priority(command: &Command) -> Command {
 
 /// Whether to run all checks, and the profile.
 fn options(arguments: &[String]) -> Result<(bool, Option<&str>), String> {
-    let (mut is_full, mut profile) = (false, None);
+    let mut is_full = false;
+    let mut profile = None;
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         match argument.as_str() {

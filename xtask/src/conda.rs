@@ -36,7 +36,8 @@ pub fn install(root: &Path, package: &str) -> Result<PathBuf, String> {
         if work.exists() {
             fs::remove_dir_all(&work).map_err(failed)?;
         }
-        let (prefix, cache) = (work.join("prefix"), work.join("cache"));
+        let prefix = work.join("prefix");
+        let cache = work.join("cache");
         fs::create_dir_all(&prefix).map_err(failed)?;
         let mut create = Command::new(MICROMAMBA);
         create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);

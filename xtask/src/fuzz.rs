@@ -71,7 +71,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 
 /// The targets, and the seconds for each.
 fn parse(arguments: &[String]) -> Result<(Vec<&'static str>, u32), String> {
-    let (mut targets, mut seconds, mut rest) = (Vec::new(), SECONDS_DEFAULT, arguments.iter());
+    let mut targets = Vec::new();
+    let mut seconds = SECONDS_DEFAULT;
+    let mut rest = arguments.iter();
     let all = TARGETS.map(|(name, _)| name);
     while let Some(argument) = rest.next() {
         if argument == "--seconds" {

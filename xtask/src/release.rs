@@ -88,7 +88,9 @@ fn collect(root: &Path, program: &Path, contents: &Path) -> Result<(), String> {
 
 /// A container image in OCI's format: the program, its libraries, and the certificate authorities for HTTPS.
 fn image(program: &Path, dir: &Path, archive: &Path) -> Result<(), String> {
-    let (tree, layer, layout) = (dir.join("tree"), dir.join("layer.tar"), dir.join("layout"));
+    let tree = dir.join("tree");
+    let layer = dir.join("layer.tar");
+    let layout = dir.join("layout");
     empty(dir.to_owned())?;
     execute(Command::new("install").arg("-D").arg(program).arg(tree.join("usr/bin/quorate")))?;
     let linked = Command::new("ldd").arg(program).output().map_err(|source| format!("ldd: {source}"))?;

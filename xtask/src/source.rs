@@ -105,7 +105,8 @@ fn line_end(bytes: &[u8], at: usize) -> usize {
 }
 
 fn block_comment_end(bytes: &[u8], start: usize) -> usize {
-    let (mut at, mut depth) = (start + 2, 1);
+    let mut at = start + 2;
+    let mut depth = 1;
     while at < bytes.len() && depth > 0 {
         match &bytes[at..bytes.len().min(at + 2)] {
             b"/*" => (depth, at) = (depth + 1, at + 2),

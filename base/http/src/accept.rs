@@ -27,7 +27,8 @@ pub async fn accept<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (mut listener, mut connections) = (Listener::new(listener), JoinSet::new());
+    let mut listener = Listener::new(listener);
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             () = stopped(&mut stop) => break,

@@ -44,7 +44,8 @@ impl HttpClient {
     #[must_use]
     pub fn for_endpoint(&self, endpoint: &str) -> HttpClient {
         let Some(socket) = unix_path(endpoint) else { return self.clone() };
-        let (tls, connect_timeout) = (self.0.tls.clone(), self.0.connect_timeout);
+        let tls = self.0.tls.clone();
+        let connect_timeout = self.0.connect_timeout;
         let plain = Pool::with(Dial::unix(socket, connect_timeout), false);
         HttpClient(Arc::new(Pools { plain, secure: OnceLock::new(), tls, connect_timeout }))
     }

@@ -23,7 +23,8 @@ const PROBLEM: &str = "{type: string, title: string, status: integer, detail: st
 /// If a table has an invalid type or example.
 #[must_use]
 pub fn openapi(title: &str, errors: &[ErrorCode], sections: &[Section]) -> Value {
-    let (mut paths, mut schemas) = (json!({}), json!({ "Problem": json_schema(PROBLEM) }));
+    let mut paths = json!({});
+    let mut schemas = json!({ "Problem": json_schema(PROBLEM) });
     let mut tags = Vec::new();
     for Section { topic, operations } in sections {
         let text = format!("The manual explains this in `docs/{}`.", topic.page);

@@ -114,7 +114,8 @@ pub fn method_not_allowed(allowed: &[&str]) -> Response {
 /// The parameters in `path`, if it has the form of `pattern`.
 fn captures<'a>(pattern: &'static str, path: &'a str) -> Option<Vec<(&'static str, &'a str)>> {
     let count = if pattern.ends_with("*}") { pattern.split('/').count() } else { usize::MAX };
-    let (mut segments, mut found) = (path.splitn(count, '/'), Vec::new());
+    let mut segments = path.splitn(count, '/');
+    let mut found = Vec::new();
     for expected in pattern.split('/') {
         let segment = segments.next()?;
         match expected.strip_prefix('{') {
@@ -147,7 +148,8 @@ mod tests {
     #[test]
     fn the_first_route_with_the_path_and_the_method_counts() {
         let check = |method: &str, url: &str, expect: Result<(u8, &str), (u16, &str)>| {
-            let (method, uri) = (method.parse().expect("a method"), url.parse().expect("a URL"));
+            let method = method.parse().expect("a method");
+            let uri = url.parse().expect("a URL");
             let found = ROUTES.find(&method, &uri).map(|(action, arguments)| (action, arguments.text("x")));
             let found = found.as_ref().map(|(action, text)| (*action, &**text)).map_err(|refusal| {
                 let allowed = refusal.headers().get("allow").map(|allowed| allowed.to_str().expect("text"));

@@ -86,9 +86,12 @@ impl<'a> Parser<'a> {
     }
 
     fn fields(&mut self) -> Option<Value> {
-        let (mut schema, mut fields, mut required) = (json!({ "type": "object" }), Map::new(), Vec::new());
+        let mut schema = json!({ "type": "object" });
+        let mut fields = Map::new();
+        let mut required = Vec::new();
         while self.skip('}').is_none() {
-            let (name, is_optional) = (self.word()?, self.skip('?').is_some());
+            let name = self.word()?;
+            let is_optional = self.skip('?').is_some();
             self.skip(':')?;
             let field = self.alternatives()?;
             if name == "*" {

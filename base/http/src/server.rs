@@ -103,9 +103,11 @@ where
 
     async fn serve_connection(self: Arc<Self>, socket: TcpStream, client: IpAddr) {
         let handled = Arc::new(watch::Sender::new(0));
-        let (server, counter) = (self.clone(), handled.clone());
+        let server = self.clone();
+        let counter = handled.clone();
         let service = service_fn(move |request| {
-            let (server, counter) = (server.clone(), counter.clone());
+            let server = server.clone();
+            let counter = counter.clone();
             async move { Ok::<_, Infallible>(server.respond(client, request, &counter).await) }
         });
         let mut builder = Builder::new(TokioExecutor::new());
@@ -177,7 +179,8 @@ where
         request: http::Request<Incoming>,
     ) -> Result<(Request, OwnedSemaphorePermit), Response> {
         let (parts, mut incoming) = request.into_parts();
-        let (mut body, deadline) = (BytesMut::new(), Instant::now() + BODY_TIMEOUT);
+        let mut body = BytesMut::new();
+        let deadline = Instant::now() + BODY_TIMEOUT;
         let mut turn = None;
         for (others, limit) in [(&self.short, SHORT_LEN_BYTES), (&self.long, self.body_len_max_bytes)] {
             if turn.is_none() {

@@ -49,7 +49,8 @@ async fn a_connection_is_used_again_until_the_server_closes_it() {
         drop((second, third));
         request
     });
-    let (client, url) = (HttpClient::default(), format!("http://{address}?page=2"));
+    let client = HttpClient::default();
+    let url = format!("http://{address}?page=2");
     assert_eq!(send(&client, &url).await, Ok(Bytes::from_static(b"one")));
     assert_eq!(send(&client, &url).await, Ok(Bytes::from_static(b"two")));
     assert_eq!(send(&client, &url).await, Ok(Bytes::new()));

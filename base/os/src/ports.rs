@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn free_ports_differ_and_are_not_for_outgoing_connections() {
-        let (first, second) = (free_port().expect("a free port"), free_port().expect("another one"));
+        let first = free_port().expect("a free port");
+        let second = free_port().expect("another one");
         assert_ne!(first, second);
         assert!(before_outgoing().contains(&first) && before_outgoing().contains(&second));
     }

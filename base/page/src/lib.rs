@@ -35,7 +35,8 @@ impl PageFile<'_> {
     #[must_use]
     pub fn html(&self, data: &impl Serialize) -> String {
         let PageFile { title, style, body, program } = self;
-        let (title, data) = (escape_html(title), embedded_json(data));
+        let title = escape_html(title);
+        let data = embedded_json(data);
         format!(
             "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
              <meta http-equiv=\"Content-Security-Policy\" content=\"{POLICY}\">\n\

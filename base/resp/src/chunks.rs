@@ -124,7 +124,9 @@ mod tests {
             let mut whole = Vec::new();
             reply.write(protocol, &mut whole);
             for len_max in [1, 100, 4096, 1 << 20] {
-                let (mut all, mut out, mut chunks) = (Vec::new(), Vec::new(), reply.chunks(protocol));
+                let mut all = Vec::new();
+                let mut out = Vec::new();
+                let mut chunks = reply.chunks(protocol);
                 let mut has_more = true;
                 while has_more {
                     has_more = chunks.write(&mut out, len_max);

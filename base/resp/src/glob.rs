@@ -35,7 +35,9 @@ impl Matcher {
 /// Whether `pattern` matches the whole `text`, and the steps to find that out. `None` if `steps_max` are not enough.
 #[must_use]
 pub fn matches_within(pattern: &[u8], text: &[u8], steps_max: u64) -> (Option<bool>, u64) {
-    let (mut at, mut seen, mut compared) = (0, 0, 0);
+    let mut at = 0;
+    let mut seen = 0;
+    let mut compared = 0;
     // The position after the last star, and where its match ends in the text.
     let mut retry: Option<(usize, usize)> = None;
     let found = loop {
@@ -58,7 +60,8 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps_max: u64) -> (Option<bo
             _ if is_match => (at, seen) = (at + len, seen + 1),
             Some((behind, end)) => {
                 *end += 1;
-                (at, seen) = (*behind, *end);
+                at = *behind;
+                seen = *end;
             }
             None => break Some(false),
         }

@@ -179,7 +179,8 @@ impl LaggingEngine {
     /// A copy of everything that was committed, which no process has opened yet.
     #[must_use]
     pub fn copy(&self) -> LaggingEngine {
-        let (state, mut copy) = (self.state.hold(), Slots::default());
+        let state = self.state.hold();
+        let mut copy = Slots::default();
         for (space, slot) in &state.live {
             let id = copy.new_slot();
             copy.slots.insert(id, state.slots[slot].durable_copy());
@@ -190,7 +191,8 @@ impl LaggingEngine {
 
     /// Replaces the tables of a space by those that `copy` has. No process may use them.
     pub fn replace(&self, space: &str, copy: &LaggingEngine) {
-        let (mut state, copy) = (self.state.hold(), copy.state.hold());
+        let mut state = self.state.hold();
+        let copy = copy.state.hold();
         let Some(copied) = copy.live.get(space) else { return };
         let id = state.new_slot();
         state.slots.insert(id, copy.slots[copied].durable_copy());
@@ -377,7 +379,8 @@ mod tests {
     #[test]
     fn each_space_lags_by_itself() {
         let engine = LaggingEngine::new();
-        let (_one, _two) = (lagging(&engine, "one", 1, 4), lagging(&engine, "two", 0, 2));
+        let _one = lagging(&engine, "one", 1, 4);
+        let _two = lagging(&engine, "two", 0, 2);
         let mut counts = Vec::new();
         engine.lose_power(|count| {
             counts.push(count);

@@ -140,7 +140,8 @@ impl Read for Maps {
         if is_empty((from, to)) {
             return Box::new(std::iter::empty());
         }
-        let (rows, mut steps) = (rows.range::<_, [u8]>((from, to)), ReadSteps::default());
+        let rows = rows.range::<_, [u8]>((from, to));
+        let mut steps = ReadSteps::default();
         match direction {
             Direction::Forward => Box::new(rows.map(move |row| Ok(steps.count(row).row()))),
             Direction::Backward => Box::new(rows.rev().map(move |row| Ok(steps.count(row).row()))),

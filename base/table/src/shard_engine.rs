@@ -113,7 +113,8 @@ impl ShardEngine {
 }
 
 fn clear(tables: &mut dyn Tables) -> Result<(), TableError> {
-    let (rows, mut batch) = (tables.snapshot(), Batch::new());
+    let rows = tables.snapshot();
+    let mut batch = Batch::new();
     for table in rows.tables() {
         for row in rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
             batch.delete(table, row?.0);

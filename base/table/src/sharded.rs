@@ -56,7 +56,8 @@ impl ShardedTables {
         tables: Box<dyn Tables>,
         page_tables: &'static [TableId],
     ) -> Result<ShardedTables, TableError> {
-        let (areas, tables) = (Mutex::new(Areas::read(&*tables)?), Mutex::new(tables));
+        let areas = Mutex::new(Areas::read(&*tables)?);
+        let tables = Mutex::new(tables);
         let (commits, last_commits, durable, snapshots) = Default::default();
         Ok(ShardedTables(Arc::new(All {
             tables,
@@ -108,7 +109,9 @@ impl All {
         batches: impl FnOnce(&mut Cow<'_, Areas>) -> Vec<(AreaId, Batch)>,
     ) -> Result<(), TableError> {
         let mut before = self.areas.hold();
-        let (mut areas, mut all, mut changed) = (Cow::Borrowed(&*before), Batch::new(), Vec::new());
+        let mut areas = Cow::Borrowed(&*before);
+        let mut all = Batch::new();
+        let mut changed = Vec::new();
         for (id, batch) in batches(&mut areas) {
             changed.push(id);
             for change in batch {
@@ -280,8 +283,10 @@ impl Cursor {
     }
 
     fn read_more(&mut self) {
-        let (from, to) = (self.from.as_ref().map(|key| &key[..]), self.to.as_ref().map(|key| &key[..]));
-        let (mut page, mut len_bytes) = (Vec::new(), 0);
+        let from = self.from.as_ref().map(|key| &key[..]);
+        let to = self.to.as_ref().map(|key| &key[..]);
+        let mut page = Vec::new();
+        let mut len_bytes = 0;
         self.is_last = true;
         for row in self.snapshot.range(self.table, (from, to), self.direction) {
             len_bytes += row.as_ref().map_or(0, |(key, value)| key.len() + value.len());
@@ -315,7 +320,8 @@ impl Iterator for Cursor {
 
 impl ShardTables {
     fn view(&self) -> ShardSnapshot {
-        let (area, (frozen, tables)) = (self.all.areas.hold().get(self.id), Default::default());
+        let area = self.all.areas.hold().get(self.id);
+        let (frozen, tables) = Default::default();
         ShardSnapshot { all: self.all.clone(), id: self.id, area, frozen, tables }
     }
 }

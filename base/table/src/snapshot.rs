@@ -122,7 +122,8 @@ impl dyn Snapshot {
                 return Ok(());
             }
         }
-        (cursor.table, cursor.after) = (cursor.table + 1, None);
+        cursor.table += 1;
+        cursor.after = None;
         Ok(())
     }
 }
@@ -223,7 +224,8 @@ impl SnapshotWriter {
                 0 => break,
                 number => TableId(number),
             };
-            let (key, value) = (reader.bytes()?, reader.bytes()?);
+            let key = reader.bytes()?;
+            let value = reader.bytes()?;
             if key.is_empty() {
                 return Err(SnapshotError::Corrupt);
             }

@@ -61,7 +61,8 @@ fn check(rows: &dyn Read, model: &Model, queries: &[Query]) {
             .filter(|((t, key), _)| t == table && inside(key))
             .map(|((_, key), value)| (key.clone(), value.clone()))
             .collect();
-        let (from, to) = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
+        let from = from.as_ref().map(Vec::as_slice);
+        let to = to.as_ref().map(Vec::as_slice);
         let walk = |direction| -> Vec<(Vec<u8>, Vec<u8>)> {
             rows.range(TableId(*table), (from, to), direction)
                 .map(|row| row.map(|(key, value)| (key.to_vec(), value.to_vec())).unwrap())

@@ -42,7 +42,8 @@ impl Acceptor {
     /// [`TlsError`].
     pub fn new(options: &TlsOptions, alpn: &'static [&'static str]) -> Result<Self, TlsError> {
         options.check()?;
-        let (files, allowed) = (options.files(), Arc::new(options.allowed.clone()));
+        let files = options.files();
+        let allowed = Arc::new(options.allowed.clone());
         let names_clients = options.client_cert_auth;
         let options = options.clone();
         let config = Reloading::new(files, move || config(&options, alpn))?;

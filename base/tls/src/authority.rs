@@ -37,7 +37,8 @@ impl Authority {
     /// # Errors
     /// [`TlsError`], also if only the key is missing. Existing files are not changed.
     pub fn open(dir: &Path) -> Result<Authority, TlsError> {
-        let (cert, key) = (dir.join("ca.pem"), dir.join("ca-key.pem"));
+        let cert = dir.join("ca.pem");
+        let key = dir.join("ca-key.pem");
         let pair = if cert.exists() || key.exists() {
             let text = fs::read_to_string(&key).map_err(|source| TlsError::Read { path: key, source })?;
             KeyPair::from_pem(&text).map_err(TlsError::Make)?
@@ -70,7 +71,8 @@ impl Authority {
         params.subject_alt_names = CertificateParams::new(hosts).map_err(TlsError::Make)?.subject_alt_names;
         let now = rcgen::date_time_ymd(1970, 1, 1)
             + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        (params.not_before, params.not_after) = (now - CLOCK_TOLERANCE, now + CERTIFICATE_GOOD_FOR);
+        params.not_before = now - CLOCK_TOLERANCE;
+        params.not_after = now + CERTIFICATE_GOOD_FOR;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

@@ -60,7 +60,8 @@ impl Connector {
     /// [`TlsError`].
     pub fn new(options: &TlsOptions, alpn: &'static [&'static str]) -> Result<Self, TlsError> {
         options.check()?;
-        let (files, allowed) = (options.files(), Arc::new(options.allowed.clone()));
+        let files = options.files();
+        let allowed = Arc::new(options.allowed.clone());
         let options = options.clone();
         let config = Reloading::new(files, move || config(&options, alpn))?;
         Ok(Connector { config: Arc::new(config), allowed })

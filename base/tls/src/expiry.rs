@@ -64,7 +64,8 @@ mod tests {
     fn the_end_of_any_certificate_is_found() {
         for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
             let mut params = CertificateParams::new(["a.example".to_owned()]).unwrap();
-            (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2030, 1, 1));
+            params.not_before = date_time_ymd(2020, 1, 1);
+            params.not_after = date_time_ymd(2030, 1, 1);
             params.is_ca = is_ca;
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
             assert_eq!(end_of(certificate.der()), Some(Duration::from_secs(1_893_456_000)));

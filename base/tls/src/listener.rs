@@ -127,11 +127,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_hour_without_descriptors_is_logged_once_and_does_not_spin() {
-        let (mut failed_at, mut reports, attempts) = (None, Vec::new(), Cell::new(0_u128));
+        let mut failed_at = None;
+        let mut reports = Vec::new();
+        let attempts = Cell::new(0_u128);
         // Now and then, a descriptor is free.
         let accept = || {
             attempts.set(attempts.get() + 1);
-            ready(if attempts.get() % 100 == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(EMFILE)) })
+            ready(if attempts.get().is_multiple_of(100) {
+                Ok(())
+            } else {
+                Err(io::Error::from_raw_os_error(EMFILE))
+            })
         };
         let start = Instant::now();
         while start.elapsed() < HOUR {

@@ -42,7 +42,8 @@ fn common_name(subject: &[u8]) -> Option<String> {
     let mut found = None;
     let mut read_attribute = |attribute: BERReader<'_, '_>| {
         attribute.read_sequence(|fields| {
-            let (kind, value) = (fields.next().read_oid()?, fields.next().read_tagged_der()?);
+            let kind = fields.next().read_oid()?;
+            let value = fields.next().read_tagged_der()?;
             if *kind.components() == COMMON_NAME && STRINGS.contains(&value.tag()) {
                 found = String::from_utf8(value.value().to_vec()).ok();
             }

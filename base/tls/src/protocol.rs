@@ -137,7 +137,8 @@ mod tests {
                 let left = (protocol.versions().len(), protocol.provider().cipher_suites.len());
                 assert_eq!(protocol.check().is_ok().then_some(left), expect, "{protocol:?}");
             };
-        let (old, new) = (Some(Version::Tls12), Some(Version::Tls13));
+        let old = Some(Version::Tls12);
+        let new = Some(Version::Tls13);
         check(None, None, "", Some((2, 9)));
         check(old, new, "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", Some((2, 4)));
         check(new, None, "", Some((1, 9)));

@@ -136,7 +136,8 @@ mod tests {
     #[test]
     fn changes_are_seen_once_the_files_make_sense() {
         let dir = tempfile::tempdir().unwrap();
-        let (left, right) = (dir.path().join("left"), dir.path().join("right"));
+        let left = dir.path().join("left");
+        let right = dir.path().join("right");
         let write = |path, text: &str| std::fs::write(path, text).unwrap();
         write(&left, "a");
         write(&right, "a");

@@ -49,7 +49,8 @@ struct Case {
 impl Case {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (good, other) = (Authority::new(dir.path(), "good"), Authority::new(dir.path(), "other"));
+        let good = Authority::new(dir.path(), "good");
+        let other = Authority::new(dir.path(), "other");
         Case { _dir: dir, good, other }
     }
 
@@ -77,7 +78,8 @@ fn refused(outcome: Result<Option<String>, String>, part: &str) {
 #[tokio::test]
 async fn a_server_is_known_by_authority_and_name() {
     let case = Case::new();
-    let (server, client) = (case.server(false), side(None, &case.good));
+    let server = case.server(false);
+    let client = side(None, &case.good);
     assert_eq!(meet(&server, &client, "localhost").await, Ok(None));
     assert_eq!(meet(&server, &client, "127.0.0.1").await, Ok(None));
     refused(meet(&server, &client, "elsewhere.example").await, "not valid for name");
@@ -118,14 +120,16 @@ async fn a_client_is_known_by_authority_date_and_name() {
 async fn a_clients_certificate_makes_nobody_a_peer() {
     let case = Case::new();
     let node = case.server(true);
-    let (acceptor, connector) = (Acceptor::new(&node, &[]).unwrap(), Connector::new(&node, &[]).unwrap());
+    let acceptor = Acceptor::new(&node, &[]).unwrap();
+    let connector = Connector::new(&node, &[]).unwrap();
     let check = async |options: CertificateOptions, host: &str, expect: bool| {
         let dialer = side(Some(case.good.issue("dialler", &options)), &case.good);
         let dialer = Connector::new(&dialer, &[]).unwrap();
         let (near, far) = tokio::io::duplex(1 << 14);
         let (accepted, dialled) =
             tokio::join!(acceptor.accept(far, LIMIT), dialer.connect("localhost", near));
-        let (accepted, dialled) = (accepted.unwrap().stream, dialled.unwrap());
+        let accepted = accepted.unwrap().stream;
+        let dialled = dialled.unwrap();
         assert_eq!(connector.dialer(&accepted).await.is_good_for(host), expect);
         let ends = (channel_binding(accepted.get_ref().1), channel_binding(dialled.get_ref().1));
         assert_eq!(ends.0.unwrap(), ends.1.unwrap(), "both ends are in the same session");
@@ -173,7 +177,8 @@ async fn versions_must_meet() {
         dials.protocol.max = client;
         assert_eq!(meet(&options, &dials, "localhost").await.is_ok(), expect);
     };
-    let (old, new) = (Some(Version::Tls12), Some(Version::Tls13));
+    let old = Some(Version::Tls12);
+    let new = Some(Version::Tls13);
     check((None, None), None, true).await;
     check((None, None), old, true).await;
     check((new, None), old, false).await;
@@ -260,7 +265,8 @@ fn marked_as_authority(dir: &Path, name: &str) -> Identity {
 #[tokio::test]
 async fn a_certificate_that_is_trusted_itself_may_be_an_authoritys() {
     let dir = tempfile::tempdir().unwrap();
-    let (own, other) = (marked_as_authority(dir.path(), "own"), marked_as_authority(dir.path(), "other"));
+    let own = marked_as_authority(dir.path(), "own");
+    let other = marked_as_authority(dir.path(), "other");
     let trusting = |identity: &Identity, trusted: &Identity| TlsOptions {
         identity: Some(identity.clone()),
         trusted_ca: Some(trusted.cert.clone()),

@@ -146,7 +146,8 @@ impl Tracer {
     #[must_use]
     pub fn open(&self, name: &'static str, kind: SpanKind, traceparent: Option<&[u8]>) -> Option<OpenSpan> {
         let (context, parent) = self.begin(traceparent)?;
-        let (tracer, start) = (self.clone(), Instant::now());
+        let tracer = self.clone();
+        let start = Instant::now();
         Some(OpenSpan { tracer, context, parent, name, kind, start, attributes: Vec::new(), error: None })
     }
 
@@ -237,7 +238,8 @@ impl OpenSpan {
 impl Drop for OpenSpan {
     fn drop(&mut self) {
         let span = self.tracer.span(self.context, self.parent, self.name, self.start, Instant::now());
-        let (attributes, error) = (std::mem::take(&mut self.attributes), self.error.take());
+        let attributes = std::mem::take(&mut self.attributes);
+        let error = self.error.take();
         self.tracer.end(Span { kind: self.kind, attributes, error, ..span });
     }
 }

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn order_does_not_matter_and_removal_undoes() {
-        let (a, b) = (RowHash::new().part(b"a").part(b"1"), RowHash::new().part(b"b").part(b"2"));
+        let a = RowHash::new().part(b"a").part(b"1");
+        let b = RowHash::new().part(b"b").part(b"2");
         let mut ab = StateHash::default();
         ab.add(&a);
         ab.add(&b);

@@ -69,7 +69,8 @@ impl TraceContext {
             return None;
         }
         u64::try_from(hex(version, 2)?).ok().filter(|version| is_whole(*version))?;
-        let (trace, span) = (TraceId(hex(trace, 32)?), SpanId(u64::try_from(hex(span, 16)?).ok()?));
+        let trace = TraceId(hex(trace, 32)?);
+        let span = SpanId(u64::try_from(hex(span, 16)?).ok()?);
         TraceContext { trace, span, flags: u8::try_from(hex(flags, 2)?).ok()? }.named()
     }
 

@@ -127,7 +127,8 @@ impl Args {
         let mut signals = StopSignals::listen()?;
         let ended = consumer.run(async { drop(signals.wait(&[]).await) }).await;
         traces.finish().await;
-        let (applied, dead) = (metrics.applied.load(Ordering::Relaxed), metrics.dead.load(Ordering::Relaxed));
+        let applied = metrics.applied.load(Ordering::Relaxed);
+        let dead = metrics.dead.load(Ordering::Relaxed);
         tracing::info!(applied, dead, "the consumer has ended");
         ended.map_err(Failure::new)
     }

@@ -136,7 +136,8 @@ fn report(found: &Diagnosis, spans: u64) -> String {
     if !found.amplifications.is_empty() {
         text += "\nRetries add to the load, and can keep it too high after the cause is gone\n";
         for retries in found.amplifications.iter().take(SHOWN_MAX) {
-            let (caller, callee) = (&retries.caller, &retries.callee);
+            let caller = &retries.caller;
+            let callee = &retries.callee;
             text +=
                 &format!("  {:.1} calls instead of {:.1}: {caller} → {callee}\n", retries.now, retries.usual);
         }

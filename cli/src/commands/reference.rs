@@ -201,7 +201,8 @@ fn settings(serve: &Command) -> String {
     for (heading, args) in argument_groups(serve) {
         page += &format!("\n## {}\n", heading.unwrap_or("General"));
         for arg in args {
-            let (name, (description, default)) = (arg.get_long().unwrap(), describe(arg));
+            let name = arg.get_long().unwrap();
+            let (description, default) = describe(arg);
             page += &format!("\n### {name}\n\n{description}\n\n- Flag: `{arg}`\n");
             page.extend(arg.get_env().map(|variable| format!("- Variable: `{}`\n", variable.display())));
             page.extend(is_key_of_file(name).then(|| format!("- Key in the file: `{name}`\n")));
@@ -260,7 +261,8 @@ fn row(cells: &[&str]) -> String {
 
 /// A help text as one line of Markdown.
 fn markdown(text: &str) -> String {
-    let (mut line, mut in_code) = (String::new(), false);
+    let mut line = String::new();
+    let mut in_code = false;
     for character in text.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
         in_code ^= character == '`';
         if !in_code && "<*[~\\".contains(character) {

@@ -173,8 +173,8 @@ impl Args {
     }
 
     async fn dead_letters(&self) -> Result<(), Failure> {
-        let (tls, failed) =
-            (self.tls.options().unwrap_or_default(), |error: DatabaseError| Failure::new(error.to_string()));
+        let tls = self.tls.options().unwrap_or_default();
+        let failed = |error: DatabaseError| Failure::new(error.to_string());
         let dead = DeadLetters::open(&self.database()?, &tls, &self.table).await.map_err(failed)?;
         if let Some(text) = &self.resend_dead {
             let count = dead.resend(text).await.map_err(failed)?;
@@ -221,8 +221,8 @@ impl Args {
         let ended = quorate_relay::run(&config, &options, target, metrics.clone(), stop).await;
         drop(options);
         traces.finish().await;
-        let (published, dead) =
-            (metrics.published.load(Ordering::Relaxed), metrics.dead.load(Ordering::Relaxed));
+        let published = metrics.published.load(Ordering::Relaxed);
+        let dead = metrics.dead.load(Ordering::Relaxed);
         tracing::info!(published, dead, "the relay has ended");
         ended.map_err(|error| Failure::new(error.to_string()))
     }

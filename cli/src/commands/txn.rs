@@ -118,7 +118,8 @@ impl Args {
     }
 
     async fn execute(&self, on: &[String]) -> Result<(), Failure> {
-        let (tls, store) = (self.tls(), Arc::new(self.connection.client()?));
+        let tls = self.tls();
+        let store = Arc::new(self.connection.client()?);
         let statements = on.chunks(2).map(|pair| Ok((config(&pair[0])?, pair[1].as_str())));
         let statements: Vec<_> = statements.collect::<Result<_, Failure>>()?;
         let ended = execute(&store, &statements, &tls).await;

@@ -379,7 +379,8 @@ impl Core {
         let Some(user) = &self.config.user else { return Ok(()) };
         *locked(&self.token) = None;
         let send = |channel: Channel, headers: Request<()>| -> Sending<'_> {
-            let (name, password) = (user.name.clone(), user.password.clone());
+            let name = user.name.clone();
+            let password = user.password.clone();
             let request = headers.map(|()| pb::AuthenticateRequest { name, password });
             Box::pin(async {
                 let response = pb::auth_client::AuthClient::new(channel).authenticate(request).await?;

@@ -82,7 +82,8 @@ impl KeepAlive {
     /// # Errors
     /// Always returns [`Error::LeaseGone`], when the lease has expired or may have expired.
     pub async fn run(&mut self, mut renewed: impl FnMut(i64)) -> Result<std::convert::Infallible, Error> {
-        let (mut alive_until, mut failures): (Option<Instant>, u32) = (None, 0);
+        let mut alive_until: Option<Instant> = None;
+        let mut failures: u32 = 0;
         loop {
             let begun = Instant::now();
             let max_wait =
@@ -91,7 +92,8 @@ impl KeepAlive {
                 Ok(Ok(ttl_s)) => {
                     renewed(ttl_s);
                     let lifetime = Duration::from_secs(ttl_s.unsigned_abs());
-                    (alive_until, failures) = (Some(begun + lifetime), 0);
+                    alive_until = Some(begun + lifetime);
+                    failures = 0;
                     sleep(lifetime / RENEWALS_PER_LIFETIME).await;
                 }
                 Ok(Err(error @ Error::Unavailable { .. })) if alive_until.is_none() => return Err(error),

@@ -164,7 +164,9 @@ mod tests {
         let once = Once::default();
         assert!(matches!(once.next(), Allocation::MustOpen));
         open(&once, "1f");
-        let (first, second, third) = (number(&once), number(&once), number(&once));
+        let first = number(&once);
+        let second = number(&once);
+        let third = number(&once);
         let check = |number: &Number<'_>, expect: &str| assert_eq!(number.header(), expect);
         check(&first, "1f/1/0");
         check(&third, "1f/3/0");
@@ -188,7 +190,8 @@ mod tests {
     fn a_session_that_is_gone_is_opened_anew_once() {
         let once = Once::default();
         open(&once, "1");
-        let (first, second) = (number(&once), number(&once));
+        let first = number(&once);
+        let second = number(&once);
         assert!(!first.session_is_gone("key is not provided"));
         assert!(first.session_is_gone("etcdserver: no such write session; …"));
         assert!(matches!(once.next(), Allocation::MustOpen));

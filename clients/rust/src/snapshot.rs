@@ -61,7 +61,8 @@ impl SnapshotStream {
     }
 
     fn of(responses: Streaming<pb::SnapshotResponse>) -> Self {
-        let (sum, held) = (Sha256::new(), Bytes::new());
+        let sum = Sha256::new();
+        let held = Bytes::new();
         SnapshotStream { responses, sum, held, received_len_bytes: 0, left_len_bytes: 0, is_over: false }
     }
 

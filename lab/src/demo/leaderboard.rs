@@ -94,7 +94,8 @@ impl Args {
         let children = Children::start(&config).await?;
         let nodes: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
         let players = self.players as usize;
-        let (is_over, is_stopped) = (AtomicBool::new(false), AtomicBool::new(false));
+        let is_over = AtomicBool::new(false);
+        let is_stopped = AtomicBool::new(false);
         let game = Arc::new(Game { nodes, players, meter: Meter::new(), is_over, is_stopped });
         let lateness = Lateness::start();
         let outcome = tokio::select! {

@@ -127,7 +127,9 @@ impl Args {
         let mut orders = tokio::time::interval(Duration::from_secs(60) / self.rate);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
         let mut faults = FAULTS.into_iter().peekable();
-        let (mut placing, mut count, mut caused) = (JoinSet::new(), 0, Vec::new());
+        let mut placing = JoinSet::new();
+        let mut count = 0;
+        let mut caused = Vec::new();
         while started.elapsed() < self.duration {
             tokio::select! {
                 _ = orders.tick() => {

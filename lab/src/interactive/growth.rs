@@ -37,8 +37,8 @@ impl GrowingCluster {
         let mut config = ChildrenConfig::temporary(dir.path(), &["n1", "n2", "n3"])?;
         config.redis_followers = Followers::default();
         std::fs::write(config.declarations.insert(dir.path().join("keyspaces.toml")), DECLARATIONS)?;
-        let (url, peer_address) =
-            (config.members[0].client_urls.concat(), config.members[0].peer_address().to_owned());
+        let url = config.members[0].client_urls.concat();
+        let peer_address = config.members[0].peer_address().to_owned();
         let children = vec![Children::start(&config).await?];
         let cluster = GrowingCluster { children, url, peer_address, http: HttpClient::default(), dir };
         for key in 0..KEYS {

@@ -35,7 +35,9 @@ pub(super) fn compare() -> [Outcome; 3] {
 
 /// For a number of nodes, `place` returns the function from the hash of a key to its nodes.
 fn outcome<F: Fn(u64) -> BTreeSet<NodeId>>(name: String, place: fn(u64) -> F) -> Outcome {
-    let (before, after, mut nodes) = (place(NODES - 1), place(NODES), [[0; 2]; NODES as usize]);
+    let before = place(NODES - 1);
+    let after = place(NODES);
+    let mut nodes = [[0; 2]; NODES as usize];
     for key in (0..KEYS).map(|key| hash(0, key)) {
         let old = before(key);
         after(key).iter().for_each(|node| nodes[node.0 as usize - 1][usize::from(!old.contains(node))] += 1);
@@ -54,7 +56,8 @@ fn ring(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
     let points = |node| (0..VIRTUAL_NODES).map(move |point| (hash(node, point), NodeId(node)));
     let points: BTreeMap<u64, NodeId> = (1..=nodes).flat_map(points).collect();
     move |key| {
-        let (clockwise, mut seen) = (points.range(key..).chain(&points), BTreeSet::new());
+        let clockwise = points.range(key..).chain(&points);
+        let mut seen = BTreeSet::new();
         clockwise.map(|(_, node)| *node).filter(|node| seen.insert(*node)).take(REPLICAS.into()).collect()
     }
 }

@@ -93,11 +93,13 @@ impl Screen {
     }
 
     pub(super) fn set_nodes(&mut self, nodes: Vec<NodeState>, clocks_ahead: [Duration; REGIONS.len()]) {
-        (self.nodes, self.clocks_ahead) = (nodes, clocks_ahead);
+        self.nodes = nodes;
+        self.clocks_ahead = clocks_ahead;
     }
 
     pub(super) fn set_network(&mut self, cut: &BTreeSet<Link>, round_trip: Duration) {
-        (self.cut, self.round_trip) = (cut.clone(), round_trip);
+        self.cut = cut.clone();
+        self.round_trip = round_trip;
     }
 
     /// A new recording begins.
@@ -107,7 +109,8 @@ impl Screen {
 
     /// Adds what clients got recently.
     pub(super) fn add(&mut self, observations: &Observations) {
-        let (requests, since) = (observations.requests(), observations.now().saturating_sub(RECENT));
+        let requests = observations.requests();
+        let since = observations.now().saturating_sub(RECENT);
         self.recorded = requests.len();
         let recent = requests.iter().rev().take_while(|request| request.ended >= since);
         let recent: Vec<&Request> = recent.collect();

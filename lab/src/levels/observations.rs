@@ -58,7 +58,8 @@ fn staleness(requests: &[Request], read: &Request, shown: &ReadResult) -> Durati
     let acknowledged = |write: &&Request| {
         write.keyspace == read.keyspace && write.is_write && write.succeeded && write.ended <= read.sent
     };
-    let (mut total, mut by_region) = (0, [0; REGIONS.len()]);
+    let mut total = 0;
+    let mut by_region = [0; REGIONS.len()];
     let mut writes = requests.iter().filter(acknowledged);
     let missing = writes.find(|write| {
         total += 1;
@@ -142,7 +143,10 @@ mod tests {
     }
 
     fn request(region: usize, is_write: bool, sent: u64, ended: u64) -> Request {
-        let (element, sent, ended, staleness) = (ended as i64, s(sent), s(ended), Duration::ZERO);
+        let element = ended as i64;
+        let sent = s(sent);
+        let ended = s(ended);
+        let staleness = Duration::ZERO;
         Request { keyspace: 0, region, is_write, element, sent, ended, succeeded: true, staleness }
     }
 

@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn each_level_allows_what_it_guarantees() {
-        let (catalog, cart) = (1, 2);
+        let catalog = 1;
+        let cart = 2;
         assert_eq!(judged(catalog, &[2], &[1, 2]), (VerdictKind::Holds, false));
         assert_eq!(judged(cart, &[2], &[1, 2]), (VerdictKind::Holds, false));
         assert_eq!(judged(cart, &[1], &[1, 2]), (VerdictKind::Violated, false), "its own write is missing");

@@ -53,7 +53,8 @@ pub(crate) async fn authorize(
     let mut call = Rpc::read(server, method, headers)?;
     call.peer_identity = extensions.get().and_then(|PeerIdentity(name)| name.clone());
     let (users, caller) = caller(&call, method, headers).await?;
-    let (right, auth) = (rights::of(method), users.auth());
+    let right = rights::of(method);
+    let auth = users.auth();
     let user = caller.as_ref().and_then(|caller| auth.user(&caller.name));
     call.is_tenant = user.is_some_and(User::is_tenant);
     let named = headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()));

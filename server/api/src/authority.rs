@@ -157,7 +157,10 @@ fn decoded(value: &[u8], is_huffman: bool) -> Vec<u8> {
     }
     let mut text = Vec::new();
     // `first` is the first code with this number of bits, and `index` the place of its letter.
-    let (mut code, mut bits, mut first, mut index) = (0, 0, 0, 0);
+    let mut code = 0;
+    let mut bits = 0;
+    let mut first = 0;
+    let mut index = 0;
     for at in 0..8 * value.len() {
         code = code << 1 | usize::from(value[at / 8] >> (7 - at % 8) & 1);
         bits += 1;
@@ -165,7 +168,10 @@ fn decoded(value: &[u8], is_huffman: bool) -> Vec<u8> {
         let codes = usize::from(CODES[bits]);
         if code < first + codes {
             text.push(LETTERS.get(index + code - first).copied().unwrap_or_default());
-            (code, bits, first, index) = (0, 0, 0, 0);
+            code = 0;
+            bits = 0;
+            first = 0;
+            index = 0;
         } else {
             first += codes;
             index += codes;
@@ -290,7 +296,8 @@ mod tests {
     }
 
     async fn check(sent: &[&[u8]], expect: &[&[u8]]) {
-        let (sent, expect) = (sent.concat(), expect.concat());
+        let sent = sent.concat();
+        let expect = expect.concat();
         for chunk_len_bytes in [1, 2, 7, 25, 40, 1 << 20] {
             assert_eq!(read(&sent, chunk_len_bytes).await, expect, "in chunks of {chunk_len_bytes}");
         }
@@ -311,7 +318,8 @@ mod tests {
         let long_data = [&[0, 0x7f, 0xff, 0, 0, 0, 0, 0, 1][..], &[b'x'; 0x7fff]].concat();
         // A gRPC client in C sends the name as text, and again when the compression state has lost it.
         let request = |authority: &[u8]| headers(4, &[b"\x83\x40\x0a:authority", authority, b"\x86"]);
-        let (sent, expect) = (request(b"\x07a:1,b:2"), request(b"\x070000000"));
+        let sent = request(b"\x07a:1,b:2");
+        let expect = request(b"\x070000000");
         check(
             &[PREFACE, &sent, &long_data, &sent, SETTINGS],
             &[PREFACE, &expect, &long_data, &expect, SETTINGS],

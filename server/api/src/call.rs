@@ -116,7 +116,9 @@ impl Rpc {
         let member_option = method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
         let skipped = (method == Method::Snapshot).then(|| headers.get("quorate-skip-shards")?.to_str().ok());
         let skipped = skipped.flatten().into_iter().flat_map(|numbers| numbers.split(','));
-        let (peer_identity, caller, started) = (None, None, Instant::now());
+        let peer_identity = None;
+        let caller = None;
+        let started = Instant::now();
         Ok(Rpc {
             server,
             served,
@@ -256,7 +258,8 @@ impl Rpc {
         if self.is_of_default_keyspace() {
             return Ok(());
         }
-        let (needs, mut view) = (quorate_kv::needs(command), self.served.keyspace.local_view());
+        let needs = quorate_kv::needs(command);
+        let mut view = self.served.keyspace.local_view();
         let uses_lease = needs.iter().any(|need| matches!(need, Need::WriteLease(_)));
         if uses_lease && self.permit(&view, &[Need::Write(&KeyRange::all())]).is_err() {
             // Another user may have attached a key a moment ago.
@@ -399,7 +402,8 @@ impl Rpc {
                 break;
             }
             drop(permit);
-            let (view, command) = (self.served.keyspace.local_view(), envelope.command.clone());
+            let view = self.served.keyspace.local_view();
+            let command = envelope.command.clone();
             let measure = move |limit| match view.cost(&command, limit) {
                 Err(ReadError::Refused(other))
                     if ![Refusal::OverBudget, Refusal::NeedsLargerBudget].contains(&other) =>
@@ -424,7 +428,8 @@ impl Rpc {
         envelope: Envelope,
         permit: Permit,
     ) -> Result<(WriteResult, Option<Permit>), Status> {
-        let (served, options) = (self.served.clone(), RequestOptions { timeout: None, ..self.options });
+        let served = self.served.clone();
+        let options = RequestOptions { timeout: None, ..self.options };
         let send = async move { (served.keyspace.execute(envelope, options).await, permit) };
         let sending = tokio::spawn(counted_if(is_counted(), send));
         match tokio::time::timeout(self.timeout(), sending).await {

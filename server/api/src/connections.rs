@@ -79,7 +79,8 @@ impl Connections {
         let shared = &self.0;
         let more = |open| (open < shared.max).then_some(open + 1);
         if shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok() {
-            let (shared, stalled) = (shared.clone(), watch::Sender::new(false));
+            let shared = shared.clone();
+            let stalled = watch::Sender::new(false);
             return Some(Connection {
                 shared,
                 stalled,

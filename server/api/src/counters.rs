@@ -243,7 +243,8 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_method_and_code() {
-        let (counters, took) = (Counters::default(), Duration::from_millis(3));
+        let counters = Counters::default();
+        let took = Duration::from_millis(3);
         counters.started(Method::Put);
         counters.handled(Method::Put, Code::Ok, took);
         counters.handled(Method::Put, Code::Ok, took);

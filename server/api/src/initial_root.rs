@@ -82,7 +82,8 @@ impl Gate {
                 return Err((ErrorCode::Unauthenticated, LOGIN_REQUIRED));
             }
         }
-        let (mut is_open, mut stopping) = (self.is_open.subscribe(), server.stopping());
+        let mut is_open = self.is_open.subscribe();
+        let mut stopping = server.stopping();
         tokio::select! {
             _ = is_open.wait_for(|is_open| *is_open) => Ok(()),
             () = stopping.raised() => Err(closed),
@@ -107,7 +108,8 @@ impl InitialRoot {
         }
         let hash = bcrypt::hash(password, bcrypt_cost).map_err(|_| InitialRootError::NoRandomNumbers)?;
         let secret = draw_secret().map_err(|_| InitialRootError::NoRandomNumbers)?;
-        let (is_open, waiting) = (watch::Sender::new(false), Semaphore::new(WAITING_MAX));
+        let is_open = watch::Sender::new(false);
+        let waiting = Semaphore::new(WAITING_MAX);
         Ok(InitialRoot { gate: Arc::new(Gate { password_hash: hash.into(), is_open, waiting }), secret })
     }
 

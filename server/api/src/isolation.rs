@@ -112,7 +112,8 @@ impl World {
 
     /// The replies to these commands.
     async fn redis(&self, user: &str, lines: &str) -> String {
-        let (mut socket, mut replies) = (self.send(user, &format!("{lines}\r\nQUIT")).await, Vec::new());
+        let mut socket = self.send(user, &format!("{lines}\r\nQUIT")).await;
+        let mut replies = Vec::new();
         drop(socket.read_to_end(&mut replies).await);
         String::from_utf8_lossy(&replies).into_owned()
     }

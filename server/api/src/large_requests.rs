@@ -110,7 +110,8 @@ impl MemoryWaiter<'_> {
         let mut estimate = estimate.filter(|cost| self.allows(*cost));
         loop {
             let is_measured = estimate.is_none();
-            let (measured, run) = (reading.clone(), reading.clone());
+            let measured = reading.clone();
+            let run = reading.clone();
             let max_cost = match estimate.take() {
                 Some(estimate) => estimate,
                 None => self.measure(move |limit| measured.measure(limit)).await?,

@@ -127,7 +127,8 @@ mod tests {
     async fn a_missing_leader_is_noticed_and_so_is_a_new_one() {
         let status = watch::Sender::new(led_by(Some(NodeId(1))));
         let leadership = Arc::new(Leadership::new());
-        let (following, receiver) = (leadership.clone(), status.subscribe());
+        let following = leadership.clone();
+        let receiver = status.subscribe();
         let timing = Timing { election_max: Duration::from_millis(5), ..Timing::default() };
         let task = tokio::spawn(async move { following.follow(receiver, &timing).await });
         let start = Instant::now();

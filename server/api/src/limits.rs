@@ -78,7 +78,8 @@ impl NodeLimits {
         }
         let parsed =
             parse(&found.value).inspect_err(|error| tracing::warn!(domain, error, "cannot read limits"));
-        let (revision, len_bytes) = (found.mod_revision, found.value.len().max(DOMAIN_LEN_BYTES));
+        let revision = found.mod_revision;
+        let len_bytes = found.value.len().max(DOMAIN_LEN_BYTES);
         let parsed = parsed.ok().map(Arc::new);
         rules.insert(domain.to_owned(), Parsed { revision, len_bytes, rules: parsed.clone() });
         parsed
@@ -130,7 +131,8 @@ impl Counter for Leader<'_> {
             _ => 0,
         };
         let seconds = |seconds: i64| Duration::from_secs(seconds.max(0).unsigned_abs());
-        let (is_admitted, retry_s) = (number(0) == 0, number(3));
+        let is_admitted = number(0) == 0;
+        let retry_s = number(3);
         Ok(Count {
             is_admitted,
             left: u32::try_from(number(2)).unwrap_or(u32::MAX),

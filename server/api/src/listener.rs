@@ -153,7 +153,8 @@ async fn serve_connection<S>(server: Arc<Server>, stream: S, peer: PeerIdentity)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (mut stopping, mut stalled) = (server.stopping(), server.connection.stalled());
+    let mut stopping = server.stopping();
+    let mut stalled = server.connection.stalled();
     let client = server.client.clone();
     let front = ConnectionService { server, peer };
     let builder = builder();
@@ -238,7 +239,8 @@ fn handle(server: Arc<Server>, request: Request<Incoming>) -> PendingResponse {
 
 /// Handles a request once it has passed the gate.
 async fn handle_later(server: Arc<Server>, gate: Arc<Gate>, request: Request<Incoming>) -> Response<Body> {
-    let (is_grpc, (parts, body)) = (is_grpc(&request), request.into_parts());
+    let is_grpc = is_grpc(&request);
+    let (parts, body) = request.into_parts();
     match gate.pass(&server, parts.uri.path(), &parts.headers).await {
         Ok(()) => handle(server, Request::from_parts(parts, body)).await,
         Err((_, text)) if is_grpc => refuse(&Status::unavailable(text)),

@@ -31,7 +31,8 @@ impl Numbered {
         }
         let mut parts = str::from_utf8(value).ok()?.split('/');
         let session = SessionId(u64::from_str_radix(parts.next()?, 16).ok()?);
-        let (sequence, acknowledged) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let sequence = parts.next()?.parse().ok()?;
+        let acknowledged = parts.next()?.parse().ok()?;
         let write = SessionWrite { session, sequence, acknowledged };
         parts.next().is_none().then_some(Numbered::Write(write))
     }

@@ -114,7 +114,8 @@ impl Passwords {
         }
         let cost = self.cost;
         let turn = tokio::time::timeout(timeout, self.turns.take(SETTING, 1)).await;
-        let (turn, copy) = (turn.map_err(|_| error::overloaded())?, password.clone());
+        let turn = turn.map_err(|_| error::overloaded())?;
+        let copy = password.clone();
         let hashed = work(turn, move || bcrypt::hash(copy.as_bytes(), cost)).await?;
         let hashed = hashed
             .map_err(|failure| Status::internal(format!("the password cannot be hashed: {failure}")))?;
@@ -177,7 +178,9 @@ impl Passwords {
             self.cache.remember(digest, false);
             return Ok(false);
         }
-        let (cost, took_ns, cache) = (self.cost, self.took_ns.clone(), self.cache.clone());
+        let cost = self.cost;
+        let took_ns = self.took_ns.clone();
+        let cache = self.cache.clone();
         // The result is remembered even if the call has ended, so that its next attempt succeeds.
         work(turn, move || {
             let start = Instant::now();
@@ -375,7 +378,8 @@ mod tests {
         let (passwords, _) = passwords().await;
         let took = Duration::from_secs(7);
         passwords.took_ns.store(took.as_secs() * 1_000_000_000, Ordering::Relaxed);
-        let (busy, start) = (occupy(&passwords), tokio::time::Instant::now());
+        let busy = occupy(&passwords);
+        let start = tokio::time::Instant::now();
         let guess = |number: usize| attempt(&passwords, number.to_string(), 0, "guess".into(), None);
         let mut guesses: Vec<_> = (0..GUESSES).map(guess).map(Box::pin).collect();
         assert!(select_all(&mut guesses).now_or_never().is_none());

@@ -14,20 +14,24 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until it is dropped, unless another port of the node does so.
 pub(crate) async fn run(server: Arc<Server>) {
-    let (handle, monitor) = (&server.handle, &server.options.monitor);
+    let handle = &server.handle;
+    let monitor = &server.options.monitor;
     let _repairing = monitor.repairing.lock().await;
-    let (default, mut repair) = (handle.default_keyspace(), Repair::new(handle.repair_after()));
+    let default = handle.default_keyspace();
+    let mut repair = Repair::new(handle.repair_after());
     loop {
         monitor.withheld.hold().clone_from(repair.withheld());
         tokio::time::sleep(INTERVAL).await;
-        let (now, list) = (Time::default() + handle.uptime(), default.local_view().members().clone());
+        let now = Time::default() + handle.uptime();
+        let list = default.local_view().members().clone();
         let silent =
             handle.member_health().into_iter().filter(|(_, health)| health.state != MemberState::Alive);
         let leads = default.status().borrow().is_leader();
         if !repair.observe(now, &list, silent.map(|(id, _)| id).collect(), leads) {
             continue;
         }
-        let (collected, members) = (collect(&server).await, list.clone());
+        let collected = collect(&server).await;
+        let members = list.clone();
         let decide = move |server: &Server| {
             let capacities = capacities(server, &members, collected.others.iter().chain([&collected.own]));
             (repair.decide(now, &members, &capacities), repair)

@@ -36,7 +36,8 @@ impl RequestTrace {
         let tracer = handle.tracer()?;
         let given = headers.get(TRACEPARENT).map(http::HeaderValue::as_bytes);
         let (context, parent) = tracer.begin(given)?;
-        let (tracer, started) = (tracer.clone(), Instant::now());
+        let tracer = tracer.clone();
+        let started = Instant::now();
         Some(RequestTrace { tracer, context, parent, method, started, code: Code::Cancelled })
     }
 
@@ -52,7 +53,8 @@ impl RequestTrace {
 
 impl Drop for RequestTrace {
     fn drop(&mut self) {
-        let (start, end) = (self.started, Instant::now());
+        let start = self.started;
+        let end = Instant::now();
         let mut span = self.tracer.span(self.context, self.parent, self.method.path(), start, end);
         span.kind = SpanKind::Server;
         span.attributes = vec![

@@ -29,7 +29,8 @@ pub fn start_sagas(
     hosts: Vec<HostPattern>,
     credentials: Option<PathBuf>,
 ) -> io::Result<Sagas> {
-    let (dir, tracer) = (handle.data_dir().map(PathBuf::from), handle.tracer().cloned());
+    let dir = handle.data_dir().map(PathBuf::from);
+    let tracer = handle.tracer().cloned();
     Sagas::start(
         handle.name().to_owned(),
         Arc::new(NodeRecordStore::new(handle)),

@@ -223,7 +223,8 @@ impl Server {
 
     /// The keyspaces with etcd keys by name, as of the newest catalog on this node.
     pub(crate) fn keyspaces(&self) -> Arc<BTreeMap<String, Arc<Served>>> {
-        let (mut known, generation) = (self.keyspaces.hold(), self.handle.generation());
+        let mut known = self.keyspaces.hold();
+        let generation = self.handle.generation();
         if known.0 != generation {
             let served = |keyspace: Keyspace| {
                 let name = keyspace.name().to_owned();
@@ -263,10 +264,12 @@ impl Server {
 impl Served {
     /// Starts its tasks. They end when it is dropped.
     fn new(keyspace: Keyspace, timing: Timing) -> Self {
-        let (leadership, status) = (Arc::new(Leadership::new()), keyspace.status());
+        let leadership = Arc::new(Leadership::new());
+        let status = keyspace.status();
         let (renewals, gathering) = Renewals::new(keyspace.clone());
         tokio::spawn(gathering);
-        let (following, seen) = (leadership.clone(), status.clone());
+        let following = leadership.clone();
+        let seen = status.clone();
         let observer = tokio::spawn(async move { following.follow(seen, &timing).await }).abort_handle();
         Served { keyspace, leadership, renewals, status, is_raising: AtomicBool::new(false), observer }
     }
@@ -307,7 +310,8 @@ impl Served {
 
     /// Waits for a leader. False if there has been none for too long.
     pub(crate) async fn leader_is_known(&self) -> bool {
-        let (mut status, mut leaderless) = (self.status.clone(), self.leadership.leaderless());
+        let mut status = self.status.clone();
+        let mut leaderless = self.leadership.leaderless();
         tokio::select! {
             biased;
             found = status.wait_for(|status| status.leader.is_some()) => found.is_ok(),

@@ -63,7 +63,9 @@ impl Seen {
 
     fn read(mut reader: Reader) -> Result<(u64, Seen), DecodeError> {
         let malformed = DecodeError::Invalid { field: "session token" };
-        let (cluster, count, mut seen) = (reader.varint()?, reader.count()?, Seen::default());
+        let cluster = reader.varint()?;
+        let count = reader.count()?;
+        let mut seen = Seen::default();
         if count > MAX_KEYSPACES {
             return Err(malformed);
         }
@@ -165,7 +167,8 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId(u64::MAX >> 1);
 
     fn seen() -> Seen {
-        let (mut seen, mut version) = (Seen::default(), VersionVector::new());
+        let mut seen = Seen::default();
+        let mut version = VersionVector::new();
         version.raise(ReplicaId { node: NodeId(u64::MAX >> 1), incarnation: 1 }, 300);
         seen.note_position(quorate_types::GroupId(256), LogIndex(u64::MAX));
         seen.note_position(quorate_types::GroupId(256), LogIndex(7));

@@ -218,7 +218,8 @@ mod tests {
         let (wake, mut woken) = tokio::sync::mpsc::unbounded_channel();
         let others = Arc::new(AtomicUsize::new(0));
         for _ in 0..3 {
-            let (wake, others) = (wake.clone(), others.clone());
+            let wake = wake.clone();
+            let others = others.clone();
             tokio::spawn(async move {
                 others.fetch_add(1, Ordering::Relaxed);
                 wake.send(()).unwrap();

@@ -132,7 +132,8 @@ mod tests {
     #[test]
     fn a_line_goes_to_every_file_at_its_end() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (first, second) = (dir.path().join("a"), dir.path().join("b"));
+        let first = dir.path().join("a");
+        let second = dir.path().join("b");
         std::fs::write(&first, "old\n").expect("written");
         let names = format!("{},{}", first.display(), second.display());
         Outputs::open(&names).expect("both can be made").write_all(b"new\n").expect("written");

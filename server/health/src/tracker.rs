@@ -245,7 +245,8 @@ impl Tracker {
 
     fn onsets(&self) -> Vec<Onset> {
         let onset = |finding: &Finding| {
-            let (kind, subject) = (finding.kind.name().to_owned(), finding.subject.clone());
+            let kind = finding.kind.name().to_owned();
+            let subject = finding.subject.clone();
             Some(Onset { kind, subject, unix_s: finding.since_unix_s? })
         };
         self.findings.iter().filter_map(onset).collect()

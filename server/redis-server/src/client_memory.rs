@@ -37,7 +37,8 @@ impl MemoryGuard {
 
     fn count(&mut self, len_bytes: usize) {
         let before = std::mem::replace(&mut self.counted_len_bytes, len_bytes);
-        let (own, all) = (&self.connected.held_len_bytes, &self.port.held_len_bytes);
+        let own = &self.connected.held_len_bytes;
+        let all = &self.port.held_len_bytes;
         if len_bytes < before {
             own.fetch_sub(before - len_bytes, Ordering::Relaxed);
             all.fetch_sub(before - len_bytes, Ordering::Relaxed);

@@ -141,7 +141,8 @@ impl Clients {
     /// Since the last reset.
     pub(crate) fn counts(&self) -> Counts {
         let list = self.list.hold();
-        let (counts, forgotten) = (list.counts(), list.forgotten);
+        let counts = list.counts();
+        let forgotten = list.forgotten;
         Counts {
             accepted: counts.accepted - forgotten.accepted,
             refused: counts.refused - forgotten.refused,
@@ -209,9 +210,10 @@ mod tests {
         let clients = Arc::new(Clients::default());
         let address = ClientAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
         let enter = |now| clients.enter(address.clone(), address.clone(), 2, now);
-        let (soon, later) = (Instant::now(), Instant::now() + SILENCE + Duration::from_secs(1));
-        let (speaking, silent) =
-            (enter(soon).expect("below the limit"), enter(soon).expect("below the limit"));
+        let soon = Instant::now();
+        let later = Instant::now() + SILENCE + Duration::from_secs(1);
+        let speaking = enter(soon).expect("below the limit");
+        let silent = enter(soon).expect("below the limit");
         speaking.connected.seen().traffic.received_len_bytes = 1;
         assert!(enter(soon).is_none(), "a new client gets time to speak");
         let newest = enter(later);

@@ -97,7 +97,9 @@ pub async fn serve<S: Store>(
 /// Ends the connections that a long outage makes useless, so that their clients look for another node. Also ends those
 /// that wait for messages of a keyspace that was dropped or swapped.
 fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u16)>) {
-    let (now, timeout, mut is_due) = (Instant::now(), port.config.outage_timeout, BTreeMap::new());
+    let now = Instant::now();
+    let timeout = port.config.outage_timeout;
+    let mut is_due = BTreeMap::new();
     let mut count = 0;
     for connected in port.clients.all() {
         let seen = connected.seen().clone();

@@ -116,7 +116,8 @@ impl Mailbox {
     /// Writes the messages about changed keys to `output`, or passes them to the client that gets them instead.
     fn take_changed(&self, output: &mut Vec<u8>) {
         let mut queue = self.queue.hold();
-        let (changed, redirect) = (std::mem::take(&mut queue.changed), queue.redirect);
+        let changed = std::mem::take(&mut queue.changed);
+        let redirect = queue.redirect;
         queue.changed_len_bytes = 0;
         drop(queue);
         // The older protocol has no such messages.
@@ -183,7 +184,8 @@ impl CachingClient for Mailbox {
         }
         let key = key.filter(|_| queue.changed_len_bytes < CHANGED_LEN_MAX_BYTES);
         if key.is_none() {
-            (queue.changed, queue.changed_len_bytes) = (Vec::new(), 0);
+            queue.changed = Vec::new();
+            queue.changed_len_bytes = 0;
         }
         queue.changed.push(key.cloned());
         queue.changed_len_bytes += ENTRY_LEN_BYTES + key.map_or(0, Bytes::len);

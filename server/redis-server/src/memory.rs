@@ -93,8 +93,11 @@ impl Memory {
     /// A limit in bytes; 0 means no limit.
     #[must_use]
     pub fn new(max: u64) -> Memory {
-        let (max, is_full, due_ms) = (AtomicU64::new(max), AtomicBool::new(false), AtomicU64::new(0));
-        let (cache_share, at_limit) = (AtomicU32::new(CacheShare::FULL.0), Mutex::default());
+        let max = AtomicU64::new(max);
+        let is_full = AtomicBool::new(false);
+        let due_ms = AtomicU64::new(0);
+        let cache_share = AtomicU32::new(CacheShare::FULL.0);
+        let at_limit = Mutex::default();
         Memory(Arc::new(Inner {
             since: Instant::now(),
             max,
@@ -144,7 +147,8 @@ impl Memory {
     fn grow(&self, len_bytes: u64) -> u64 {
         let (grown, since) = &mut *self.0.grown.hold();
         if *grown == 0 || since.elapsed() > GROWTH_PERIOD {
-            (*grown, *since) = (0, Instant::now());
+            *grown = 0;
+            *since = Instant::now();
         }
         *grown += len_bytes;
         *grown

@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn only_a_long_outage_is_reported_and_only_once() {
-        let (mut outages, start) = (Outages::default(), Instant::now());
+        let mut outages = Outages::default();
+        let start = Instant::now();
         let mut observe = |seconds, database, is_cut_off| {
             outages.observe(
                 start + Duration::from_secs(seconds),

@@ -97,7 +97,8 @@ impl Port {
         let held = |connected: Arc<Connected>| (connected.held_len_bytes.load(Ordering::Relaxed), connected);
         let mut all: Vec<(usize, Arc<Connected>)> = self.clients.all().into_iter().map(held).collect();
         all.sort_by_key(|(held_len_bytes, _)| *held_len_bytes);
-        let (max, mut left) = (self.held_len_max_bytes(), all.iter().map(|(held, _)| held).sum::<usize>());
+        let max = self.held_len_max_bytes();
+        let mut left = all.iter().map(|(held, _)| held).sum::<usize>();
         while left > max
             && let Some((held_len_bytes, largest)) = all.pop()
         {

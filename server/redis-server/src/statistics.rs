@@ -130,7 +130,8 @@ impl Statistics {
             counter.calls.load(Ordering::Relaxed) > 0 && (names.is_empty() || names.iter().any(is_named))
         };
         let histogram = |counter: &Counter| {
-            let (mut calls, mut pairs) = (0, Vec::new());
+            let mut calls = 0;
+            let mut pairs = Vec::new();
             for (index, count) in counter.by_time.iter().enumerate() {
                 let count = count.load(Ordering::Relaxed).cast_signed();
                 calls += count;

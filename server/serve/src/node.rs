@@ -221,13 +221,14 @@ impl Args {
             tracing::warn!(variable, "ignoring an unknown variable: `quorate serve --help` lists all names");
         }
         let traces = self.options.traces.start()?;
-        let (saga_hosts, saga_credentials) =
-            (self.options.saga_hosts.take(), self.options.saga_credentials.take());
+        let saga_hosts = self.options.saga_hosts.take();
+        let saga_credentials = self.options.saga_credentials.take();
         let mut stop = StopSignals::listen()?;
         let socket_mode = self.options.listen.socket_mode()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
         let Settings { endpoints, redis, client_tls, mut serving, initial_root, node: mut config } = settings;
-        (config.crash_loop.skipped, config.crash_loop.fetched) = (self.skip_entry, self.fetch_snapshot);
+        config.crash_loop.skipped = self.skip_entry;
+        config.crash_loop.fetched = self.fetch_snapshot;
         config.tracer = traces.tracer(&config.name)?;
         let tls = acceptor("clients", client_tls.as_ref(), HTTP)?;
         let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;
@@ -238,8 +239,8 @@ impl Args {
         let me = config.members.iter().find(|member| member.name == config.name);
         let mut redis = redis.bind(&serving.memory, me.map_or("", Member::peer_address), socket_mode)?;
         let files = OpenFiles::raise(1, redis.iter().len());
-        (serving.connections, serving.metrics_connections) =
-            (files.connections(), files.metrics_connections());
+        serving.connections = files.connections();
+        serving.metrics_connections = files.metrics_connections();
         config.open_files_max = Some(files.node_files_max());
         if let Some(port) = &mut redis {
             files.limit_redis(&mut port.config);
@@ -296,7 +297,9 @@ fn open_ports(
     addresses: &str,
 ) -> impl Future<Output = ()> + use<> {
     let default = node.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
-    let (name, id, cluster) = (node.name(), node.node_id(), node.cluster_id());
+    let name = node.name();
+    let id = node.node_id();
+    let cluster = node.cluster_id();
     let line = format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
     let status = default.status();
     let enabling = initial_root.map(|root| root.enable_access_control(default));

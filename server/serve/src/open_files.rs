@@ -68,7 +68,8 @@ impl OpenFiles {
         // At first, Redis clients get at most half.
         let redis_clients_max = of_each_port(free / 2).min(Config::default().clients_max);
         let clients_max = (free - redis_clients_max * redis_ports).min(CLIENTS_MAX);
-        let (node_files_max, redis_files_max) = (reserved / nodes.max(1), of_each_port(free - clients_max));
+        let node_files_max = reserved / nodes.max(1);
+        let redis_files_max = of_each_port(free - clients_max);
         OpenFiles { node_files_max, clients_max, metrics_clients_max, redis_clients_max, redis_files_max }
     }
 
@@ -89,7 +90,8 @@ impl OpenFiles {
 
     /// Sets the limits of a port for Redis clients.
     pub fn limit_redis(self, config: &mut Config) {
-        (config.clients_max, config.open_files_max) = (self.redis_clients_max, self.redis_files_max);
+        config.clients_max = self.redis_clients_max;
+        config.open_files_max = self.redis_files_max;
     }
 }
 

@@ -89,7 +89,8 @@ impl RedisArgs {
         socket_mode: u32,
     ) -> Result<Option<RedisPort>, Failure> {
         let Some(addresses) = &self.listen_redis else { return Ok(None) };
-        let (mut sockets, mut advertised) = (ClientSockets::default(), self.advertise_redis.clone());
+        let mut sockets = ClientSockets::default();
+        let mut advertised = self.advertise_redis.clone();
         for address in addresses.split(',').map(str::trim) {
             let failed =
                 |error| Failure::new(format!("cannot listen for Redis clients on {address}: {error}"));

@@ -68,7 +68,8 @@ impl Served {
         fronts: impl IntoIterator<Item = (Handle, ClientSockets, ServerOptions)>,
     ) -> Result<Self, Failure> {
         let (stop, stopped) = watch::channel(false);
-        let (mut tasks, mut nodes) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut nodes = Vec::new();
         for (node, sockets, options) in fronts {
             nodes.push(node.clone());
             let listener = ClientListener::new(sockets)
@@ -100,7 +101,8 @@ impl Served {
         let listener = ClientListener::new(sockets)
             .map_err(|error| Failure::new(format!("cannot listen for Redis clients: {error}")))?;
         let config = quorate_redis_server::Config { tls, ..config };
-        let (mut stopped, is_open) = (self.stop.subscribe(), self.is_open.clone());
+        let mut stopped = self.stop.subscribe();
+        let is_open = self.is_open.clone();
         self.tasks.spawn(async move {
             if !opens(is_open).await {
                 return Ok(());
@@ -188,7 +190,8 @@ impl StopSignals {
     pub fn listen() -> Result<Self, Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::new(format!("cannot listen for signals: {error}")));
-        let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        let interrupt = listen(SignalKind::interrupt())?;
+        let terminate = listen(SignalKind::terminate())?;
         let ignored = quorate_os::Process::current().ignored_signals().ok();
         let hangup = ends_with_terminal(ignored).then(|| listen(SignalKind::hangup())).transpose()?;
         Ok(StopSignals { interrupt, terminate, hangup })

@@ -112,8 +112,10 @@ impl Args {
         // Two processes must not have the same name.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
         let record_store = Arc::new(record_store);
-        let (name, traces) = (format!("sidecar-{random:016x}"), self.traces.start()?);
-        let (hosts, credentials) = (self.saga_hosts.clone(), self.saga_credentials.clone());
+        let name = format!("sidecar-{random:016x}");
+        let traces = self.traces.start()?;
+        let hosts = self.saga_hosts.clone();
+        let credentials = self.saga_credentials.clone();
         let options = Options { hosts, credentials, dir: None, tracer: traces.tracer(&name)? };
         let sagas = Sagas::start(name, record_store.clone(), options);
         let blocks = Arc::new(Blocks {

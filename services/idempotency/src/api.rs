@@ -59,7 +59,8 @@ pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read:
         Ok(found) => found,
         Err(refusal) => return refusal,
     };
-    let (scope, body) = (&*arguments.text("scope"), request.body());
+    let scope = &*arguments.text("scope");
+    let body = request.body();
     if scope.len() > KEY_LEN_MAX_BYTES {
         return json_error(
             ErrorCode::InvalidRequest,

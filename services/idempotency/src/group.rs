@@ -67,9 +67,11 @@ impl<L: RecordStore> Group<L> {
 }
 
 async fn run(record_store: Arc<impl RecordStore>, mut waiting: mpsc::Receiver<Waiting>) {
-    let (mut next, mut commits) = (Vec::new(), JoinSet::new());
+    let mut next = Vec::new();
+    let mut commits = JoinSet::new();
     // How many requests the newest commit contains, and whether further ones can come.
-    let (mut len, mut is_open) = (0, true);
+    let mut len = 0;
+    let mut is_open = true;
     loop {
         while next.len() < WAITING_MAX
             && let Ok(request) = waiting.try_recv()
@@ -79,7 +81,8 @@ async fn run(record_store: Arc<impl RecordStore>, mut waiting: mpsc::Receiver<Wa
         // With fewer requests, a further commit would cost more than it saves.
         while !next.is_empty() && (commits.is_empty() || commits.len() < COMMITS_MAX && next.len() >= len) {
             let (commit, group, later) = merge(std::mem::take(&mut next));
-            (next, len) = (later, group.len());
+            next = later;
+            len = group.len();
             let record_store = record_store.clone();
             commits.spawn(async move { (record_store.commit(commit).await, group) });
         }
@@ -125,9 +128,12 @@ fn respond(result: Result<Committed, RecordStoreError>, mut group: Vec<Waiting>)
 
 /// One commit, the requests that it contains, and those that have to wait for the next one.
 fn merge(requests: Vec<Waiting>) -> (Commit, Vec<Waiting>, Vec<Waiting>) {
-    let (mut all_writes, mut len_bytes) = (Vec::new(), 0);
-    let (mut all_conditions, mut written) = (BTreeMap::new(), BTreeSet::new());
-    let (mut group, mut later) = (Vec::new(), Vec::new());
+    let mut all_writes = Vec::new();
+    let mut len_bytes = 0;
+    let mut all_conditions = BTreeMap::new();
+    let mut written = BTreeSet::new();
+    let mut group = Vec::new();
+    let mut later = Vec::new();
     for request in requests {
         let Commit { conditions, writes } = &request.commit;
         let len =

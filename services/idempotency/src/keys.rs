@@ -180,12 +180,14 @@ impl<L: RecordStore> Keys<L> {
         fingerprint: &str,
     ) -> Result<Begun, RecordStoreError> {
         // Most keys are new, so the first round does not read.
-        let (mut revision, mut is_recovering) = (0, false);
+        let mut revision = 0;
+        let mut is_recovering = false;
         for _ in 0..ROUNDS_MAX {
             let attempt =
                 getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
             if let Some(epoch) = self.claim(times, scope, key, revision, fingerprint, attempt).await? {
-                let (scope, key) = (scope.to_owned(), key.to_owned());
+                let scope = scope.to_owned();
+                let key = key.to_owned();
                 let fingerprint = fingerprint.to_owned();
                 let retention_s = times.retention.as_secs();
                 return Ok(Begun::Run(Attempt {
@@ -198,7 +200,8 @@ impl<L: RecordStore> Keys<L> {
                 }));
             }
             let Some(entry) = self.record_store.get(&record_key(self.prefix, scope, key)).await? else {
-                (revision, is_recovering) = (0, false);
+                revision = 0;
+                is_recovering = false;
                 continue;
             };
             let record = read(&entry)?;
@@ -213,7 +216,8 @@ impl<L: RecordStore> Keys<L> {
             if is_running {
                 return Ok(Begun::InProgress);
             }
-            (revision, is_recovering) = (entry.revision, true);
+            revision = entry.revision;
+            is_recovering = true;
         }
         Ok(Begun::InProgress)
     }
@@ -461,7 +465,8 @@ mod tests {
         let did_nothing = [401, 403, 408, 425, 429, 503].map(|status| (status, false));
         for (status, next_recovers) in did_nothing.into_iter().chain([(500, true), (502, true), (504, true)])
         {
-            let (key, failure) = (status.to_string(), Response::text(status, "later"));
+            let key = status.to_string();
+            let failure = Response::text(status, "later");
             let first = run(&keys, &key).await;
             assert_eq!(keys.complete(&first, failure.clone()).await, Ok(Completed::Released));
             let second = run(&keys, &key).await;

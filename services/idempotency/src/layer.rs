@@ -238,7 +238,8 @@ async fn finish<L: RecordStore>(
             Ok(Completed::Superseded) => return superseded(keys, attempt).await,
             Err(error @ RecordStoreError::Refused(_)) => {
                 tracing::warn!(%error, key = attempt.key, "cannot save a response with its body");
-                (saved.body, saved.is_base64) = (String::new(), false);
+                saved.body = String::new();
+                saved.is_base64 = false;
             }
             Err(error) => tracing::warn!(%error, key = attempt.key, "cannot save a response yet"),
         }

@@ -38,7 +38,8 @@ impl Response {
     #[must_use]
     pub fn new(status: u16, headers: BTreeMap<String, String>, body: &[u8]) -> Response {
         let text = str::from_utf8(body);
-        let (is_base64, body) = (text.is_err(), text.map_or_else(|_| STANDARD.encode(body), str::to_owned));
+        let is_base64 = text.is_err();
+        let body = text.map_or_else(|_| STANDARD.encode(body), str::to_owned);
         Response { status, headers, body, is_base64, is_json: false }
     }
 

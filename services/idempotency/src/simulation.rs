@@ -91,7 +91,8 @@ fn simulate(seed: u64) {
         Arc::new(World { keys: Keys::new(record_store.clone()), record_store, seen: Mutex::default() });
     runtime.block_on(async {
         let client = |client| {
-            let (world, rng) = (world.clone(), Rng::new(seed * CLIENTS + client));
+            let world = world.clone();
+            let rng = Rng::new(seed * CLIENTS + client);
             tokio::spawn(async move { world.client(rng).await })
         };
         let clients: Vec<_> = (0..CLIENTS).map(client).collect();

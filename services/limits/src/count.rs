@@ -68,7 +68,8 @@ mod tests {
     fn a_burst_and_then_even_intervals() {
         let limit = r#"{"unit": "second", "requests_per_unit": 10, "burst": 2}"#;
         let limit: Limit = serde_json::from_str(limit).expect("valid");
-        let (mut due, start) = (Time::default(), Time::from_millis(5_000));
+        let mut due = Time::default();
+        let start = Time::from_millis(5_000);
         let mut check = |after_ms, tokens, expect: Result<u32, Option<u64>>| {
             let now = start + Duration::from_millis(after_ms);
             let (count, next) = limit.count(now, due, tokens);
@@ -92,7 +93,8 @@ mod tests {
             let limit = format!(r#"{{"unit": "{unit}", "requests_per_unit": {requests}}}"#);
             serde_json::from_str(&limit).expect("valid")
         };
-        let (now, raised) = (Time::from_millis(1), limit("minute", 1000));
+        let now = Time::from_millis(1);
+        let raised = limit("minute", 1000);
         let (_, due) = limit("day", 2).count(now, Time::default(), 2);
         let (count, due) = raised.count(now, due, 1);
         assert_eq!(count.retry, Some(Duration::from_millis(60)), "a minute's requests are used up");

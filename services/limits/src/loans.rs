@@ -162,7 +162,9 @@ mod tests {
 
     /// The times of all admitted requests, under more load than the limit allows.
     fn run(seed: u64, limit: &Limit) -> Vec<u64> {
-        let (mut rng, mut due, mut now) = (Rng::new(seed), Time::default(), Time(SECOND_NS));
+        let mut rng = Rng::new(seed);
+        let mut due = Time::default();
+        let mut now = Time(SECOND_NS);
         let mut nodes: [Loans; NODES] = Default::default();
         let mut admitted = Vec::new();
         while now.0 < 6 * SECOND_NS {
@@ -213,7 +215,8 @@ mod tests {
     fn a_lost_reply_lends_nothing() {
         let limit = r#"{"unit": "second", "requests_per_unit": 100, "fast": true}"#;
         let limit: Limit = serde_json::from_str(limit).expect("valid");
-        let (mut loans, now) = (Loans::default(), Time(1));
+        let mut loans = Loans::default();
+        let now = Time(1);
         assert_eq!(loans.decide(now, "k", &limit, 1), Decision::RequestTokens { tokens: 2 });
         assert_eq!(
             loans.decide(now, "k", &limit, 1),
@@ -230,7 +233,8 @@ mod tests {
         let check = |mode: &str, expect: usize| {
             let text = format!(r#"{{"unit": "minute", "requests_per_unit": 30, "fallback": "{mode}"}}"#);
             let limit: Limit = serde_json::from_str(&text).expect("valid");
-            let (mut loans, now) = (Loans::default(), Time(1));
+            let mut loans = Loans::default();
+            let now = Time(1);
             loans.on_silence(now);
             assert!(loans.is_leader_silent(now) && !loans.is_leader_silent(now + Duration::from_secs(1)));
             let admitted = (0..100).filter(|_| loans.decide_alone(now, "k", &limit, 1, 3)).count();

@@ -168,13 +168,15 @@ impl Rules {
     /// The limit of the rule for these pairs. An exact match of the value is preferred to the longest prefix, and
     /// that to a rule for all values. A rule applies only to requests with exactly as many pairs.
     fn find(&self, entries: &[Entry]) -> Option<&Limit> {
-        let (mut level, mut found) = (&self.descriptors, None);
+        let mut level = &self.descriptors;
+        let mut found = None;
         for Entry { key, value } in entries {
             let of = |wanted: Option<&str>| {
                 level.iter().find(|rule| rule.key == *key && rule.value.as_deref() == wanted)
             };
             let rule = of(Some(value)).or_else(|| longest(level, key, value)).or_else(|| of(None))?;
-            (level, found) = (&rule.descriptors, rule.rate_limit.as_ref());
+            level = &rule.descriptors;
+            found = rule.rate_limit.as_ref();
         }
         found
     }

@@ -38,7 +38,8 @@ pub async fn begin<'a>(
     let Some(row) = transaction.query_opt(SELECT, &[&scope, &key]).await? else {
         return Ok(Begun::InProgress);
     };
-    let (expected, response): (String, Option<String>) = (row.try_get(0)?, row.try_get(1)?);
+    let expected: String = row.try_get(0)?;
+    let response: Option<String> = row.try_get(1)?;
     match response {
         _ if expected != fingerprint => Ok(Begun::Mismatch),
         Some(response) => Ok(Begun::Repeated(parse(&response)?)),

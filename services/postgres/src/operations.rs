@@ -72,7 +72,8 @@ async fn saved<'a>(
     name: &str,
 ) -> Result<Begun<Attempt<'a>>, DatabaseError> {
     let row = transaction.query_one(SELECT, &[&saga, &step, &name]).await?;
-    let (requested_by, response): (String, Option<String>) = (row.try_get(0)?, row.try_get(1)?);
+    let requested_by: String = row.try_get(0)?;
+    let response: Option<String> = row.try_get(1)?;
     match response {
         _ if requested_by != name => Ok(Begun::Repeated(Response::text(TOO_LATE.0, TOO_LATE.1))),
         Some(response) => Ok(Begun::Repeated(parse(&response)?)),

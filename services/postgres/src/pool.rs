@@ -64,8 +64,9 @@ impl Pool {
         if pooled.connection.is_some() {
             return Ok(pooled);
         }
-        let (config, tls, statement_timeout) =
-            (self.config.clone(), self.tls.clone(), self.statement_timeout);
+        let config = self.config.clone();
+        let tls = self.tls.clone();
+        let statement_timeout = self.statement_timeout;
         let opening = tokio::spawn(async move {
             pooled.connection = Some(Connection::open(&config, &tls, statement_timeout).await?);
             Ok(pooled)
@@ -105,7 +106,8 @@ impl DerefMut for Pooled {
 impl Drop for Pooled {
     fn drop(&mut self) {
         let (Some(connection), Ok(runtime)) = (self.connection.take(), Handle::try_current()) else { return };
-        let (idle, permit) = (self.idle.clone(), self.permit.take());
+        let idle = self.idle.clone();
+        let permit = self.permit.take();
         runtime.spawn(async move {
             match in_time(ABANDONED_MAX, connection.client.check_connection()).await {
                 Ok(()) => idle.hold().push(connection),

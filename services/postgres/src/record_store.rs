@@ -103,7 +103,8 @@ fn invalid(error: tokio_postgres::Error) -> RecordStoreError {
 
 fn entry(row: &Row) -> Result<Entry, RecordStoreError> {
     let value: Vec<u8> = row.try_get(1).map_err(invalid)?;
-    let (key, revision) = (row.try_get(0).map_err(invalid)?, row.try_get(2).map_err(invalid)?);
+    let key = row.try_get(0).map_err(invalid)?;
+    let revision = row.try_get(2).map_err(invalid)?;
     Ok(Entry { key, value: value.into(), revision })
 }
 
@@ -115,7 +116,8 @@ impl RecordStore for PostgresRecordStore {
         limit: usize,
         _: Freshness,
     ) -> Result<Vec<Entry>, RecordStoreError> {
-        let (end, limit) = (format!("{prefix}{LAST}"), i64::try_from(limit).unwrap_or(i64::MAX));
+        let end = format!("{prefix}{LAST}");
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let rows = self.query(SCAN, &[&prefix, &end, &after, &limit]).await?;
         rows.iter().map(entry).collect()
     }

@@ -52,7 +52,8 @@ async fn a_payment_is_made_once() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/payments", listener.local_addr().unwrap());
     tokio::spawn(service.serve(listener));
-    let (mut crashing, mut client) = (open(&database).await, open(&database).await);
+    let mut crashing = open(&database).await;
+    let mut client = open(&database).await;
     // The first attempt stalls after charging the card. A repetition waits for it, and the first one crashes.
     let attempt = right(begin(&mut crashing, "shop", "k", "f").await);
     charge(&attempt).await;
@@ -119,7 +120,9 @@ async fn only_a_final_response_is_saved() {
     let mut client = open(&database).await;
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
     // Whether the changes are committed, and whether the response is saved: for a key, and for a step of a saga.
-    let (kept, pending, undone) = ((true, true), (true, false), (false, false));
+    let kept = (true, true);
+    let pending = (true, false);
+    let undone = (false, false);
     let temporary = [401, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, "{}", [undone; 2]));
     let others = [
         (200, "{}", [kept, kept]),
@@ -157,7 +160,8 @@ async fn begin_either<'a>(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_has_lost_its_lock_cannot_write() {
     let Some(database) = quorate_processes::postgres_database() else { return };
-    let (mut old, mut new) = (open(&database).await, open(&database).await);
+    let mut old = open(&database).await;
+    let mut new = open(&database).await;
     old.batch_execute(FENCE_SQL).await.unwrap();
     let check = async |client: &mut Client, resource: &str, token, expect| {
         let transaction = client.transaction().await.unwrap();

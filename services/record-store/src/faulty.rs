@@ -54,7 +54,8 @@ impl FaultyRecordStore {
         &'a self,
         act: impl FnOnce() -> Result<T, RecordStoreError> + Send + 'a,
     ) -> impl Future<Output = Result<T, RecordStoreError>> + Send + 'a {
-        let (mut turns, mut act) = (self.faults.hold().rng.below(4), Some(act));
+        let mut turns = self.faults.hold().rng.below(4);
+        let mut act = Some(act);
         poll_fn(move |context| {
             if turns > 0 {
                 turns -= 1;
@@ -96,7 +97,8 @@ impl RecordStore for FaultyRecordStore {
         limit: usize,
         _: Freshness,
     ) -> impl Future<Output = Result<Vec<Entry>, RecordStoreError>> + Send {
-        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        let prefix = prefix.to_owned();
+        let after = after.to_owned();
         self.later(move || Ok(self.store.entries(&prefix, &after, limit)))
     }
 

@@ -177,7 +177,8 @@ impl Consumer {
     async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
         let mut partitions = self.source.partitions(from).await?;
         if let Some(first) = partitions.first().filter(|_| from == 0 && self.worker.options.new_only) {
-            let (mut positions, mut starts) = (self.worker.positions(first), Vec::new());
+            let mut positions = self.worker.positions(first);
+            let mut starts = Vec::new();
             for partition in &mut partitions {
                 starts.push([partition.name(), partition.start(true).await?]);
             }
@@ -187,12 +188,15 @@ impl Consumer {
     }
 
     async fn consume(&self) -> Result<(), String> {
-        let (mut tasks, mut count, mut failures) = (JoinSet::new(), 0, 0);
+        let mut tasks = JoinSet::new();
+        let mut count = 0;
+        let mut failures = 0;
         let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
         loop {
             let pause = match self.partitions(count).await {
                 Ok(partitions) => {
-                    (count, failures) = (count + partitions.len(), 0);
+                    count += partitions.len();
+                    failures = 0;
                     for partition in partitions {
                         tasks.spawn(self.worker.clone().run(partition));
                     }
@@ -233,7 +237,8 @@ impl Worker {
         let name = partition.name();
         let mut positions = self.positions(&partition);
         let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
-        let (mut failures, mut applied) = (0, 0);
+        let mut failures = 0;
+        let mut applied = 0;
         loop {
             let reason = match self.session(&mut partition, &mut positions, &mut applied).await {
                 Ok(()) => return Ok(()),

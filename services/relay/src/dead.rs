@@ -79,7 +79,8 @@ impl DeadLetters {
     pub async fn resend(&self, text: &str) -> Result<u64, DatabaseError> {
         let Table { name, dead } = &self.table;
         let shared = self.server.in_time(TIMEOUT, self.client.query_one(SHARED, &[name, dead])).await?;
-        let (columns, values): (String, String) = (shared.try_get(0)?, shared.try_get(1)?);
+        let columns: String = shared.try_get(0)?;
+        let values: String = shared.try_get(1)?;
         let resend = format!(
             "WITH dead AS (DELETE FROM {dead} WHERE {SEARCHED} RETURNING *)
              INSERT INTO {name} ({columns}) SELECT {values} FROM dead ORDER BY died_at, id"

@@ -104,8 +104,9 @@ pub(crate) async fn check(
         return Ok(Err(SchemaProblem::WalLevel(level)));
     }
     let slots = client.query_one(SLOTS, &[&slot.0, &slot.unfinished()]).await?;
-    let (has_slot, is_invalid, had_slot): (bool, bool, bool) =
-        (slots.try_get(0)?, slots.try_get(1)?, slots.try_get(2)?);
+    let has_slot: bool = slots.try_get(0)?;
+    let is_invalid: bool = slots.try_get(1)?;
+    let had_slot: bool = slots.try_get(2)?;
     if is_invalid || (had_slot && !has_slot) {
         return Ok(Err(SchemaProblem::LostSlot(slot.0.clone())));
     }
@@ -197,7 +198,8 @@ impl Log {
         loop {
             if let Some(end) = position.published() {
                 self.outbox.client().query_one(ADVANCE, &[&self.slot, &text(end)]).await?;
-                (position.at, position.skipped) = (end, 0);
+                position.at = end;
+                position.skipped = 0;
             }
             let (_, end) = self.places().await?;
             if limit == 0 || end <= position.at {
@@ -225,7 +227,10 @@ impl Log {
             [&self.slot, &text(until), &changes_max, &position.skipped, &rows_max];
         let rows = self.outbox.client().query(PEEK, &parameters).await?;
         let invalid = || DatabaseError::Refused(format!("the slot {} has an unknown format", self.slot));
-        let (mut parser, mut events, mut open, mut last) = (Parser::default(), Vec::new(), Vec::new(), 0);
+        let mut parser = Parser::default();
+        let mut events = Vec::new();
+        let mut open = Vec::new();
+        let mut last = 0;
         for row in &rows {
             last = row.try_get(0)?;
             match parser.read(row.try_get(1)?).ok_or_else(invalid)? {

@@ -277,10 +277,12 @@ impl Outbox {
         if rows.len() < copied.len() {
             return Ok(None);
         }
-        let (mut columns, mut values) = (String::new(), String::new());
+        let mut columns = String::new();
+        let mut values = String::new();
         for (column, row) in copied.iter().zip(&rows) {
             let name = quoted(column);
-            let (mut kind, fits): (String, bool) = (row.try_get(0)?, row.try_get(1)?);
+            let mut kind: String = row.try_get(0)?;
+            let fits: bool = row.try_get(1)?;
             if !fits {
                 let change = format!("ALTER TABLE {dead} ALTER COLUMN {name} TYPE text");
                 match self.client.batch_execute(&change).await {
@@ -325,7 +327,8 @@ impl Outbox {
     /// Returns what has left the table, and the dead letters that could not be saved, so that their events are still
     /// there.
     async fn remove(&self, removals: Vec<Removal>) -> Result<(Vec<Removal>, Vec<Removal>), DatabaseError> {
-        let (mut removed, mut unsaved) = (Vec::with_capacity(removals.len()), Vec::new());
+        let mut removed = Vec::with_capacity(removals.len());
+        let mut unsaved = Vec::new();
         for removal in removals {
             match self.save_dead(&removal).await {
                 Err(DatabaseError::Refused(error)) => {

@@ -73,7 +73,8 @@ impl Parser {
 
 fn relation(fields: &mut Fields<'_>) -> Option<Vec<String>> {
     fields.bytes(4)?;
-    let (_schema, _name) = (fields.text()?, fields.text()?);
+    let _schema = fields.text()?;
+    let _name = fields.text()?;
     // The identity of its replicas.
     fields.bytes(1)?;
     let count = fields.number::<2>()?;

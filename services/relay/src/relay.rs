@@ -107,7 +107,9 @@ pub async fn run(
 ) -> Result<(), RelayError> {
     let mut stop = pin!(stop);
     let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
-    let (target, mut failures, mut was_ever_active) = (Arc::new(target), 0, false);
+    let target = Arc::new(target);
+    let mut failures = 0;
+    let mut was_ever_active = false;
     let removed = || metrics.published.load(Ordering::Relaxed) + metrics.dead.load(Ordering::Relaxed);
     loop {
         let removed_before = removed();
@@ -198,7 +200,8 @@ async fn ready(config: &Config, options: &Options, metrics: &Metrics) -> Result<
 /// Publishes a batch. Each event of a recorded trace gets a span, which is the parent of the receiver's one.
 async fn publish(target: &Target, tracer: Option<&Tracer>, batch: &[Arc<Event>]) -> Outcome {
     let Some(tracer) = tracer else { return target.publish(batch).await };
-    let (mut batch, mut spans) = (batch.to_vec(), Vec::<OpenSpan>::new());
+    let mut batch = batch.to_vec();
+    let mut spans = Vec::<OpenSpan>::new();
     for event in &mut batch {
         let parent = event.traceparent.as_deref().map(str::as_bytes);
         let Some(mut span) = tracer.open("publish", SpanKind::Producer, parent) else { continue };
@@ -354,7 +357,8 @@ impl Active {
             if batch.is_empty() {
                 return;
             }
-            let (target, tracer) = (self.target.clone(), self.tracer.clone());
+            let target = self.target.clone();
+            let tracer = self.tracer.clone();
             self.tasks.spawn(async move {
                 let outcome = publish(&target, tracer.as_ref(), &batch).await;
                 TaskResult::Sent(batch, outcome)
@@ -370,7 +374,8 @@ impl Active {
             self.next_count = Instant::now() + COUNT_EVERY;
             self.removals.append(&mut self.unsaved);
         }
-        let (source, removals) = (self.source.clone(), std::mem::take(&mut self.removals));
+        let source = self.source.clone();
+        let removals = std::mem::take(&mut self.removals);
         let limit = (READ_LEN_BYTES / self.payload_len_bytes).max(1);
         let capacity = if self.is_stopping { 0 } else { self.schedule.capacity().min(limit) };
         let is_whole = self.schedule.busy().next().is_none();

@@ -230,8 +230,8 @@ impl Schedule {
     pub fn on_outcome(&mut self, now: Time, batch: &[Arc<Event>], outcome: Outcome) -> Vec<Removal> {
         self.sending -= 1;
         let aggregate = Arc::new(batch[0].aggregate.clone());
-        let (has_arrived, is_rejected) =
-            (!matches!(outcome, Outcome::Unreached { .. }), matches!(outcome, Outcome::Rejected { .. }));
+        let has_arrived = !matches!(outcome, Outcome::Unreached { .. });
+        let is_rejected = matches!(outcome, Outcome::Rejected { .. });
         let (failure, requested_pause) = match outcome {
             Outcome::Published => (None, None),
             Outcome::Unreached { reason } | Outcome::Rejected { reason } => (Some(reason), None),
@@ -258,7 +258,8 @@ impl Schedule {
         lane.events.drain(..batch.len());
         self.held -= batch.len();
         lane.unremoved += batch.len();
-        (lane.failures, lane.rejections) = (0, 0);
+        lane.failures = 0;
+        lane.rejections = 0;
         self.published += u64::from(reason.is_none());
         if !lane.events.is_empty() {
             self.due.insert((now, aggregate));
@@ -278,10 +279,12 @@ impl Schedule {
         has_arrived: bool,
         is_rejected: bool,
     ) -> bool {
-        let (published, blocked) = (self.published, self.blocked());
+        let published = self.published;
+        let blocked = self.blocked();
         let lane = self.lanes.get_mut(aggregate).expect("events on their way have a lane");
         if lane.failures == 0 {
-            (lane.failing_since, lane.published) = (now, published);
+            lane.failing_since = now;
+            lane.published = published;
         }
         // Since the last failure.
         let has_taken_others = std::mem::replace(&mut lane.published, published) < published;
@@ -291,7 +294,8 @@ impl Schedule {
             return false;
         }
         lane.rejections += u32::from(has_arrived && (is_rejected || !is_for_all));
-        let (rejections, failing_for) = (lane.rejections, now.since(lane.failing_since));
+        let rejections = lane.rejections;
+        let failing_for = now.since(lane.failing_since);
         match self.give_up {
             None => false,
             Some(GiveUp::Time(limit)) => failing_for >= limit,

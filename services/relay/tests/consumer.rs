@@ -58,7 +58,8 @@ fn consumer_of(
     options: ConsumerOptions,
     metrics: &Arc<ConsumerMetrics>,
 ) -> Consumer {
-    let (url, tls) = (format!("redis://{}", redis.address()), TlsOptions::default());
+    let url = format!("redis://{}", redis.address());
+    let tls = TlsOptions::default();
     let source = Source::new(&url, Some("scores"), &tls).expect("a valid URL");
     Consumer::new(source, action, &url, &tls, options, metrics.clone()).expect("a valid URL")
 }
@@ -169,7 +170,8 @@ async fn consumers_with_the_same_name_send_each_message_once() {
         tokio::spawn(consumer.run(pending()))
     };
     // The other one stands by.
-    let (first, second) = (start(), start());
+    let first = start();
+    let second = start();
     let ended = tokio::select! { ended = first => ended, ended = second => ended };
     ended.unwrap().unwrap();
     assert_eq!(requests.load(Ordering::Relaxed), MESSAGES);
@@ -182,10 +184,12 @@ async fn a_poison_message_becomes_a_dead_letter() {
     for score in ["poison"].into_iter().chain(["1"; 200]) {
         send_request(&mut connection, &format!("XADD scores * score {score}"));
     }
-    let (requests, metrics) = (Arc::new(AtomicUsize::new(0)), Arc::new(ConsumerMetrics::default()));
+    let requests = Arc::new(AtomicUsize::new(0));
+    let metrics = Arc::new(ConsumerMetrics::default());
     let url = service(requests.clone()).await;
     let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
-    let (dead_letters, dead_letters_after) = (Some("dead".to_owned()), Some(Duration::from_millis(200)));
+    let dead_letters = Some("dead".to_owned());
+    let dead_letters_after = Some(Duration::from_millis(200));
     let options = ConsumerOptions { dead_letters, dead_letters_after, ..options() };
     consumer_of(&redis, Action::post("scores", target).unwrap(), options, &metrics)
         .run(pending())
@@ -208,7 +212,8 @@ async fn entries_that_were_trimmed_before_they_were_read_are_reported_once() {
         for _ in 0..added {
             send_request(&mut connection, &format!("XADD scores MAXLEN {kept} * score 1"));
         }
-        let (action, metrics) = (Action::command(&["INCR", "n"].map(str::to_owned)).unwrap(), Arc::default());
+        let action = Action::command(&["INCR", "n"].map(str::to_owned)).unwrap();
+        let metrics = Arc::default();
         let options = ConsumerOptions { new_only: true, ..options() };
         let ended = consumer_of(&redis, action, options, &metrics).run(pending()).await;
         assert_eq!([&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)), expect);

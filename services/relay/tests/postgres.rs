@@ -99,7 +99,8 @@ fn start(database: &str, url: &str, options: Options) -> Running {
 
 fn start_to(database: &str, target: Target, options: Options) -> Running {
     let (stop, stopped) = oneshot::channel();
-    let (config, metrics) = (database.parse().unwrap(), Arc::new(Metrics::default()));
+    let config = database.parse().unwrap();
+    let metrics = Arc::new(Metrics::default());
     let shared = metrics.clone();
     let task =
         tokio::spawn(
@@ -120,7 +121,8 @@ fn pair(aggregate: &str, payload: &str) -> (String, String) {
 async fn events_of_slow_transactions_are_not_lost() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
-    let (slow, fast) = (connect(&database).await, connect(&database).await);
+    let slow = connect(&database).await;
+    let fast = connect(&database).await;
     fast.batch_execute(OUTBOX_SQL).await.unwrap();
     slow.batch_execute("BEGIN").await.unwrap();
     insert(&slow, "a", "1").await;
@@ -292,7 +294,8 @@ async fn events_are_read_from_the_log() {
         SELECT 'order', 'b', 'Changed', to_jsonb(number) FROM generate_series(1, 300) AS number";
     client.batch_execute(many).await.unwrap();
     start(&database, &url, logical()).task.await.unwrap().unwrap();
-    let (mut first, mut second) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut second = Vec::new();
     while let Ok((aggregate, payload)) = received.try_recv() {
         if aggregate == "a" { first.push(payload) } else { second.push(payload) }
     }

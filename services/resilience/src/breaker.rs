@@ -146,7 +146,8 @@ impl Breaker {
 
     fn open(&mut self, now: Time, rng: &mut Rng) {
         self.openings = self.openings.saturating_add(1);
-        let (first, max) = (self.policy.open_ms, self.policy.open_max_ms);
+        let first = self.policy.open_ms;
+        let max = self.policy.open_max_ms;
         let pauses = Backoff { first: Duration::from_millis(first), max: Duration::from_millis(max) };
         self.enter(BreakerState::Open { until: now + pauses.pause(self.openings, rng) });
     }

@@ -142,7 +142,8 @@ impl Operations {
         rng: &mut Rng,
     ) -> HealthSignal {
         let votes_max = self.votes_max();
-        let (mut is_vote, mut is_strained) = (false, true);
+        let mut is_vote = false;
+        let mut is_strained = true;
         for (cell, pass) in self.of(operation).into_iter().zip(passes) {
             cell.in_flight -= 1;
             if let Some(is_overloaded) = is_overloaded {

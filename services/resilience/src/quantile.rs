@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn the_estimate_finds_the_slow_calls() {
         for percent in [50, 90, 95, 99] {
-            let (mut rng, mut quantile) = (Rng::new(1), Quantile::new(percent));
+            let mut rng = Rng::new(1);
+            let mut quantile = Quantile::new(percent);
             let mut slower = 0;
             for call in 0..20_000 {
                 let latency = Duration::from_micros(rng.between(1_000, 100_000));

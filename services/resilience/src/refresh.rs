@@ -26,7 +26,8 @@ mod tests {
     fn a_refresh_becomes_likely_when_the_end_is_near() {
         let mut rng = Rng::new(1);
         let mut count = |left_ms, cost_ms| {
-            let (now, cost) = (Time::from_millis(1_000), Duration::from_millis(cost_ms));
+            let now = Time::from_millis(1_000);
+            let cost = Duration::from_millis(cost_ms);
             let expires_at = now + Duration::from_millis(left_ms);
             (0..10_000).filter(|_| should_refresh(now, expires_at, cost, &mut rng)).count()
         };

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn one_call_at_a_time_tries_a_silent_host_again() {
-        let (mut silence, at) = (SilenceState::default(), Time::from_millis);
+        let mut silence = SilenceState::default();
+        let at = Time::from_millis;
         let is_avoided = |silence: &SilenceState, now| silence.is_avoided(at(now));
         // Three calls that waited together count once.
         (0..3).for_each(|_| silence.on_end(at(500), at(0), Outcome::TimedOut));

@@ -256,7 +256,8 @@ impl Upstream {
         let other = (one + 1 + self.rng.below(count as u64 - 1) as usize) % count;
         let cost = |position: usize| {
             let host = &self.hosts[position];
-            let (is_silent, is_previous) = (host.silence.is_avoided(now), previous == Some(&host.name));
+            let is_silent = host.silence.is_avoided(now);
+            let is_previous = previous == Some(&host.name);
             (excluded.contains(&host.name), host.is_down, is_silent, is_previous, host.in_flight)
         };
         let better = if cost(other) < cost(one) { other } else { one };
@@ -305,7 +306,8 @@ impl Upstream {
         let retry = self.policy.retry.as_ref()?;
         let is_failure = !matches!(outcome, Outcome::Succeeded | Outcome::Rejected | Outcome::Canceled);
         let may_help = is_failure && attempts < retry.attempts;
-        let (first, max) = (Duration::from_millis(retry.pause_ms), Duration::from_millis(retry.pause_max_ms));
+        let first = Duration::from_millis(retry.pause_ms);
+        let max = Duration::from_millis(retry.pause_max_ms);
         let pause = Backoff { first, max }.pause(attempts, &mut self.rng);
         if !may_help || now + pause >= deadline {
             return None;
@@ -504,7 +506,8 @@ mod tests {
     /// a response, out of a hundred, a hundred and ten.
     fn shop() -> ([u32; 3], Upstream) {
         let mut upstream = upstream(&["a"]);
-        let (mut served, mut hanging) = ([0; 3], Vec::new());
+        let mut served = [0; 3];
+        let mut hanging = Vec::new();
         for step in 0..1_000 {
             let now = Time::from_millis(step * 100);
             for (path, every) in [(0, 1), (1, 10), (2, 100)] {

@@ -255,7 +255,8 @@ impl Coordinator {
             _ => {}
         }
         let own = self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
-        let (mut may_have_arrived, listed) = (true, saga.index_entry());
+        let mut may_have_arrived = true;
+        let listed = saga.index_entry();
         if let Some(live) = own {
             may_have_arrived = live.may_have_arrived || live.is_called() || !live.siblings.is_empty();
             // This node may be further along than the record says.
@@ -303,7 +304,8 @@ impl Coordinator {
             return;
         }
         self.focus.set(&saga.id);
-        let (id, is_lost) = (saga.id.clone(), saga.waiting.is_none());
+        let id = saga.id.clone();
+        let is_lost = saga.waiting.is_none();
         let live = self.take(now, saga, revision, definition, is_lost);
         if self.memory.add(live, &mut self.sagas, false).is_ok() {
             self.save(now, &id, out);
@@ -359,7 +361,9 @@ impl Coordinator {
     fn on_committed(&mut self, now: Time, revision: i64, out: &mut Vec<Effect>) {
         for id in self.saves.end() {
             let Some(live) = self.sagas.get_mut(&id) else { continue };
-            (live.revision, live.listed, live.definition_exists) = (revision, live.saga.index_entry(), None);
+            live.revision = revision;
+            live.listed = live.saga.index_entry();
+            live.definition_exists = None;
             live.respond(None, out);
             if live.saga.has_ended() {
                 out.extend(self.sagas.remove(&id).map(|live| Effect::Ended(live.saga)));

@@ -363,7 +363,8 @@ impl Definition {
     }
 
     fn check_step(&self, position: usize) -> Result<(), StepProblem> {
-        let (step, earlier) = (&self.steps[position], &self.steps[..position]);
+        let step = &self.steps[position];
+        let earlier = &self.steps[..position];
         if [INPUT, SECRET].contains(&step.name.as_str())
             || earlier.iter().any(|other| other.name == step.name)
         {

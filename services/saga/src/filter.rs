@@ -102,7 +102,8 @@ fn add_texts(value: &Json, texts: &mut Vec<String>) {
 /// Replaces a value where it is not a part of a longer word.
 fn without(text: &str, value: &str) -> String {
     let is_word = |next: Option<char>| next.is_some_and(char::is_alphanumeric);
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once(value) {
         out += before;
         let is_whole = !is_word(out.chars().next_back()) && !is_word(after.chars().next());
@@ -241,7 +242,8 @@ mod tests {
     #[test]
     fn sagas_with_the_same_problem_are_in_one_group() {
         let check = |why: &str, expect: &str| {
-            let (saga, mut summary) = (stuck(why), Summary::default());
+            let saga = stuck(why);
+            let mut summary = Summary::default();
             summary.add(&saga);
             assert_eq!(summary.groups()[0].kind.because.as_deref(), Some(expect));
             let alike = Filter { because: Some(expect.to_owned()), ..Filter::default() };

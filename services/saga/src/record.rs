@@ -256,12 +256,16 @@ impl Saga {
     }
 
     pub(crate) fn park(&mut self, why: String) {
-        (self.paused, self.parked, self.waiting, self.needs_operator) = (true, true, None, Some(why));
+        self.paused = true;
+        self.parked = true;
+        self.waiting = None;
+        self.needs_operator = Some(why);
     }
 
     /// After an operator's order, it is no longer parked.
     pub(crate) fn set_paused(&mut self, paused: bool) {
-        (self.paused, self.parked) = (paused, false);
+        self.paused = paused;
+        self.parked = false;
     }
 
     pub(crate) fn take_over(&mut self, driver: Driver) {
@@ -419,7 +423,8 @@ impl Saga {
             Status::Running => match self.steps.iter().position(|step| step.state != StepState::Done) {
                 Some(at) if matches!(self.steps[at].state, StepState::Planned | StepState::Ready) => {
                     for step in &mut self.steps[at..at + definition.group_len(at)] {
-                        (step.state, step.started_at_ms) = (StepState::Started, Some(at_ms));
+                        step.state = StepState::Started;
+                        step.started_at_ms = Some(at_ms);
                     }
                     if definition.can_run_ahead(at) {
                         let later = self.steps.iter_mut().filter(|step| step.state == StepState::Planned);
@@ -445,7 +450,9 @@ impl Saga {
 
     /// The next call starts from scratch.
     pub(crate) fn forget_failures(&mut self) {
-        (self.repeated_because, self.next_attempt_at_ms, self.needs_operator) = (None, None, None);
+        self.repeated_because = None;
+        self.next_attempt_at_ms = None;
+        self.needs_operator = None;
     }
 
     /// The responses by which a service may refuse this call.

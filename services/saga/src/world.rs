@@ -307,7 +307,8 @@ impl World {
                 self.after(1, Event::Input { node, incarnation, input: Input::Loaded { id, found } });
             }
             Event::Request { node, incarnation, call, has_response } => {
-                let (saga, number) = (call.saga.clone(), call.number);
+                let saga = call.saga.clone();
+                let number = call.number;
                 let response = self.services.on_request(&self.record_store, &call, &mut self.rng);
                 self.signal(&call, &response);
                 if has_response {
@@ -370,7 +371,8 @@ impl World {
             saga if saga.is_multiple_of(3) => "order",
             _ => "express",
         };
-        let (definition, input) = (definition.to_owned(), json!({ "order": saga, "customer": saga % 2 }));
+        let definition = definition.to_owned();
+        let input = json!({ "order": saga, "customer": saga % 2 });
         let input = Input::Start {
             request: saga as u64,
             id: Some(id(saga)),
@@ -509,10 +511,8 @@ impl World {
         {
             let found = self.record_store.entry(&running_key(id_of(entry))).expect("the index is true");
             if !self.nodes[node].coordinator.drives(id_of(entry)) {
-                let (input, pause) = (
-                    Input::Orphan { saga: record(&found.value), revision: found.revision },
-                    self.rng.below(30),
-                );
+                let input = Input::Orphan { saga: record(&found.value), revision: found.revision };
+                let pause = self.rng.below(30);
                 self.after(pause, Event::Input { node, incarnation, input });
             }
         }

@@ -34,7 +34,8 @@ fn city(name: &str) -> Json {
 
 async fn service() -> (SocketAddr, Calls) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, calls) = (listener.local_addr().unwrap(), Calls::default());
+    let address = listener.local_addr().unwrap();
+    let calls = Calls::default();
     let seen = calls.clone();
     tokio::spawn(async move {
         loop {
@@ -107,7 +108,8 @@ async fn sagas_can_be_stored_in_postgresql() {
 async fn runs_once(record_store: impl RecordStore) {
     let (address, calls) = service().await;
     let sagas = sagas(record_store, address, "flights").await;
-    let (id, input) = (Some("t1".to_owned()), city("Oslo"));
+    let id = Some("t1".to_owned());
+    let input = city("Oslo");
     for _ in 0..2 {
         let started = sagas.begin("trip", id.clone(), input.clone(), WAIT, None).await.unwrap();
         assert_eq!(started.saga.unwrap().status, Status::Completed);
@@ -171,7 +173,8 @@ async fn many_sagas_are_found_and_changed_in_pages() {
         "count": 25, "definition": "trip", "status": "running", "step": "flight", "because": "flight: HTTP status 400",
     });
     assert_eq!(summary["groups"], json!([group]));
-    let (mut after, mut pages) = (String::new(), Vec::new());
+    let mut after = String::new();
+    let mut pages = Vec::new();
     while pages.len() < 3 {
         let query = format!("operation=done&{stuck}&limit=10&after={after}");
         let page = send_request("POST", &query, r#"{"step": "flight", "reason": "booked by phone"}"#).await;

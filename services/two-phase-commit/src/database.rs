@@ -192,7 +192,9 @@ pub struct InDoubt {
 pub async fn in_doubt(client: &Client) -> Result<Vec<InDoubt>, DatabaseError> {
     let mut found = Vec::new();
     for row in client.query(LIST, &[&PREPARED]).await? {
-        let (name, age_s, waiting): (String, f64, i64) = (row.try_get(0)?, row.try_get(1)?, row.try_get(3)?);
+        let name: String = row.try_get(0)?;
+        let age_s: f64 = row.try_get(1)?;
+        let waiting: i64 = row.try_get(3)?;
         let Some(branch) = Branch::parse(&name) else { continue };
         let age = Duration::try_from_secs_f64(age_s).unwrap_or_default();
         found.push(InDoubt { branch, age, tables: row.try_get(2)?, waiting: waiting.unsigned_abs() });

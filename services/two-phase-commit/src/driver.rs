@@ -72,14 +72,16 @@ pub async fn commit<L: RecordStore>(record_store: &Arc<L>, participants: Vec<Par
     let mut out = Vec::new();
     let databases = participants.iter().map(|participant| participant.database().clone()).collect();
     let mut coordinator = Coordinator::start(databases, &mut out);
-    let (mut outcome, mut reason) = (Outcome::Unknown, None);
+    let mut outcome = Outcome::Unknown;
+    let mut reason = None;
     let mut running: FuturesUnordered<BoxFuture<'_, (Input, Option<String>)>> = FuturesUnordered::new();
     loop {
         for effect in out.drain(..) {
             match effect {
                 Effect::End(ended) => outcome = ended,
                 Effect::Forget { revision } => {
-                    let (record_store, forget) = (record_store.clone(), forget(&id, revision));
+                    let record_store = record_store.clone();
+                    let forget = forget(&id, revision);
                     // If this fails, a sweeper deletes the record.
                     tokio::spawn(async move { drop(record_store.commit(forget).await) });
                 }

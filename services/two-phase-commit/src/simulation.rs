@@ -280,7 +280,8 @@ impl World {
     fn on_prepare(&mut self, branch: Branch, has_response: bool) {
         // For example, because a constraint does not hold.
         let response = if self.fails(12) { Prepared::No } else { Prepared::Yes };
-        let (transaction, database) = (number(&branch.id), branch.number);
+        let transaction = number(&branch.id);
+        let database = branch.number;
         if response == Prepared::Yes {
             self.databases[database].prepared.insert(branch, self.now);
         }

@@ -56,7 +56,8 @@ impl Sweeper {
         let mut overdue = BTreeSet::new();
         for (database, branches) in &snapshot.databases {
             for (branch, _) in branches.iter().filter(|(_, age)| *age >= self.timeout) {
-                let (database, branch) = (database.clone(), branch.clone());
+                let database = database.clone();
+                let branch = branch.clone();
                 match snapshot.records.get(&branch.id).map(|(record, _)| record.decision) {
                     None => actions.push(Action::Report { database, branch }),
                     Some(Some(decision)) => actions.push(Action::Finish { database, branch, decision }),
@@ -77,7 +78,8 @@ impl Sweeper {
                 *seen = (*revision, now);
             }
             let unchanged = now.since(seen.1);
-            let (id, revision) = (id.clone(), *revision);
+            let id = id.clone();
+            let revision = *revision;
             let is_overdue = overdue.contains(&id) || unchanged >= self.timeout;
             match record.decision {
                 None if is_overdue => {

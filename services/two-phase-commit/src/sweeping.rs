@@ -145,7 +145,8 @@ impl<L: RecordStore> Sweeping<L> {
 
     /// Runs a round every second, and logs what it does. Returns between two rounds, when `stop` is ready.
     pub async fn run_until<T>(&mut self, stop: impl Future<Output = T>) -> T {
-        let (mut stop, mut problems) = (pin!(stop), BTreeSet::new());
+        let mut stop = pin!(stop);
+        let mut problems = BTreeSet::new();
         loop {
             problems = self.logged_round(&problems).await;
             if let Ok(stopped) = timeout(PAUSE, &mut stop).await {

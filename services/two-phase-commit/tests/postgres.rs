@@ -41,7 +41,8 @@ async fn balance(client: &Client) -> i32 {
 #[tokio::test]
 async fn both_databases_commit_or_none() {
     let Some([from, to]) = databases().await else { return };
-    let (mut from, mut to) = (connect(&from).await, connect(&to).await);
+    let mut from = connect(&from).await;
+    let mut to = connect(&to).await;
     let store = Arc::new(MemoryRecordStore::default());
 
     let participants =
@@ -71,7 +72,8 @@ async fn both_databases_commit_or_none() {
 #[tokio::test]
 async fn statements_cannot_end_the_transaction() {
     let Some([from, to]) = databases().await else { return };
-    let (mut from, mut to) = (connect(&from).await, connect(&to).await);
+    let mut from = connect(&from).await;
+    let mut to = connect(&to).await;
     let change = "UPDATE account SET balance = balance + 1";
     for statements in [
         format!("BEGIN; {change}; COMMIT"),

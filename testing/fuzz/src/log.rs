@@ -49,7 +49,8 @@ pub(crate) fn run(input: &[u8]) {
 
 /// The format is described in `store/disk/storage/src/wal/format.rs`.
 fn files(mut input: &[u8]) -> Vec<Vec<u8>> {
-    let (mut files, mut previous) = (Vec::<Vec<u8>>::new(), 0u32);
+    let mut files = Vec::<Vec<u8>>::new();
+    let mut previous = 0u32;
     for number in 1..=BATCHES_MAX as u64 {
         let [flags, len, rest @ ..] = input else { break };
         let records;

@@ -8,7 +8,8 @@ use quorate_resp::split_inline;
 
 pub(crate) fn run(input: &[u8]) {
     let mut parts = input.splitn(2, |byte| *byte == 0);
-    let (text, argument) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let text = parts.next().unwrap_or_default();
+    let argument = parts.next().unwrap_or_default();
     let mut replicas = Replicas::new();
     if text.starts_with(b"#!lua name") {
         replicas.call(&[b"FUNCTION", b"LOAD", text]);

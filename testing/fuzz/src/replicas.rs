@@ -69,7 +69,8 @@ impl Replicas {
     pub(crate) fn check(mut self) {
         self.leader.check_invariants();
         assert_eq!(self.leader.state_hash(), self.follower.state_hash(), "the follower differs");
-        let (mut batch, mut tables) = (Batch::default(), MemoryTables::new());
+        let mut batch = Batch::default();
+        let mut tables = MemoryTables::new();
         self.follower.stage(&mut batch, u64::MAX);
         tables.commit(batch).expect("memory does not fail");
         let loaded = Dataset::load(&tables, DATABASES).expect("a node can load what it has written");

@@ -22,7 +22,8 @@ pub(crate) fn run(input: &[u8]) {
 
 /// The requests before the first error.
 fn requests(input: &[u8], chunk_len_bytes: usize) -> Vec<Vec<Bytes>> {
-    let (mut parser, mut requests) = (RequestParser::new(RequestLimits::default()), Vec::new());
+    let mut parser = RequestParser::new(RequestLimits::default());
+    let mut requests = Vec::new();
     for chunk in input.chunks(chunk_len_bytes) {
         parser.feed(chunk);
         while let Some(request) = parser.next_request().transpose() {

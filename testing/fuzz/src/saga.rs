@@ -33,7 +33,8 @@ fn respond(text: &str) -> CallResult {
 }
 
 fn drive(definition: Definition, input: Json, mut responses: impl Iterator<Item = CallResult>) {
-    let (mut coordinator, mut now) = (Coordinator::new("node".to_owned(), 1, 1), Time::from_millis(1 << 40));
+    let mut coordinator = Coordinator::new("node".to_owned(), 1, 1);
+    let mut now = Time::from_millis(1 << 40);
     let start = Input::Start {
         request: 1,
         id: None,

@@ -24,7 +24,8 @@ pub fn compare_clients(
 ) -> Vec<String> {
     let mut wrong = Vec::new();
     for block in SCRIPT.split("\n\n") {
-        let (mut theirs, mut ours) = (Clients::new(redis, protocol), Clients::new(endpoint, protocol));
+        let mut theirs = Clients::new(redis, protocol);
+        let mut ours = Clients::new(endpoint, protocol);
         for (number, line) in block.lines().filter(|line| !line.starts_with('#')).enumerate() {
             let theirs = theirs.play(line, number, &BTreeMap::new(), Duration::ZERO);
             let ours = ours.play(line, number, &theirs, delay);
@@ -61,7 +62,8 @@ impl<'a> Clients<'a> {
         delay: Duration,
     ) -> BTreeMap<&'a str, String> {
         let (name, commands) = line.split_once(' ').unwrap();
-        let (server, protocol) = (self.server, self.protocol);
+        let server = self.server;
+        let protocol = self.protocol;
         let client = self.open.entry(name).or_insert_with(|| connect(server, protocol));
         let mut out = Vec::new();
         for command in commands.split(" ; ") {
@@ -72,7 +74,8 @@ impl<'a> Clients<'a> {
         let mut received = BTreeMap::new();
         let others = self.open.keys().copied().filter(|other| *other != name);
         for name in std::iter::once(name).chain(others).collect::<Vec<_>>() {
-            let (stream, mark) = (self.open.get_mut(name).unwrap(), format!("end-{number}"));
+            let stream = self.open.get_mut(name).unwrap();
+            let mark = format!("end-{number}");
             until_received(stream, expected.get(name).map_or(0, |text| unmarked_len(text, &mark)));
             thread::sleep(delay);
             let (text, is_open) = until_marked(stream, &mark);
@@ -120,7 +123,8 @@ fn unmarked_len(text: &str, mark: &str) -> usize {
 
 /// Waits until so many bytes have arrived, or for a timeout. It does not take them.
 fn until_received(stream: &TcpStream, len_bytes: usize) {
-    let (begun, mut received) = (Instant::now(), vec![0; len_bytes]);
+    let begun = Instant::now();
+    let mut received = vec![0; len_bytes];
     while len_bytes > 0
         && begun.elapsed() < TIMEOUT
         && stream.peek(&mut received).is_ok_and(|len| (1..len_bytes).contains(&len))
@@ -133,7 +137,8 @@ fn until_received(stream: &TcpStream, len_bytes: usize) {
 fn until_marked(stream: &mut TcpStream, mark: &str) -> (String, bool) {
     let _ = stream.write_all(format!("PING {mark}\r\n").as_bytes());
     // A message can follow the reply, and must stay unread.
-    let (mut received, mut chunk) = (Vec::new(), [0; 1]);
+    let mut received = Vec::new();
+    let mut chunk = [0; 1];
     let end = format!("{mark}\r\n");
     while !received.ends_with(end.as_bytes()) {
         match stream.read(&mut chunk) {

@@ -111,7 +111,8 @@ pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
     let Some((_, freedom, why)) = FREE.iter().find(|(free, ..)| *free == name) else {
         return Err("the bytes differ".to_owned());
     };
-    let (theirs, ours) = (shortest(responses.theirs), shortest(responses.ours));
+    let theirs = shortest(responses.theirs);
+    let ours = shortest(responses.ours);
     let is_same = match freedom {
         Freedom::Order => sorted(&theirs) == sorted(&ours),
         Freedom::OrderIfLarge => is_large(responses) && sorted(&theirs) == sorted(&ours),

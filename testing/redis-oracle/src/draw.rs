@@ -223,7 +223,8 @@ impl Draw {
     fn large(&mut self) -> Vec<Bytes> {
         let key = self.pick(&KEYS).to_owned();
         if self.rng.chance(1, 5) {
-            let (count, len) = (self.rng.between(90, 250), [3, 70][self.rng.below(2) as usize]);
+            let count = self.rng.between(90, 250);
+            let len = [3, 70][self.rng.below(2) as usize];
             let script = format!(
                 "for i = 1, {count} do redis.call('XADD', KEYS[1], '4-' .. i, 'f', i, 'g', string.rep('x', i % {len})) end"
             );

@@ -58,7 +58,8 @@ impl<'a> Pair<'a> {
     #[must_use]
     pub fn new(connection: &'a mut Connection, protocol: Protocol) -> Pair<'a> {
         assert_eq!(connection.send_request(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
-        let (dataset, replica) = (Dataset::new(16), Dataset::new(16));
+        let dataset = Dataset::new(16);
+        let replica = Dataset::new(16);
         Pair {
             connection,
             endpoint: None,
@@ -127,7 +128,8 @@ impl<'a> Pair<'a> {
 
     /// Sends steps in one pipeline.
     fn send(&mut self, steps: &[Step]) {
-        let (multi, exec) = ([Bytes::from_static(b"MULTI")], [Bytes::from_static(b"EXEC")]);
+        let multi = [Bytes::from_static(b"MULTI")];
+        let exec = [Bytes::from_static(b"EXEC")];
         let mut requests: Vec<&[Bytes]> = Vec::new();
         for step in steps {
             match step {
@@ -273,7 +275,8 @@ impl<'a> Pair<'a> {
     }
 
     fn compare(&self, args: &[Bytes], theirs: &Reply, ours: &Reply) -> Result<(), String> {
-        let (mut their_bytes, mut our_bytes) = (Vec::new(), Vec::new());
+        let mut their_bytes = Vec::new();
+        let mut our_bytes = Vec::new();
         theirs.write(self.protocol, &mut their_bytes);
         ours.write(self.protocol, &mut our_bytes);
         let responses =

@@ -27,12 +27,13 @@ impl Script {
 pub fn compare(script: Script, redis: SocketAddr, endpoint: SocketAddr, protocol: Protocol) -> Vec<String> {
     let mut wrong = Vec::new();
     for block in script.lines().split("\n\n") {
-        let (mut theirs, mut ours) =
-            (Connection::open(redis, protocol), Connection::open(endpoint, protocol));
+        let mut theirs = Connection::open(redis, protocol);
+        let mut ours = Connection::open(endpoint, protocol);
         for line in block.lines().filter(|line| !line.starts_with('#')) {
             let (line, reason) = line.split_once(" | ").map_or((line, None), |(line, why)| (line, Some(why)));
             let args = split_inline(line.as_bytes()).unwrap();
-            let (theirs, ours) = (theirs.send_request(&args), ours.send_request(&args));
+            let theirs = theirs.send_request(&args);
+            let ours = ours.send_request(&args);
             let is_same_kind = std::mem::discriminant(&theirs) == std::mem::discriminant(&ours);
             match reason {
                 _ if theirs == ours => {}

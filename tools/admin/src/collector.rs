@@ -65,7 +65,9 @@ async fn collect(listener: TcpListener, spans: Shared) {
         TraceServiceServer::new(Collector(spans.clone())).max_decoding_message_size(BODY_LEN_MAX_BYTES);
     let capacity = Arc::new(Semaphore::new(REQUESTS_MAX));
     let respond = move |request: Request| {
-        let (mut grpc, spans, capacity) = (grpc.clone(), spans.clone(), capacity.clone());
+        let mut grpc = grpc.clone();
+        let spans = spans.clone();
+        let capacity = capacity.clone();
         async move {
             let _permit = capacity.acquire().await;
             let kind = request.headers().get(header::CONTENT_TYPE);
@@ -102,7 +104,8 @@ fn respond(spans: &Shared, request: &Request) -> Response {
     if request.headers().contains_key(header::CONTENT_ENCODING) {
         return refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send the traces without compression");
     }
-    let (kind, body) = (request.headers().get(header::CONTENT_TYPE), request.body());
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    let body = request.body();
     let is_protobuf = kind.is_some_and(|kind| kind.as_bytes().starts_with(PROTOBUF.as_bytes()));
     let mut spans = spans.hold();
     let added = if is_protobuf {

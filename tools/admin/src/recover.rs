@@ -90,7 +90,8 @@ impl Args {
             // This round only records the lost nodes. If it is refused, nothing was changed.
             plan = self.round(api, true, self.allow_empty).await?;
         }
-        let (mut changed_at, mut empties) = (Instant::now(), false);
+        let mut changed_at = Instant::now();
+        let mut empties = false;
         while !plan.is_fenced || !plan.shards.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
             let obstacle = match self.round(api, true, empties).await {

@@ -100,7 +100,8 @@ impl KeyArgs {
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         block_on(async {
-            let (client, keyspace) = (self.connection.client()?, self.connection.keyspace.clone());
+            let client = self.connection.client()?;
+            let keyspace = self.connection.keyspace.clone();
             let names = match self.command {
                 Command::Add { name } => {
                     client.role_add(pb::AuthRoleAddRequest { name: name.clone() }).await?;
@@ -179,10 +180,8 @@ async fn revoke(
 /// The access and the keys of a permission. Without one, they are those of an owner.
 fn describe(permission: Option<&Permission>) -> [String; 2] {
     let Some(permission) = permission else { return ["owner", "all keys"].map(str::to_owned) };
-    let (first, range) = (
-        text(&permission.key),
-        Keys { key: permission.key.clone(), range_end: permission.range_end.clone() },
-    );
+    let first = text(&permission.key);
+    let range = Keys { key: permission.key.clone(), range_end: permission.range_end.clone() };
     let keys = match &permission.range_end[..] {
         [0] if permission.key[..] <= [0][..] => "all keys".to_owned(),
         [] => format!("key {first}"),
@@ -194,7 +193,8 @@ fn describe(permission: Option<&Permission>) -> [String; 2] {
 }
 
 async fn show(client: &Client, names: Vec<String>, json: bool) -> Result<(), Failure> {
-    let (mut rows, mut roles) = (vec![["ROLE", "KEYSPACE", "ACCESS", "KEYS"].map(str::to_owned)], Vec::new());
+    let mut rows = vec![["ROLE", "KEYSPACE", "ACCESS", "KEYS"].map(str::to_owned)];
+    let mut roles = Vec::new();
     for name in names {
         let role = client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
         let unnamed = role.perm.iter().map(|perm| (None, describe(Some(perm))));

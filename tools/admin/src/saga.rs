@@ -326,7 +326,9 @@ impl Args {
     }
 
     async fn list(&self, api: &Api, limit: usize, filter: &Filter) -> Result<(), Failure> {
-        let (filter, mut sagas, mut next) = (filter.query(), Vec::new(), Some(String::new()));
+        let filter = filter.query();
+        let mut sagas = Vec::new();
+        let mut next = Some(String::new());
         while let Some(after) = next.take_if(|_| sagas.len() < limit) {
             let path = format!("/v1/sagas?limit={}{filter}&after={}", limit - sagas.len(), escaped(&after));
             let mut page: Value = api.get(&path).await?;
@@ -357,8 +359,8 @@ impl Args {
         // With an id, the request can be sent again to another node.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
         let id = id.map_or_else(|| format!("{random:016x}"), str::to_owned);
-        let (path, input) =
-            (format!("/v1/sagas/{}?id={}", escaped(definition), escaped(&id)), input.to_string());
+        let path = format!("/v1/sagas/{}?id={}", escaped(definition), escaped(&id));
+        let input = input.to_string();
         if let Some(wait) = wait {
             let until = Instant::now() + wait;
             loop {

@@ -68,7 +68,9 @@ fn print(survey: &Survey) {
 
 /// Which shards the size of a keyspace omits.
 fn omission(keyspace: &KeyspaceHealth) -> Option<String> {
-    let (name, omitted, all) = (&keyspace.name, keyspace.uncounted_shards.len(), keyspace.shards.len());
+    let name = &keyspace.name;
+    let omitted = keyspace.uncounted_shards.len();
+    let all = keyspace.shards.len();
     (omitted > 0).then(|| {
         format!("KEYS and DATA of {name} omit {omitted} of {all} shards: no node that keeps them responds")
     })
@@ -152,12 +154,14 @@ fn cache(survey: &Survey, name: &str) -> Option<String> {
     let sum = |count: fn(&LookupStatus) -> u64| -> u64 {
         reports().filter_map(|report| report.lookups.as_ref()).map(count).sum()
     };
-    let (hits, evicted) = (sum(|of| of.hits), sum(|of| of.evicted_keys));
+    let hits = sum(|of| of.hits);
+    let evicted = sum(|of| of.evicted_keys);
     let rate = match hits + sum(|of| of.misses) {
         0 => "no reads yet".to_owned(),
         reads => format!("{:.1} % of {reads} reads found their key", hits as f64 * 100.0 / reads as f64),
     };
-    let (policy, limit) = (eviction.policy.name(), bytes(eviction.max_memory_bytes));
+    let policy = eviction.policy.name();
+    let limit = bytes(eviction.max_memory_bytes);
     Some(format!("cache {name}: {policy} at {limit}, {rate}, {evicted} keys evicted"))
 }
 

@@ -74,7 +74,8 @@ impl Proxies {
 
     /// Handles a request with a JSON body.
     pub(crate) async fn respond(&self, request: &Request) -> Result<Response> {
-        let (method, body) = (request.method(), request.body());
+        let method = request.method();
+        let body = request.body();
         let parts = request.uri().path().split('/').filter(|part| !part.is_empty());
         let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
         let parts: Vec<&str> = parts.iter().map(|part| &**part).collect();
@@ -123,7 +124,8 @@ impl Proxies {
         if proxies.len() >= PROXIES_MAX {
             return Err(ApiError::TooMany);
         }
-        let (name, is_enabled) = (description.name.clone(), description.enabled);
+        let name = description.name.clone();
+        let is_enabled = description.enabled;
         let mut proxy = Proxy::new(description, toxics, self.seed);
         if is_enabled {
             proxy.enable().await?;
@@ -218,11 +220,13 @@ async fn change(proxy: &mut Proxy, body: &Value) -> Result<Response> {
         Some(new) if !new.is_empty() => new.to_owned(),
         _ => old.to_owned(),
     };
-    let (listen, upstream) = (text("listen", &old.listen), text("upstream", &old.upstream));
+    let listen = text("listen", &old.listen);
+    let upstream = text("upstream", &old.upstream);
     let is_enabled = body.get("enabled").and_then(Value::as_bool).unwrap_or(old.enabled);
     if !proxy.has_addresses(&listen, &upstream).await {
         proxy.disable().await;
-        (proxy.description.listen, proxy.description.upstream) = (listen, upstream);
+        proxy.description.listen = listen;
+        proxy.description.upstream = upstream;
     }
     if is_enabled {
         proxy.enable().await?;

@@ -43,7 +43,8 @@ pub(crate) async fn carry(
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let is_reset = {
-        let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+        let (from_client, to_client) = client.split();
+        let (from_server, to_server) = server.split();
         let [up, down] = rngs;
         let mut up = Box::pin(flow(from_client, to_server, Link::new(up), Stream::Upstream, toxics.clone()));
         let mut down = Box::pin(flow(from_server, to_client, Link::new(down), Stream::Downstream, toxics));
@@ -72,7 +73,8 @@ async fn flow(
     let start = Instant::now();
     let now = || Time::default() + start.elapsed();
     let mut buffer = vec![0; PART_LEN_BYTES];
-    let (mut has_ended, mut is_changed) = (false, true);
+    let mut has_ended = false;
+    let mut is_changed = true;
     loop {
         if is_changed {
             let current = toxics.borrow_and_update().clone();

@@ -156,9 +156,12 @@ fn len(item: &Item) -> usize {
 impl Stage {
     fn new(now: Time, toxic: Toxic, rng: &mut Rng) -> Stage {
         let acts = rng.below(u64::from(ALL)) < u64::from(toxic.toxicity);
-        let (queue, last) = (VecDeque::new(), Time::default());
+        let queue = VecDeque::new();
+        let last = Time::default();
         let matcher = toxic.contains.as_deref().map(Matcher::new);
-        let (has_acted, passed, closes_at) = (false, 0, NEVER);
+        let has_acted = false;
+        let passed = 0;
+        let closes_at = NEVER;
         let mut stage = Stage { toxic, matcher, acts, has_acted, queue, last, passed, closes_at };
         if acts && stage.matcher.is_none() {
             stage.restart_timeout(now);
@@ -355,7 +358,9 @@ mod tests {
     }
 
     fn run(toxics: &[Toxic], arrivals: &[(u64, &'static str)]) -> String {
-        let (mut link, mut text, mut last) = (link(toxics), String::new(), Time::default());
+        let mut link = link(toxics);
+        let mut text = String::new();
+        let mut last = Time::default();
         for (at_ms, sent) in arrivals {
             let now = Time::from_millis(*at_ms);
             text += &output(&mut link, last, now);
@@ -422,8 +427,8 @@ mod tests {
 
     #[test]
     fn a_limited_bandwidth_passes_chunks_in_intervals() {
-        let (mut link, data) =
-            (link(&[toxic("bandwidth", &json!({ "rate": 1 }))]), Bytes::from(vec![0; 250]));
+        let mut link = link(&[toxic("bandwidth", &json!({ "rate": 1 }))]);
+        let data = Bytes::from(vec![0; 250]);
         link.push(Time::default(), Item::Data(data));
         let mut lens = Vec::new();
         while let Some(now) = link.next_deadline() {
@@ -444,10 +449,8 @@ mod tests {
 
     #[test]
     fn changed_toxics_keep_the_order_of_the_data() {
-        let (slow, slower) = (
-            toxic("latency", &json!({ "latency": 100 })),
-            Toxic { name: "b".into(), ..toxic("latency", &json!({ "latency": 100 })) },
-        );
+        let slow = toxic("latency", &json!({ "latency": 100 }));
+        let slower = Toxic { name: "b".into(), ..toxic("latency", &json!({ "latency": 100 })) };
         for kept in [vec![], vec![slow.clone()], vec![slower.clone()]] {
             let mut link = link(&[slow.clone(), slower.clone()]);
             link.push(Time::default(), Item::Data(Bytes::from_static(b"1")));

@@ -186,7 +186,8 @@ impl Running {
     }
 
     fn failure(&self, line: &str) -> PacketError {
-        let (program, reason) = (self.program, line.trim().to_owned());
+        let program = self.program;
+        let reason = line.trim().to_owned();
         match line {
             line if line.contains("not found") => {
                 let package = if program == "nft" { "nftables" } else { "iproute2" };

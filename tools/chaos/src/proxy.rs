@@ -85,7 +85,8 @@ impl Proxy {
             |source: io::Error| io::Error::new(source.kind(), format!("listen tcp {listen}: {source}"));
         let listener = TcpListener::bind(&*listen).await.map_err(failed)?;
         self.description.listen = listener.local_addr()?.to_string();
-        let (upstream, toxics) = (self.description.upstream.clone(), self.toxics.subscribe());
+        let upstream = self.description.upstream.clone();
+        let toxics = self.toxics.subscribe();
         let name = self.description.name.clone();
         self.task =
             Some(tokio::spawn(accept(Listener::new(listener), name, upstream, toxics, Rng::new(self.seed))));
@@ -181,7 +182,9 @@ async fn accept(
         // One draw for each connection, so that a connection does not change those after it.
         let mut own = rng.fork();
         let rngs = [own.fork(), own.fork()];
-        let (name, upstream, toxics) = (name.clone(), upstream.clone(), toxics.clone());
+        let name = name.clone();
+        let upstream = upstream.clone();
+        let toxics = toxics.clone();
         connections.spawn(async move {
             if let Err(error) = carry(client, &upstream, toxics, rngs).await {
                 tracing::warn!(proxy = name, upstream, %error, "cannot connect to the upstream");

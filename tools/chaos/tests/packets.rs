@@ -37,7 +37,8 @@ fn the_fault_ends_with_its_process() {
 async fn check() {
     let receiver = UdpSocket::bind("127.0.0.1:0").unwrap();
     receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let (sender, address) = (UdpSocket::bind("127.0.0.1:0").unwrap(), receiver.local_addr().unwrap());
+    let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = receiver.local_addr().unwrap();
     let send = |text: &[u8]| sender.send_to(text, address).is_ok();
     let ports = vec![address.port()];
     let packets = DroppedPackets { hosts: vec![], ports, percent: 100, direction: Direction::Both };

@@ -46,7 +46,8 @@ async fn exchange(proxy: &Value) -> String {
 
 #[tokio::test]
 async fn toxics_act_on_connections_and_count_them() {
-    let (api, upstream) = (Chaos::new(1), echo().await);
+    let api = Chaos::new(1);
+    let upstream = echo().await;
     let toxic = json!({ "type": "limit_data", "attributes": { "bytes": 2 } });
     let body = json!({ "name": "p", "upstream": upstream, "toxics": [toxic] });
     let (status, proxy) = call(&api, "POST /proxies", body.clone()).await;
@@ -65,7 +66,8 @@ async fn toxics_act_on_connections_and_count_them() {
 
 #[tokio::test]
 async fn a_disabled_proxy_refuses_connections_until_the_reset() {
-    let (api, upstream) = (Chaos::new(1), echo().await);
+    let api = Chaos::new(1);
+    let upstream = echo().await;
     let proxy = call(&api, "POST /proxies", json!({ "name": "p", "upstream": upstream })).await.1;
     assert_eq!(call(&api, "POST /proxies/p", json!({ "enabled": false })).await.1["enabled"], json!(false));
     let address = proxy["listen"].as_str().expect("an address").to_owned();
@@ -78,7 +80,8 @@ async fn a_disabled_proxy_refuses_connections_until_the_reset() {
 
 #[tokio::test]
 async fn populating_again_leaves_equal_proxies_alone() {
-    let (api, upstream) = (Chaos::new(1), echo().await);
+    let api = Chaos::new(1);
+    let upstream = echo().await;
     let proxy =
         call(&api, "POST /populate", json!([{ "name": "p", "upstream": upstream }])).await.1["proxies"][0]
             .clone();
@@ -104,7 +107,8 @@ async fn populating_again_leaves_equal_proxies_alone() {
 
 #[tokio::test]
 async fn a_port_without_a_host_means_all_interfaces() {
-    let (api, upstream) = (Chaos::new(1), echo().await);
+    let api = Chaos::new(1);
+    let upstream = echo().await;
     let (status, proxy) =
         call(&api, "POST /proxies", json!({ "name": "p", "listen": ":0", "upstream": upstream })).await;
     assert_eq!(status, 201, "{proxy}");
@@ -119,7 +123,8 @@ async fn a_port_without_a_host_means_all_interfaces() {
 
 #[tokio::test]
 async fn populating_with_an_invalid_proxy_changes_nothing() {
-    let (api, upstream) = (Chaos::new(1), echo().await);
+    let api = Chaos::new(1);
+    let upstream = echo().await;
     let proxy = call(&api, "POST /proxies", json!({ "name": "p", "upstream": upstream })).await.1;
     let body = json!([{ "name": "new", "upstream": upstream }, { "name": "p" }]);
     let (status, error) = call(&api, "POST /populate", body).await;

@@ -303,10 +303,18 @@ mod tests {
     fn history(ops: &[(&str, Value, Value)]) -> History {
         let mut builder = Builder::new(Order::RealTime);
         for (f, input, output) in ops {
-            let (key, input, f) = (Value::Nil, input.clone(), (*f).into());
-            let (process, session, node, at, line, time) = ("0", None, None, Stamp::Next, 0, None);
+            let key = Value::Nil;
+            let input = input.clone();
+            let f = (*f).into();
+            let process = "0";
+            let session = None;
+            let node = None;
+            let at = Stamp::Next;
+            let line = 0;
+            let time = None;
             builder.call(Invoke { process, session, node, f, key, input, at, line, time }).unwrap();
-            let (outcome, output) = (Outcome::Ok, output.clone());
+            let outcome = Outcome::Ok;
+            let output = output.clone();
             builder.ret("0", Return { outcome, output, at, line, time }).unwrap();
         }
         builder.finish().unwrap()
@@ -328,7 +336,8 @@ mod tests {
 
     #[test]
     fn values_decide_if_functions_are_ambiguous() {
-        let (nil, one) = (Value::Nil, Value::Int(1));
+        let nil = Value::Nil;
+        let one = Value::Int(1);
         let list = Value::list([one.clone()]);
         let pair = Value::list([one.clone(), one.clone()]);
         let ops = |f, input: &Value, output: &Value| (f, input.clone(), output.clone());

@@ -53,7 +53,8 @@ fn build(order: Order, happenings: &[Happening]) -> History {
         if open.is_none() {
             let session = (*process == 1).then_some("s:1");
             let node = (more % 3 == 0).then(|| "n~1".into());
-            let (key, input) = (if more % 2 == 0 { Value::Nil } else { output.clone() }, input.clone());
+            let key = if more % 2 == 0 { Value::Nil } else { output.clone() };
+            let input = input.clone();
             let f = ["read", "put it", ":f", "txn-x"][usize::from(*more) % 4].into();
             let time = (more % 5 == 0).then_some(i64::from(*more));
             let call = Invoke { process: name, session, node, f, key, input, at: Stamp::Next, line: 0, time };

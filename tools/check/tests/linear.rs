@@ -171,7 +171,8 @@ fn names_of_values_and_sessions_do_not_matter() {
     for seed in 0..300 {
         let rng = &mut Rng::new(seed);
         let plan = Plan { ops: 12, processes: 4, keys: 1, doubtful: 100, garbled: 60 };
-        let (mut plain, mut renamed) = (register(4), register(4));
+        let mut plain = register(4);
+        let mut renamed = register(4);
         renamed.rename(vec![2, 0, 3, 1]);
         let items = random_run(&mut plain, &mut rng.clone(), plan);
         let mut others = random_run(&mut renamed, rng, plan);

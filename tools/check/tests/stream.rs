@@ -34,7 +34,8 @@ fn random(
     mut result: impl FnMut(&mut Rng, &str, &str) -> String,
 ) -> String {
     let mut open: Vec<Option<(&str, String)>> = vec![None; 3];
-    let (mut text, mut called) = (String::new(), 0);
+    let mut text = String::new();
+    let mut called = 0;
     loop {
         let process = rng.below(3) as usize;
         if let Some((f, input)) = open[process].take() {
@@ -214,7 +215,8 @@ fn counters_agree_with_the_definition() {
         let adds = || history.ops.iter().filter(|op| &*op.f == "add" && op.outcome != Outcome::Fail);
         let mut reads = history.ops.iter().filter(|op| &*op.f == "read" && is_ok(op));
         let is_fine = reads.all(|read| {
-            let (mut low, mut high) = (0, 0);
+            let mut low = 0;
+            let mut high = 0;
             for add in adds().filter(|add| add.call < read.ret) {
                 let delta = add.input.as_int().unwrap_or(0);
                 let must = is_ok(add) && add.ret < read.call;
@@ -400,7 +402,8 @@ fn rounds(kind: &str, count: u64) -> String {
 #[test]
 fn memory_does_not_grow_with_the_history() {
     fn peak(kind: &str, count: u64) -> u64 {
-        let (text, budget) = (rounds(kind, count), Budget::unlimited());
+        let text = rounds(kind, count);
+        let budget = Budget::unlimited();
         let report = match kind {
             "set" => judge(&text, SetCheck::new(&budget), &budget),
             "counter" => judge(&text, CounterCheck::new(&budget), &budget),

@@ -306,7 +306,9 @@ fn assert_violation(model: &Tiny, items: &[Item<TinyCall>], violation: &Violatio
 fn agree(discipline: Discipline) {
     const SEEDS: u64 = 4000;
     let model = Tiny(discipline);
-    let (mut held, mut violated, mut declined) = (0, 0, 0);
+    let mut held = 0;
+    let mut violated = 0;
+    let mut declined = 0;
     // Regression test: for seed 16,023, a register's violation named operations that did not contradict each other.
     for seed in (0..SEEDS).chain([16_023]) {
         let mut rng = Rng::new(seed);

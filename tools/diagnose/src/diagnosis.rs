@@ -169,7 +169,9 @@ pub fn diagnose(
     }
     let origin = |at: usize| bad[at] && !has_bad_child[at];
     let origins = origins(spans, start, &window, &usual, origin);
-    let (order, first, ms) = (order(spans, &parents), origins.first(), |ns: u64| ns / 1_000_000);
+    let order = order(spans, &parents);
+    let first = origins.first();
+    let ms = |ns: u64| ns / 1_000_000;
     let trouble = first.map_or(window.start, |first| start + (first.since_s * 1e9) as u64);
     let times =
         Times { first_span: ms(start), incident: ms(window.start)..ms(window.end), trouble: ms(trouble) };
@@ -314,9 +316,11 @@ fn amplifications(spans: &Spans, parents: &[Option<u32>], window: &Range<u64>) -
         if before.1 == 0 || during.1 < REQUESTS_MIN as u64 {
             continue;
         }
-        let (usual, now) = (before.0 * 100 / before.1, during.0 * 100 / during.1);
+        let usual = before.0 * 100 / before.1;
+        let now = during.0 * 100 / during.1;
         if now * 100 >= usual * AMPLIFIED_PERCENT {
-            let (caller, callee) = (spans.name(caller), spans.name(callee));
+            let caller = spans.name(caller);
+            let callee = spans.name(callee);
             found.push(Amplification {
                 caller,
                 callee,

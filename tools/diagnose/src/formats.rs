@@ -282,7 +282,8 @@ mod tests {
         let mut spans = Spans::default();
         spans.read(text.as_bytes()).map_err(|error| error.to_string())?;
         let row = |span: &crate::span::Span| {
-            let (name, result) = (spans.name(span.place), if span.is_error { "failed" } else { "ok" });
+            let name = spans.name(span.place);
+            let result = if span.is_error { "failed" } else { "ok" };
             format!("{name} {} under {}, {} ns, {result}", span.id, span.parent, span.duration_ns)
         };
         Ok(spans.all.iter().map(row).collect())

@@ -132,7 +132,8 @@ fn known(name: &str) -> Option<&'static str> {
 
 /// Reads what follows the name in a line: labels, the value, and perhaps the time.
 fn sample(text: &str) -> Option<(Labels, f64, Option<f64>)> {
-    let (mut labels, mut rest) = (Labels::new(), text.trim_start());
+    let mut labels = Labels::new();
+    let mut rest = text.trim_start();
     if let Some(inside) = rest.strip_prefix('{') {
         rest = inside.trim_start();
         while !rest.starts_with('}') {
@@ -150,7 +151,8 @@ fn sample(text: &str) -> Option<(Labels, f64, Option<f64>)> {
 
 /// The quoted text at the start, and the rest.
 fn unquote(text: &str) -> Option<(String, &str)> {
-    let (mut value, mut rest) = (String::new(), text.strip_prefix('"')?.chars());
+    let mut value = String::new();
+    let mut rest = text.strip_prefix('"')?.chars();
     loop {
         match rest.next()? {
             '"' => return Some((value, rest.as_str())),

@@ -56,7 +56,8 @@ pub(crate) struct Times {
 /// The saturated resources, the earliest first. Also returns how many resources have samples before the incident and in
 /// it.
 pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Vec<Saturation>, usize) {
-    let (mut found, mut compared) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut compared = 0;
     for (kind, name, measure) in RESOURCES {
         for (labels, series) in levels(metrics, name, measure) {
             let mut before: Vec<f64> =
@@ -161,7 +162,8 @@ fn totals(metrics: &Metrics, name: &str, is_idle: bool) -> BTreeMap<Labels, Seri
         let sums = sums.entry(labels).or_default();
         let mut add = |at: u64, value: f64| {
             let (sum, count) = sums.entry(at).or_default();
-            (*sum, *count) = (*sum + value, *count + 1.0);
+            *sum += value;
+            *count += 1.0;
         };
         if !is_counter(name) {
             series.iter().for_each(|(at, value)| add(*at, *value));

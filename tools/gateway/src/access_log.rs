@@ -96,7 +96,8 @@ impl AccessLog {
 impl LogFile {
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.opened.elapsed() >= REOPEN {
-            (self.file, self.opened) = (open(&self.path)?, Instant::now());
+            self.file = open(&self.path)?;
+            self.opened = Instant::now();
         }
         self.file.write_all(line)
     }
@@ -128,7 +129,8 @@ impl Entry {
     /// The line in the format `combined`.
     fn combined(&self, now: SystemTime) -> String {
         let Entry { client, method, target, version, referer, agent, .. } = self;
-        let (status, bytes) = (self.status.as_u16(), self.sent_len_bytes);
+        let status = self.status.as_u16();
+        let bytes = self.sent_len_bytes;
         let [target, referer, agent] = [target, referer, agent].map(|text| escaped(text));
         format!(
             "{client} - - [{}] \"{method} {target} {version}\" {status} {bytes} \"{referer}\" \"{agent}\"\n",
@@ -192,7 +194,8 @@ mod tests {
         let request = request.header("x-forwarded-for", "10.9.9.9, 10.0.0.1").body(()).expect("valid");
         let origin = Origin { address: HeaderValue::from_static("10.0.0.2"), has_tls: false, is_proxy: true };
         let mut entry = Entry::new(log, &request, &origin);
-        (entry.status, entry.sent_len_bytes) = (StatusCode::NOT_FOUND, 12);
+        entry.status = StatusCode::NOT_FOUND;
+        entry.sent_len_bytes = 12;
         let line = entry.combined(SystemTime::UNIX_EPOCH + Duration::from_secs(5));
         let expect = "10.0.0.1 - - [01/Jan/1970:00:00:05 +0000] \"GET /a?b=%20 HTTP/1.1\" 404 12 \"-\" \"\\x22me\\x22\"\n";
         assert_eq!(line, expect);

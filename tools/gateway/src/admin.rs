@@ -69,7 +69,8 @@ fn metrics(table: &Table) -> MetricsText {
     let name = "quorate_gateway_responses_total";
     text.family(name, "counter", "Responses to clients, by route.");
     for route in &table.routes {
-        let (host, path) = (route.config.host.as_deref().unwrap_or("*"), &*route.config.path);
+        let host = route.config.host.as_deref().unwrap_or("*");
+        let path = &*route.config.path;
         for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].iter().zip(&route.responses) {
             let labels = [("host", host), ("path", path), ("status", class)];
             text.sample(name, &labels, count.load(Ordering::Relaxed));

@@ -288,7 +288,8 @@ impl Config {
                 return Err(ConfigError::Path(route.path.clone()));
             }
             if !config.upstreams.contains_key(&route.upstream) {
-                let (path, upstream) = (route.path.clone(), route.upstream.clone());
+                let path = route.path.clone();
+                let upstream = route.upstream.clone();
                 return Err(ConfigError::UnknownUpstream { path, upstream });
             }
             if config.store.is_none() && (route.rate_limit.is_some() || route.idempotency.is_some()) {

@@ -193,7 +193,8 @@ impl Guarded {
             copy
         };
         let mut too_long = None;
-        let (send, long) = (|| self.proxy.forward(&self.route, copy(), &self.client), &mut too_long);
+        let send = || self.proxy.forward(&self.route, copy(), &self.client);
+        let long = &mut too_long;
         let first = send();
         let work = move || async move {
             let response = first.await;

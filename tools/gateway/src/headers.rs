@@ -250,7 +250,8 @@ impl Coding {
 /// Makes sure that everybody sees the same end of a response. Returns whether it is clear. Equal lengths become one
 /// (RFC 9110, section 8.6).
 pub(crate) fn end(response: &mut Response<Body>, present: Present) -> bool {
-    let (mut length, mut count) = (None, 0);
+    let mut length = None;
+    let mut count = 0;
     let values = response.headers().get_all(CONTENT_LENGTH).iter();
     for part in values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')) {
         let Some(part) = content_length(part.trim_ascii()) else { return false };

@@ -26,7 +26,9 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
             for host in hosts {
                 match path {
                     Some(path) => {
-                        let (name, upstream, path) = (name.clone(), upstream.clone(), path.clone());
+                        let name = name.clone();
+                        let upstream = upstream.clone();
+                        let path = path.clone();
                         checks.spawn(async move {
                             let is_well = is_well(&upstream, &host.host, &path).await;
                             (name, upstream, host.host, is_well)
@@ -41,7 +43,8 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
         while let Some(Ok((name, upstream, host, is_well))) = checks.join_next().await {
             let suspect = (name, host);
             let is_down = !is_well && suspects.contains(&suspect);
-            let (name, host) = (&suspect.0, &suspect.1);
+            let name = &suspect.0;
+            let host = &suspect.1;
             if (is_well || is_down) && upstream.caller.upstream().set_down(host, is_down) {
                 let text = if is_down { "a host fails its health check" } else { "a host is healthy again" };
                 tracing::info!(upstream = name, %host, "{text}");

@@ -6,7 +6,8 @@ use std::borrow::Cow;
 /// one slash between segments. `None` if a segment is `.` or `..`: for some services, that is another path. Browsers
 /// and libraries never send it.
 pub(crate) fn plain(path: &str) -> Option<Cow<'_, [u8]>> {
-    let (path, mut last) = (path.as_bytes(), 0);
+    let path = path.as_bytes();
+    let mut last = 0;
     let is_plain = |&byte: &u8| {
         let last = std::mem::replace(&mut last, byte);
         !matches!((last, byte), (_, b'%' | b';' | b'\\') | (b'/', b'/' | b'.'))

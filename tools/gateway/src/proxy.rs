@@ -93,7 +93,8 @@ impl Proxy {
             let text = "the service changed the protocol, but the client did not ask for it";
             return refused(is_grpc, StatusCode::BAD_GATEWAY, text, None);
         };
-        let (upstream, idle_timeout) = (hyper::upgrade::on(&mut response), self.table.load().tunnel_timeout);
+        let upstream = hyper::upgrade::on(&mut response);
+        let idle_timeout = self.table.load().tunnel_timeout;
         response.extensions_mut().insert(Tunnel { client, upstream, idle_timeout });
         response.map(|_| Body::Whole(None))
     }
@@ -107,7 +108,8 @@ impl Proxy {
         is_grpc: bool,
         context: Option<TraceContext>,
     ) -> Result<Response<Body>, Explanation> {
-        let (mut request, is_upload) = (Some(request), options.upload.is_some());
+        let mut request = Some(request);
+        let is_upload = options.upload.is_some();
         let reply = route.upstream.caller.call(options, |attempt| {
             let copy = request.as_deref().filter(|_| attempt.may_repeat).and_then(copy);
             let mut request = copy.or_else(|| request.take()).expect("only this attempt uses the request");

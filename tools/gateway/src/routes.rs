@@ -58,7 +58,8 @@ impl Route {
         });
         let mut prefix = plain(&config.path).unwrap_or_default().into_owned();
         prefix.pop_if(|last| *last == b'/');
-        let (config, running) = (config.clone(), Coalescer::default());
+        let config = config.clone();
+        let running = Coalescer::default();
         Ok(Route {
             config,
             prefix,
@@ -156,7 +157,8 @@ impl Table {
                 Some(opened.map_err(|source| ConfigError::AccessLog { path: path.clone(), source })?)
             }
         };
-        let (access_log, health) = (access_log.map(Arc::new), health.collect());
+        let access_log = access_log.map(Arc::new);
+        let health = health.collect();
         let tunnel_timeout = Duration::from_secs(config.websocket_idle_s.get().into());
         Ok(Table { upstreams, health, store, routes, access_log, tunnel_timeout })
     }

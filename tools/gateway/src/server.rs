@@ -95,7 +95,8 @@ impl Gateway {
             Acceptor::new(&TlsOptions { identity: Some(identity), ..TlsOptions::default() }, HTTP)
         };
         let tls = config.tls.as_ref().map(acceptor).transpose()?;
-        let (listener, connections_max) = (listen(config.listen).await?, config.connections_max);
+        let listener = listen(config.listen).await?;
+        let connections_max = config.connections_max;
         let is_behind_proxy = config.behind_proxy;
         Ok(Gateway { listener, admin, tls, connections_max, is_behind_proxy, control })
     }
@@ -172,7 +173,8 @@ where
     let sender = client.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         // Boxed, because it is moved from function to function.
-        let (client, request) = (sender.clone(), Box::new(request.map(Body::streamed)));
+        let client = sender.clone();
+        let request = Box::new(request.map(Body::streamed));
         async move {
             let (mut response, entry, span) = guards::respond(&client, request).await;
             if let Some(tunnel) = response.extensions_mut().remove() {

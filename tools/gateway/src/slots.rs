@@ -42,7 +42,8 @@ impl Drop for Waiting<'_> {
 impl ConnectionSlot {
     /// A connection that gets its slot from `all`.
     pub(crate) fn new(all: Arc<Semaphore>) -> ConnectionSlot {
-        let (taken, is_taken) = (OnceCell::new(), Notify::new());
+        let taken = OnceCell::new();
+        let is_taken = Notify::new();
         ConnectionSlot { all, taken, is_taken, waiting: AtomicUsize::new(0), is_used: AtomicBool::new(false) }
     }
 

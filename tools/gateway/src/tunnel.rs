@@ -29,16 +29,20 @@ impl Tunnel {
             Ok((client, upstream)) => (TokioIo::new(client), TokioIo::new(upstream)),
             Err(error) => return tracing::debug!(%error, "a connection did not become a tunnel"),
         };
-        let (mut client, mut upstream) = (client, upstream);
+        let mut client = client;
+        let mut upstream = upstream;
         let mut copied = pin!(copy_bidirectional(&mut client, &mut upstream));
-        let (mut stop, mut is_stopping, mut timeout) = (pin!(stop), false, self.idle_timeout);
+        let mut stop = pin!(stop);
+        let mut is_stopping = false;
+        let mut timeout = self.idle_timeout;
         let mut idle = pin!(sleep(timeout));
         let ended = poll_fn(|context| {
             if let Poll::Ready(ended) = copied.as_mut().poll(context) {
                 return Poll::Ready(Some(ended));
             }
             if !is_stopping && stop.as_mut().poll(context).is_ready() {
-                (is_stopping, timeout) = (true, LAST_MESSAGE_TIMEOUT);
+                is_stopping = true;
+                timeout = LAST_MESSAGE_TIMEOUT;
             } else if idle.is_elapsed() {
                 return Poll::Ready(None);
             }

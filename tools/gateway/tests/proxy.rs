@@ -307,7 +307,8 @@ async fn upstreams_can_use_tls() {
 
 #[tokio::test]
 async fn a_host_that_fails_its_health_check_gets_no_requests() {
-    let (good, bad) = (echo().await, nobody());
+    let good = echo().await;
+    let bad = nobody();
     let upstream = format!("hosts = [\"{good}\", \"{bad}\"]\nhealth = \"/health\"\npolicy.retry = false");
     let (clients, admin, _) = start(&config(&upstream)).await;
     while !send(admin, "GET /v1/gateway", "").await.contains("\"is_down\": true") {
@@ -646,7 +647,8 @@ async fn a_request_and_each_attempt_have_a_span() {
     }
 
     let response = send(start_with(&echo, Some(tracer.clone())).await.0, &request("01"), "").await;
-    let (attempt, served) = (spans.recv().await.expect("a span"), spans.recv().await.expect("a span"));
+    let attempt = spans.recv().await.expect("a span");
+    let served = spans.recv().await.expect("a span");
     assert_eq!((served.kind, served.parent.map(|id| id.0)), (SpanKind::Server, Some(0x00f0_67aa_0ba9_02b7)));
     assert_eq!((attempt.kind, attempt.parent), (SpanKind::Client, Some(served.context.span)));
     assert!(

@@ -113,7 +113,8 @@ pub fn run(
             if merge.failures >= plan.max_failures {
                 is_over.store(true, Ordering::Relaxed);
             }
-            let (seeds_run, failures) = (merge.finished, merge.failures);
+            let seeds_run = merge.finished;
+            let failures = merge.failures;
             on_progress(&Progress { seeds_run, counts: &merge.counts, failures });
         }
     };

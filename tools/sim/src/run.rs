@@ -81,7 +81,9 @@ fn conclude(world: World, violation: Option<Violation>) -> Outcome {
     let now = world.now();
     let (clients, trace, mut counts) = world.into_parts();
     let tally = clients.tally();
-    (counts.done, counts.failed, counts.unknown) = (tally.done, tally.failed, tally.unknown);
+    counts.done = tally.done;
+    counts.failed = tally.failed;
+    counts.unknown = tally.unknown;
     let mut outcome = Outcome {
         violation,
         inconclusive: None,

@@ -84,7 +84,8 @@ impl Invariant {
     #[must_use]
     pub fn guarantee_in(self, protocol: Option<Protocol>) -> String {
         let Some(words) = protocol.map(Protocol::words) else { return self.guarantee().to_owned() };
-        let (Words { leadership, position, committed, applies, .. }, leader) = (words, words.leader());
+        let Words { leadership, position, committed, applies, .. } = words;
+        let leader = words.leader();
         let node = if protocol == Some(Protocol::Pbft) { "honest node" } else { "node" };
         match self {
             Invariant::ElectionSafety => format!("each {leadership} has at most one {leader}"),

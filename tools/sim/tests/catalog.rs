@@ -63,7 +63,8 @@ fn only_keyspaces_of_the_scenario_can_change() {
 #[test]
 fn guarantees_hold_while_keyspaces_change() {
     for seed in 0..8 {
-        let (redis, leaderless) = (Some(seed % 2 == 0), Some(seed % 2 == 1));
+        let redis = Some(seed % 2 == 0);
+        let leaderless = Some(seed % 2 == 1);
         let options = DrawOptions { redis, leaderless, catalog: Some(true), ..DrawOptions::default() };
         let scenario = draw(seed, &DrawOptions { nodes: Some(3), faulty_ms: Some(1_500), ..options });
         assert!(!scenario.catalog.is_empty());

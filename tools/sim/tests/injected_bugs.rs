@@ -423,9 +423,13 @@ fn known_seed(bug: Bug) -> Option<u64> {
 }
 
 fn options(hunt: &Hunt) -> DrawOptions {
-    let (new_members, numbered) = (Some(hunt.new_members), Some(hunt.numbered));
-    let (nodes, exchange, redis) = (hunt.nodes, Some(hunt.new_members > 0), Some(hunt.redis));
-    let (learners, leaderless) = (Some(false), Some(hunt.leaderless));
+    let new_members = Some(hunt.new_members);
+    let numbered = Some(hunt.numbered);
+    let nodes = hunt.nodes;
+    let exchange = Some(hunt.new_members > 0);
+    let redis = Some(hunt.redis);
+    let learners = Some(false);
+    let leaderless = Some(hunt.leaderless);
     let mut options = DrawOptions {
         nodes,
         new_members,
@@ -500,7 +504,8 @@ fn for_each_hunt<T: Send>(work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
     let only = std::env::var("BUG").ok();
     let is_wanted = |hunt: &&Hunt| only.as_ref().is_none_or(|name| name == hunt.bug.name());
     let hunts: Vec<&Hunt> = HUNTS.iter().filter(is_wanted).collect();
-    let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let done = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, std::num::NonZero::get) {
             scope.spawn(|| {

@@ -81,7 +81,8 @@ fn a_membership_change_continues_after_its_leader_has_crashed() {
 fn a_fault_waits_for_the_next_step_of_a_change() {
     let changes = [(600, 2, ApiCall::AddMember { member: 4 }), (600, 3, ApiCall::RemoveMember { member: 1 })];
     let target = Target::ChangingLeader;
-    let (mut steps, mut begun) = (0, 0);
+    let mut steps = 0;
+    let mut begun = 0;
     for kind in [
         FaultKind::Isolate { target, direction: Direction::Both },
         FaultKind::Crash { target, after_effects: 0, power: false },
@@ -175,7 +176,8 @@ fn check_write_response(on: &[u64], expect: Option<Invariant>) {
     let ids = |ids: [u64; 3]| ids.map(NodeId).to_vec();
     let configuration = Configuration::new(ids([1, 2, 3]), ids([3, 4, 5]), Vec::new());
     let kv = || Kv::open(Box::new(MemoryTables::new())).expect("memory");
-    let (mut oracle, one) = (Oracle::new(DEFAULT_GROUP, kv(), true, 0), NodeId(1));
+    let mut oracle = Oracle::new(DEFAULT_GROUP, kv(), true, 0);
+    let one = NodeId(1);
     let envelope = Envelope { id: ProposalId { origin: one, sequence: 7 }, ..Command::Tick.into() };
     let payload = Payload::Command(envelope.encode());
     let entry = Entry { term: Term(1), index: LogIndex(1), payload };
@@ -194,7 +196,8 @@ fn check_write_response(on: &[u64], expect: Option<Invariant>) {
     oracle.on_request(Time(0), &envelope, Time(1_000_000));
     oracle.on_apply(Time(0), one, &entry);
     let applied = kv().apply(entry.index, entry.term, Some(&envelope)).expect("memory");
-    let (outcome, revision) = (applied.outcome, applied.revision);
+    let outcome = applied.outcome;
+    let revision = applied.revision;
     oracle.on_write_response(
         Time(1),
         one,
@@ -214,7 +217,8 @@ fn a_joint_configuration_needs_both_quorums_on_disk() {
 
 /// The options that match the random choices at the time when a seed was found.
 fn of_that_time(new_members: u64) -> DrawOptions {
-    let (new_members, none) = (Some(new_members), Some(false));
+    let new_members = Some(new_members);
+    let none = Some(false);
     let options = DrawOptions { redis: none, leaderless: none, numbered: none, ..DrawOptions::default() };
     DrawOptions { new_members, learners: none, exchange: none, detours: none, ..options }
 }
@@ -224,7 +228,8 @@ fn of_that_time(new_members: u64) -> DrawOptions {
 #[test]
 fn found_by_five_seeds_a_removed_member_stays_until_no_group_needs_it() {
     for seed in [508, 986, 2296, 2542, 23_025] {
-        let (redis, leaderless) = (Some(true), Some(false));
+        let redis = Some(true);
+        let leaderless = Some(false);
         let options = DrawOptions { new_members: Some(2), redis, leaderless, ..DrawOptions::default() };
         assert_eq!(run(&draw(seed, &options), false).violation, None, "seed {seed}");
     }
@@ -249,7 +254,8 @@ fn snapshots_of_a_new_leader_contain_the_members() {
     let mut scenario = with(&[(600, 2, ApiCall::AddMember { member: 4 })], faults);
     scenario.settings.apply_max_us = 400_000;
     scenario.settings.disk.persist_every_ms = 20;
-    (scenario.settings.bounds.log_tail_bytes, scenario.settings.bounds.log_tail_entries) = (0, 0);
+    scenario.settings.bounds.log_tail_bytes = 0;
+    scenario.settings.bounds.log_tail_entries = 0;
     for noise in [1_546, 2_646, 2_968] {
         scenario.noise = noise;
         let outcome = run(&scenario, false);

@@ -43,7 +43,8 @@ fn scenario() -> Scenario {
 /// One event of each kind, with this text.
 fn every_kind(description: &str) -> Vec<Event> {
     let description = || description.to_owned();
-    let (node, client) = (Actor::Node(NodeId(1)), Actor::Client(u64::MAX));
+    let node = Actor::Node(NodeId(1));
+    let client = Actor::Client(u64::MAX);
     let sent = |message, kind| EventKind::Sent {
         message,
         to: NodeId(2),
@@ -231,7 +232,8 @@ fn the_text_of_a_long_run_is_short_and_counts_omitted_events() {
 
 #[test]
 fn a_run_without_violation_or_events_can_be_explained() {
-    let (scenario, coverage) = (scenario(), BTreeMap::new());
+    let scenario = scenario();
+    let coverage = BTreeMap::new();
     let story = Explanation {
         scenario: &scenario,
         violation: None,
@@ -239,7 +241,8 @@ fn a_run_without_violation_or_events_can_be_explained() {
         command: "again",
         coverage: &coverage,
     };
-    let (text, page) = (explain::text(&story), explain::html(&story));
+    let text = explain::text(&story);
+    let page = explain::html(&story);
     assert!(text.contains("no violation found") && text.contains("none were kept"));
     let json: Value = serde_json::from_str(data(&page)).expect("the data is JSON");
     assert!(json["violation"].is_null());

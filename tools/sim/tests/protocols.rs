@@ -102,7 +102,8 @@ fn more_lying_nodes_than_pbft_tolerates_break_it() {
 /// The report of a run, all its events as text, and its HTML page.
 fn explained(scenario: &Scenario) -> [String; 3] {
     let outcome = run(scenario, true);
-    let (violation, events) = (outcome.violation.as_ref(), outcome.trace.events());
+    let violation = outcome.violation.as_ref();
+    let events = outcome.trace.events();
     let story = Explanation { scenario, violation, events, command: "", coverage: &outcome.coverage };
     [explain::text(&story), explain::trace(scenario, events), explain::html(&story)]
 }

@@ -60,7 +60,8 @@ pub const CASES: [Case; 9] = [
 /// Three of seven nodes are lost, and node 7 has missed the last writes. A lost node that starts again stops at once.
 fn recovers(bug: Option<Bug>) -> bool {
     let mut scenario = cluster(7, 5, &[], bug);
-    (scenario.settings.repair_after_ms, scenario.settings.lost_nodes) = (0, vec![2, 3, 4]);
+    scenario.settings.repair_after_ms = 0;
+    scenario.settings.lost_nodes = vec![2, 3, 4];
     scenario.redis.as_mut().unwrap().shards = Some(8);
     scenario.leaderless.clear();
     let kind = FaultKind::Isolate { target: Target::Node(7), direction: Direction::Both };
@@ -90,7 +91,8 @@ fn without_replica() -> GroupReport {
 }
 
 fn replica(last: u64, voters: [u64; 3]) -> GroupReport {
-    let (last, members) = ((Term(3), LogIndex(last)), Configuration::of_voters(voters.map(NodeId).into()));
+    let last = (Term(3), LogIndex(last));
+    let members = Configuration::of_voters(voters.map(NodeId).into());
     GroupReport { last, members, has_copy: true, can_campaign: true, ..without_replica() }
 }
 

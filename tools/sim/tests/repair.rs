@@ -111,8 +111,8 @@ fn each_rule_holds_and_its_bug_is_found() {
 fn repaired_shards_survive_a_second_failure() {
     let done = |repair_after_ms| {
         let mut scenario = cluster(5, 3, &[(3, 1, 14), (2, 8, 14)], None);
-        (scenario.settings.repair_after_ms, scenario.operations) =
-            (repair_after_ms, writes(11_000).collect());
+        scenario.settings.repair_after_ms = repair_after_ms;
+        scenario.operations = writes(11_000).collect();
         let outcome = run(&scenario, false);
         assert_eq!(outcome.violation, None);
         outcome.counts.done

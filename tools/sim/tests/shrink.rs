@@ -27,7 +27,8 @@ fn large(seed: u64) -> Scenario {
     settings.disk.sync_max_us = 7_000;
     settings.first_index = 990;
     for clock in &mut settings.clocks {
-        (clock.offset_ms, clock.drift_ppm) = (30_000 + rng.below(9), 20);
+        clock.offset_ms = 30_000 + rng.below(9);
+        clock.drift_ppm = 20;
     }
     let faulty_ms = 4_000;
     let mut fault_times: Vec<u64> = (0..40).map(|_| rng.below(faulty_ms * 1_000)).collect();
@@ -101,7 +102,8 @@ fn is_isolation(fault: &Fault) -> bool {
 /// Fails if a node is isolated while another one is down, and a client writes later.
 fn overlap_then_put(scenario: &Scenario) -> Option<Violation> {
     let overlaps = |a: &Fault, b: &Fault| a.at_us <= b.at_us && b.at_us < a.at_us + a.for_us;
-    let (crashes, cuts) = (scenario.faults.iter().filter(|fault| is_crash(fault)), &scenario.faults);
+    let crashes = scenario.faults.iter().filter(|fault| is_crash(fault));
+    let cuts = &scenario.faults;
     let both_us = crashes
         .flat_map(|crash| cuts.iter().filter(|cut| is_isolation(cut)).map(move |cut| (crash, cut)))
         .filter(|(crash, cut)| overlaps(crash, cut) || overlaps(cut, crash))

@@ -27,7 +27,8 @@ fn stale_reads_keep_their_guarantees_under_faults() {
 /// The last two hosts are a region, in which each has half of the shards. It is cut off after one stale read.
 fn cut_off_region(regions: &[u64], learners: u64, max_staleness_ms: u64) -> Scenario {
     let hosts = regions.len() as u64;
-    let (nodes, readers) = (hosts - learners, [hosts - 1, hosts]);
+    let nodes = hosts - learners;
+    let readers = [hosts - 1, hosts];
     let call = |at_ms: u64, client, node, call| Operation { at_us: 1_000 * at_ms, client, node, call };
     let read = |key| ApiCall::GetRecent { key, max_staleness_ms };
     let add = |member| call(800 * (member - nodes), 1, 1, ApiCall::AddLearner { member });
@@ -38,7 +39,8 @@ fn cut_off_region(regions: &[u64], learners: u64, max_staleness_ms: u64) -> Scen
     let links = (1..hosts - 1).flat_map(|other| readers.map(|node| [(node, other), (other, node)])).flatten();
     let kind = FaultKind::Partition { shape: Shape::Halves, links: links.collect() };
     let mut settings = Settings::plain(hosts);
-    (settings.network.regions, settings.network.region_us) = (regions.to_vec(), 1_000);
+    settings.network.regions = regions.to_vec();
+    settings.network.region_us = 1_000;
     let drawn = draw(0, &DrawOptions { stale_reads: true, ..DrawOptions::default() });
     Scenario {
         nodes,

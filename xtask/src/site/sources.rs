@@ -31,9 +31,11 @@ pub fn collect(tree: &Tree) -> (BTreeMap<String, Content>, Vec<String>) {
             String::new()
         });
     }
-    let (mut files, mut problems) = (BTreeMap::new(), Vec::new());
+    let mut files = BTreeMap::new();
+    let mut problems = Vec::new();
     for file in tree.ending(".md") {
-        let (is_page, own_path) = (pages.contains(&file.path), site_path(&file.path));
+        let is_page = pages.contains(&file.path);
+        let own_path = site_path(&file.path);
         if !is_page && file.path.starts_with("docs/") {
             problems.push(format!("{}: add this page to {SUMMARY}", file.path));
         }
@@ -75,7 +77,8 @@ fn site_path(path: &str) -> String {
 /// The text of a document, with each link to another file of the repository replaced. Code stays unchanged.
 fn rewrite(file: &File, mut replace: impl FnMut(&str) -> String) -> String {
     let mut text = String::new();
-    let (mut in_block, mut in_span) = (false, false);
+    let mut in_block = false;
+    let mut in_span = false;
     for line in file.text.split_inclusive('\n') {
         let is_fence = line.trim_start().starts_with("```");
         in_block ^= is_fence;

@@ -125,7 +125,8 @@ fn add_edge(known: &BTreeSet<Module>, module: &Module, target: &[String], edges:
 }
 
 fn reaches(edges: &Edges, from: &Module, to: &Module) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![from];
     while let Some(module) = next.pop() {
         if module == to {
             return true;

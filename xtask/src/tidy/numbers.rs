@@ -40,7 +40,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
 fn problem(tree: &Tree, before: &str, comment: &str) -> Option<String> {
     let ["<!--", name, "in", path, ..] = comment.split(' ').collect::<Vec<_>>()[..] else { return None };
     path.strip_suffix(".rs")?;
-    let (end, start) = (format!("/{path}"), format!("const {name}:"));
+    let end = format!("/{path}");
+    let start = format!("const {name}:");
     let definitions: Vec<&str> = tree
         .ending(&end)
         .flat_map(|file| file.text.split(&start).skip(1))

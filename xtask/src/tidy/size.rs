@@ -11,7 +11,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
     for file in tree.ending(".rs").filter(|file| !is_test_path(&file.path)) {
         for function in functions(&without_tests(&blank(&file.text))) {
-            let (name, lines) = (function.name, function.line_count);
+            let name = function.name;
+            let lines = function.line_count;
             if lines > MAX_FUNCTION_LINES {
                 let what = format!("{name} has {lines} lines, over {MAX_FUNCTION_LINES}: split it");
                 found.push(Violation::new(&file.path, function.line, what));

@@ -52,7 +52,8 @@ impl<F: SortedFile> Cursor<F> {
                 self.open = None;
                 break;
             };
-            let (file, keys) = (&self.files[at].file, (borrowed(&self.keys.0), borrowed(&self.keys.1)));
+            let file = &self.files[at].file;
+            let keys = (borrowed(&self.keys.0), borrowed(&self.keys.1));
             self.open = Some((at, if is_merge { file.scan(keys.0) } else { file.range(keys, direction) }));
         }
         Ok(())

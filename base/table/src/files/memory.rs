@@ -87,7 +87,8 @@ impl MemoryFiles {
         }
         let mut steps = 0;
         for (table, records) in tables {
-            let (records, before): (Vec<Record>, _) = (records.into_iter().collect(), self.written);
+            let records: Vec<Record> = records.into_iter().collect();
+            let before = self.written;
             self.set
                 .flush(table, &records, &mut |records| write(&mut self.written, records))
                 .expect(INFALLIBLE);
@@ -148,7 +149,8 @@ impl MemoryFiles {
 
         let mut unlimited = files.clone();
         unlimited.merge_all(MergeGoal::Bounded, u64::MAX)?;
-        let (len_bytes, limit) = (unlimited.set.len_bytes(), 2 * live + tables * FILE_LEN_BYTES);
+        let len_bytes = unlimited.set.len_bytes();
+        let limit = 2 * live + tables * FILE_LEN_BYTES;
         if len_bytes > limit {
             return Err(format!("after all merges, {live} bytes of rows still occupy {len_bytes} bytes"));
         }
@@ -181,7 +183,9 @@ mod tests {
 
     /// Appends, overwrites or deletes a range of keys. A few values are much larger than the others.
     fn commit(rng: &mut Rng, keys: u64) -> Batch {
-        let (mut batch, first, deletes) = (Batch::new(), rng.below(keys), rng.chance(1, 3));
+        let mut batch = Batch::new();
+        let first = rng.below(keys);
+        let deletes = rng.chance(1, 3);
         let stride = rng.between(1, 4);
         for number in (0..rng.below(keys)).map(|offset| (first + offset * stride) % keys) {
             let len = if rng.chance(1, 100) { 300 } else { rng.below(20) as usize };
@@ -209,7 +213,8 @@ mod tests {
     fn simulate(seed: u64) {
         let mut rng = Rng::new(seed);
         let keys = [8, 100, 2_000][rng.below(3) as usize];
-        let (mut files, mut model) = (MemoryFiles::default(), MemoryTables::new());
+        let mut files = MemoryFiles::default();
+        let mut model = MemoryTables::new();
         for _ in 0..40 {
             let batch = commit(&mut rng, keys);
             model.commit(batch.clone()).unwrap();

@@ -32,8 +32,10 @@ impl<F: SortedFile> Sampled<F> {
         let total: u64 = records.iter().map(record_len_bytes).sum();
         // Fixed offsets could always hit or always miss the rows that a regular pattern deletes.
         let mut rng = Rng::new(total ^ file.number());
-        let (mut keys, mut garbage) = (Vec::new(), 0);
-        let (mut at, mut end) = (0, record_len_bytes(&records[0]));
+        let mut keys = Vec::new();
+        let mut garbage = 0;
+        let mut at = 0;
+        let mut end = record_len_bytes(&records[0]);
         for sample in 0..SAMPLES {
             let offset = (u64::from(sample) * total + rng.below(total)) / u64::from(SAMPLES);
             while end <= offset {
@@ -74,7 +76,8 @@ impl<F: SortedFile> Sampled<F> {
 
     fn decode(input: &mut Reader, file: &mut dyn FnMut(u64) -> Option<F>) -> Result<Self, DecodeError> {
         let invalid = DecodeError::Invalid { field: "file" };
-        let (file, garbage) = (file(input.varint()?), u16::try_from(input.varint()?).ok());
+        let file = file(input.varint()?);
+        let garbage = u16::try_from(input.varint()?).ok();
         let keys = input.list(|input| Ok(Bytes::copy_from_slice(&input.bytes()?)))?;
         let (file, garbage) = file.zip(garbage).filter(|_| keys.len() == SAMPLES as usize).ok_or(invalid)?;
         Ok(Sampled { file, keys: keys.into(), garbage })

@@ -89,12 +89,15 @@ impl<F: SortedFile> Stack<F> {
         let total: u64 = records.iter().map(record_len_bytes).sum();
         // Equal parts, so that the last file is not tiny.
         let part_len_bytes = total / total.div_ceil(file_len_bytes).max(1);
-        let (mut files, mut first, mut len_bytes) = (Vec::new(), 0, 0);
+        let mut files = Vec::new();
+        let mut first = 0;
+        let mut len_bytes = 0;
         for (at, record) in records.iter().enumerate() {
             len_bytes += record_len_bytes(record);
             if len_bytes > part_len_bytes || at + 1 == records.len() {
                 files.push(Sampled::new(write(&records[first..=at])?, &records[first..=at]));
-                (first, len_bytes) = (at + 1, 0);
+                first = at + 1;
+                len_bytes = 0;
             }
         }
         let Some(((lowest, _), (highest, _))) = records.first().zip(records.last()) else { return Ok(()) };
@@ -138,11 +141,13 @@ impl<F: SortedFile> Stack<F> {
             _ => None,
         };
         (0..self.tiers.len()).rev().find_map(|newest| {
-            let (mut oldest, mut sum) = (newest, len_bytes(newest)?);
+            let mut oldest = newest;
+            let mut sum = len_bytes(newest)?;
             // Consecutive flushes differ a little in size.
             let fits = |len_bytes: u64, sum: u64| len_bytes <= sum + sum / 4;
             while let Some(older) = oldest.checked_sub(1).and_then(len_bytes).filter(|len| fits(*len, sum)) {
-                (oldest, sum) = (oldest - 1, sum + older);
+                oldest -= 1;
+                sum += older;
             }
             (newest - oldest + 1 >= SIMILAR_RUNS).then_some(oldest..newest + 1)
         })
@@ -220,7 +225,10 @@ impl<F: SortedFile> Step<F> {
         file_len_bytes: u64,
         output_len_bytes: u64,
     ) -> Result<Self, TableError> {
-        let (mut files, mut records, mut written, mut read) = (Vec::new(), Vec::new(), 0, 0);
+        let mut files = Vec::new();
+        let mut records = Vec::new();
+        let mut written = 0;
+        let mut read = 0;
         // Smaller files are joined with their neighbors.
         let small_len_bytes = file_len_bytes / 8;
         while let Some(at) = inputs.peek()? {

@@ -315,7 +315,9 @@ fn details(proxy: &Value) -> String {
 fn line(proxy: &Value) -> String {
     let toxics = proxy["toxics"].as_array().map_or(0, Vec::len);
     let state = if proxy["enabled"] == true { "enabled" } else { "disabled" };
-    let (name, listen, upstream) = (word(proxy, "name"), word(proxy, "listen"), word(proxy, "upstream"));
+    let name = word(proxy, "name");
+    let listen = word(proxy, "listen");
+    let upstream = word(proxy, "upstream");
     format!("{name}: {listen} -> {upstream}, {state}, toxics: {toxics}")
 }
 

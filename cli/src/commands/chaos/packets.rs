@@ -55,7 +55,8 @@ impl DropArgs {
             "out" => Direction::Out,
             _ => Direction::Both,
         };
-        let (hosts, ports) = (self.hosts.clone(), self.ports.clone());
+        let hosts = self.hosts.clone();
+        let ports = self.ports.clone();
         let packets = DroppedPackets { hosts, ports, percent: self.percent, direction };
         self.time.hold(&PacketFault::Drop(packets)).await
     }

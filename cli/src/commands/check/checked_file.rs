@@ -48,7 +48,9 @@ impl CheckedFile {
 
     /// One line, for many files.
     pub(super) fn line(&self) -> String {
-        let (verdict_kind, model, strongest) = (self.verdict_kind(), self.subject.name(), self.strongest());
+        let verdict_kind = self.verdict_kind();
+        let model = self.subject.name();
+        let strongest = self.strongest();
         format!(
             "{verdict_kind:<9} {:<24} {model:<14} strongest: {strongest:<24} {}",
             self.demanded, self.name

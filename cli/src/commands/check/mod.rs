@@ -156,7 +156,8 @@ impl Args {
         let bad = |bad: BadHistory| CheckError::Input(at_line(name, &history, &bad));
         let report = judge::judge(&history, subject, settings).map_err(bad)?;
         let confirmed = judge::confirm(&history, subject, &report, &**meter).map_err(bad)?;
-        let (name, took) = (name.to_owned(), meter.progress().1);
+        let name = name.to_owned();
+        let took = meter.progress().1;
         Ok(CheckedFile { name, format, history, subject, chosen, demanded, report, confirmed, read, took })
     }
 
@@ -302,7 +303,8 @@ fn cores() -> usize {
 
 /// Shows the phase of a long check until the result is dropped.
 fn show_progress(name: &str, meter: &Arc<Meter>) -> ProgressBar {
-    let (name, meter) = (name.to_owned(), meter.clone());
+    let name = name.to_owned();
+    let meter = meter.clone();
     let write_phase = move |_: &ProgressState, out: &mut dyn std::fmt::Write| {
         let (phase, elapsed) = meter.progress();
         if elapsed >= PROGRESS_DELAY {

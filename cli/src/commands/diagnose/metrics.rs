@@ -73,11 +73,13 @@ impl MetricsArgs {
 
     /// Reads the exporters until it is dropped. One that fails is reported once: that may be a part of the incident.
     pub(super) async fn scrape(&self, metrics: &mut Metrics) -> Infallible {
-        let (client, mut reported) = (self.client(), BTreeSet::new());
+        let client = self.client();
+        let mut reported = BTreeSet::new();
         loop {
             let mut pages = tokio::task::JoinSet::new();
             for url in &self.scrape {
-                let (client, url) = (client.clone(), url.clone());
+                let client = client.clone();
+                let url = url.clone();
                 pages.spawn(async move {
                     (get(&client, url.clone(), None, SCRAPE_TIMEOUT).await, SystemTime::now(), url)
                 });

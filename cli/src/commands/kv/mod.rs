@@ -49,7 +49,8 @@ impl Args {
         let json = self.json;
         block_on(async {
             // With --timeout, the user has said how long to wait.
-            let (endpoints, waits) = (self.connection.endpoints(), self.connection.timeout.is_some());
+            let endpoints = self.connection.endpoints();
+            let waits = self.connection.timeout.is_some();
             let client =
                 self.connection.connect_with(&endpoints, |config| config.waits_for_majority = waits)?;
             match self.command {

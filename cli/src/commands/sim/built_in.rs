@@ -54,8 +54,8 @@ mod tests {
             fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/sim/scenarios")).unwrap()
         {
             let path = entry.unwrap().path();
-            let (name, text) =
-                (path.file_stem().unwrap().to_str().unwrap(), fs::read_to_string(&path).unwrap());
+            let name = path.file_stem().unwrap().to_str().unwrap();
+            let text = fs::read_to_string(&path).unwrap();
             if Scenario::from_toml(&text).unwrap().protocol.is_some() {
                 assert_eq!(super::text(name), Some(text.as_str()), "{name}");
             }

@@ -38,7 +38,9 @@ pub(super) fn run(args: &Args) -> Result<ExitReason, Failure> {
 
 /// The bar counts milliseconds if the campaign has a time limit, and otherwise seeds.
 fn show_progress(line: &ProgressBar, progress: &campaign::Progress<'_>, has_time_limit: bool) {
-    let (elapsed, seeds, counts) = (line.elapsed(), progress.seeds_run, progress.counts);
+    let elapsed = line.elapsed();
+    let seeds = progress.seeds_run;
+    let counts = progress.counts;
     line.set_position(if has_time_limit { elapsed.as_millis() as u64 } else { seeds });
     line.set_message(format!(
         "{} seeds, {:.1}/s, {} simulated, {} faults, {} calls",

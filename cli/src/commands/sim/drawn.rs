@@ -254,7 +254,8 @@ pub(super) fn seeds(text: &str) -> Result<Range<u64>, &'static str> {
     let number = |text: &str| text.trim().parse::<u64>();
     let bad = "use two numbers such as 0..1000";
     let (first, end) = text.split_once("..").ok_or(bad)?;
-    let (first, end) = (number(first).map_err(|_| bad)?, number(end).map_err(|_| bad)?);
+    let first = number(first).map_err(|_| bad)?;
+    let end = number(end).map_err(|_| bad)?;
     if first < end { Ok(first..end) } else { Err("the second number must be larger than the first") }
 }
 

@@ -128,7 +128,9 @@ fn smaller(
     let line = progress_line("{msg}");
     let mut run = |scenario: &Scenario| quorate_sim::run(scenario, false).violation;
     let mut on_run = |progress: &shrink::Progress| {
-        let (stage, runs, max) = (&progress.stage, grouped(progress.runs), grouped(progress.max_runs));
+        let stage = &progress.stage;
+        let runs = grouped(progress.runs);
+        let max = grouped(progress.max_runs);
         let Size { nodes, faults, operations, faulty_ms, .. } = progress.size;
         line.set_message(format!(
             "{stage}: run {runs} of at most {max}; {nodes} nodes, {faults} faults, {operations} calls, {faulty_ms} ms"
@@ -138,7 +140,8 @@ fn smaller(
     // It already failed twice with the same result, so it fails a third time.
     let shrunk = shrink(scenario, violation.invariant, &mut run, &options, &mut on_run)
         .map_err(|error| Failure::new(error.to_string()))?;
-    let (scenario, violation) = (shrunk.scenario.clone(), shrunk.violation.clone());
+    let scenario = shrunk.scenario.clone();
+    let violation = shrunk.violation.clone();
     Ok((Some(shrunk), scenario, violation))
 }
 

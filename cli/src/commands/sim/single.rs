@@ -53,8 +53,10 @@ fn held(
         write(path, &scenario.to_toml())?;
     }
     if let Some(path) = &args.html {
-        let (events, command) = (outcome.trace.events(), command(arguments, scenario));
-        let (coverage, violation) = (&outcome.coverage, None);
+        let events = outcome.trace.events();
+        let command = command(arguments, scenario);
+        let coverage = &outcome.coverage;
+        let violation = None;
         let story = Explanation { scenario, violation, events, command: &command, coverage };
         write(path, &explain::html(&story))?;
     }

@@ -42,7 +42,8 @@ pub(super) fn json(found: &Findings) -> Value {
 pub(super) fn table(found: &Findings) {
     let mut lines = vec![COLUMNS.map(str::to_owned)];
     let row = |(database, in_doubt, decision): (&Database, &InDoubt, &str)| {
-        let (name, age) = (in_doubt.branch.name(), format!("{} s", in_doubt.age.as_secs()));
+        let name = in_doubt.branch.name();
+        let age = format!("{} s", in_doubt.age.as_secs());
         let waiting = match in_doubt.waiting {
             0 => "nobody".to_owned(),
             1 => "1 session".to_owned(),

@@ -30,7 +30,8 @@ pub(super) async fn grant(
     let callers = lanes.len() * run.options.in_flight;
     let mut granting = JoinSet::new();
     for number in 0..callers {
-        let (run, lane) = (Arc::clone(run), Rc::clone(&lanes[number % lanes.len()]));
+        let run = Arc::clone(run);
+        let lane = Rc::clone(&lanes[number % lanes.len()]);
         let share = leases / callers + usize::from(number < leases % callers);
         granting.spawn_local(async move {
             let mut granted = Vec::with_capacity(share);

@@ -36,7 +36,8 @@ const PANELS: [Panel; 2] = [
 pub(super) fn draw(shops: [&[Second]; 2], phases: &Phases) -> String {
     let height = TOP + PANELS.len() as f64 * (PANEL_HEIGHT + GAP);
     let x = |second: f64| LEFT + (WIDTH - LEFT - RIGHT) * second / phases.end as f64;
-    let (slow, repaired) = (x(phases.slow as f64), x(phases.repaired as f64));
+    let slow = x(phases.slow as f64);
+    let repaired = x(phases.repaired as f64);
     let mut svg = Svg::new(WIDTH, height);
     svg.rect((slow, 34.0), repaired - slow, height - 60.0, "#f4f4f4");
     svg.text((slow + 6.0, 48.0), "fill=\"#555\"", "one query is slow");

@@ -125,7 +125,9 @@ impl Shop {
         let options = Options { deadline, ..Options::default() };
         let response = service.caller.call(options, |attempt| {
             let span = self.traces.begin(Some(context), SERVICES[number].0, "GET");
-            let (shop, context, deadline) = (self.clone(), span.context, self.passed_on(&attempt));
+            let shop = self.clone();
+            let context = span.context;
+            let deadline = self.passed_on(&attempt);
             let work = async move { shop.query(number, context, deadline).await };
             served(span, service.server.clone().serve(deadline, work))
         });
@@ -136,7 +138,8 @@ impl Shop {
         let options = Options { deadline, ..Options::default() };
         let response = self.services[number].database.call(options, |attempt| {
             let span = self.traces.begin(Some(context), SERVICES[number].0, "SELECT");
-            let (shop, deadline) = (self.clone(), self.passed_on(&attempt));
+            let shop = self.clone();
+            let deadline = self.passed_on(&attempt);
             let work = async move {
                 let is_slow = number == REPORTS && shop.is_slow.load(Ordering::Relaxed);
                 shop.queries.run(is_slow, deadline).await

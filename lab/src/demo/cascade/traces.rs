@@ -98,7 +98,8 @@ impl Span {
 impl Drop for Span {
     fn drop(&mut self) {
         let Span { context, parent, service, name, has_succeeded, .. } = *self;
-        let (began, ended) = (self.began - self.traces.start, self.traces.start.elapsed());
+        let began = self.began - self.traces.start;
+        let ended = self.traces.start.elapsed();
         let span = Ended { context, parent, service, name, began, ended, has_succeeded };
         self.traces.ended.hold().push(span);
     }

@@ -61,7 +61,8 @@ async fn arrive(shop: Arc<Shop>, log: Arc<Log>, service: usize, phases: Phases) 
         sleep_until(start + at).await;
         let second = at.as_secs();
         log.change(second, |second| second.requests += 1);
-        let (shop, log) = (shop.clone(), log.clone());
+        let shop = shop.clone();
+        let log = log.clone();
         users.spawn(async move {
             let deadline = Instant::now() + TIMEOUT;
             if timeout_at(deadline, shop.handle(service, deadline)).await == Ok(Outcome::Succeeded) {
@@ -80,7 +81,8 @@ async fn watch(shop: Arc<Shop>, log: Arc<Log>, phases: Phases) {
         let now = counter.load(Ordering::Relaxed);
         now - std::mem::replace(before, now)
     };
-    let (mut queries, mut wasted) = (0, 0);
+    let mut queries = 0;
+    let mut wasted = 0;
     for second in 0..phases.end {
         sleep(Duration::from_secs(1)).await;
         log.change(second, |second| {

@@ -27,7 +27,8 @@ fn x(second: f64, seconds: usize) -> f64 {
 }
 
 fn y(us: f64) -> f64 {
-    let (low, high) = (RANGE_US.0.log10(), RANGE_US.1.log10());
+    let low = RANGE_US.0.log10();
+    let high = RANGE_US.1.log10();
     let part = (us.clamp(RANGE_US.0, RANGE_US.1).log10() - low) / (high - low);
     HEIGHT - MARGIN - (HEIGHT - 2.0 * MARGIN) * part
 }

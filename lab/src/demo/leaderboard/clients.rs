@@ -64,7 +64,8 @@ impl<'a> Line<'a> {
 
     /// Sends `requests` until they succeed. Each one may be executed twice without harm.
     fn exchange(&mut self, requests: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>, String> {
-        let (since, runtime) = (Instant::now(), self.runtime.clone());
+        let since = Instant::now();
+        let runtime = self.runtime.clone();
         loop {
             let outcome =
                 runtime.block_on(async { timeout(RESPONSE_TIMEOUT, self.attempt(requests)).await? });
@@ -172,7 +173,8 @@ pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: 
     let mut due = Instant::now() + interval.mul_f64(number as f64 / 16.0 % 1.0);
     while !game.is_over.load(Ordering::Relaxed) {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        let (mut requests, mut scores) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut scores = Vec::new();
         for _ in 0..BATCH {
             let player = rng.below(share.len() as u64) as usize;
             let (name, score) = share.raise(player, rng.between(1, POINTS_MAX));

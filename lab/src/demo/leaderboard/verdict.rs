@@ -17,7 +17,8 @@ pub(super) async fn check(node: SocketAddr, known: &[Score]) -> Result<(), Strin
     link.send_request(&[b"READONLY"]).await.map_err(|error| format!("{node}: {error}"))?;
     let mut board = Vec::with_capacity(known.len());
     while board.len() < known.len() {
-        let (from, to) = (board.len().to_string(), (board.len() + PAGE - 1).to_string());
+        let from = board.len().to_string();
+        let to = (board.len() + PAGE - 1).to_string();
         let reply =
             link.send_request(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"]).await;
         let page = entries(&reply.map_err(|error| format!("{node}: {error}"))?)?;

@@ -24,10 +24,11 @@ pub(super) async fn work(redis: String, mailer: String) {
     let replies = Arc::new(Target::new(&redis, Some(REPLIES), None, &tls, TIMEOUT).expect("the same URL"));
     let mut stream =
         source.partitions(0).await.ok().and_then(|mut all| all.pop()).expect("a stream is one partition");
-    let (mut position, client) =
-        (stream.start(false).await.expect("the start needs no request"), HttpClient::default());
+    let mut position = stream.start(false).await.expect("the start needs no request");
+    let client = HttpClient::default();
     loop {
-        let (requests, mut mails) = (stream.read(&position).await.unwrap_or_default(), JoinSet::new());
+        let requests = stream.read(&position).await.unwrap_or_default();
+        let mut mails = JoinSet::new();
         for request in &requests {
             let fields = serde_json::from_slice(&request.value).unwrap_or_default();
             mails.spawn(answer(fields, client.clone(), mailer.clone(), replies.clone()));

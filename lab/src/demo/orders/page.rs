@@ -39,8 +39,8 @@ pub(super) fn page(ended: &Ended) -> String {
     );
     page += &chart(&sagas, &ended.faults);
     for color in ["#2a7", "#06c", "#d70", "#a0a"] {
-        let (mut alike, name) =
-            (sagas.iter().filter(|saga| outcome(saga).1 == color), |saga| outcome(saga).0);
+        let mut alike = sagas.iter().filter(|saga| outcome(saga).1 == color);
+        let name = |saga| outcome(saga).0;
         if let Some(name) = alike.next().map(|saga| name(saga)) {
             let count = grouped(alike.count() as u64 + 1);
             write!(page, "<span style=\"color:{color}\">●</span> {count} {name} &nbsp; ").expect(INFALLIBLE);
@@ -55,11 +55,13 @@ pub(super) fn page(ended: &Ended) -> String {
 const INFALLIBLE: &str = "a string takes everything";
 
 fn add_order(page: &mut String, saga: &Saga) {
-    let (id, took) = (escape_html(&saga.id), grouped(took_ms(saga)));
+    let id = escape_html(&saga.id);
+    let took = grouped(took_ms(saga));
     writeln!(page, "<details><summary>{id}: {took} ms, {}</summary><table id=\"{id}\">", outcome(saga).0)
         .expect(INFALLIBLE);
     for moment in saga.timeline() {
-        let (after, text) = (grouped(moment.after_ms), escape_html(&moment.text));
+        let after = grouped(moment.after_ms);
+        let text = escape_html(&moment.text);
         writeln!(page, "<tr><td>{after} ms<td>{text}").expect(INFALLIBLE);
     }
     page.push_str("</table></details>\n");
@@ -69,7 +71,8 @@ fn add_order(page: &mut String, saga: &Saga) {
 fn chart(sagas: &[&Saga], faults: &[(u64, &str)]) -> String {
     let mut svg = Svg::new(RIGHT + 20.0, BOTTOM + 20.0 + 16.0 * faults.len() as f64);
     let created = || sagas.iter().map(|saga| saga.created_at_ms);
-    let (first, last) = (created().min().unwrap_or(0), created().max().unwrap_or(0));
+    let first = created().min().unwrap_or(0);
+    let last = created().max().unwrap_or(0);
     let x = |at_ms: u64| {
         let share = at_ms.saturating_sub(first) as f64 / (last - first).max(1) as f64;
         LEFT + (RIGHT - LEFT) * share.min(1.0)

@@ -124,7 +124,8 @@ impl Service {
 
 async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
     // When this task is aborted, the connections are closed with it.
-    let (mut listener, mut connections) = (Listener::new(listener), JoinSet::new());
+    let mut listener = Listener::new(listener);
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             (socket, _) = listener.next() => {
@@ -142,7 +143,8 @@ async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
 
 async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (order, operation) = (header("saga-id"), header("saga-operation"));
+    let order = header("saga-id");
+    let operation = header("saga-operation");
     let (status, body) = match &state.database {
         None => state.books.hold().on_request(state.role, order, operation),
         Some(database) => {

@@ -108,7 +108,8 @@ impl Shop {
     /// Places an order at one node after another until one accepts it, and approves the payment. Returns how long the
     /// first one took.
     pub(super) fn place(&self, number: u32) -> impl Future<Output = Result<Duration, String>> + use<> {
-        let (client, nodes) = (self.client.clone(), self.nodes.clone());
+        let client = self.client.clone();
+        let nodes = self.nodes.clone();
         async move {
             let body = format!(r#"{{"order": "order-{number}", "item": "book", "amount": 30}}"#);
             let accepted = post(&client, &nodes, number, &format!("order?id=order-{number}"), &body).await?;
@@ -175,7 +176,8 @@ impl Shop {
         let deadline = Instant::now() + END_TIMEOUT;
         let mut readers = JoinSet::new();
         for first in 0..READERS {
-            let (client, nodes) = (self.client.clone(), self.nodes.clone());
+            let client = self.client.clone();
+            let nodes = self.nodes.clone();
             readers.spawn(async move {
                 let mut sagas = Vec::new();
                 for number in (first..count).step_by(READERS as usize) {

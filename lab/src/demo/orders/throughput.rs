@@ -33,18 +33,21 @@ pub(super) async fn measure(
     json: bool,
 ) -> Result<(), Failure> {
     let counts = Arc::new(Counts::default());
-    let (client, mut customers) = (HttpClient::default(), JoinSet::new());
+    let client = HttpClient::default();
+    let mut customers = JoinSet::new();
     for customer in 0..in_flight {
         let node = shop.node(customer).to_owned();
         customers.spawn(order_repeatedly(client.clone(), node, customer, counts.clone()));
     }
     tokio::time::sleep(WARM_UP).await;
-    let (started, cpu_s) = (Instant::now(), cpu_s(pids));
+    let started = Instant::now();
+    let cpu_s = cpu_s(pids);
     let before = (counts.ended.load(Ordering::Relaxed), counts.latency_us.load(Ordering::Relaxed));
     tokio::time::sleep(duration).await;
     let ended = counts.ended.load(Ordering::Relaxed) - before.0;
     let latency_us = counts.latency_us.load(Ordering::Relaxed) - before.1;
-    let (elapsed, cpu_s) = (started.elapsed(), self::cpu_s(pids) - cpu_s);
+    let elapsed = started.elapsed();
+    let cpu_s = self::cpu_s(pids) - cpu_s;
     counts.is_over.store(true, Ordering::Relaxed);
     while let Some(customer) = customers.join_next().await {
         customer.map_err(|error| Failure::new(error.to_string()))?.map_err(Failure::new)?;
@@ -83,7 +86,8 @@ async fn order_repeatedly(
         let response = client.send(request, TIMEOUT, ORDER_LEN_MAX_BYTES).await;
         let response = response.map_err(|error| error.to_string())?;
         if response.status() != 200 {
-            let (status, body) = (response.status(), String::from_utf8_lossy(response.body()));
+            let status = response.status();
+            let body = String::from_utf8_lossy(response.body());
             return Err(format!("{id} has not ended ({status}): {body}"));
         }
         counts.ended.fetch_add(1, Ordering::Relaxed);

@@ -27,7 +27,8 @@ pub(super) fn check(sagas: &BTreeMap<String, Saga>, books: &AllBooks) -> Result<
         if [reserved.0, reserved.1, booked.0, booked.1].iter().chain(&after).any(|count| *count > 1) {
             return Err(format!("{order}: a service did its work twice"));
         }
-        let (is_reserved, is_booked) = (reserved == (1, 0), booked == (1, 0));
+        let is_reserved = reserved == (1, 0);
+        let is_booked = booked == (1, 0);
         if after[0] == 1 && !is_reserved {
             return Err(format!("{order} was charged without a reservation"));
         }

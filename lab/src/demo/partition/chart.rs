@@ -22,7 +22,8 @@ pub(super) fn draw(requests: &[Request], schedule: &Schedule) -> String {
     let height = TOP + PANEL_HEIGHT * KEYSPACES.len() as f64 + 20.0;
     let region = REGIONS[schedule.region];
     let x = |seconds: f64| LEFT + (WIDTH - LEFT - RIGHT) * seconds / schedule.end as f64;
-    let (cut, reconnected) = (x(schedule.cut as f64), x(schedule.reconnected as f64));
+    let cut = x(schedule.cut as f64);
+    let reconnected = x(schedule.reconnected as f64);
     let title = format!("What clients could do while {region} was cut off, and how stale their reads were");
     let mut svg = Svg::new(WIDTH, height);
     svg.rect((cut, 40.0), reconnected - cut, height - 60.0, "#f4f4f4");
@@ -52,7 +53,8 @@ fn panel(svg: &mut Svg, requests: &[Request], schedule: &Schedule, number: usize
                 Service::ReadOnly => "#f1c40f",
                 Service::Nothing => "#e74c3c",
             };
-            let (from, to) = (x(second as f64), x((second + 1) as f64));
+            let from = x(second as f64);
+            let to = x((second + 1) as f64);
             svg.rect((from, lane), to - from - 1.0, LANE_HEIGHT - 1.0, fill);
         }
     }

@@ -55,7 +55,8 @@ impl Cluster {
             .map(config)
             .map(|config| start(&config).map_err(|error| Failure::new(format!("{}: {error}", config.name))));
         let nodes = started.collect::<Result<Vec<_>, Failure>>()?;
-        let (mut served, mut redis) = (Served::start([])?, Vec::new());
+        let mut served = Served::start([])?;
+        let mut redis = Vec::new();
         for node in &nodes {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             let address = listener.local_addr()?;

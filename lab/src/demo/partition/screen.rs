@@ -67,7 +67,8 @@ impl Screen {
 
 fn timeline(requests: &[Request], schedule: &Schedule, seconds: u64, is_colored: bool) -> Vec<String> {
     let width = |from: u64, to: u64| CELL_WIDTH * (to - from) as usize;
-    let (before, during) = (width(0, schedule.cut), width(schedule.cut, schedule.reconnected));
+    let before = width(0, schedule.cut);
+    let during = width(schedule.cut, schedule.reconnected);
     let cut = format!("{} is cut off", REGIONS[schedule.region]);
     let mut lines =
         vec![format!("{:LABEL_WIDTH$}{:<before$.before$}│{cut:<during$.during$}│connected", "", "connected")];
@@ -99,7 +100,8 @@ pub(super) fn within(
     region: usize,
     second: u64,
 ) -> impl Iterator<Item = &Request> {
-    let (from, to) = (Duration::from_secs(second), Duration::from_secs(second + 1));
+    let from = Duration::from_secs(second);
+    let to = Duration::from_secs(second + 1);
     requests.iter().filter(move |request| {
         (request.keyspace, request.region) == (keyspace, region)
             && request.ended >= from

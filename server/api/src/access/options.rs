@@ -116,7 +116,8 @@ fn jwt<'a>(options: impl Iterator<Item = &'a str>) -> Result<JwtKeys, AuthOption
         .map_or(Some(JWT_TTL), time)
         .ok_or_else(|| AuthOptionsError::BadTtl(ttl.unwrap_or_default().to_owned()))?;
     let wrong = |file: &str| {
-        let (file, method) = (file.to_owned(), method.to_owned());
+        let file = file.to_owned();
+        let method = method.to_owned();
         move |source| AuthOptionsError::WrongKey { file, method, source }
     };
     let signing = match private {
@@ -161,7 +162,8 @@ fn verifying_key(algorithm: Algorithm, pem: &[u8]) -> jsonwebtoken::errors::Resu
 
 /// A duration in Go's format, in whole seconds: `300s`, `5m`, `1h30m`.
 fn time(text: &str) -> Option<Duration> {
-    let (mut total_s, mut rest) = (0u64, text);
+    let mut total_s = 0u64;
+    let mut rest = text;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
         let number: u64 = rest[..digits].parse().ok()?;
@@ -221,7 +223,8 @@ mod tests {
         let secret = dir.path().join("secret");
         std::fs::write(&secret, "shared").unwrap();
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
-        let (private, public) = (dir.path().join("key"), dir.path().join("pub"));
+        let private = dir.path().join("key");
+        let public = dir.path().join("pub");
         std::fs::write(&private, pair.serialize_pem()).unwrap();
         std::fs::write(&public, pair.public_key_pem()).unwrap();
         let shared = format!("jwt,sign-method=HS256,priv-key={},ttl=1m", secret.display());

@@ -133,7 +133,8 @@ mod tests {
             AuthCommand::UserGrantRole { user: root(), role: root() },
             AuthCommand::Enable { secret: "secret".into() },
         ] {
-            let (index, command) = (kv.applied().0.next(), Command::Auth(change));
+            let index = kv.applied().0.next();
+            let command = Command::Auth(change);
             kv.apply(index, Term(1), Some(&command.into())).unwrap().outcome.unwrap();
         }
         kv.commit().unwrap().view.auth().clone()
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn without_a_secret_no_token_is_good() {
-        let (none, tokens) = (Auth::default(), SimpleTokens::new(Duration::from_secs(300)));
+        let none = Auth::default();
+        let tokens = SimpleTokens::new(Duration::from_secs(300));
         assert_eq!(tokens.check(&SimpleTokens::issue(&none, &content()), &none, 1_000_000), None);
     }
 
@@ -151,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_token_comes_back_as_it_was_and_a_changed_one_does_not() {
-        let (auth, tokens) = (auth(), SimpleTokens::new(Duration::from_secs(300)));
+        let auth = auth();
+        let tokens = SimpleTokens::new(Duration::from_secs(300));
         let token = SimpleTokens::issue(&auth, &content());
         assert_eq!(tokens.check(&token, &auth, 1_000_000), Some(content()));
         assert_eq!(SimpleTokens::revision_hint(&token), Some(300));
@@ -166,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_token_runs_out_after_its_last_use() {
-        let (auth, ttl) = (auth(), Duration::from_millis(100));
+        let auth = auth();
+        let ttl = Duration::from_millis(100);
         let tokens = SimpleTokens::new(ttl);
         let token = SimpleTokens::issue(&auth, &content());
         let check = |tokens: &SimpleTokens, now_ms, expect| {

@@ -43,7 +43,8 @@ impl Tokens {
     /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has changed.
     pub(crate) fn caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
         let Some(jwt) = &self.jwt else { return self.simple_caller(token, auth, now, true) };
-        let (claims, admitted_at) = (jwt.check(token)?, auth.revision());
+        let claims = jwt.check(token)?;
+        let admitted_at = auth.revision();
         Some(Caller { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None })
     }
 
@@ -55,7 +56,8 @@ impl Tokens {
 
     fn simple_caller(&self, token: &str, auth: &Auth, now: SystemTime, is_confirmed: bool) -> Option<Caller> {
         let content = self.simple.check(token, auth, unix_ms(now))?;
-        let (admitted_at, since) = (auth.revision(), Some(content.since));
+        let admitted_at = auth.revision();
+        let since = Some(content.since);
         let caller = Caller { name: content.name, admitted_at, bound_to: None, since };
         (content.is_confirmed == is_confirmed && caller.is_current(auth)).then_some(caller)
     }
@@ -70,7 +72,8 @@ impl Tokens {
 }
 
 fn simple_token(auth: &Auth, name: &str, now: SystemTime, is_confirmed: bool) -> String {
-    let (since, revision) = (auth.user(name).map_or(0, |user| user.since), auth.revision());
+    let since = auth.user(name).map_or(0, |user| user.since);
+    let revision = auth.revision();
     let content =
         TokenContent { issued_ms: unix_ms(now), since, revision, name: name.to_owned(), is_confirmed };
     SimpleTokens::issue(auth, &content)

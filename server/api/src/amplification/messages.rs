@@ -67,7 +67,8 @@ pub(super) fn rate_limit_extremes() -> Vec<ExtremeRequest> {
             entries: vec![Entry::default(); entries],
             ..RateLimitDescriptor::default()
         };
-        let (domain, name) = ("d".to_owned(), format!("{descriptors} descriptors of {entries} entries"));
+        let domain = "d".to_owned();
+        let name = format!("{descriptors} descriptors of {entries} entries");
         let request =
             RateLimitRequest { domain, descriptors: vec![descriptor; descriptors], hits_addend: u32::MAX };
         ExtremeRequest { name, encoded: request.encode_to_vec(), json: String::new() }

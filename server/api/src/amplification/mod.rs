@@ -37,7 +37,8 @@ struct Search {
 impl Search {
     async fn check(&mut self, name: &str, request: impl Future<Output = ()>) {
         ALLOCATOR.reset_peak_usage();
-        let (len_before_bytes, steps_before) = (ALLOCATOR.current_usage(), read_steps());
+        let len_before_bytes = ALLOCATOR.current_usage();
+        let steps_before = read_steps();
         request.await;
         let len_bytes = ALLOCATOR.peak_usage().saturating_sub(len_before_bytes);
         let steps = read_steps() - steps_before;
@@ -70,7 +71,8 @@ impl Search {
             self.check(&name, target.call(method, &encoded, copies, may_wait)).await;
             let Some(path) = json_path else { continue };
             target.fill().await;
-            let (line, text) = (format!("POST /v3/{path}"), json.repeat(copies));
+            let line = format!("POST /v3/{path}");
+            let text = json.repeat(copies);
             self.check(&format!("{name} as JSON"), target.send(&line, text.as_bytes(), may_wait)).await;
         }
         target.close().await;
@@ -98,7 +100,8 @@ impl Search {
 /// One test, because the counters are those of the whole process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_exceeds_the_budget() {
-    let (mut search, pool) = (Search::default(), DescriptorPool::decode(FILE_DESCRIPTOR_SET).unwrap());
+    let mut search = Search::default();
+    let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET).unwrap();
     for method in Method::ALL {
         search.method(&pool, *method).await;
     }

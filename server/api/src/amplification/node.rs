@@ -44,10 +44,12 @@ impl Target {
     pub(super) async fn start() -> Target {
         let node = Quorate::open_with(None, Declarations::parse(KEYSPACES).unwrap()).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, handle) = (listener.local_addr().unwrap(), node.handle().clone());
+        let address = listener.local_addr().unwrap();
+        let handle = node.handle().clone();
         let sagas = Some(start_sagas(&handle, Vec::new(), None).unwrap());
         let mut options = ServerOptions { sagas, memory: Memory::new(384 << 20), ..ServerOptions::default() };
-        (options.shutdown_grace, options.auth.bcrypt_cost) = (Duration::ZERO, 4);
+        options.shutdown_grace = Duration::ZERO;
+        options.auth.bcrypt_cost = 4;
         let (stop, stopped) = oneshot::channel();
         let stopped = async { drop(stopped.await) };
         let serving = tokio::spawn(async move { serve(listener, handle, options, stopped).await.unwrap() });
@@ -63,7 +65,8 @@ impl Target {
         let large = Bytes::from(vec![1; DATA_LEN_BYTES / LARGE_KEYS]);
         let put = |number: usize| {
             let value = if number < LARGE_KEYS { large.clone() } else { Bytes::new() };
-            let (key, lease) = (Bytes::from(format!("a/{number}/{LEASE:x}")), Some(LeaseId(LEASE)));
+            let key = Bytes::from(format!("a/{number}/{LEASE:x}"));
+            let lease = Some(LeaseId(LEASE));
             Command::Put(PutRequest { key, value, lease, ..PutRequest::default() })
         };
         let grant = Command::LeaseGrant { id: LeaseId(LEASE), ttl_s: 3600 };
@@ -93,7 +96,8 @@ impl Target {
         frame.extend_from_slice(message);
         let _ = sent.send_data(frame.repeat(copies).into(), true);
         if let Some(Ok(response)) = until_pause(may_wait, response).await {
-            let (mut body, mut len_bytes) = (response.into_body(), 0);
+            let mut body = response.into_body();
+            let mut len_bytes = 0;
             while let Some(Some(Ok(data))) = until_pause(may_wait, body.data()).await
                 && len_bytes < STREAM_LEN_MAX_BYTES
             {
@@ -119,7 +123,8 @@ impl Target {
             std::future::pending::<()>().await;
         };
         let read = async {
-            let (mut buffer, mut len_bytes) = (vec![0; 1 << 18], 0);
+            let mut buffer = vec![0; 1 << 18];
+            let mut len_bytes = 0;
             while let Some(Ok(read @ 1..)) = until_pause(may_wait, reader.read(&mut buffer)).await
                 && len_bytes < STREAM_LEN_MAX_BYTES
             {

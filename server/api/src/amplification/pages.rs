@@ -60,7 +60,8 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
         _ if route.contains(['*', '{']) => panic!("list the extreme requests for {route} here"),
         _ => &["GET ", "GET ?verbose&exclude=N", "POST ", "PUT ", "DELETE "],
     };
-    let (path, mut lines) = (route.trim_end_matches('*'), Vec::new());
+    let path = route.trim_end_matches('*');
+    let mut lines = Vec::new();
     for (method, rest) in below.iter().filter_map(|line| line.split_once(' ')) {
         let line = |number| format!("{method} {path}{}", rest.replace('N', number));
         lines.push((line(HUGE), matches!(method, "PUT" | "POST")));

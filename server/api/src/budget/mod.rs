@@ -157,7 +157,8 @@ impl Permit {
     /// bytes, when the client's socket has them or the connection has ended.
     pub(crate) fn hold(mut self, response: Bytes, connection: &Arc<Connection>) -> Bytes {
         let len_bytes = response.len() as u64 + RESPONSE_OVERHEAD_LEN_BYTES;
-        let (client, before) = (self.client, std::mem::replace(&mut self.len_bytes, len_bytes));
+        let client = self.client;
+        let before = std::mem::replace(&mut self.len_bytes, len_bytes);
         let budget = self.budget.clone();
         budget.admit_waiting(|state| {
             state.take(client, len_bytes);

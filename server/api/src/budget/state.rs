@@ -196,7 +196,8 @@ impl BudgetState {
 
     /// Removes the waiting requests that are admitted now.
     pub(super) fn grants(&mut self) -> Vec<(ClientId, Waiting)> {
-        let (mut granted, mut passed_over) = (Vec::new(), Vec::new());
+        let mut granted = Vec::new();
+        let mut passed_over = Vec::new();
         while let Some(origin) = self.turns.pop_front() {
             let limits = self.limits();
             let Some(clients) = self.origins.get_mut(&origin) else { continue };
@@ -248,7 +249,8 @@ impl BudgetState {
         self.next_unread += 1;
         connection.responses.sent_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
         let read_before_len_bytes = connection.responses.read_len_bytes.load(Ordering::Relaxed);
-        let (sent_at, connection) = (Instant::now(), connection.clone());
+        let sent_at = Instant::now();
+        let connection = connection.clone();
         let unread = Unread { origin, len_bytes, sent_at, read_before_len_bytes, connection };
         self.unread.insert(number, unread);
         number

@@ -110,9 +110,12 @@ impl Timeline {
 }
 
 fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
-    let (start_s, step_s) = (info.now_s.saturating_sub(WINDOW_S) + 1, WINDOW_S / POINTS);
+    let start_s = info.now_s.saturating_sub(WINDOW_S) + 1;
+    let step_s = WINDOW_S / POINTS;
     let mut rates = vec![0; POINTS as usize];
-    let (mut median, mut p99, mut staleness) = (Duration::ZERO, Duration::ZERO, None);
+    let mut median = Duration::ZERO;
+    let mut p99 = Duration::ZERO;
+    let mut staleness = None;
     for (second, sample) in timeline::samples(info, name) {
         if let Some(point) = second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
         {
@@ -120,7 +123,8 @@ fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
         }
         // The newest samples of other nodes may not be here yet.
         if second + RECENT_S >= info.now_s && second < info.now_s {
-            (median, p99) = (median.max(sample.median), p99.max(sample.p99));
+            median = median.max(sample.median);
+            p99 = p99.max(sample.p99);
             // An idle replica does not confirm how recent it is.
             staleness = staleness.max(sample.staleness.filter(|_| sample.succeeded > 0));
         }

@@ -115,8 +115,8 @@ pub(crate) async fn step(
             "a disk of the cluster is almost full: free space, and try again".to_owned(),
         ));
     }
-    let (mut step, started) =
-        (Step { handle, from, to, writes, result: CopyResponse::default() }, Instant::now());
+    let mut step = Step { handle, from, to, writes, result: CopyResponse::default() };
+    let started = Instant::now();
     let mut next = Some(request.position.clone().unwrap_or_default());
     while let Some(position) = next.take_if(|_| started.elapsed() < STEP) {
         next = match from.data() {

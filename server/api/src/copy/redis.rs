@@ -38,8 +38,8 @@ pub(super) async fn page(
     mode: CopyMode,
     at: &CopyPosition,
 ) -> Result<Option<CopyPosition>, CopyError> {
-    let (number, members) =
-        (at.part / 2 % DATABASES_MAX, u8::try_from(step.handle.members().len()).unwrap_or(u8::MAX));
+    let number = at.part / 2 % DATABASES_MAX;
+    let members = u8::try_from(step.handle.members().len()).unwrap_or(u8::MAX);
     let [from, to] = [step.from, step.to].map(|keyspace| {
         let all = keyspace.declaration().replicas.unwrap_or(members).min(members);
         let all = Some(all).filter(|_| !keyspace.has_leader());
@@ -108,7 +108,9 @@ async fn copy(
     to: &Database<'_>,
     mut keys: &[Bytes],
 ) -> Result<(), CopyError> {
-    let (mut commands, mut len_bytes, mut leaderboards) = (Vec::new(), 0, Vec::new());
+    let mut commands = Vec::new();
+    let mut len_bytes = 0;
+    let mut leaderboards = Vec::new();
     while !keys.is_empty() {
         let wanted = from.dump(keys).await?;
         let found = to.dump(&keys[..wanted.len()]).await?;
@@ -205,7 +207,8 @@ fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<boo
     } else if one == other {
         return Ok(true);
     }
-    let ((one, fields), (other, other_fields)) = (sorted(key, one)?, sorted(key, other)?);
+    let (one, fields) = sorted(key, one)?;
+    let (other, other_fields) = sorted(key, other)?;
     let mut expiries = fields.values().zip(other_fields.values());
     Ok(one == other
         && fields.keys().eq(other_fields.keys())
@@ -220,7 +223,8 @@ fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
 
 /// The content of a value, in an order that does not depend on how it was built, and the expiries of its fields.
 fn sorted(key: &Bytes, value: &[u8]) -> Result<(Vec<Item>, BTreeMap<Bytes, i64>), CopyError> {
-    let (mut items, mut expiries) = (items(key, value)?, BTreeMap::new());
+    let mut items = items(key, value)?;
+    let mut expiries = BTreeMap::new();
     items.retain(|item| match item {
         Item::Command(arguments) if arguments[0] == "HPEXPIREAT" => {
             let at_ms = parse_integer(&arguments[2]).unwrap_or_default();
@@ -277,7 +281,8 @@ impl Database<'_> {
             let Reply::Error(text) = reply else { continue };
             let key =
                 command.keys().next().map(|key| format!(" for key {}", audit_name(key))).unwrap_or_default();
-            let (name, text) = (self.keyspace.name(), String::from_utf8_lossy(text));
+            let name = self.keyspace.name();
+            let text = String::from_utf8_lossy(text);
             return Err(CopyError::Refused(format!("keyspace {name:?} has refused a command{key}: {text}")));
         }
         Ok(replies)
@@ -287,7 +292,8 @@ impl Database<'_> {
         let mut replies = Vec::with_capacity(commands.len());
         while replies.len() < commands.len() {
             // A large value has many commands, and a request has a limited size.
-            let (rest, mut len_bytes) = (&commands[replies.len()..], 0);
+            let rest = &commands[replies.len()..];
+            let mut len_bytes = 0;
             let count = rest.iter().take_while(|command| {
                 let has_room = len_bytes < TOGETHER_LEN_BYTES;
                 len_bytes += command.len_bytes();

@@ -93,7 +93,8 @@ pub(super) async fn status(call: Rpc, _: pb::AuthStatusRequest) -> Result<Reply,
     let view = rules(&call).await?;
     call.permit(&view, &[quorate_kv::Need::Root])?;
     let header = Some(call.header(view.revision()));
-    let (enabled, auth_revision) = (view.auth().is_enabled(), view.auth().revision());
+    let enabled = view.auth().is_enabled();
+    let auth_revision = view.auth().revision();
     Reply::new(&pb::AuthStatusResponse { header, enabled, auth_revision })
 }
 

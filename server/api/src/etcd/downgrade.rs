@@ -61,10 +61,8 @@ mod tests {
             let refused = validate(version).err();
             assert_eq!(refused.as_ref().map(tonic::Status::message), expect, "{version}");
         };
-        let (wrong, invalid) = (
-            Some("etcdserver: wrong downgrade target version format"),
-            Some("etcdserver: invalid downgrade target version"),
-        );
+        let wrong = Some("etcdserver: wrong downgrade target version format");
+        let invalid = Some("etcdserver: invalid downgrade target version");
         for version in ["3.5", "3.5.0", "3.5.17", "3.5.1-rc.0"] {
             check(version, None);
         }

@@ -59,7 +59,9 @@ pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply,
     let view = call.view(serializable).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&request.range)])?;
     call.served.keyspace.count_key(&request.range.key);
-    let (call, (revision, index)) = (Arc::new(call), (view.revision(), view.applied().0));
+    let call = Arc::new(call);
+    let revision = view.revision();
+    let index = view.applied().0;
     let own = call.clone();
     let convert = move |response| own.reply(&convert::range_response(own.header(revision), response), index);
     call.respond(RangeReading { view, request, convert }).await

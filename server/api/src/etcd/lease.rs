@@ -116,7 +116,8 @@ pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply
     let view = call.view(true).await?;
     call.permit(&view, &[Need::Anybody])?;
     let call = Arc::new(call);
-    let (own, len_bytes) = (call.clone(), view.lease_count() as u64 * LISTED_LEASE_LEN_BYTES);
+    let own = call.clone();
+    let len_bytes = view.lease_count() as u64 * LISTED_LEASE_LEN_BYTES;
     let read = move || {
         let leases = view.leases().into_iter().map(|id| pb::LeaseStatus { id: id.0 }).collect();
         own.reply(

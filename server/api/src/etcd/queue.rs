@@ -120,7 +120,8 @@ fn key(name: &[u8], lease: LeaseId) -> Bytes {
 /// [`ReadError`] if the tables failed.
 pub(crate) fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadError> {
     let mut queues: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
-    let (mut read_len_bytes, mut kept_len_bytes) = (0, 0);
+    let mut read_len_bytes = 0;
+    let mut kept_len_bytes = 0;
     'leases: for (lease, _) in view.due_leases(u64::MAX, LISTED_LEASES_MAX) {
         for found in view.lease_keys(lease, LISTED_KEYS_MAX)? {
             read_len_bytes += found.len().max(LISTED_KEY_LEN_BYTES);

@@ -29,7 +29,8 @@ pub(super) struct Removal<'a> {
 
 impl<'a> Removal<'a> {
     pub(super) fn of(handle: &Handle, list: &'a Members, id: NodeId) -> Self {
-        let (mut responding, health) = (handle.connected_members(), handle.member_health());
+        let mut responding = handle.connected_members();
+        let health = handle.member_health();
         // The connection to a paused or unreachable machine can stay open.
         let is_dead =
             |health: &MemberHealth| health.state == MemberState::Dead && health.silence >= SILENCE_MAX;
@@ -54,7 +55,9 @@ impl<'a> Removal<'a> {
         if is_forced {
             return Ok(());
         }
-        let (mut affected, mut silent, mut copying) = (Vec::new(), BTreeSet::new(), None);
+        let mut affected = Vec::new();
+        let mut silent = BTreeSet::new();
+        let mut copying = None;
         let declarations = handle.declarations();
         // A dropped keyspace counts, because it can be restored.
         for declared in declarations.hosted() {
@@ -114,7 +117,8 @@ impl<'a> Removal<'a> {
         let current = &self.list.replicas.get(&group)?.replicas.current;
         let others =
             current.keys().copied().filter(|id| *id != self.id && self.list.present.contains_key(id));
-        let (count, silent) = (others.clone().count(), self.silent(others));
+        let count = others.clone().count();
+        let silent = self.silent(others);
         let needed = count.min(writes.unwrap_or(DEFAULT_WRITE_QUORUM).into());
         (current.contains_key(&self.id) && count - silent.len() < needed).then_some(silent)
     }
@@ -155,7 +159,8 @@ mod tests {
     fn lacking(id: u64, down: &[u64], known: &[u64], writes: u8) -> [Option<Vec<u64>>; 2] {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let mut list = Members::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
-        let (voters, leader) = (ids(&[1, 2, 3]), NodeId(1));
+        let voters = ids(&[1, 2, 3]);
+        let leader = NodeId(1);
         list.start_replicas(&[EVENTUAL], &voters, Some(3));
         let placement = Some(GroupPlacement {
             replication_factor: 3,
@@ -173,7 +178,8 @@ mod tests {
 
     #[test]
     fn each_shard_keeps_enough_replicas_that_respond() {
-        let (fine, needs_two) = ([None, None], [Some(vec![2]), Some(vec![2])]);
+        let fine = [None, None];
+        let needs_two = [Some(vec![2]), Some(vec![2])];
         for known in [&[1, 2, 3][..], &[]] {
             assert_eq!(lacking(1, &[], known, 2), fine);
             assert_eq!(lacking(1, &[1, 4], known, 2), fine);

@@ -76,7 +76,8 @@ async fn send(
 /// Writes the file from the newest view.
 async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
     let scratch = call.server.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
-    let (client, stopping) = (responses.clone(), call.server.stopping());
+    let client = responses.clone();
+    let stopping = call.server.stopping();
     let is_wanted = move || !client.is_closed() && !stopping.is_raised();
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
@@ -88,7 +89,8 @@ async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
         });
     }
     let keyspace = &call.served.keyspace;
-    let (view, now_ns) = (keyspace.local_view(), keyspace.log_time_ns());
+    let view = keyspace.local_view();
+    let now_ns = keyspace.log_time_ns();
     let name = Some(keyspace.name().to_owned()).filter(|name| name != DEFAULT_KEYSPACE);
     let made = blocking(move || export(&view, name.as_deref(), now_ns, &scratch, &is_wanted)).await?;
     made.map_err(status)

@@ -31,8 +31,8 @@ pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Re
     call.permit(&view, &[Need::User(&request.name)])?;
     let user = view.auth().user(&request.name);
     let user = user.ok_or_else(|| crate::error::refusal(Refusal::UserNotFound))?;
-    let (header, len_bytes) =
-        (Some(call.header(view.revision())), list_len_bytes(user.roles.iter().map(String::len)));
+    let header = Some(call.header(view.revision()));
+    let len_bytes = list_len_bytes(user.roles.iter().map(String::len));
     let read = move || {
         let user = view.auth().user(&request.name).expect("it was found in this view");
         let [roles, homes] = [&user.roles, &user.homes].map(|names| names.iter().cloned().collect());
@@ -78,7 +78,8 @@ pub(super) async fn revoke_role(call: Rpc, request: pb::AuthUserRevokeRoleReques
 }
 
 pub(super) async fn set_homes(call: Rpc, request: pb::AuthUserSetHomesRequest) -> Result<Reply, Status> {
-    let (homes, mut kinds) = (request.homes.into_iter().collect::<BTreeSet<_>>(), Vec::new());
+    let homes = request.homes.into_iter().collect::<BTreeSet<_>>();
+    let mut kinds = Vec::new();
     for home in &homes {
         let data = keyspace(&call, home).await?.data();
         if kinds.contains(&data) {

@@ -206,7 +206,8 @@ struct Watching {
 
 impl Watching {
     fn new(server: &Server) -> Self {
-        let (counters, client) = (server.counters.clone(), server.client.clone());
+        let counters = server.counters.clone();
+        let client = server.client.clone();
         counters.add_watch_streams(1);
         Watching { counters, client, watchers: 0, taken: 0 }
     }

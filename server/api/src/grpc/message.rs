@@ -303,7 +303,8 @@ mod tests {
             Messages::new(body, LEN_BYTES as usize)
                 .within(budget.inbox(ClientId::at(1, client), Arc::new(Connection::none())))
         };
-        let (mut first, mut second) = (begin(1), begin(2));
+        let mut first = begin(1);
+        let mut second = begin(2);
         let mut context = Context::from_waker(Waker::noop());
         let mut is_waiting =
             |messages: &mut Messages<Unfinished>| pin!(messages.next()).poll(&mut context).is_pending();
@@ -327,7 +328,8 @@ mod tests {
             let inbox = budget.inbox(ClientId::at(1, 1), Arc::new(Connection::none()));
             Messages::new(Chunks(chunks.into()), LEN_BYTES).within(inbox)
         };
-        let (mut first, mut second) = (begin(), begin());
+        let mut first = begin();
+        let mut second = begin();
         assert!(first.next().await.unwrap().is_some() && first.has_waited());
         assert!(pin!(second.next()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         assert_eq!(second.body.0.len(), 10, "only the prefix was received");

@@ -113,7 +113,8 @@ pub struct BackupInfo {
 }
 
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let (server, (mut parts, body)) = (&*server, request.into_parts());
+    let server = &*server;
+    let (mut parts, body) = request.into_parts();
     require_root(server, &parts, "use backups").await?;
     let uri = parts.uri.clone();
     let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
@@ -179,7 +180,8 @@ async fn claim(
     server: &Server,
     BackupRequest { destination, keep_s, interval_s }: BackupRequest,
 ) -> Result<Settings, Response> {
-    let (handle, interval_min_s) = (&server.handle, keep_s.div_ceil(SNAPSHOTS_MAX));
+    let handle = &server.handle;
+    let interval_min_s = keep_s.div_ceil(SNAPSHOTS_MAX);
     if keep_s < KEEP_MIN_S {
         return Err(json_error(
             ErrorCode::InvalidRequest,
@@ -210,8 +212,8 @@ async fn store(server: &Server, parts: &Parts, settings: Option<Settings>) -> Re
     let event = admission::audit_event(server, &parts.headers, &parts.extensions, action);
     let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
     let stored = settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
-    let (default, envelope) =
-        (server.handle.default_keyspace(), Envelope::by_node(Command::BackupSettings(stored.into())));
+    let default = server.handle.default_keyspace();
+    let envelope = Envelope::by_node(Command::BackupSettings(stored.into()));
     let done = default.execute(envelope, RequestOptions::default()).await;
     done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?;
     audited.end(Some(audit::OK.to_owned()));
@@ -220,7 +222,8 @@ async fn store(server: &Server, parts: &Parts, settings: Option<Settings>) -> Re
 
 fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {
     let off = || json_error(ErrorCode::Conflict, "the cluster has no continuous backup");
-    let (settings, mut open) = (server.handle.backup_settings().ok_or_else(off)?, server.bucket.hold());
+    let settings = server.handle.backup_settings().ok_or_else(off)?;
+    let mut open = server.bucket.hold();
     let bucket = match open.take().filter(|(known, _)| *known == settings) {
         Some((_, bucket)) => bucket,
         None => Arc::new(Bucket::new(&settings.destination, settings.id).map_err(|error| failed(&error))?),
@@ -238,7 +241,8 @@ async fn object(server: &Server, parts: &Parts, name: &str) -> Result<Response, 
     };
     if name.ends_with("-0.snapshot") {
         let event = admission::audit_event(server, &parts.headers, &parts.extensions, "read backup");
-        let (targets, outcome) = (vec![audit_name(name.as_bytes())], "started".to_owned());
+        let targets = vec![audit_name(name.as_bytes())];
+        let outcome = "started".to_owned();
         server.handle.audit().record(AuditKind::Keyspace, || AuditEvent { targets, outcome, ..event });
     }
     Ok(response(StatusCode::OK, BINARY, Bytes::from(content.encoded())))

@@ -204,10 +204,12 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     if found.as_ref().is_err_and(|refusal| refusal.status() == StatusCode::NOT_FOUND) {
         return keys::respond(Node(server), request).await;
     }
-    let (server, (mut parts, body)) = (&server, request.into_parts());
+    let server = &server;
+    let (mut parts, body) = request.into_parts();
     let visitor = authenticate(server, &parts).await?;
     let (action, arguments) = found?;
-    let (name, query) = (&*arguments.text("keyspace"), &arguments.query);
+    let name = &*arguments.text("keyspace");
+    let query = &arguments.query;
     let id = query.value("id").map(str::parse::<u32>).transpose();
     let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
     if action == Action::ListKeyspaces {
@@ -255,10 +257,12 @@ async fn copy(
         let is_meant = target.id.is_none_or(|id| id == found.id().0);
         is_meant.then_some(found).ok_or_else(|| refused(&ChangeRefusal::Overtaken))
     };
-    let (from, to) = (find(Target { name: &request.from, id: request.from_id })?, find(to)?);
+    let from = find(Target { name: &request.from, id: request.from_id })?;
+    let to = find(to)?;
     if request.mode == CopyMode::Copy && request.position.is_none() {
         let event = admission::audit_event(server, &parts.headers, &parts.extensions, "copy keyspace");
-        let (keyspace, targets) = (Some(to.name().to_owned()), vec![format!("from {}", from.name())]);
+        let keyspace = Some(to.name().to_owned());
+        let targets = vec![format!("from {}", from.name())];
         let event = || AuditEvent { keyspace, targets, outcome: "started".to_owned(), ..event };
         server.handle.audit().record(AuditKind::Keyspace, event);
     }
@@ -329,10 +333,11 @@ async fn split(
     target: Target<'_>,
     SplitOptions { shard }: SplitOptions,
 ) -> Result<KeyspaceInfo, Response> {
-    let (declarations, name) = (server.handle.declarations(), target.name);
+    let declarations = server.handle.declarations();
+    let name = target.name;
     let keyspace = target.find(&declarations).map_err(|error| refused(&error))?;
-    let (shards, list) =
-        (keyspace.shard_set(), server.handle.default_keyspace().local_view().members().clone());
+    let shards = keyspace.shard_set();
+    let list = server.handle.default_keyspace().local_view().members().clone();
     let size = |shard: &usize| {
         let len_bytes = list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
         (len_bytes.max(Usage::LEN_MIN_BYTES), shards.buckets(*shard).len(), Reverse(*shard))
@@ -373,7 +378,8 @@ async fn split_needs_bytes(server: &Arc<Server>, keyspace: &Keyspace, parent: us
     loop {
         let collected = crate::monitor::collect_within(server, Duration::ZERO).await;
         let reports = collected.others.iter().chain([&collected.own]);
-        let (mut needed, mut are_current) = (0, true);
+        let mut needed = 0;
+        let mut are_current = true;
         for report in reports.filter_map(|node| node.keyspace(&keyspace.name)) {
             let shard = report.shards.iter().find(|shard| shard.number as usize == parent);
             if let Some(replica) = shard.and_then(|shard| shard.replica.as_ref()) {
@@ -419,7 +425,8 @@ async fn drop_keyspace(
     }
     let found = list.iter().find(|one| one.name == name && id.is_none_or(|id| id == one.id));
     let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
-    let (target, id) = (Target { name, id: Some(info.id) }, info.declaration.id);
+    let target = Target { name, id: Some(info.id) };
+    let id = info.declaration.id;
     let was_serving = info.state == KeyspacePhase::Serving;
     if info.state == KeyspacePhase::Creating {
         return Err(refused(&ChangeRefusal::BeingCreated { name: info.name }));

@@ -226,7 +226,9 @@ impl Runner {
     /// Does what a Redis client does with `WATCH`, `MULTI` and `EXEC`. Unlike a script, this needs permissions only
     /// for the keys that it names.
     async fn run_if(&mut self, Conditional { compare, success }: Conditional) -> Result<Response, Response> {
-        let (session, database, memory) = (&mut self.session, self.database, &self.server.options.memory);
+        let session = &mut self.session;
+        let database = self.database;
+        let memory = &self.server.options.memory;
         if compare.len() + success.len() > COMMANDS_MAX {
             return Err(too_many());
         }

@@ -98,7 +98,8 @@ fn has_dead_shards(server: &Server) -> bool {
 
 /// One line of JSON.
 pub(super) async fn health(Node(server): Node, uri: Uri) -> Page {
-    let (server, query) = (&server, &Query::of(&uri));
+    let server = &server;
+    let query = &Query::of(&uri);
     let serializable = query.contains("serializable", "true");
     let reason = if let Some(reason) = alarm(server, query) {
         reason

@@ -32,7 +32,8 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     let mut session = redis_command::session(&server, &parts.headers)?;
     let uri = parts.uri.clone();
     let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
-    let (keyspace, key) = (&*arguments.text("keyspace"), arguments.bytes("key"));
+    let keyspace = &*arguments.text("keyspace");
+    let key = arguments.bytes("key");
     let quorum = quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
     match session.enter(keyspace).await {
         Ok(()) | Err(CommandFailure::Failed(RequestFailure::NoKeyspace)) => {}

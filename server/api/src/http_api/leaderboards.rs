@@ -37,7 +37,8 @@ struct LeaderboardCommand {
 
 /// Handles a request whose path starts with `/v1/leaderboards/`.
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let (server, (mut parts, body)) = (&*server, request.into_parts());
+    let server = &*server;
+    let (mut parts, body) = request.into_parts();
     let mut session = redis_command::session(server, &parts.headers)?;
     let body = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
@@ -66,7 +67,8 @@ fn command_of(
     key: Option<String>,
     body: &[u8],
 ) -> Result<LeaderboardCommand, String> {
-    let (query, player) = (&arguments.query, arguments.bytes("player"));
+    let query = &arguments.query;
+    let player = arguments.bytes("player");
     let parameter = |name, default| Bytes::from(query.value(name).unwrap_or(default).to_owned());
     let (command, rest, shape) = match action {
         Action::GetLeaderboard => ("lb.info", Vec::new(), Shape::AsItIs),
@@ -112,7 +114,8 @@ fn rules(body: &[u8]) -> Result<Vec<Bytes>, String> {
 /// Scores followed by their players, and the list of players.
 fn scores(body: &[u8]) -> Result<(Vec<Bytes>, Vec<String>), String> {
     let example = r#"{"ann": 1200, "bob": 900.5}"#;
-    let (mut pairs, mut players) = (Vec::new(), Vec::new());
+    let mut pairs = Vec::new();
+    let mut players = Vec::new();
     for (player, score) in object(body, example)? {
         let Value::Number(score) = score else {
             return Err(format!("the score of {player:?} must be a number, as in {example}"));

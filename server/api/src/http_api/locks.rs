@@ -36,7 +36,8 @@ pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) ->
 
 fn list(server: &Server, request: &Parts) -> Response {
     let keyspace = &server.default_keyspace().keyspace;
-    let (view, now_ns) = (keyspace.local_view(), keyspace.log_time_ns());
+    let view = keyspace.local_view();
+    let now_ns = keyspace.log_time_ns();
     let queues = match queue::all(&view) {
         Ok(queues) => queues,
         Err(failed) => return json_error(ErrorCode::Internal, error::read(&failed).message()),

@@ -108,12 +108,14 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
         permit
     };
     let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let event = admission::audit_event(server, request.headers(), request.extensions(), method.as_str());
     request.extensions_mut().insert(Node(server.clone()));
     let Ok(page) = ROUTER.clone().call(request).await;
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status()) {
-        let (targets, outcome) = (vec![audit_name(uri.path().as_bytes())], page.status().to_string());
+        let targets = vec![audit_name(uri.path().as_bytes())];
+        let outcome = page.status().to_string();
         server.handle.audit().record(AuditKind::Refusal, || AuditEvent { targets, outcome, ..event });
     }
     let (parts, body) = page.into_parts();

@@ -96,7 +96,8 @@ pub struct OpenTransaction {
 }
 
 pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let (server, (mut parts, body)) = (&*server, request.into_parts());
+    let server = &*server;
+    let (mut parts, body) = request.into_parts();
     require_root(server, &parts, "recover shards").await?;
     ROUTES.find(routed(&parts.method), &parts.uri)?;
     let request: RecoveryRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
@@ -240,9 +241,11 @@ impl RecoveryPlan {
                 .values()
                 .filter_map(|of| Some((of.groups.get(&group)?.last, of.prepared.get(&group)?)));
             for prepared in lists.max_by_key(|(last, _)| *last).into_iter().flat_map(|(_, all)| all) {
-                let (shard, coordinator) = (group.0 - keyspace.id.0, prepared.coordinator as u32);
+                let shard = group.0 - keyspace.id.0;
+                let coordinator = prepared.coordinator as u32;
                 if is_forced(shard) || is_forced(coordinator) {
-                    let (keyspace, keys) = (keyspace.name.clone(), prepared.keys.clone());
+                    let keyspace = keyspace.name.clone();
+                    let keys = prepared.keys.clone();
                     self.transactions.push(OpenTransaction { keyspace, shard, coordinator, keys });
                 }
             }

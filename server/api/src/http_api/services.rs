@@ -85,7 +85,8 @@ fn may_read(server: &Server, request: &quorate_http::Request, keys: &str) -> boo
 pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, Page> {
     authenticate(&server, &request)?;
     let request = whole(&server, request, sagas::BODY_LEN_MAX_BYTES).await?;
-    let (headers, extensions) = (request.headers().clone(), request.extensions().clone());
+    let headers = request.headers().clone();
+    let extensions = request.extensions().clone();
     let none = || json_error(ErrorCode::PathNotFound, "this node does not drive sagas");
     let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
     let client = match admission::user(&server, &headers, &extensions) {

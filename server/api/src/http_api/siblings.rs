@@ -181,7 +181,8 @@ mod tests {
     #[test]
     fn a_context_has_fields_and_what_their_reader_has_seen() {
         let new: Vec<_> = (0..3).map(|_| new_field().expect("random numbers")).collect();
-        let (context, mut seen) = (new.concat(), Seen::default());
+        let context = new.concat();
+        let mut seen = Seen::default();
         assert_eq!(token(&seen, CLUSTER), b"", "every node has all of it");
         assert_eq!(decode(&context, CLUSTER), Some((new.clone(), seen.clone())));
         assert_eq!(decode(b"", CLUSTER), Some((Vec::new(), Seen::default())));

@@ -124,7 +124,8 @@ impl Input {
 
     /// Adds text, unless the message is too long.
     fn take(&mut self, chunk: &[u8]) -> Result<(), Status> {
-        let (len_bytes, limit) = (self.text.len() + chunk.len(), self.limit_len_bytes);
+        let len_bytes = self.text.len() + chunk.len();
+        let limit = self.limit_len_bytes;
         if len_bytes > limit {
             let text = format!("the request is too large ({len_bytes} bytes of JSON vs. {limit})");
             return Err(Status::new(Code::ResourceExhausted, text));
@@ -336,7 +337,9 @@ mod tests {
     }
 
     fn split(text: &str, len_bytes: usize) -> (Vec<String>, String) {
-        let (mut splitter, mut rest, mut found) = (Splitter::default(), String::new(), Vec::new());
+        let mut splitter = Splitter::default();
+        let mut rest = String::new();
+        let mut found = Vec::new();
         for chunk in text.as_bytes().chunks(len_bytes) {
             rest += std::str::from_utf8(chunk).expect("ASCII");
             while let Some(len) = splitter.next(rest.as_bytes()) {

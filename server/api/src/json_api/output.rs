@@ -142,7 +142,8 @@ mod tests {
                 let mut expected = serde_json::Serializer::new(Vec::new());
                 let options = SerializeOptions::new().use_proto_field_name(true);
                 message.serialize_with_options(&mut expected, &options).expect("it is valid");
-                let (mut text, mut length) = (Vec::new(), Length::default());
+                let mut text = Vec::new();
+                let mut length = Length::default();
                 write(kind, &message.encode_to_vec(), &mut text).expect("it is valid");
                 write(kind, &message.encode_to_vec(), &mut length).expect("it is valid");
                 assert_eq!(length.0, text.len());

@@ -32,7 +32,8 @@ pub(super) async fn start_response(
     }
     match body {
         Body::Unary { frame: Some(frame), .. } if !route.gives_stream => {
-            let (kind, is_long) = (route.output.clone(), frame.len() > json::CONVERTED_AT_ONCE_LEN_BYTES);
+            let kind = route.output.clone();
+            let is_long = frame.len() > json::CONVERTED_AT_ONCE_LEN_BYTES;
             let write = move || json::write(&server, &kind, &frame, b"", b"");
             let failed = |_| Err(Status::internal("the response cannot be converted"));
             let text = if is_long { spawn_blocking(write).await.unwrap_or_else(failed) } else { write() };

@@ -28,9 +28,11 @@ fn ms(duration: Duration) -> u64 {
 }
 
 pub(super) fn status(server: &Server) -> NodeStatus {
-    let (handle, options) = (&server.handle, &server.options);
+    let handle = &server.handle;
+    let options = &server.options;
     let members = handle.members();
-    let (names, default) = (Names::new(&members), server.default_keyspace().keyspace.local_view());
+    let names = Names::new(&members);
+    let default = server.default_keyspace().keyspace.local_view();
     let certificates = options.certificates.iter().filter_map(|(port, acceptor)| {
         Some(CertificateStatus { port: (*port).to_owned(), expires_unix_s: acceptor.expires_at()?.as_secs() })
     });
@@ -91,9 +93,12 @@ fn backup(progress: BackupProgress) -> BackupStatus {
 }
 
 fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Names) -> Vec<MemberStatus> {
-    let (handle, withheld) = (&server.handle, server.options.monitor.withheld.hold().clone());
-    let (health, clocks_ahead_ms) = (handle.member_health(), handle.clocks_ahead_ms());
-    let (shutdowns, traffic) = (handle.member_shutdowns(), handle.meters().traffic.by_peer());
+    let handle = &server.handle;
+    let withheld = server.options.monitor.withheld.hold().clone();
+    let health = handle.member_health();
+    let clocks_ahead_ms = handle.clocks_ahead_ms();
+    let shutdowns = handle.member_shutdowns();
+    let traffic = handle.meters().traffic.by_peer();
     let links = handle.links();
     let of_member = |member: Member| {
         let link = links.get(&member.id);
@@ -154,7 +159,8 @@ fn memory(server: &Server) -> MemoryStatus {
 }
 
 fn sagas(sagas: &Sagas) -> SagaStatus {
-    let (counters, read) = (sagas.counters(), |counter: &AtomicU64| counter.load(Ordering::Relaxed));
+    let counters = sagas.counters();
+    let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     SagaStatus {
         driven: read(&counters.driven),
         late: read(&counters.late),
@@ -189,7 +195,8 @@ pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
 
 /// Finds out in the background whether other machines can reach this node's client URLs.
 pub(super) fn resolve_exposure(server: &Server) {
-    let (monitor, me) = (server.options.monitor.clone(), server.handle.node_id());
+    let monitor = server.options.monitor.clone();
+    let me = server.handle.node_id();
     let own = server.handle.members().into_iter().filter(|member| member.id == me);
     let mut urls = server.options.advertise_client_urls.clone();
     urls.extend(own.flat_map(|member| member.client_urls));

@@ -62,7 +62,8 @@ fn history(handle: &Handle, keyspace: &Keyspace) -> HistoryStatus {
 
 /// The size of the data of a shard.
 fn data(shard: &Keyspace) -> ReplicaStatus {
-    let (view, RedisShard { keys, status, .. }) = (shard.local_view(), shard.redis_shard());
+    let view = shard.local_view();
+    let RedisShard { keys, status, .. } = shard.redis_shard();
     let (keys, len_bytes) = match shard.data() {
         Data::Keys => (view.key_count(), view.live_len_bytes()),
         Data::Redis => (keys, status.memory_bytes),
@@ -80,7 +81,8 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
 
 fn with_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> ShardStatus {
     let status = shard.status().borrow().clone();
-    let (target, is_kept) = (list.configuration(status.group), status.members.contains(me));
+    let target = list.configuration(status.group);
+    let is_kept = status.members.contains(me);
     // Only a replica follows the changes of the configuration.
     let members = target.as_ref().filter(|_| !is_kept).unwrap_or(&status.members);
     let moving_to =
@@ -123,7 +125,8 @@ fn without_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -
     let status = shard.status().borrow().clone();
     let (voters, learners, moving_to) = match list.replicas.get(&status.group) {
         Some(placement) => {
-            let (current, is_moving) = (&placement.replicas.current, placement.replicas.is_moving());
+            let current = &placement.replicas.current;
+            let is_moving = placement.replicas.is_moving();
             let new = placement.replicas.next.keys().filter(|id| !current.contains_key(id));
             let target = placement.target.iter().filter(|_| is_moving);
             (names.all(current.keys().copied()), names.all(new.copied()), names.all(target.copied()))
@@ -134,7 +137,8 @@ fn without_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -
         shard.redis_shard().replica.filter(|replica| replica.shards > 0 && status.members.contains(me));
     let replica = kept.map(|replica| {
         let updates = replica.version.iter().map(|(_, count)| count).sum();
-        let (received_bytes, is_outrun) = (replica.copied_len_bytes, replica.is_outrun());
+        let received_bytes = replica.copied_len_bytes;
+        let is_outrun = replica.is_outrun();
         let catching_up = CatchUp { received_bytes, is_outrun, ..CatchUp::default() };
         ReplicaStatus {
             role: if replica.has_data { "replica" } else { "copying" }.to_owned(),

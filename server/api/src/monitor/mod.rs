@@ -46,7 +46,8 @@ fn observe_once(server: &Server) {
                 );
             }
             Change::Ended(Finding { kind, subject, .. }) => {
-                let (node, keyspace) = (subject.node, subject.keyspace);
+                let node = subject.node;
+                let keyspace = subject.keyspace;
                 tracing::info!(kind = kind.name(), node, keyspace, "a finding has ended");
             }
         }

@@ -25,8 +25,10 @@ pub(super) struct Databases {
 
 impl Databases {
     pub fn of(handle: &Handle, homes: &Homes) -> Databases {
-        let (generation, indexes) = (handle.generation(), [NONE; DATABASES_MAX as usize]);
-        let (shared, declarations) = (handle.selected(0).map(|shared| shared.id()), handle.declarations());
+        let generation = handle.generation();
+        let indexes = [NONE; DATABASES_MAX as usize];
+        let shared = handle.selected(0).map(|shared| shared.id());
+        let declarations = handle.declarations();
         let mut databases =
             Databases { generation, homes: homes.clone(), keyspaces: Vec::new(), shared, indexes, others: 0 };
         let home =

@@ -75,7 +75,8 @@ struct Inner {
 impl Inner {
     /// As of the newest catalog on this node.
     fn databases(&self, homes: &Homes) -> Arc<Databases> {
-        let (mut all, generation) = (self.databases.hold(), self.handle.generation());
+        let mut all = self.databases.hold();
+        let generation = self.handle.generation();
         if let Some(current) = all.get(homes).filter(|databases| databases.generation == generation) {
             return current.clone();
         }
@@ -94,7 +95,8 @@ impl Inner {
     /// A node that is cut off names no leader, so that clients ask another one.
     fn nodes(&self, keyspace: &Keyspace, statuses: &[ShardStatus]) -> Vec<Node> {
         let is_cut_off = self.is_cut_off(keyspace);
-        let (me, responding) = (self.handle.node_id(), reach::responding(&self.handle));
+        let me = self.handle.node_id();
+        let responding = reach::responding(&self.handle);
         let position = |status: &ShardStatus, id| {
             let known = status.followers.iter().find(|(follower, _)| *follower == id);
             if id == me { Some(status.applied.0) } else { known.map(|(_, position)| position.0) }
@@ -150,8 +152,10 @@ impl RedisStore {
     /// of two.
     #[must_use]
     pub fn new(handle: &Handle, bcrypt_cost: u32) -> RedisStore {
-        let (rules, databases) = (handle.default_keyspace(), Mutex::default());
-        let (passwords, waiting) = (Passwords::new(bcrypt_cost), Waiting::default());
+        let rules = handle.default_keyspace();
+        let databases = Mutex::default();
+        let passwords = Passwords::new(bcrypt_cost);
+        let waiting = Waiting::default();
         let handle = handle.clone();
         let inner = Inner {
             handle,
@@ -413,7 +417,8 @@ impl Store for RedisStore {
             )
             .await;
         }
-        let (keyspace, all) = (&self.shown(database), self.current());
+        let keyspace = &self.shown(database);
+        let all = self.current();
         let has_leader = keyspace.level().has_leader();
         let shards = visible_shards(keyspace);
         let numbers: ShardSet =
@@ -436,7 +441,8 @@ impl Store for RedisStore {
         let databases = (0..DATABASES_MAX).filter_map(size).collect();
         let statuses: Vec<RedisStatus> = all.keyspaces.iter().map(Keyspace::redis_status).collect();
         let total = |count: fn(&RedisStatus) -> u64| statuses.iter().map(count).sum();
-        let (hits, expired) = (total(|status| status.lookups.hits), total(|status| status.lookups.expired));
+        let hits = total(|status| status.lookups.hits);
+        let expired = total(|status| status.lookups.expired);
         let lookups = Lookups { hits, expired, misses: total(|status| status.lookups.misses) };
         let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
         let topics = |kind| self.broker(|broker| broker.topics(keyspace.id(), kind).count());

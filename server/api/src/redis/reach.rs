@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 /// This node, and the members that are connected and respond.
 pub(super) fn responding(handle: &Handle) -> BTreeSet<NodeId> {
-    let (mut nodes, health) = (handle.connected_members(), handle.member_health());
+    let mut nodes = handle.connected_members();
+    let health = handle.member_health();
     nodes.retain(|id| health.get(id).is_none_or(|health| health.state == MemberState::Alive));
     nodes
 }
@@ -24,7 +25,8 @@ enum Lost {
 /// Whether clients that write should use another node: this one can write nothing to the keyspace, or it is in a
 /// minority and cannot write everything.
 pub(super) fn is_cut_off(handle: &Handle, keyspace: &Keyspace) -> bool {
-    let (members, responding) = (handle.members().len(), responding(handle));
+    let members = handle.members().len();
+    let responding = responding(handle);
     let lost = match keyspace.level() {
         Level::Causal => Lost::None,
         Level::Eventual => {
@@ -39,7 +41,8 @@ pub(super) fn is_cut_off(handle: &Handle, keyspace: &Keyspace) -> bool {
 }
 
 fn lost_quorums(members: usize, responding: usize, replicas: usize, writes: usize) -> Lost {
-    let (replicas, silent) = (replicas.min(members), members.saturating_sub(responding));
+    let replicas = replicas.min(members);
+    let silent = members.saturating_sub(responding);
     match writes.min(replicas) {
         needed if responding < needed => Lost::All,
         needed if silent + needed > replicas => Lost::Some,
@@ -60,7 +63,8 @@ fn lost_leaders(keyspace: &Keyspace, responding: &BTreeSet<NodeId>) -> Lost {
 /// The members that this node does not reach, if it reaches neither a leader of the keyspace nor a majority. Then only
 /// they can have a leader.
 pub(super) fn beyond_minority(handle: &Handle, keyspace: &Keyspace) -> Option<Vec<NodeId>> {
-    let (members, responding) = (handle.members(), responding(handle));
+    let members = handle.members();
+    let responding = responding(handle);
     if !keyspace.level().has_leader() || lost_leaders(keyspace, &responding) != Lost::All {
         return None;
     }

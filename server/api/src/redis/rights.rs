@@ -54,7 +54,8 @@ impl Identity {
 
     /// The rights in a keyspace of `databases`, while access control is enabled.
     pub fn rights(&self, auth: &Auth, databases: &Databases, keyspace: &Keyspace) -> Arc<Rights> {
-        let (mut last, source) = (self.last.hold(), (auth.revision(), databases.generation, keyspace.id()));
+        let mut last = self.last.hold();
+        let source = (auth.revision(), databases.generation, keyspace.id());
         if last.0 != source {
             let spans = self.user(auth).map(|user| auth.spans(user, databases.scope(keyspace)));
             *last = (source, Arc::new(spans.map(Rights::new).unwrap_or_default()));

@@ -121,7 +121,8 @@ impl SeenKeyspaces {
 
     /// The session continues another one, which has seen this.
     pub fn resume(&mut self, handle: &Handle, keyspaces: &[Keyspace], seen: &Seen) {
-        (self.has_token, self.is_resumed) = (true, true);
+        self.has_token = true;
+        self.is_resumed = true;
         handle.keyspaces().for_each(|keyspace| self.resumed.add(keyspace.id(), seen));
         for (position, keyspace) in keyspaces.iter().enumerate() {
             self.note_position(position, seen.position(keyspace.id()));

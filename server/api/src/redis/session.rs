@@ -182,10 +182,12 @@ impl RedisSession {
         mut request: Request,
     ) -> Result<Response, CommandFailure> {
         let id = self.check_quotas(keyspace_index, request.commands().len().max(1)).await?;
-        let (keyspace, users) = (&self.databases.keyspaces[keyspace_index], self.store.rules.local_view());
+        let keyspace = &self.databases.keyspaces[keyspace_index];
+        let users = self.store.rules.local_view();
         let rights =
             users.auth().is_enabled().then(|| self.identity.rights(users.auth(), &self.databases, keyspace));
-        let (mut listing, mut scripts) = (Vec::new(), Vec::new());
+        let mut listing = Vec::new();
+        let mut scripts = Vec::new();
         if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
             (&rights, &mut request)
         {
@@ -249,8 +251,9 @@ impl RedisSession {
     /// Executes a request in one keyspace, which shows at least what the session has seen there.
     async fn send(&mut self, keyspace_index: usize, request: Request) -> Result<Response, CommandFailure> {
         let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
-        let (level, is_read, at_risk) =
-            (keyspace.level(), request.is_read(), self.databases.at_risk(&request));
+        let level = keyspace.level();
+        let is_read = request.is_read();
+        let at_risk = self.databases.at_risk(&request);
         let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
         let max_staleness = self.max_staleness.filter(|_| is_read);
         if max_staleness.is_some() && !level.has_leader() {
@@ -273,7 +276,9 @@ impl RedisSession {
             max_staleness: max_staleness.filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
             ..self.seen.options(keyspace_index, level)
         };
-        let (name, len_bytes, begun) = (name(&request), request.len_bytes(), Instant::now());
+        let name = name(&request);
+        let len_bytes = request.len_bytes();
+        let begun = Instant::now();
         let response = {
             let response = pin!(keyspace.execute_redis(request, options));
             match may_wait {
@@ -318,8 +323,8 @@ impl RedisSession {
     /// The error reply.
     fn admit(&self, auth: &Auth, command: &Command) -> Result<(), Reply> {
         let Err(failure) = self.check(auth, command) else { return self.check_other_database(command) };
-        let (keyspace, reply) =
-            (self.databases.get(command.database()).unwrap_or(&self.store.rules), failure.reply());
+        let keyspace = self.databases.get(command.database()).unwrap_or(&self.store.rules);
+        let reply = failure.reply();
         match failure {
             CommandFailure::DiskAlmostFull => keyspace.count_refusals(RefusalCause::Disk, 1),
             CommandFailure::OverQuota(_) => keyspace.count_refusals(RefusalCause::Quota, 1),
@@ -375,7 +380,8 @@ impl RedisSession {
         }
         let count = commands.len();
         let mut replies = Vec::with_capacity(count);
-        let (mut rest, mut reply_budget) = (commands.into_iter().peekable(), None::<ReplyBudget>);
+        let mut rest = commands.into_iter().peekable();
+        let mut reply_budget = None::<ReplyBudget>;
         while let Some(first) = rest.next() {
             if let Some(refusal) = self.admit(auth, &first).err().or_else(|| reply_budget.as_ref()?.refusal())
             {
@@ -483,7 +489,8 @@ impl Session for RedisSession {
 
     fn may_dump(&self, database: u16) -> bool {
         // The dump is of the keyspace that has the database now.
-        let (users, databases) = (self.store.rules.local_view(), self.store.databases(&self.databases.homes));
+        let users = self.store.rules.local_view();
+        let databases = self.store.databases(&self.databases.homes);
         self.identity.has(users.auth(), &databases, databases.get(database), |rights| rights.has_all(false))
     }
 
@@ -501,7 +508,8 @@ impl Session for RedisSession {
 
     async fn enter(&mut self, keyspace: &str) -> Result<(), CommandFailure> {
         // This comes first, so that the response is the same whether or not the keyspace exists.
-        let (users, handle) = (self.store.rules.local_view(), &self.store.handle);
+        let users = self.store.rules.local_view();
+        let handle = &self.store.handle;
         let by = self
             .user()
             .map(|name| By::User { name: name.to_owned(), auth_revision: users.auth().revision() });
@@ -603,7 +611,8 @@ impl Session for RedisSession {
                 // An unknown name may be a password in the wrong field.
                 let user = auth.user(name).map(|_| name.to_owned());
                 tracing::info!(user, "login failed: wrong password");
-                let (keyspace, outcome) = (None, "WRONGPASS".to_owned());
+                let keyspace = None;
+                let outcome = "WRONGPASS".to_owned();
                 let event =
                     || AuditEvent { user, keyspace, outcome, ..self.audit_event("auth", 0, Vec::new()) };
                 self.store.handle.audit().record(AuditKind::Refusal, event);

@@ -37,7 +37,8 @@ async fn large_requests_are_served_up_to_the_limit_of_the_node() {
     let page = pb::RangeRequest { limit: 8, ..all() };
     assert_eq!(kv.range(page.clone()).await.unwrap().into_inner().kvs.len(), 8);
     check_refused(kv.range(all()).await, "more than the 128 MiB");
-    let (write, read) = (Request::RequestPut(put("x", "1")), Request::RequestRange(page));
+    let write = Request::RequestPut(put("x", "1"));
+    let read = Request::RequestRange(page);
     check_refused(kv.txn(txn(vec![read.clone(); 20])).await, "more than the 128 MiB");
     check_refused(
         kv.txn(txn([vec![write.clone()], vec![read.clone(); 20]].concat())).await,

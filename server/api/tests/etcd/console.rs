@@ -38,9 +38,11 @@ async fn a_browser_gets_a_page_and_a_stream_of_states() {
 async fn requests_of_the_console_are_no_load_but_their_refusals_count() {
     let declared = "[[keyspace]]\nname = 'redis'\nlevel = 'linearizable'\ndata = 'redis'\nmaxmemory = '1mb'";
     let fixture = Fixture::with(declared).await;
-    let (address, node) = (fixture.front.address, fixture.node.handle().clone());
+    let address = fixture.front.address;
+    let node = fixture.node.handle().clone();
     let counts = || node.keyspaces().flat_map(|keyspace| keyspace.request_counts()).collect::<Vec<_>>();
-    let (marker, commands) = ("quorate-console: 1\r\n", "POST /v1/keyspaces/redis/commands");
+    let marker = "quorate-console: 1\r\n";
+    let commands = "POST /v1/keyspaces/redis/commands";
     for (headers, expect) in [(marker, [0, 0]), ("", [2, 1])] {
         for (line, body) in [
             ("POST /v3/kv/put", r#"{"key":"YQ=="}"#),

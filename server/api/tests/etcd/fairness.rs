@@ -68,10 +68,13 @@ async fn a_greedy_client_starves_nobody() {
     }
     small.put(put("small", "0")).await.unwrap();
     let greedy = KvClient::new(front.channel().await);
-    let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let served = Arc::new(AtomicUsize::new(0));
     let readers: Vec<_> = (0..GREEDY_READERS)
         .map(|_| {
-            let (mut greedy, stop, served) = (greedy.clone(), stop.clone(), served.clone());
+            let mut greedy = greedy.clone();
+            let stop = stop.clone();
+            let served = served.clone();
             tokio::spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     assert_eq!(greedy.range(all()).await.unwrap().into_inner().kvs.len(), KEYS + 1);
@@ -120,11 +123,13 @@ async fn writes_are_taken_in_turns() {
     // Memory for two small writes at a time.
     let write_budget_len_bytes = 3 * WRITE_OVERHEAD_LEN_BYTES;
     let (node, front) = start(ServerOptions { write_budget_len_bytes, ..ServerOptions::default() }).await;
-    let (greedy, mut small) = (KvClient::new(front.channel().await), KvClient::new(front.channel().await));
+    let greedy = KvClient::new(front.channel().await);
+    let mut small = KvClient::new(front.channel().await);
     small.put(put("small", "0")).await.unwrap();
     let (done, mut written) = mpsc::channel(GREEDY_WRITES);
     for _ in 0..GREEDY_WRITES {
-        let (mut greedy, done) = (greedy.clone(), done.clone());
+        let mut greedy = greedy.clone();
+        let done = done.clone();
         tokio::spawn(async move {
             greedy.put(put("greedy", "1")).await.unwrap();
             done.send(()).await.unwrap();

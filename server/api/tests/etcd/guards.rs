@@ -16,7 +16,8 @@ fn client(fixture: &Fixture) -> Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_has_lost_its_lock_cannot_write() {
     let fixture = Fixture::start().await;
-    let (first, second) = (client(&fixture), client(&fixture));
+    let first = client(&fixture);
+    let second = client(&fixture);
     let old = first.lock("stock", TTL).await.unwrap();
     old.put("books", "7").await.unwrap();
     let waiting = tokio::spawn(async move { second.lock("stock", TTL).await });
@@ -48,7 +49,9 @@ async fn a_holder_that_has_lost_its_lock_cannot_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_waits_quietly_for_a_holder_that_is_older_than_the_history() {
     let fixture = Fixture::start().await;
-    let (first, second, ttl) = (client(&fixture), client(&fixture), Duration::from_secs(600));
+    let first = client(&fixture);
+    let second = client(&fixture);
+    let ttl = Duration::from_secs(600);
     let held = first.lock("stock", ttl).await.unwrap();
     held.put("books", "7").await.unwrap();
     let revision = first.put("books", "6").await.unwrap().header.unwrap().revision;

@@ -97,7 +97,8 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
     cluster.leader().await;
     cluster.lose_majority().await;
     let handle = cluster.handles().remove(0);
-    let (default, root) = (handle.keyspace("default").unwrap(), InitialRoot::new("first", 4).unwrap());
+    let default = handle.keyspace("default").unwrap();
+    let root = InitialRoot::new("first", 4).unwrap();
     default.status().wait_for(|status| status.leader.is_none()).await.unwrap();
     let front =
         serve_with(handle, ServerOptions { gate: Some(root.gate()), ..ServerOptions::default() }).await;

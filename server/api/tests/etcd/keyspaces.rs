@@ -73,7 +73,8 @@ async fn commands_can_be_binary_and_conditional_in_any_database() {
         let response = send(fixture.front.address, &format!("POST /v1/keyspaces/{path}"), "", body).await;
         assert!(response.status == status && response.body.contains(expect), "{body}: {}", response.body);
     };
-    let (last, key) = ("redis/commands?database=15", r#"{"base64":"/w=="}"#);
+    let last = "redis/commands?database=15";
+    let key = r#"{"base64":"/w=="}"#;
     let set_if = |old: &str| {
         format!(
             r#"{{"compare":[{{"command":["GET",{key}],"result":{old}}}],"success":[["SET",{key},{key}]]}}"#
@@ -205,7 +206,8 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
         address: quorate_tls::ClientAddress::Tcp(address),
         certificate_name: None,
     };
-    let (mut first, mut second) = (redis.session(&client(1)), redis.session(&client(2)));
+    let mut first = redis.session(&client(1));
+    let mut second = redis.session(&client(2));
     let send_request = |line: &str, database| {
         let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
         Request::Commands(vec![Command::parse(args, database).unwrap()])

@@ -24,7 +24,8 @@ async fn maintenance(fixture: &Fixture) -> MaintenanceClient<Channel> {
 #[tokio::test]
 async fn hashes_say_what_they_cover() {
     let fixture = Fixture::start().await;
-    let (mut kv, mut maintenance) = (fixture.kv().await, maintenance(&fixture).await);
+    let mut kv = fixture.kv().await;
+    let mut maintenance = maintenance(&fixture).await;
     let mut hash = async |revision| {
         maintenance.hash_kv(pb::HashKvRequest { revision }).await.map(tonic::Response::into_inner)
     };
@@ -64,7 +65,8 @@ const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 #[tokio::test]
 async fn alarms_refuse_until_they_are_disarmed() {
     let fixture = Fixture::start().await;
-    let (mut kv, mut client) = (fixture.kv().await, maintenance(&fixture).await);
+    let mut kv = fixture.kv().await;
+    let mut client = maintenance(&fixture).await;
     let address = fixture.front.address;
     let health = async |query: &str| http_get(address, &format!("/health{query}")).await;
     kv.put(put("a", "1")).await.unwrap();

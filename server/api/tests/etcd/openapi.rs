@@ -58,7 +58,9 @@ fn conforms(description: &Value, schema: &Value, value: &Value) -> bool {
 
 /// The request line and the headers of an operation's example.
 fn example(operation: &Operation) -> (String, String) {
-    let (mut url, mut query, mut headers) = (operation.template(), String::new(), String::new());
+    let mut url = operation.template();
+    let mut query = String::new();
+    let mut headers = String::new();
     for Parameter { location, name, required, .. } in operation.parameters {
         let Some(value) = required else { continue };
         match location {
@@ -85,14 +87,16 @@ async fn each_example_gets_a_described_response() {
         let (name, _) = reference.split_once('"').unwrap();
         assert!(description.pointer(name).is_some(), "the type {name} is missing");
     }
-    let (mut ids, mut wrong) = (BTreeSet::new(), Vec::new());
+    let mut ids = BTreeSet::new();
+    let mut wrong = Vec::new();
     for (id, operation) in api_sections().into_iter().flat_map(|section| section.operations) {
         let described = &description["paths"][operation.template()][operation.method.to_lowercase()];
         assert!(described["operationId"] == id && ids.insert(id.clone()), "{id} is not unique");
         if operation.responses == [(200, "events")] {
             continue;
         }
-        let ((line, headers), body) = (example(&operation), operation.body.map_or("", |body| body.example));
+        let (line, headers) = example(&operation);
+        let body = operation.body.map_or("", |body| body.example);
         if let Some(schema) = described.pointer("/requestBody/content/application~1json/schema") {
             assert!(conforms(&description, schema, &body.parse().unwrap()), "the example of {id}");
         }
@@ -200,8 +204,8 @@ fn write_section(page: &mut String, Section { topic, operations }: &Section) -> 
     writeln!(page, "\n## {}\n\n[The guide](../{}) explains these requests.", topic.name, topic.page)?;
     let mut rows = Vec::new();
     for one in operations.iter().flat_map(|(_, operation)| operation.parameters) {
-        let (location, schema) =
-            (format!("{:?}", one.location).to_lowercase(), one.schema.replace('|', "\\|"));
+        let location = format!("{:?}", one.location).to_lowercase();
+        let schema = one.schema.replace('|', "\\|");
         let row = format!("| `{}` | {location} | `{schema}` | {} |", one.name, one.meaning);
         if !rows.contains(&row) {
             rows.push(row);

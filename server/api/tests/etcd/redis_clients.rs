@@ -16,7 +16,8 @@ const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\
 fn start_nodes() -> Vec<(Running, RedisStore)> {
     let member = |name: &str| Member::new(node_id(TOKEN, name), name, &quorate_processes::free_address());
     let members = ["a", "b", "c"].map(member).to_vec();
-    let (election_min, election_max) = (Duration::from_millis(500), Duration::from_secs(1));
+    let election_min = Duration::from_millis(500);
+    let election_max = Duration::from_secs(1);
     let node = |member: &Member| {
         let node = start(&NodeConfig {
             name: member.name.clone(),
@@ -66,7 +67,8 @@ async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
     let store = nodes[0].1.clone();
     let mut session = session(&store);
     eventually("the node serves clients, and knows the others", async || {
-        let (reply, info) = (send(&mut session, "SET a 1").await, store.info(0).await);
+        let reply = send(&mut session, "SET a 1").await;
+        let info = store.info(0).await;
         reply == Reply::OK && !store.is_cut_off(0) && !info.is_in_minority && info.nodes.len() == 3
     })
     .await;

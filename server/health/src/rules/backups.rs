@@ -54,7 +54,8 @@ fn behind(name: &str, now_s: u64, backup: &BackupStatus) -> Option<Finding> {
     let cause = backup.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
     let problem = match last_s {
         Some(last_s) => {
-            let (names, lag) = (list(late().map(|one| &one.name)), time(now_s.saturating_sub(last_s) * 1000));
+            let names = list(late().map(|one| &one.name));
+            let lag = time(now_s.saturating_sub(last_s) * 1000);
             format!("The backup of {names} on {name} is {lag} behind{cause}.")
         }
         None => backup.error.as_ref().map(|_| format!("The backup fails on {name}{cause}."))?,

@@ -37,7 +37,9 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
         false if all.iter().all(|(_, refusals)| refusals.cause == RefusalCause::Quota) => Severity::Warning,
         false => critical_if(all.iter().any(|(_, refusals)| refusals.seconds > 1)),
     };
-    let (count, name, cause) = (counted(requests, "request"), keyspace.name, main.cause.text());
+    let count = counted(requests, "request");
+    let name = keyspace.name;
+    let cause = main.cause.text();
     let problem =
         format!("In the last seconds, {count} to {name} failed on {}, because {cause}.", list(&nodes));
     let first = nodes.first()?;

@@ -41,7 +41,8 @@ fn reaches(used: u64, percent: u64, limit: u64) -> bool {
 }
 
 fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {
-    let (free, reserve) = (status.disk.free_bytes?, status.disk.reserve_bytes);
+    let free = status.disk.free_bytes?;
+    let reserve = status.disk.reserve_bytes;
     let stored: u64 = status.keyspaces.iter().map(|keyspace| keyspace.tables_len_bytes).sum();
     let sizes = format!("{} are free, and its reserve is {}", bytes(free), bytes(reserve));
     let finding = match free.checked_sub(reserve) {
@@ -78,7 +79,8 @@ fn disk_speed(cluster: &Cluster<'_>, name: &str, disk: &DiskStatus) -> Option<Fi
 }
 
 fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {
-    let (memory, limited) = (&status.memory, names(keyspaces, Keyspace::needs_memory));
+    let memory = &status.memory;
+    let limited = names(keyspaces, Keyspace::needs_memory);
     let resident = memory.resident_bytes.unwrap_or(0);
     let evictable = status.evictable_bytes();
     let max = memory.max_bytes.filter(|_| !limited.is_empty());
@@ -121,7 +123,8 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let refuses = refusals.any(|refusals| refusals.cause == RefusalCause::Memory);
     let setting = if keyspace.declaration.maxmemory.is_some() { "maxmemory" } else { "quota-bytes" };
     let whose = if keyspace.shards.len() > 1 { "its share, by hash slots, of the" } else { "its" };
-    let (near, limit) = (from(ALMOST_PERCENT), format!("{whose} {setting} of {}", bytes(max)));
+    let near = from(ALMOST_PERCENT);
+    let limit = format!("{whose} {setting} of {}", bytes(max));
     let full = if refuses { near.clone() } else { from(100) };
     let finding = if !full.is_empty() {
         let problem = format!("{} has reached {limit}.", keyspace.part(&full));
@@ -149,7 +152,8 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
 fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let newest = keyspace.reports.iter().filter_map(|(_, report)| Some((report, report.history.as_ref()?)));
     let (report, history) = newest.max_by_key(|(_, history)| (history.revision, history.has_space_alarm))?;
-    let (name, used) = (keyspace.name, report.live_len_bytes);
+    let name = keyspace.name;
+    let used = report.live_len_bytes;
     let near = history.quota_bytes.filter(|quota| reaches(used, QUOTA_PERCENT, *quota));
     let finding = if history.has_space_alarm {
         let problem = format!("The keyspace {name} has the alarm NOSPACE, with {} of data.", bytes(used));
@@ -175,7 +179,8 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
 }
 
 fn connections(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {
-    let (open, max) = (status.connections.open, status.connections.max);
+    let open = status.connections.open;
+    let max = status.connections.max;
     let mut refusals = status.keyspaces.iter().flat_map(|keyspace| &keyspace.refusals);
     let finding = if refusals.any(|refusals| refusals.cause == RefusalCause::Connections) {
         let problem = format!("{name} refuses new connections, because too many are open.");

@@ -67,7 +67,8 @@ fn clock(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
     if ahead_ms.unsigned_abs() <= CLOCK_WRONG_MS || !cluster.is_up(name) {
         return None;
     }
-    let (by, side) = (time(ahead_ms.unsigned_abs()), if ahead_ms > 0 { "ahead" } else { "behind" });
+    let by = time(ahead_ms.unsigned_abs());
+    let side = if ahead_ms > 0 { "ahead" } else { "behind" };
     let finding = Finding::new(Kind::ClockWrong, Severity::Warning, format!("The clock of {name} is {by} {side}."))
         .node(name)
         .impact("Tokens, certificates and log lines depend on it. If more clocks are wrong, keys expire at the wrong time.")

@@ -96,7 +96,8 @@ fn hot_bucket(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let (shard, bucket) =
         keyspace.shards.iter().find_map(|shard| Some((shard.number, shard.newest.hot_bucket?)))?;
     let first = u16::from(bucket) * BUCKET_SLOTS;
-    let (part, last) = (keyspace.part(&[shard]), first + BUCKET_SLOTS - 1);
+    let part = keyspace.part(&[shard]);
+    let last = first + BUCKET_SLOTS - 1;
     let problem = format!("{part} keeps its leader busy, mostly with the slots {first} to {last}.");
     let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
         .impact("These keys are limited by the speed of one shard. Neither splits nor more nodes help.")
@@ -107,7 +108,8 @@ fn hot_bucket(keyspace: &Keyspace<'_>) -> Option<Finding> {
 fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let all = keyspace.requests_per_s();
     let shards = keyspace.numbers(|shard| {
-        let (own, buckets) = (shard.requests_per_s, keyspace.buckets_of(shard));
+        let own = shard.requests_per_s;
+        let buckets = keyspace.buckets_of(shard);
         let others = u64::from(quorate_types::BUCKETS).saturating_sub(buckets);
         // After splits, a shard can have more slots than the others, or fewer.
         let exceeds = |own_part: u64, others: u64| own * others >= HOT_SHARD_FACTOR * (all - own) * own_part;
@@ -119,7 +121,8 @@ fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let hot = || keyspace.shards.iter().filter(|shard| shards.contains(&shard.number));
     let load = hot().map(|shard| shard.requests_per_s).reduce(|sum, load| sum + load)?;
     let (noun, verb) = if shards.len() == 1 { ("Shard", "gets") } else { ("Shards", "get") };
-    let (numbers, name) = (list(&shards), keyspace.name);
+    let numbers = list(&shards);
+    let name = keyspace.name;
     let problem = format!("{noun} {numbers} of {name} {verb} {load} of its {all} requests per second.");
     let database = keyspace.declaration.select.unwrap_or(0);
     let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
@@ -167,7 +170,8 @@ fn history(keyspace: &Keyspace<'_>) -> Option<Finding> {
     if !is_due || all().all(|(_, history)| history.is_compacted_automatically) {
         return None;
     }
-    let (name, size) = (keyspace.name, bytes(report.tables_len_bytes));
+    let name = keyspace.name;
+    let size = bytes(report.tables_len_bytes);
     let problem =
         format!("The history of {name} is not compacted: it has {revisions} revisions, in {size} of tables.");
     let finding = Finding::new(Kind::HistoryNotCompacted, Severity::Warning, problem)

@@ -107,7 +107,8 @@ const CASES: &[Case] = &[
     (
         |world| {
             let replica = world.replica(1, 1);
-            (replica.len_bytes, replica.split_needs_bytes) = (2 * GB, 4 * GB);
+            replica.len_bytes = 2 * GB;
+            replica.split_needs_bytes = 4 * GB;
         },
         "note shard-too-large players",
     ),

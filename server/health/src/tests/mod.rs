@@ -142,7 +142,8 @@ impl World {
             let voters: Vec<&String> = shard.voters.iter().filter(|voter| alive.contains(voter)).collect();
             let leader = (2 * voters.len() > shard.voters.len()).then(|| voters[0].clone());
             if leader != shard.leader {
-                (shard.leader, shard.leader_for_s) = (leader, ago_s);
+                shard.leader = leader;
+                shard.leader_for_s = ago_s;
             }
         }
     }

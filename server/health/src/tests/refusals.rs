@@ -15,7 +15,8 @@ fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
             let mut any = |count: usize| rng.next_u64() as usize % count;
             let at = any(world.statuses.len());
             let node = world.statuses[at].name[1..].parse().unwrap();
-            let (keyspace, seconds) = (any(world.statuses[at].keyspaces.len()), 4 + any(7) as u64);
+            let keyspace = any(world.statuses[at].keyspaces.len());
+            let seconds = 4 + any(7) as u64;
             world.refuse(node, keyspace, cause, (seconds + any(3) as u64, seconds));
             let severity = world.health().severity;
             // A client that exceeds its own quota must not be able to page the operators.

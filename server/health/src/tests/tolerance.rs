@@ -62,7 +62,8 @@ fn regions_count_with_the_members_that_are_up() {
 fn keys_count_once_and_lag_compares_only_replicas_of_a_shard() {
     let mut world = World::new(5, &[PLAYERS]);
     for replica in world.shards(1, 0).filter_map(|shard| shard.replica.as_mut()) {
-        (replica.applied_index, replica.earlier_index) = (9_000, 8_000);
+        replica.applied_index = 9_000;
+        replica.earlier_index = 8_000;
     }
     let health = world.health();
     assert_eq!((health.keyspaces[1].keys, health.keyspaces[1].len_bytes), (60, 6_000));
@@ -73,7 +74,8 @@ fn keys_count_once_and_lag_compares_only_replicas_of_a_shard() {
 fn reads_count_if_they_need_more_replicas_than_writes() {
     let mut world = World::new(5, &[EVENTUAL]);
     for declaration in world.statuses.iter_mut().map(|status| &mut status.keyspaces[1].declaration) {
-        (declaration.writes, declaration.reads) = (Some(1), Some(3));
+        declaration.writes = Some(1);
+        declaration.reads = Some(3);
     }
     assert_eq!(world.health().keyspaces[1].tolerance.nodes, Some(0));
     world.kill(5, 9);

@@ -69,12 +69,14 @@ fn unexplained_refusals_count_for_ten_seconds() {
 fn rates_and_the_busiest_key_follow_from_counters() {
     let mut node = Node::new();
     let changes = node.run(20, |counters| {
-        (counters.syncs, counters.sync_us) = (counters.syncs + 10, counters.sync_us + 30_000);
+        counters.syncs += 10;
+        counters.sync_us += 30_000;
         counters.keyspaces[0].requests[0] += 1000;
         counters.keyspaces[0].sampled_keys = ["a", "b", "a", "c"].map(|key| (0, key.to_owned())).into();
     });
     assert_eq!(changes, "+note hot-key default");
-    let (keyspace, disk) = (&node.status.keyspaces[0], &node.status.disk);
+    let keyspace = &node.status.keyspaces[0];
+    let disk = &node.status.disk;
     let busiest = keyspace.busiest_key.as_ref().unwrap();
     assert_eq!((busiest.key.as_deref(), busiest.requests_per_s), (Some("a"), 500));
     assert_eq!((keyspace.shards[0].requests_per_s, disk.syncs, disk.sync_us), (1000, 100, 3_000));

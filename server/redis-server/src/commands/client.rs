@@ -36,7 +36,8 @@ pub(crate) fn name(state: &ConnectionState, name: &Bytes) -> Result<(), Reply> {
 }
 
 pub(crate) fn setinfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
-    let (option, value) = (&arguments[2], &arguments[3]);
+    let option = &arguments[2];
+    let value = &arguments[3];
     let Some(at) = ["lib-name", "lib-ver"].iter().position(|name| is(option, name)) else {
         return Reply::error([&b"ERR Unrecognized option '"[..], option, b"'"].concat());
     };
@@ -247,7 +248,8 @@ pub(crate) fn no_touch(state: &mut ConnectionState, arguments: &[Bytes]) -> Repl
 }
 
 pub(crate) fn trackinginfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
-    let (mut flags, mut prefixes) = (vec![if state.is_caching() { "on" } else { "off" }], Vec::new());
+    let mut flags = vec![if state.is_caching() { "on" } else { "off" }];
+    let mut prefixes = Vec::new();
     if let Some(tracking) = &state.tracking {
         flags.extend(match tracking.mode {
             TrackingMode::Reads => None,

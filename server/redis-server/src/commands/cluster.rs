@@ -131,7 +131,9 @@ fn line(info: &Info, node: &Node) -> String {
     let slots: String = own.map(|shard| format!(" {}-{}", shard.slots.start(), shard.slots.end())).collect();
     let me = if node.is_me { "myself," } else { "" };
     let link = if node.is_connected { "connected" } else { "disconnected" };
-    let (name, address, term) = (name(node), &node.address, info.term);
+    let name = name(node);
+    let address = &node.address;
+    let term = info.term;
     format!("{name} {address}@0 {me}{role} {above} 0 0 {term} {link}{slots}")
 }
 

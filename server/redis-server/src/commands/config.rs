@@ -141,7 +141,8 @@ pub(crate) fn set(
     info: &Info,
     arguments: &[Bytes],
 ) -> Result<Option<Notifications>, Reply> {
-    let (mut changes, mut notifications): (Vec<(Apply, u64)>, _) = (Vec::new(), None);
+    let mut changes: Vec<(Apply, u64)> = Vec::new();
+    let mut notifications = None;
     let mut seen = Vec::new();
     let (pairs, []) = arguments[2..].as_chunks::<2>() else { return Err(syntax_error()) };
     for [name, value] in pairs {

@@ -61,7 +61,8 @@ pub(crate) fn info(state: &ConnectionState, info: &Info, arguments: &[Bytes]) ->
     let wanted = &arguments[1..];
     let is = |name: &Bytes, text: &str| name.eq_ignore_ascii_case(text.as_bytes());
     let is_any = |names: &[&str]| wanted.iter().any(|name| names.iter().any(|known| is(name, known)));
-    let (has_default, has_all) = (wanted.is_empty() || is_any(&["default"]), is_any(&["all", "everything"]));
+    let has_default = wanted.is_empty() || is_any(&["default"]);
+    let has_all = is_any(&["all", "everything"]);
     let mut text = String::new();
     for (name, write_section) in SECTIONS {
         if state.is_tenant && ["CPU", "Commandstats", "Errorstats"].contains(&name) {
@@ -180,7 +181,8 @@ fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
         lines.put("role", "master");
         lines.put("connected_slaves", followers.len());
         for (number, follower) in followers.iter().enumerate() {
-            let (Address { host, port }, position) = (&follower.address, follower.position.unwrap_or(0));
+            let Address { host, port } = &follower.address;
+            let position = follower.position.unwrap_or(0);
             let value = format!("ip={host},port={port},state=online,offset={position},lag=0");
             lines.put(&format!("slave{number}"), value);
         }

@@ -32,7 +32,9 @@ fn read(text: &'static str) -> BTreeMap<&'static str, Entry> {
         let Some(detail) = line.strip_prefix("  ") else {
             let mut fields = line.split(' ');
             let mut field = || fields.next().unwrap_or_default();
-            let (name, group, since) = (field(), field(), field());
+            let name = field();
+            let group = field();
+            let since = field();
             current = Some(entries.entry(name).or_insert(Entry { group, since, ..Entry::default() }));
             continue;
         };
@@ -171,7 +173,10 @@ fn argument(rest: &mut &'static str) -> Reply {
         Some((name, kind)) => (name.to_owned(), kind, None),
         None => (named.to_lowercase(), "pure-token", Some(named)),
     };
-    let (mut key, mut since, mut deprecated, mut flags) = (None, None, None, Vec::new());
+    let mut key = None;
+    let mut since = None;
+    let mut deprecated = None;
+    let mut flags = Vec::new();
     while let Some(mark) = marks.chars().next() {
         let value = &marks[1..];
         // The word after `=` can itself be one of these marker characters.

@@ -87,7 +87,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if transaction.is_aborted {
             return Some(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
-        let (mut commands, mut server_commands) = (Vec::new(), Vec::with_capacity(transaction.queued.len()));
+        let mut commands = Vec::new();
+        let mut server_commands = Vec::with_capacity(transaction.queued.len());
         for queued in transaction.queued {
             server_commands.push(match queued {
                 Queued::Data(command) => {

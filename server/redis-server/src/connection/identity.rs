@@ -117,7 +117,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Some(Some(_)) => return Reply::error("NOPROTO unsupported protocol version"),
         };
         let mut rest = arguments.get(2..).unwrap_or_default();
-        let (mut login, mut name) = (None, None);
+        let mut login = None;
+        let mut name = None;
         while let Some(option) = rest.first() {
             rest = match rest {
                 [_, user, password, rest @ ..] if is(option, "AUTH") => {
@@ -176,7 +177,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) fn reset(&mut self) -> Reply {
         self.transaction = None;
         self.take_watched();
-        (self.subscriptions, self.wire.topics_len_bytes) = (None, 0);
+        self.subscriptions = None;
+        self.wire.topics_len_bytes = 0;
         self.state.reset();
         self.session = self.store.session(&self.client);
         self.begin_session();

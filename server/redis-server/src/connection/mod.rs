@@ -67,7 +67,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let limits = limits(&state, &session);
         let held = MemoryGuard::new(state.port.clone(), state.connected().clone());
         let wire = Wire::new(stream, RequestParser::new(limits), held);
-        let (batch, watched) = (Vec::new(), BTreeMap::new());
+        let batch = Vec::new();
+        let watched = BTreeMap::new();
         let mut connection = Connection {
             wire,
             store,
@@ -304,8 +305,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     }
 
     async fn run_now(&mut self, command: &'static ServerCommand, arguments: &[Bytes]) -> Option<Reply> {
-        (self.state.is_administrator, self.state.is_tenant) =
-            (self.session.may_administer(), self.session.is_tenant());
+        self.state.is_administrator = self.session.may_administer();
+        self.state.is_tenant = self.session.is_tenant();
         let is_refused = match command.run {
             Run::Step(Step::Sync) => !self.session.may_dump(self.state.database),
             _ => command.is_administration() && !self.state.is_administrator,
@@ -324,8 +325,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             Run::Subscribed(respond) => match self.session.use_channels(self.state.database).await {
                 Ok(keyspace) => self.store.broker(|broker| {
-                    let (may_see, is_local) =
-                        (&|topic: &_| self.session.may_subscribe(topic), self.state.is_cluster_client());
+                    let may_see = &|topic: &_| self.session.may_subscribe(topic);
+                    let is_local = self.state.is_cluster_client();
                     respond(&VisibleTopics { broker, keyspace, may_see, is_local }, arguments)
                 }),
                 Err(failure) => failure.reply(),
@@ -409,7 +410,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     async fn execute_batch(&mut self) -> io::Result<()> {
         self.chunk_len_bytes = 0;
         let Some(last) = self.batch.last() else { return Ok(()) };
-        let (name, count) = (last.spec().name, self.batch.len());
+        let name = last.spec().name;
+        let count = self.batch.len();
         let function = self.may_be_repeated(last).then(|| last.clone());
         if !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await {
             self.batch.clear();
@@ -423,7 +425,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.
             let may_be_left = batch.iter().skip(1).any(|command| command.spec().may_be_costly());
-            let (count, mut again) = (batch.len(), if may_be_left { batch.clone() } else { Vec::new() });
+            let count = batch.len();
+            let mut again = if may_be_left { batch.clone() } else { Vec::new() };
             self.specs.clear();
             self.specs.extend(batch.iter().map(Command::spec));
             let started_at = Instant::now();

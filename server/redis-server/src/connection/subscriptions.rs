@@ -139,7 +139,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// The subscriptions, without any at first. `rules` is the revision of the permissions that were checked.
     pub(super) fn open_subscriptions(&mut self, rules: u64) -> &mut Subscriptions<S> {
         self.subscriptions.get_or_insert_with(|| {
-            let (port, connected) = (self.state.port.clone(), self.state.connected().clone());
+            let port = self.state.port.clone();
+            let connected = self.state.connected().clone();
             let mailbox = Mailbox::open(port, connected, self.state.protocol);
             Box::new(Subscriptions { store: self.store.clone(), mailbox, topics: BTreeSet::new(), rules })
         })

@@ -27,8 +27,11 @@ const PREFIX_LEN_MAX_BYTES: usize = 256;
 
 /// The options of `CLIENT TRACKING`.
 fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
-    let (mut options, mut arguments) = (TrackingOptions::default(), arguments.iter());
-    let (mut has_optin, mut has_optout, mut has_bcast) = (false, false, false);
+    let mut options = TrackingOptions::default();
+    let mut arguments = arguments.iter();
+    let mut has_optin = false;
+    let mut has_optout = false;
+    let mut has_bcast = false;
     while let Some(option) = arguments.next() {
         match &option.to_ascii_lowercase()[..] {
             b"optin" => has_optin = true,
@@ -68,7 +71,8 @@ fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// `CLIENT TRACKING`.
     pub(super) async fn track(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let (mut options, rules) = (parse(&arguments[3..])?, self.store.rules_revision());
+        let mut options = parse(&arguments[3..])?;
+        let rules = self.store.rules_revision();
         if is(&arguments[2], "OFF") {
             self.state.tracking = None;
             self.state.connected().seen().is_caching = false;
@@ -149,14 +153,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         else {
             return;
         };
-        let (mailbox, rules) = (&subscriptions.mailbox, self.store.rules_revision());
+        let mailbox = &subscriptions.mailbox;
+        let rules = self.store.rules_revision();
         let is_permitted = |command: &Command| self.session.permit(command).is_ok();
         if is_transaction && !commands.iter().all(is_permitted) {
             return;
         }
         let reads = |command: &&Command| command.spec().only_reads() || command.spec().group == Group::Script;
         for command in commands.iter().filter(reads).filter(|command| is_permitted(command)) {
-            let (database, is_broadcast) = (command.database(), tracking.mode == TrackingMode::Broadcast);
+            let database = command.database();
+            let is_broadcast = tracking.mode == TrackingMode::Broadcast;
             let is_reported = |keyspace: &_| {
                 // The scores of a leaderboard are in other keys.
                 self.store.reports_changes(database)

@@ -113,7 +113,8 @@ impl Inner {
     }
 
     fn evaluate(&mut self, command: &Command) -> Outcome {
-        let (now, seed) = (now(), self.seed());
+        let now = now();
+        let seed = self.seed();
         if command.spec().is_read() {
             return Outcome::Reply(self.dataset.read(now, seed, command));
         }

@@ -10,7 +10,8 @@ fn timeless(line: &str) -> &str {
 #[test]
 fn a_monitor_sees_what_all_clients_do_but_no_passwords() {
     let server = Server::open();
-    let (mut monitor, mut other) = (server.connect(), server.connect());
+    let mut monitor = server.connect();
+    let mut other = server.connect();
     monitor.check("MONITOR\r\n", "+OK\r\n");
     other.check("SELECT 2\r\nSET a \"x\\ny\"\r\n", "+OK\r\n+OK\r\n");
     other.check(

@@ -7,7 +7,8 @@ use std::time::Duration;
 #[test]
 fn by_clients() {
     let server = Server::open();
-    let (mut one, mut other) = (server.connect(), server.connect());
+    let mut one = server.connect();
+    let mut other = server.connect();
     one.check("CLIENT ID\r\n", ":1\r\n");
     other.check("CLIENT KILL ID 1\r\nCLIENT KILL ID 1\r\n", ":1\r\n:0\r\n");
     assert_eq!(one.rest(), "");
@@ -28,7 +29,9 @@ fn by_clients() {
 fn with_the_server() {
     let never = Duration::from_secs(3_600);
     let server = Server::start(Config { shutdown_grace: never, ..Config::default() }, None);
-    let (mut silent, mut waiter, mut other) = (server.connect(), server.connect(), server.connect());
+    let mut silent = server.connect();
+    let mut waiter = server.connect();
+    let mut other = server.connect();
     silent.check("PING\r\n", "+PONG\r\n");
     waiter.check("CLIENT ID\r\nBLPOP l 0\r\n", ":2\r\n");
     other.send_until("CLIENT UNBLOCK 2\r\n", ":1\r\n");

@@ -54,7 +54,8 @@ fn the_first_key_of_a_transaction_chooses_the_node() {
 #[test]
 fn clients_learn_who_leads() {
     let (leader, follower) = pair();
-    let (port, id) = (leader.address.port(), format!("{:040x}", 10));
+    let port = leader.address.port();
+    let id = format!("{:040x}", 10);
     let mut client = follower.connect();
     let slots =
         format!("*1\r\n*3\r\n:0\r\n:16383\r\n*4\r\n$9\r\n127.0.0.1\r\n:{port}\r\n$40\r\n{id}\r\n*0\r\n");
@@ -71,14 +72,17 @@ fn clients_learn_who_leads() {
 fn every_primary_accepts_the_same_change_of_a_library() {
     let server = Server::start(Config { redirects: true, ..Config::default() }, None);
     let connect = || Connection::open(server.address, Protocol::Resp2);
-    let (mut first, mut second, mut plain) = (connect(), connect(), connect());
+    let mut first = connect();
+    let mut second = connect();
+    let mut plain = connect();
     let function = |client: &mut Connection, name: &'static str, argument: &Bytes| {
         client.send_request(&["FUNCTION".into(), name.into(), argument.clone()])
     };
     let code = |result| {
         Bytes::from(format!("#!lua name=l\nredis.register_function('f', function() return {result} end)"))
     };
-    let (name, exists) = (Bytes::from("l"), Reply::error("ERR Library 'l' already exists"));
+    let name = Bytes::from("l");
+    let exists = Reply::error("ERR Library 'l' already exists");
     assert_eq!(plain.send_request(&["ASKING".into()]), Reply::OK);
     assert_eq!(function(&mut first, "LOAD", &code(1)), Reply::text("l"));
     assert_eq!(function(&mut second, "LOAD", &code(1)), Reply::text("l"));

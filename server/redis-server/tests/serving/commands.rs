@@ -64,8 +64,8 @@ fn send_request(connection: &mut Connection, args: &[&[u8]]) -> Reply {
 
 /// Compares the information about each command that exists here.
 pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
-    let (mut theirs, mut ours) =
-        (Connection::open(redis, Protocol::Resp3), Connection::open(endpoint, Protocol::Resp3));
+    let mut theirs = Connection::open(redis, Protocol::Resp3);
+    let mut ours = Connection::open(endpoint, Protocol::Resp3);
     let Reply::Array(names) = send_request(&mut ours, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
     let mut compared = 0;
     for name in names {
@@ -75,10 +75,8 @@ pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
         }
         for what in [&b"INFO"[..], b"DOCS"] {
             let request = [b"COMMAND", what, &name];
-            let (theirs, ours) = (
-                comparable(send_request(&mut theirs, &request)),
-                comparable(send_request(&mut ours, &request)),
-            );
+            let theirs = comparable(send_request(&mut theirs, &request));
+            let ours = comparable(send_request(&mut ours, &request));
             assert_eq!(theirs, ours, "{name:?}");
         }
         compared += 1;

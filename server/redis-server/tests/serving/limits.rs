@@ -102,7 +102,8 @@ fn a_client_that_reads_no_replies_is_not_read_either() {
 #[test]
 fn the_client_with_the_most_memory_is_closed() {
     let server = Server::start(Config { memory: Memory::new(4 << 20), ..Config::default() }, None);
-    let (mut small, mut large) = (server.connect(), server.connect());
+    let mut small = server.connect();
+    let mut large = server.connect();
     let echo = |len: usize| format!("*2\r\n$4\r\nECHO\r\n${len}\r\n{}\r\n", "x".repeat(len));
     small.check(&format!("MULTI\r\n{}", echo(100_000)), "+OK\r\n+QUEUED\r\n");
     large.send(&format!("MULTI\r\n{}", echo(900_000)));

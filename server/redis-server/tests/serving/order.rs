@@ -27,7 +27,8 @@ const REQUESTS: [(&str, &str); 16] = [
 fn where_input_is_split_changes_nothing() {
     // With one thread, a reply on another connection proves that all earlier input was read.
     let server = Server::start(Config { threads: 1, ..Config::default() }, None);
-    let (mut client, mut other) = (server.connect(), server.connect());
+    let mut client = server.connect();
+    let mut other = server.connect();
     let input: String = REQUESTS.iter().map(|(request, _)| *request).collect();
     let expect: String = REQUESTS.iter().map(|(_, response)| *response).collect();
     for at in 0..input.len() {

@@ -17,7 +17,8 @@ fn start(outage_timeout: Duration) -> (Server, impl Fn()) {
 #[test]
 fn a_connection_ends_after_the_replies_to_commands_that_failed_in_an_outage() {
     let (server, cut_off) = start(Duration::MAX);
-    let (mut writer, mut other) = (server.connect(), server.connect());
+    let mut writer = server.connect();
+    let mut other = server.connect();
     writer.check("EVAL \"return redis.error_reply('TRYAGAIN x')\" 0\r\n", "-TRYAGAIN x\r\n");
     writer.check("INCR a\r\n", ":1\r\n");
     cut_off();

@@ -9,7 +9,8 @@ const MESSAGES: usize = 64;
 #[test]
 fn a_subscriber_that_does_not_read_is_disconnected_and_others_get_everything() {
     let server = Server::open();
-    let (mut slow, mut good) = (server.connect(), server.connect());
+    let mut slow = server.connect();
+    let mut good = server.connect();
     for client in [&mut slow, &mut good] {
         client.check("SUBSCRIBE news\r\n", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n");
     }
@@ -29,7 +30,8 @@ fn a_subscriber_that_does_not_read_is_disconnected_and_others_get_everything() {
 #[test]
 fn a_client_that_caches_learns_of_changes_after_its_replies() {
     let server = Server::open();
-    let (mut caching, mut other) = (server.connect(), server.connect());
+    let mut caching = server.connect();
+    let mut other = server.connect();
     caching.send("HELLO 3\r\n");
     let mut introduction = String::new();
     while !introduction.ends_with("*0\r\n") {
@@ -55,7 +57,8 @@ fn a_client_that_caches_learns_of_changes_after_its_replies() {
 #[test]
 fn changes_of_a_prefix_reach_another_connection() {
     let server = Server::open();
-    let (mut receiver, mut caching) = (server.connect(), server.connect());
+    let mut receiver = server.connect();
+    let mut caching = server.connect();
     receiver.send("CLIENT ID\r\n");
     let mut id = String::new();
     while !id.ends_with('\n') {

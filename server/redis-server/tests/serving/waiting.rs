@@ -5,7 +5,8 @@ use crate::server::Server;
 #[test]
 fn a_blocked_client_is_served_or_unblocked() {
     let server = Server::open();
-    let (mut waiter, mut other) = (server.connect(), server.connect());
+    let mut waiter = server.connect();
+    let mut other = server.connect();
     // Earlier replies are sent first.
     waiter.check("CLIENT ID\r\nSET a 1\r\nBLPOP l 0\r\n", ":1\r\n+OK\r\n");
     other.check("RPUSH l x\r\n", ":1\r\n");
@@ -23,7 +24,8 @@ fn a_blocked_client_is_served_or_unblocked() {
 #[test]
 fn a_disconnected_client_takes_nothing() {
     let server = Server::open();
-    let (mut waiter, mut other) = (server.connect(), server.connect());
+    let mut waiter = server.connect();
+    let mut other = server.connect();
     waiter.send("BLPOP l 0\r\n");
     server.until_waiting(1);
     drop(waiter);

@@ -84,7 +84,8 @@ fn yaml(text: &str) -> Result<Vec<Entry>, String> {
         if value.starts_with(['{', '|', '>', '&', '*', '!']) {
             return Err(wrong("only scalars and lists are supported"));
         }
-        let (is_inner, name) = (name.starts_with([' ', '\t']), unquoted(name));
+        let is_inner = name.starts_with([' ', '\t']);
+        let name = unquoted(name);
         if !is_inner {
             section = SECTIONS.iter().any(|(known, _)| *known == name).then(|| name.clone());
             if section.is_some() {

@@ -112,7 +112,8 @@ fn seconds(time: Duration) -> u64 {
 
 fn verdict_response(verdict: &Verdict) -> Response {
     let Verdict { limit, is_admitted, left, reset, retry } = verdict;
-    let (name, window_s) = (limit.unit.name(), limit.unit.duration().as_secs());
+    let name = limit.unit.name();
+    let window_s = limit.unit.duration().as_secs();
     let policy = format!("\"{name}\";q={};w={window_s}", limit.requests_per_unit);
     let reset_s = reset.map(seconds);
     // For a refused request, `t` must not promise more than `Retry-After`.

@@ -94,7 +94,8 @@ impl<L: RecordStore> Counts<L> {
             *known = self.read(name).await?;
         }
         for _ in 0..ROUNDS_MAX {
-            let (now, mut due) = (now(), known.due);
+            let now = now();
+            let mut due = known.due;
             let count = |Waiting { limit, tokens, .. }: &Waiting| {
                 let (count, next) = limit.count(now, due, *tokens);
                 due = next;

@@ -80,7 +80,8 @@ impl Limits {
         if limit.requests_per_unit == 0 {
             return Ok(Some(Verdict { retry: None, ..alone(limit, false, 0) }));
         }
-        let (mut key, hits) = (counter_key(domain, &demand.entries), demand.hits);
+        let mut key = counter_key(domain, &demand.entries);
+        let hits = demand.hits;
         // A request under a limit per second would reset a shared counter that has counted a day.
         if demand.rate.is_some() {
             key = format!("{key}/{}", limit.unit.name());
@@ -199,10 +200,12 @@ mod tests {
         let check = async |fallback: &str, expect: Option<usize>| {
             let limit = format!(r#"{{"unit": "day", "requests_per_unit": 6{fallback}}}"#);
             let rules = format!(r#"{{"descriptors": [{{"key": "user", "rate_limit": {limit}}}]}}"#);
-            let (rules, limits, mut away) =
-                (Rules::parse(&rules).expect("valid"), Limits::default(), Away(0));
+            let rules = Rules::parse(&rules).expect("valid");
+            let limits = Limits::default();
+            let mut away = Away(0);
             let demand = Demand { entries: vec![entry("user", "ann")], hits: 1, rate: None };
-            let (mut admitted, mut failed) = (0, 0);
+            let mut admitted = 0;
+            let mut failed = 0;
             for _ in 0..10 {
                 match limits.check(&mut away, "api", &rules, &demand, 3).await {
                     Ok(verdict) => admitted += usize::from(verdict.expect("there is a rule").is_admitted),

@@ -160,7 +160,8 @@ mod tests {
             }
             assert_eq!(found, expect, "{key}={value}, {limit:?}, {hits:?}");
         };
-        let (ann, bob) = (("user", "ann"), ("user", "bob"));
+        let ann = ("user", "ann");
+        let bob = ("user", "bob");
         check(ann, Some((2, Unit::Hour)), None, "++--").await;
         check(ann, Some((5, Unit::Month)), None, "+++++-").await;
         check(ann, Some((u32::MAX, Unit::Second)), None, "++").await;

@@ -145,7 +145,9 @@ impl Batch {
 
     /// Sends a message until it is accepted, rejected or given up.
     async fn deliver(&self, url: &str, event: &Event) -> Result<Command, Failure> {
-        let (started, mut attempts, mut failures) = (Instant::now(), Attempts::new(self.policy), 0);
+        let started = Instant::now();
+        let mut attempts = Attempts::new(self.policy);
+        let mut failures = 0;
         let mut rng = Rng::new(getrandom::u64().unwrap_or_default());
         loop {
             let (reason, pause, may_be_to_blame) = match self.target.post(url, event).await {
@@ -159,8 +161,8 @@ impl Batch {
                     (reason, retry_after, may_be_to_blame(status))
                 }
             };
-            let (now, fails_for_all) =
-                (Time::default() + started.elapsed(), self.fails_for_all.load(Ordering::Relaxed));
+            let now = Time::default() + started.elapsed();
+            let fails_for_all = self.fails_for_all.load(Ordering::Relaxed);
             let pause_max = match attempts.on_failure(now, may_be_to_blame, fails_for_all) {
                 Verdict::Repeat(pause_max) => pause_max,
                 Verdict::Dead => return Ok(Err(reason)),
@@ -239,7 +241,8 @@ mod tests {
             ..Message::default()
         };
         // The service would never accept the second one.
-        let (action, messages) = (Action::post("orders", target).unwrap(), [message("1"), message("2")]);
+        let action = Action::post("orders", target).unwrap();
+        let messages = [message("1"), message("2")];
         let results = action.commands(&messages, Policy::Repeat, &Arc::default()).await.unwrap();
         assert!(results[1].as_ref().unwrap_err().contains("an earlier message"), "{results:?}");
         service.await.unwrap();

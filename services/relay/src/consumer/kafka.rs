@@ -106,7 +106,8 @@ impl KafkaPartition {
             ))
         })?;
         if self.empty.start != from {
-            (self.empty, self.gap) = (from..from, None);
+            self.empty = from..from;
+            self.gap = None;
         }
         let mut known_end = from;
         loop {

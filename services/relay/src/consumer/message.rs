@@ -71,7 +71,8 @@ impl Template {
     /// # Errors
     /// The name, if it looks like a placeholder and is none.
     pub fn parse(text: &str) -> Result<Template, String> {
-        let (mut chunks, mut rest) = (Vec::new(), text);
+        let mut chunks = Vec::new();
+        let mut rest = text;
         while let Some((before, name, after)) = braces(rest) {
             let chunk = match name.split_once('.') {
                 Some(("value", path)) => Chunk::Value(path.split('.').map(str::to_owned).collect()),

@@ -73,7 +73,8 @@ mod tests {
 
     /// Each attempt is a second and a status. Checks the verdict after the last one.
     fn check(policy: Policy, failures: &[(u64, u16)], fails_for_all: bool, expect: Verdict) {
-        let (mut attempts, mut verdict) = (Attempts::new(policy), None);
+        let mut attempts = Attempts::new(policy);
+        let mut verdict = None;
         for (second, status) in failures {
             let now = Time::default() + Duration::from_secs(*second);
             let may_be_to_blame = may_be_to_blame(StatusCode::from_u16(*status).ok());

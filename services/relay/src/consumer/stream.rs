@@ -94,7 +94,8 @@ impl Stream {
             Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) => Vec::new(),
             other => other.map(|_| Vec::new())?,
         };
-        let (mut totals, mut fields) = (Totals::default(), fields.into_iter());
+        let mut totals = Totals::default();
+        let mut fields = fields.into_iter();
         while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
             match (text(&name).as_str(), value) {
                 ("entries-added", Reply::Integer(added)) => totals.added = Some(added.unsigned_abs()),
@@ -108,7 +109,8 @@ impl Stream {
     }
 
     async fn entries(&mut self, from: &str) -> Result<Vec<(EntryId, Vec<Reply>)>, Failure> {
-        let (key, from) = (self.key.as_bytes(), from.as_bytes());
+        let key = self.key.as_bytes();
+        let from = from.as_bytes();
         let reply = loop {
             let count = self.read_max.to_string();
             let request = [b"XREAD", b"COUNT", count.as_bytes(), b"BLOCK", WAIT_MS, b"STREAMS", key, from];

@@ -43,7 +43,8 @@ mod tests {
 
     /// The entries 1 to 100 were added, and those from `first` on exist.
     fn check(first: u64, from: u64, read: Range<u64>, expect: Option<u64>) {
-        let (len, oldest) = (101 - first, (first <= 100).then_some((first, 0)));
+        let len = 101 - first;
+        let oldest = (first <= 100).then_some((first, 0));
         let totals = Totals { added: Some(100), len, first: oldest, last: (100, 0) };
         let read: Vec<_> = read.map(|id| (id, 0)).collect();
         assert_eq!(totals.passed((from, 0), &read), expect, "{first} {from} {read:?}");

@@ -187,7 +187,8 @@ fn a_rejected_event_holds_up_only_its_aggregate() {
     let rejected = || Outcome::Rejected { reason: "bad".to_owned() };
     let mut schedule = Schedule::new(8, 10, Some(GiveUp::Attempts(2)), 1);
     schedule.add(now, vec![event(1, "a"), event(2, "a"), event(3, "b")]);
-    let (first, second) = (schedule.next_batch(now), schedule.next_batch(now));
+    let first = schedule.next_batch(now);
+    let second = schedule.next_batch(now);
     assert_eq!((first.len(), second.len()), (2, 1));
     assert_eq!(schedule.on_outcome(now, &first, rejected()), []);
     assert_eq!(schedule.on_outcome(now, &second, Outcome::Published).len(), 1);
@@ -282,7 +283,8 @@ fn an_event_can_be_given_up_after_a_time() {
 
 #[test]
 fn the_age_of_the_oldest_event_is_known() {
-    let (now, later) = (Time::from_millis(1_000), Time::from_millis(9_000));
+    let now = Time::from_millis(1_000);
+    let later = Time::from_millis(9_000);
     let mut schedule = Schedule::new(2, 1, None, 1);
     assert_eq!(schedule.oldest(later), Duration::ZERO);
     schedule.add(now, vec![event(1, "a")]);

@@ -87,7 +87,8 @@ impl Caller {
     /// If the policy would do harm, or there is no host.
     pub fn new(policy: Policy, hosts: &[Arc<str>], seed: u64) -> Result<Caller, InvalidPolicy> {
         let upstream = Mutex::new(Upstream::new(policy, hosts, Rng::new(seed))?);
-        let (timers, hedge_timers) = (Timers::default(), Timers::default());
+        let timers = Timers::default();
+        let hedge_timers = Timers::default();
         Ok(Caller { upstream, timers, hedge_timers, started: Instant::now() })
     }
 
@@ -115,7 +116,9 @@ impl Caller {
             let deadline = upstream.on_request(self.time(now), callers);
             let may_repeat = options.repeat != Repeat::Never && upstream.can_repeat();
             let is_callers_deadline = callers == Some(deadline);
-            let (attempts, counted, unreached) = (0, 0, Vec::new());
+            let attempts = 0;
+            let counted = 0;
+            let unreached = Vec::new();
             Attempts {
                 deadline,
                 is_callers_deadline,
@@ -166,7 +169,8 @@ impl Caller {
         host: Arc<str>,
         call: &mut Attempts<'_>,
     ) -> Option<Result<Attempt, Refusal>> {
-        let (now, options) = (self.now(), call.options);
+        let now = self.now();
+        let options = call.options;
         if outcome == Outcome::Unreached {
             call.unreached.push(host.clone());
             let other = self.upstream().fail_over(now, call.deadline, options.request(), &call.unreached);
@@ -203,13 +207,15 @@ impl Caller {
     ) -> Sent<'_, F> {
         let Options { deadline: latest, upload, .. } = call.options;
         call.attempts += 1;
-        let (host, time_left) = (admitted.host.clone(), admitted.timeout);
+        let host = admitted.host.clone();
+        let time_left = admitted.timeout;
         let deadline = now + time_left;
         let in_flight = InFlight { caller: self, attempt: Some(admitted) };
         if let Some(upload) = upload {
             upload.on_start(time_left);
         }
-        let (number, may_repeat) = (call.attempts, call.may_repeat);
+        let number = call.attempts;
+        let may_repeat = call.may_repeat;
         let response = attempt(Try { host, number, deadline, time_left, may_repeat });
         let is_cut_short = call.is_callers_deadline && self.time(deadline) >= call.deadline;
         let upload = upload.clone().map(|upload| (upload, *latest));
@@ -310,7 +316,8 @@ impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
     async fn end(self) -> Ended<T> {
         let host = self.host();
         let Sent { deadline, mut is_cut_short, upload, mut in_flight, response } = self;
-        let (caller, upload) = (in_flight.caller, upload.as_ref());
+        let caller = in_flight.caller;
+        let upload = upload.as_ref();
         let response = match upload {
             None => caller.timers.wait_until(deadline, response).await,
             Some((upload, latest)) => {
@@ -448,7 +455,8 @@ mod tests {
             (6, None, Err((65, Outcome::TimedOut))),
             (4, Some(30), Err((30, Outcome::Canceled))),
         ] {
-            let (caller, start) = (caller(), Instant::now());
+            let caller = caller();
+            let start = Instant::now();
             let upload = Arc::new(Upload::default());
             let deadline = deadline_s.map(|s| start + second * s);
             let options = Options {
@@ -567,7 +575,8 @@ mod tests {
         let limit = Some(LimitPolicy { start: 2, ..LimitPolicy::default() });
         let caller = with_hosts(2, Policy { limit, ..Policy::default() });
         let request = Options::default().request();
-        let (now, dead) = (caller.now(), ["1".into()]);
+        let now = caller.now();
+        let dead = ["1".into()];
         let deadline = now + Duration::from_secs(1);
         while let Some(Ok(busy)) = caller.upstream().fail_over(now, deadline, request, &dead) {
             drop(busy);
@@ -579,7 +588,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_upstream_has_time_to_read_what_waits_in_buffers() {
         for (len_bytes, expect_s) in [(0, 5), (128 << 10, 15), (1 << 30, 65)] {
-            let (caller, start, upload) = (caller(), Instant::now(), Arc::new(Upload::default()));
+            let caller = caller();
+            let start = Instant::now();
+            let upload = Arc::new(Upload::default());
             let options =
                 Options { repeat: Repeat::Never, upload: Some(upload.clone()), ..Options::default() };
             let response = caller.call(options, async |_| {

@@ -63,7 +63,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn equal_requests_share_one_response() {
-        let (coalescer, runs) = (Coalescer::default(), Cell::new(0));
+        let coalescer = Coalescer::default();
+        let runs = Cell::new(0);
         let call = async |key: &'static str| {
             let work = async || {
                 runs.set(runs.get() + 1);

@@ -78,7 +78,9 @@ where
         Box::pin(async move {
             let options = classify.options(&request);
             let result = caller.call(options, |_| {
-                let (mut inner, classify, request) = (inner.clone(), classify.clone(), request.clone());
+                let mut inner = inner.clone();
+                let classify = classify.clone();
+                let request = request.clone();
                 async move {
                     let result = match poll_fn(|context| inner.poll_ready(context)).await {
                         Ok(()) => inner.call(request).await,

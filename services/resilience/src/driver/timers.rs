@@ -35,7 +35,8 @@ impl Timers {
 
     /// Waits for a future, but only until `at`. Returns `None` then.
     pub async fn wait_until<F: Future>(&self, at: Instant, future: F) -> Option<F::Output> {
-        let (mut future, mut deadline) = (pin!(future), self.until(at));
+        let mut future = pin!(future);
+        let mut deadline = self.until(at);
         poll_fn(|context| match future.as_mut().poll(context) {
             Poll::Ready(output) => Poll::Ready(Some(output)),
             Poll::Pending => Pin::new(&mut deadline).poll(context).map(|()| None),

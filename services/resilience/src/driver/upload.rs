@@ -40,7 +40,8 @@ impl Default for Upload {
 impl Upload {
     /// Records that a chunk, or the end of the body, was forwarded.
     pub fn on_chunk(&self, len_bytes: usize) {
-        let (mut progress, now) = (self.0.hold(), Instant::now());
+        let mut progress = self.0.hold();
+        let now = Instant::now();
         let reading =
             progress.timeout.saturating_mul(len_bytes.try_into().unwrap_or(u32::MAX)) / PART_LEN_BYTES;
         let read_at = now + progress.read_at.duration_since(now).saturating_add(reading).min(READING_MAX);
@@ -55,7 +56,8 @@ impl Upload {
 
     /// Records the start of an attempt. Earlier ones have forwarded nothing.
     pub(crate) fn on_start(&self, timeout: Duration) {
-        let (mut progress, now) = (self.0.hold(), Instant::now());
+        let mut progress = self.0.hold();
+        let now = Instant::now();
         *progress = Progress { moved_at: now, read_at: now, timeout, ..*progress };
     }
 

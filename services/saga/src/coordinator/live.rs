@@ -147,7 +147,8 @@ impl ActiveSaga {
         stored: &StoredDefinition,
         request: u64,
     ) -> Result<ActiveSaga, Refusal> {
-        let (definition, definition_exists) = (stored.definition.clone(), Some(stored.condition()));
+        let definition = stored.definition.clone();
+        let definition_exists = Some(stored.condition());
         check_input(&saga.input)?;
         definition.check_value(0, INPUT, &saga.input).map_err(Refusal::NoValue)?;
         let locks = definition.locks().iter().map(|lock| template::text(lock, &saga.values()));
@@ -326,7 +327,8 @@ impl ActiveSaga {
     /// # Errors
     /// If this saga cannot. Nothing was changed.
     pub(super) fn upgrade(&mut self, stored: &StoredDefinition) -> Result<(), Refusal> {
-        let (definition, version) = (stored.definition.clone(), stored.version);
+        let definition = stored.definition.clone();
+        let version = stored.version;
         if !definition.has_steps_of(&self.definition) {
             return Err(Refusal::OtherSteps { version });
         }
@@ -336,7 +338,8 @@ impl ActiveSaga {
             definition.check_value(at, &step.name, &step.result).map_err(Refusal::NoValue)?;
         }
         self.saga.version = version;
-        (self.definition, self.definition_exists) = (definition, Some(stored.condition()));
+        self.definition = definition;
+        self.definition_exists = Some(stored.condition());
         Ok(())
     }
 
@@ -500,7 +503,8 @@ impl ActiveSaga {
     /// Adds the record and its entry in the index to a commit, and returns its size. When the saga has ended, the
     /// record moves to another key.
     pub(super) fn write(&self, retention: Option<i64>, commit: &mut Commit) -> usize {
-        let (running, ended) = (running_key(&self.saga.id), ended_key(&self.saga.id));
+        let running = running_key(&self.saga.id);
+        let ended = ended_key(&self.saga.id);
         let value = Bytes::from(serde_json::to_vec(&self.saga).expect("a record is plain data"));
         let len_bytes = value.len();
         let locks = self.saga.locks.iter().map(|lock| lock_key(lock));

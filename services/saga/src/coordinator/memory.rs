@@ -53,7 +53,8 @@ impl Memory {
         sagas: &BTreeMap<String, ActiveSaga>,
         has_new_values: bool,
     ) -> Result<(), Refusal> {
-        let (id, len_bytes) = (&live.saga.id, len_bytes(live));
+        let id = &live.saga.id;
+        let len_bytes = len_bytes(live);
         let before = self.large.get(id).copied().filter(|_| sagas.contains_key(id)).unwrap_or(0);
         if len_bytes <= SMALL_LEN_BYTES {
             return Ok(());
@@ -79,7 +80,8 @@ impl Memory {
 
 /// The memory of the record, and of the largest requests that are sent at the same time.
 fn len_bytes(live: &ActiveSaga) -> usize {
-    let (values, input_len_bytes) = (live.saga.values(), memory_len_bytes(&live.saga.input));
+    let values = live.saga.values();
+    let input_len_bytes = memory_len_bytes(&live.saga.input);
     let filled = |paths: Vec<&str>| filled_len_bytes(&paths, &values).unwrap_or(VALUE_LEN_MAX_BYTES);
     let request = |step: &Step| {
         let urls = std::iter::once(&step.call).chain(&step.undo);
@@ -115,7 +117,8 @@ mod tests {
 
     #[test]
     fn large_sagas_share_the_memory_with_their_requests() {
-        let (mut memory, mut sagas) = (Memory::default(), BTreeMap::new());
+        let mut memory = Memory::default();
+        let mut sagas = BTreeMap::new();
         let large = |id| saga(id, 31, json!("x".repeat(250 << 10)));
         for id in 0..32 {
             assert_eq!(memory.admit(&large(id), &sagas, true), Ok(()));

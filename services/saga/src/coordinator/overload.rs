@@ -67,7 +67,8 @@ impl World {
             world.after(Duration::ZERO, node, Input::Definition(StoredDefinition::new(definition, 1)));
         }
         for request in 0..SAGAS {
-            let (id, definition) = (Some(format!("s{request}")), "payment".to_owned());
+            let id = Some(format!("s{request}"));
+            let definition = "payment".to_owned();
             let input = Input::Start { request, id, definition, input: json!({}), origin: Origin::default() };
             world.after(Duration::from_micros(500 * request), request as usize % NODES, input);
         }
@@ -138,7 +139,8 @@ impl World {
 fn a_slow_service_gets_hardly_more_requests_than_needed() {
     let mut world = World::new(Time::default()..Time::default());
     world.run();
-    let (needed, took) = (2 * SAGAS, world.now.since(Time::from_millis(1_000_000)));
+    let needed = 2 * SAGAS;
+    let took = world.now.since(Time::from_millis(1_000_000));
     let pause = world.longest_pause(Time::from_millis(1_000_000));
     assert!(world.requests * 2 <= needed * 3, "{} requests instead of {needed}", world.requests);
     assert!(took < Duration::from_secs(30), "the service needs 20 s: {took:?}");
@@ -147,10 +149,12 @@ fn a_slow_service_gets_hardly_more_requests_than_needed() {
 
 #[test]
 fn a_service_that_fails_gets_few_requests_until_it_works_again() {
-    let (from, to) = (Time::from_millis(1_002_000), Time::from_millis(1_302_000));
+    let from = Time::from_millis(1_002_000);
+    let to = Time::from_millis(1_302_000);
     let mut world = World::new(from..to);
     world.run();
-    let (needed, took) = (2 * SAGAS, world.now.since(to));
+    let needed = 2 * SAGAS;
+    let took = world.now.since(to);
     assert!(world.requests * 2 <= needed * 3, "{} requests instead of {needed}", world.requests);
     assert!(took < Duration::from_secs(60), "{took:?}");
 }

@@ -51,8 +51,10 @@ impl Saves {
         if !self.committing.is_empty() {
             return None;
         }
-        let (mut commit, mut len_bytes) = (Commit::default(), 0);
-        let (mut locks, mut later) = (BTreeSet::new(), Vec::new());
+        let mut commit = Commit::default();
+        let mut len_bytes = 0;
+        let mut locks = BTreeSet::new();
+        let mut later = Vec::new();
         let is_single = self.single_commits > 0;
         while commit.conditions.len().max(commit.writes.len()) < OPERATIONS_MAX
             && !(is_single && self.committing.len() == 1)
@@ -68,7 +70,8 @@ impl Saves {
             // Until there is a lease for this time, the longest one is good enough.
             let lease = retention.get(&live.definition.retention());
             let lease = lease.or_else(|| retention.values().next_back()).copied();
-            let (conditions, writes) = (commit.conditions.len(), commit.writes.len());
+            let conditions = commit.conditions.len();
+            let writes = commit.writes.len();
             focus.on(&live.saga);
             len_bytes += live.write(lease, &mut commit);
             if len_bytes > LEN_MAX_BYTES && !self.committing.is_empty() {

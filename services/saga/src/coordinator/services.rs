@@ -97,7 +97,8 @@ impl Services {
 
     /// Begins the call with this number, if the service can take it. `url` is the template from the definition.
     pub(super) fn begin(&mut self, now: Time, number: u64, url: &str, saga: &str) -> Turn {
-        let (host, operation) = (host_of(url), Operation(hash_of(url)));
+        let host = host_of(url);
+        let operation = Operation(hash_of(url));
         let seed = self.seed;
         let service = self.by_host.entry(host.to_owned()).or_insert_with(|| Service::new(host, seed));
         let queue = service.queues.iter_mut().find(|queue| queue.operation == operation);

@@ -71,7 +71,8 @@ impl<'a> Node<'a> {
     }
 
     fn step(&mut self, input: Input) {
-        let (mut inputs, mut out) = (vec![input], Vec::new());
+        let mut inputs = vec![input];
+        let mut out = Vec::new();
         while let Some(input) = inputs.pop() {
             self.coordinator.step(Time::from_millis(self.now_ms), input, &mut out);
             self.coordinator.check_invariants();
@@ -189,7 +190,8 @@ fn a_saga_can_be_canceled_until_its_pivot_starts() {
 #[test]
 fn a_short_call_is_followed_by_the_next_one_without_a_record() {
     let record_store = MemoryRecordStore::default();
-    let (mut first, mut second) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
+    let mut first = Node::new("n1", 1, &record_store);
+    let mut second = Node::new("n2", 2, &record_store);
     first.start(json!({ "city": "Oslo" }));
     let (_, created) = first.record("t").expect("it exists");
     first.respond(200);
@@ -200,7 +202,8 @@ fn a_short_call_is_followed_by_the_next_one_without_a_record() {
     assert_eq!(first.status(), Status::Completed);
 
     let record_store = MemoryRecordStore::default();
-    let (mut first, mut second) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
+    let mut first = Node::new("n1", 1, &record_store);
+    let mut second = Node::new("n2", 2, &record_store);
     first.start(json!({ "city": "Oslo" }));
     first.respond(503);
     let saga = first.record("t").expect("it exists").0;
@@ -211,7 +214,8 @@ fn a_short_call_is_followed_by_the_next_one_without_a_record() {
 #[test]
 fn an_order_moves_the_saga_to_the_node_that_gets_it() {
     let record_store = MemoryRecordStore::default();
-    let (mut first, mut second) = (Node::new("n1", 7, &record_store), Node::new("n2", 2, &record_store));
+    let mut first = Node::new("n1", 7, &record_store);
+    let mut second = Node::new("n2", 2, &record_store);
     first.start(json!({ "city": "Oslo" }));
     assert_eq!(second.order(Order::Pause), Some(Refusal::Busy), "the flight may be booked at this moment");
     first.respond(503);
@@ -235,7 +239,8 @@ fn an_order_moves_the_saga_to_the_node_that_gets_it() {
 #[test]
 fn a_record_with_other_steps_than_its_definition_is_not_driven() {
     let record_store = MemoryRecordStore::default();
-    let (mut first, mut second) = (Node::new("n1", 7, &record_store), Node::new("n2", 8, &record_store));
+    let mut first = Node::new("n1", 7, &record_store);
+    let mut second = Node::new("n2", 8, &record_store);
     first.start(json!({ "city": "Oslo" }));
     let (saga, revision) = first.record("t").expect("it exists");
     for steps in [Vec::new(), saga.steps[1..].to_vec(), [&saga.steps[..], &saga.steps[..]].concat()] {
@@ -250,7 +255,8 @@ fn a_record_with_other_steps_than_its_definition_is_not_driven() {
 #[test]
 fn a_node_notices_that_a_stuck_saga_was_moved() {
     let record_store = MemoryRecordStore::default();
-    let (mut first, mut second) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
+    let mut first = Node::new("n1", 1, &record_store);
+    let mut second = Node::new("n2", 2, &record_store);
     first.start(json!({ "city": "Oslo" }));
     for _ in 0..2 {
         first.respond(400);
@@ -318,7 +324,8 @@ fn a_response_without_a_value_that_is_needed_later_does_not_count() {
 #[test]
 fn a_saga_can_be_canceled_while_the_service_of_its_pivot_was_never_reached() {
     let record_store = MemoryRecordStore::default();
-    let (mut node, mut other) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
+    let mut node = Node::new("n1", 1, &record_store);
+    let mut other = Node::new("n2", 2, &record_store);
     node.start(json!({ "city": "Oslo" }));
     node.respond(200);
     node.respond_with(CallResult::Unreached("connection refused".to_owned()));
@@ -584,7 +591,9 @@ fn steps_can_run_at_the_same_time() {
 
 /// Starts a saga while an earlier commit is under way.
 fn start(coordinator: &mut Coordinator, request: u64, id: &str, city: &str, out: &mut Vec<Effect>) {
-    let (id, definition, input) = (Some(id.to_owned()), "trip".to_owned(), json!({ "city": city }));
+    let id = Some(id.to_owned());
+    let definition = "trip".to_owned();
+    let input = json!({ "city": city });
     coordinator.step(
         Time::from_millis(1),
         Input::Start { request, id, definition, input, origin: Origin::default() },
@@ -595,7 +604,8 @@ fn start(coordinator: &mut Coordinator, request: u64, id: &str, city: &str, out:
 #[test]
 fn only_the_same_start_joins_one_that_is_being_saved() {
     let record_store = MemoryRecordStore::default();
-    let (mut node, mut out) = (Node::new("n1", 1, &record_store).coordinator, Vec::new());
+    let mut node = Node::new("n1", 1, &record_store).coordinator;
+    let mut out = Vec::new();
     for (request, city) in [(1, "Oslo"), (2, "Rome"), (3, "Oslo")] {
         start(&mut node, request, "t", city, &mut out);
     }
@@ -610,7 +620,8 @@ fn only_the_same_start_joins_one_that_is_being_saved() {
 #[test]
 fn a_record_that_is_always_refused_holds_up_no_others() {
     let record_store = MemoryRecordStore::default();
-    let (mut node, mut out) = (Node::new("n1", 1, &record_store).coordinator, Vec::new());
+    let mut node = Node::new("n1", 1, &record_store).coordinator;
+    let mut out = Vec::new();
     for (request, id) in ["a", "b", "bad", "c", "d"].into_iter().enumerate() {
         start(&mut node, request as u64, id, "Oslo", &mut out);
     }
@@ -635,7 +646,8 @@ fn a_record_that_is_always_refused_holds_up_no_others() {
 #[test]
 fn a_commit_is_not_longer_than_the_store_allows() {
     let record_store = MemoryRecordStore::default();
-    let (mut node, mut out) = (Node::new("n1", 1, &record_store).coordinator, Vec::new());
+    let mut node = Node::new("n1", 1, &record_store).coordinator;
+    let mut out = Vec::new();
     let city = "x".repeat(250 << 10);
     for (request, id) in ["a", "b", "c", "d", "e", "f"].into_iter().enumerate() {
         start(&mut node, request as u64, id, &city, &mut out);
@@ -657,7 +669,8 @@ fn a_changed_input_that_was_not_saved_does_not_make_it_another_saga() {
     let (saga, revision) = node.record("t").expect("it exists");
     let found = Some((saga.clone(), revision));
     let order = Order::Edit { reason: "a typo".to_owned(), input: json!({ "city": "Rome" }) };
-    let (mut coordinator, mut out) = (node.coordinator, Vec::new());
+    let mut coordinator = node.coordinator;
+    let mut out = Vec::new();
     let inputs = [
         Input::Operate { request: 2, saga, revision, order },
         Input::CommitUnknown,
@@ -719,7 +732,8 @@ fn what_an_operator_adds_to_a_record_has_limits() {
         Some(Refusal::TooLong { what, .. }) => assert_eq!(what, expect),
         other => panic!("{expect}: {other:?}"),
     };
-    let (long, reason) = ("x".repeat(300 << 10), "a test".to_owned());
+    let long = "x".repeat(300 << 10);
+    let reason = "a test".to_owned();
     check(Order::Cancel { reason: long.clone() }, "reason");
     check(Order::Edit { reason: reason.clone(), input: json!(long) }, "input");
     check(Order::Done { step: "hotel".to_owned(), reason, result: json!(long) }, "result");

@@ -72,7 +72,8 @@ impl ActiveSaga {
             return Some(Waiting { until_ms: None });
         }
         loop {
-            let (until_ms, deadline_ms) = (self.wait()?.until_ms, self.deadline().map(unix_ms));
+            let until_ms = self.wait()?.until_ms;
+            let deadline_ms = self.deadline().map(unix_ms);
             match until_ms.into_iter().chain(deadline_ms).min() {
                 Some(at_ms) if at_ms <= unix_ms(now) && Some(at_ms) == until_ms => drop(self.on_time(now)),
                 Some(at_ms) if at_ms <= unix_ms(now) => self.abandon("the deadline has passed", now),

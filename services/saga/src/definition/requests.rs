@@ -102,7 +102,8 @@ impl Step {
             }
         }
         for (at, (name, value)) in self.headers.iter().enumerate() {
-            let (lowercase, paths) = (name.to_ascii_lowercase(), template::paths(value)?);
+            let lowercase = name.to_ascii_lowercase();
+            let paths = template::paths(value)?;
             let is_own = OWN_HEADERS.contains(&&*lowercase)
                 || OWN_PREFIXES.iter().any(|own| lowercase.starts_with(own));
             let is_name = !name.is_empty()
@@ -163,7 +164,8 @@ mod tests {
             let expect = expect.map(|problem| DefinitionError::Step { step: "a".to_owned(), problem });
             assert_eq!(Definition::parse(&text).err(), expect, "{text}");
         };
-        let (http, bearer) = ("http://a/", "headers = { Authorization = 'Bearer {secret.token}' }");
+        let http = "http://a/";
+        let bearer = "headers = { Authorization = 'Bearer {secret.token}' }";
         let unknown = Some(StepProblem::UnknownPlaceholder("secret".to_owned()));
         check(http, &format!("method = 'PUT'\n{bearer}"), None);
         check("kafka://a/t", bearer, Some(StepProblem::NotHttp));

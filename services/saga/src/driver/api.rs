@@ -43,8 +43,10 @@ pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Resp
 
 async fn route(sagas: &Sagas<impl RecordStore>, request: &Request) -> Result<Response, Response> {
     let (action, arguments) = ROUTES.find(request.method(), request.uri())?;
-    let (name, id) = (&*arguments.text("name"), &*arguments.text("id"));
-    let (query, body) = (&arguments.query, request.body());
+    let name = &*arguments.text("name");
+    let id = &*arguments.text("id");
+    let query = &arguments.query;
+    let body = request.body();
     let choreography = async |right, path: &[&str]| {
         permit(sagas, right, name)?;
         Ok(sagas.choreographies.respond(&*sagas.record_store, path, query.has("late"), request).await)

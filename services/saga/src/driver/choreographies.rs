@@ -150,7 +150,8 @@ async fn show(record_store: &impl RecordStore, name: &str, id: &str) -> Result<R
     let Some(entry) = record_store.get(&format!("{INSTANCES}{name}/{}", escaped(id))).await? else {
         return Ok(json_error(ErrorCode::InstanceNotFound, "there was no event about this"));
     };
-    let (choreography, instance): (_, Instance) = (choreography(record_store, name).await?, read(&entry)?);
+    let choreography = choreography(record_store, name).await?;
+    let instance: Instance = read(&entry)?;
     let missing = choreography.map(|choreography| instance.missing(&choreography, now_ms()));
     Ok(json_response(StatusCode::OK, &view(id, &instance, &missing.unwrap_or_default())))
 }
@@ -164,8 +165,11 @@ async fn list(
     let Some(choreography) = choreography(record_store, name).await? else {
         return Ok(json_error(ErrorCode::DefinitionNotFound, "there is no such choreography"));
     };
-    let (prefix, now_ms) = (format!("{INSTANCES}{name}/"), now_ms());
-    let (mut found, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);
+    let prefix = format!("{INSTANCES}{name}/");
+    let now_ms = now_ms();
+    let mut found = Vec::new();
+    let mut after = String::new();
+    let mut len_bytes = 0;
     'pages: loop {
         tokio::task::yield_now().await;
         let page = record_store.scan(&prefix, &after, PAGE_LEN, Freshness::Local).await?;
@@ -195,7 +199,8 @@ mod tests {
 
     #[tokio::test]
     async fn events_about_one_thing_are_an_instance() {
-        let (record_store, choreographies) = (MemoryRecordStore::default(), Choreographies::new());
+        let record_store = MemoryRecordStore::default();
+        let choreographies = Choreographies::new();
         let send_request =
             async |method: &str, path: &[&str], headers: &[(&str, &str)], body: &'static str| {
                 let request = Request::builder().method(method);

@@ -45,7 +45,8 @@ impl Crashes {
         let path = dir.map(|dir| dir.join(FILE_NAME));
         let text = path.as_ref().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
         let mut lines = text.lines().map(|line| line.trim().to_owned());
-        let (last, earlier) = (lines.next().unwrap_or_default(), lines.collect());
+        let last = lines.next().unwrap_or_default();
+        let earlier = lines.collect();
         let file =
             path.and_then(|path| File::options().write(true).create(true).truncate(false).open(path).ok());
         let crashes = Crashes { file, current: Mutex::default(), earlier: Mutex::new(earlier) };
@@ -207,7 +208,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_second_kill_at_the_same_saga_parks_it() {
-        let (dir, record_store) = (tempfile::tempdir().unwrap(), Arc::default());
+        let dir = tempfile::tempdir().unwrap();
+        let record_store = Arc::default();
         let sagas = start(&record_store, [("a", json!({})), ("b", json!({}))]).await;
         let get = async |id| sagas.get(id).await.unwrap().unwrap();
         // Then their records do not change for a long time.

@@ -101,10 +101,8 @@ impl Credentials {
             signing_key.map(|text| text.parse::<Signer>()).transpose().map_err(|error| error.to_string())?;
         let identity = cert.zip(key).map(|(cert, key)| Identity { cert, key });
         let tls = TlsOptions { identity, trusted_ca: cacert, ..TlsOptions::default() };
-        let (client, login) = (
-            HttpClient::new(tls.clone(), CONNECT_TIMEOUT),
-            password.map(|password| (user.unwrap_or_default(), password)),
-        );
+        let client = HttpClient::new(tls.clone(), CONNECT_TIMEOUT);
+        let login = password.map(|password| (user.unwrap_or_default(), password));
         Ok(Credentials { secrets, signer, tls, client, login })
     }
 

@@ -48,7 +48,9 @@ pub(crate) async fn read(
     record_store: &impl RecordStore,
     freshness: Freshness,
 ) -> Result<(Vec<Entry>, usize), RecordStoreError> {
-    let (mut entries, mut after, mut left_len_bytes) = (Vec::new(), String::new(), DEFINITIONS_LEN_MAX_BYTES);
+    let mut entries = Vec::new();
+    let mut after = String::new();
+    let mut left_len_bytes = DEFINITIONS_LEN_MAX_BYTES;
     loop {
         let page = record_store.scan(DEFINITIONS, &after, PAGE_LEN, freshness).await?;
         let Some(last) = page.last() else { return Ok((entries, left_len_bytes)) };

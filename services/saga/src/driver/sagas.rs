@@ -77,8 +77,10 @@ impl<L> Sagas<L> {
     /// the [API](super::api) checks all other rights.
     #[must_use]
     pub fn for_client(&self, client: Client) -> Self {
-        let (record_store, choreographies) = (self.record_store.clone(), self.choreographies.clone());
-        let (caller, counters) = (self.caller.clone(), self.counters.clone());
+        let record_store = self.record_store.clone();
+        let choreographies = self.choreographies.clone();
+        let caller = self.caller.clone();
+        let counters = self.counters.clone();
         Sagas {
             record_store,
             choreographies,
@@ -272,8 +274,10 @@ impl<L: RecordStore> Sagas<L> {
         origin: &Origin,
         waits: bool,
     ) -> Result<Sent, SagaError> {
-        let ((saved, is_saved), (ended, end)) = (oneshot::channel(), oneshot::channel());
-        let (definition, input) = (definition.to_owned(), input.clone());
+        let (saved, is_saved) = oneshot::channel();
+        let (ended, end) = oneshot::channel();
+        let definition = definition.to_owned();
+        let input = input.clone();
         let pending = Pending { saved, ended: waits.then_some(ended) };
         let (id, refusal) = self
             .exchange(Request::Start { definition, id, input, origin: origin.clone(), pending }, is_saved)
@@ -331,7 +335,8 @@ impl<L: RecordStore> Sagas<L> {
         if let Ok(driven) = response {
             saga.next_attempt_at_ms = driven.next_attempt_at_ms;
             for (step, driven) in saga.steps.iter_mut().zip(driven.steps) {
-                (step.attempts, step.undo_attempts) = (driven.attempts, driven.undo_attempts);
+                step.attempts = driven.attempts;
+                step.undo_attempts = driven.undo_attempts;
             }
         }
         Ok(Some((saga, is_exact)))
@@ -342,7 +347,8 @@ impl<L: RecordStore> Sagas<L> {
     /// # Errors
     /// [`SagaError`].
     pub async fn operate(&self, id: &str, filter: &Filter, order: &Order) -> Result<bool, SagaError> {
-        let (deadline, mut is_refreshed) = (Instant::now() + ORDER_TIMEOUT, false);
+        let deadline = Instant::now() + ORDER_TIMEOUT;
+        let mut is_refreshed = false;
         loop {
             let Some(entry) = find(&*self.record_store, id).await? else { return Ok(false) };
             let Some(saga) = record_of(&entry) else { return Ok(false) };
@@ -379,11 +385,13 @@ impl<L: RecordStore> Sagas<L> {
         };
         let found = self.list(filter, page, permitted).await?;
         let mut changed = Changed { next: found.next, ..Changed::default() };
-        let (shared, mut orders) = (Arc::new((filter.clone(), order.clone())), JoinSet::new());
-        let (memory, order_len_bytes) =
-            (Arc::new(Semaphore::new(OPERATED_LEN_MAX_BYTES)), order.memory_len_bytes());
+        let shared = Arc::new((filter.clone(), order.clone()));
+        let mut orders = JoinSet::new();
+        let memory = Arc::new(Semaphore::new(OPERATED_LEN_MAX_BYTES));
+        let order_len_bytes = order.memory_len_bytes();
         for (len_bytes, id) in found.items.into_iter().flatten() {
-            let (sagas, shared) = (self.clone(), shared.clone());
+            let sagas = self.clone();
+            let shared = shared.clone();
             let len_bytes = (len_bytes + order_len_bytes).min(OPERATED_LEN_MAX_BYTES) as u32;
             let capacity = memory.clone().acquire_many_owned(len_bytes).await;
             orders.spawn(async move {
@@ -412,7 +420,9 @@ impl<L: RecordStore> Sagas<L> {
         page: &Page,
         mut item: impl FnMut(Saga) -> T,
     ) -> Result<Found<T>, SagaError> {
-        let (mut items, mut read, mut read_len_bytes) = (Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut read = 0;
+        let mut read_len_bytes = 0;
         let mut prefixes = filter.prefixes();
         while let [first, rest @ ..] = prefixes
             && !page.after.is_empty()
@@ -442,7 +452,8 @@ impl<L: RecordStore> Sagas<L> {
                     if is_long || (saga.is_some() && items.len() == page.limit) {
                         return Ok(Found { items, next: Some(last) });
                     }
-                    (read, read_len_bytes) = (read + 1, read_len_bytes + entry.value.len());
+                    read += 1;
+                    read_len_bytes += entry.value.len();
                     items.extend(saga.map(&mut item));
                     last = entry.key;
                 }

@@ -74,8 +74,11 @@ impl Search {
         turns: &Turns,
         drives: impl Fn(&str) -> bool,
     ) -> BTreeSet<String> {
-        let (mut own, mut is_any, mut taken) = (BTreeSet::new(), false, 0);
-        (self.orphans, self.parked) = (VecDeque::new(), 0);
+        let mut own = BTreeSet::new();
+        let mut is_any = false;
+        let mut taken = 0;
+        self.orphans = VecDeque::new();
+        self.parked = 0;
         for entry in entries {
             let verdict = turns.verdict(&entry);
             is_any |= matches!(verdict, Verdict::Take | Verdict::Leave);

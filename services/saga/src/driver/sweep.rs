@@ -66,13 +66,16 @@ pub(crate) struct Due {
 }
 
 pub(crate) async fn due(record_store: &impl RecordStore, turns: &Turns) -> Result<Due, RecordStoreError> {
-    let (mut due, mut after, mut read) = (Due::default(), String::new(), 0);
+    let mut due = Due::default();
+    let mut after = String::new();
+    let mut read = 0;
     while read < READ_MAX && !due.has_more {
         let page = record_store
             .scan(DUE, &after, if read == 0 { FIRST_PAGE_LEN } else { PAGE_LEN }, Freshness::Local)
             .await?;
         let Some(last) = page.last() else { break };
-        (after, read) = (last.key.clone(), read + page.len());
+        after = last.key.clone();
+        read += page.len();
         for entry in page {
             match turns.verdict(&entry) {
                 Verdict::NotDue(due_ms) => return Ok(Due { next_ms: Some(due_ms), ..due }),
@@ -98,7 +101,8 @@ pub(crate) async fn listed(
 ) -> Result<Option<(Saga, i64)>, RecordStoreError> {
     let key = running_key(id_of(entry));
     let found = record_store.get(&key).await?;
-    let (revision, saga) = (found.as_ref().map_or(0, |found| found.revision), found.as_ref().map(record_of));
+    let revision = found.as_ref().map_or(0, |found| found.revision);
+    let saga = found.as_ref().map(record_of);
     match saga {
         Some(Some(saga)) if saga.is_listed_as(entry) => return Ok(Some((saga, revision))),
         // The entry stays, so the saga counts as late.

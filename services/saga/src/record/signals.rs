@@ -32,7 +32,8 @@ impl Saga {
     ) -> Result<(), NoSignal> {
         let is_meant = |step: &Step| step.name == name && step.takes_signal();
         let at = definition.steps.iter().position(is_meant).ok_or(NoSignal::Unknown)?;
-        let (step, early) = (&self.steps[at], self.signals.get(name));
+        let step = &self.steps[at];
+        let early = self.signals.get(name);
         let goes_forward = at > definition.pivot() || definition.steps[at].kind == Kind::Retriable;
         match (step.state, &signal) {
             (StepState::Started | StepState::Planned, Signal::Refused(_)) if goes_forward => {

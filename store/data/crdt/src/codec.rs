@@ -247,7 +247,8 @@ impl Decoder {
             }
             REGISTER => {
                 let id = self.register_id()?;
-                let (written, value) = (self.stamp()?, self.value(&id)?);
+                let written = self.stamp()?;
+                let value = self.value(&id)?;
                 let mut register = Register { written, value, ..Register::default() };
                 for _ in 0..self.input.count()? {
                     register.shares.push(self.share(&id)?);
@@ -262,7 +263,8 @@ impl Decoder {
     }
 
     fn share(&mut self, id: &RegisterId) -> Result<ReplicaIncrements, DecodeError> {
-        let (since, last) = (self.stamp()?, self.stamp()?);
+        let since = self.stamp()?;
+        let last = self.stamp()?;
         let combine = match self.input.u8()? {
             0 => Combine::Sum,
             1 => Combine::Max,
@@ -337,7 +339,8 @@ mod tests {
 
     fn deltas() -> Vec<Delta> {
         let key = |name: &str| Key::new(3, name.as_bytes());
-        let (now, earlier) = (stamp(1, 9 << 40, 1), stamp(2, 7 << 40, 4));
+        let now = stamp(1, 9 << 40, 1);
+        let earlier = stamp(2, 7 << 40, 4);
         let write = |id, value| Delta::Register {
             id,
             register: Register { written: now.next(), value, ..Register::default() },

@@ -193,8 +193,10 @@ impl MergedData {
         commands: &[Command],
         max_bytes: usize,
     ) -> Result<Evaluated, TableError> {
-        let (mut update, mut seeds) = (self.begin(tables, dot, unix_ms), Rng::new(seed));
-        let (mut replies, mut len_bytes) = (Vec::with_capacity(commands.len()), 0);
+        let mut update = self.begin(tables, dot, unix_ms);
+        let mut seeds = Rng::new(seed);
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut len_bytes = 0;
         let steps = self.dataset().steps();
         for command in commands {
             let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);

@@ -73,7 +73,9 @@ impl Register {
         let mut is_newer = other.written > self.written;
         bug!(TieByArrival, is_newer = other.written.timestamp.time >= self.written.timestamp.time);
         if is_newer {
-            (self.written, self.value, self.replaces_key) = (other.written, other.value, other.replaces_key);
+            self.written = other.written;
+            self.value = other.value;
+            self.replaces_key = other.replaces_key;
         }
         other.shares.into_iter().for_each(|share| self.merge_share(share));
         bug!(ShareOutlivesSet, return);
@@ -111,7 +113,9 @@ impl Register {
         let mut is_older = self.written <= upto;
         bug!(ClearEndsNewer, is_older = true);
         if is_older {
-            (self.written, self.value, self.replaces_key) = (Stamp::NEVER, Value::Absent, false);
+            self.written = Stamp::NEVER;
+            self.value = Value::Absent;
+            self.replaces_key = false;
         }
         self.shares.retain(|share| share.since > upto);
     }

@@ -390,7 +390,8 @@ impl Registers {
     pub fn stage(&mut self, batch: &mut Batch) {
         // These come first, because their registers can exist again.
         std::mem::take(&mut self.deleted_rows).into_iter().for_each(|key| batch.delete(STATE, key));
-        let (mut key, mut row) = (Vec::new(), Encoder::new(Stamp::NEVER));
+        let mut key = Vec::new();
+        let mut row = Encoder::new(Stamp::NEVER);
         for id in self.state.take_unsaved() {
             let key = row_key(&id, &mut key);
             let Some(delta) = self.state.get(&id) else {

@@ -134,7 +134,8 @@ mod tests {
     fn replaced_data_keeps_only_unknown_writes() {
         let [one, two] = [1, 2].map(|node| ReplicaId { node: NodeId(node), incarnation: 1 });
         let [(mut data, mut tables), (mut current, mut current_tables)] = [(); 2].map(|()| {
-            let (mut data, tables) = (MergedData::new(1, "causal"), MemoryTables::new());
+            let mut data = MergedData::new(1, "causal");
+            let tables = MemoryTables::new();
             data.set_cache_limit(0);
             write(&mut data, &tables, one, 1, "mset deleted 1 kept 1");
             write(&mut data, &tables, one, 2, "incr count");
@@ -162,7 +163,8 @@ mod tests {
     #[test]
     fn a_missing_row_is_an_error() {
         let replica = ReplicaId { node: NodeId(1), incarnation: 1 };
-        let (mut data, mut tables) = (MergedData::new(1, "causal"), MemoryTables::new());
+        let mut data = MergedData::new(1, "causal");
+        let mut tables = MemoryTables::new();
         data.set_cache_limit(0);
         write(&mut data, &tables, replica, 1, "incr count");
         save(&mut data, &mut tables);
@@ -173,7 +175,8 @@ mod tests {
     #[test]
     fn large_data_is_sent_in_chunks() {
         let replica = ReplicaId { node: NodeId(1), incarnation: 1 };
-        let (mut data, mut tables) = (MergedData::new(1, "causal"), MemoryTables::new());
+        let mut data = MergedData::new(1, "causal");
+        let mut tables = MemoryTables::new();
         for sequence in 1..=10 {
             // These names differ only in the suffix that the row key replaces with a hash.
             let name = [&[b'k'; 2 * KEY_LEN_MAX_BYTES], sequence.to_string().as_bytes()].concat();
@@ -188,7 +191,9 @@ mod tests {
         tables.commit(batch).unwrap();
         assert_eq!(MergedData::open(&tables, 1, "causal").unwrap().state_hash(), data.state_hash());
 
-        let (mut other, mut from, mut chunks) = (MergedData::new(1, "causal"), None::<Bytes>, 0);
+        let mut other = MergedData::new(1, "causal");
+        let mut from = None::<Bytes>;
+        let mut chunks = 0;
         loop {
             let chunk = rows_since(&tables, &VersionVector::new(), from.as_deref()).unwrap();
             other.merge_rows(&MemoryTables::new(), &chunk.rows).unwrap();

@@ -143,7 +143,8 @@ impl MergedState {
 
     fn merge_deleted(&mut self, key: &Key, upto: &Deleted, changed: &mut Vec<Changed>) {
         let known = self.deleted.get(key).copied();
-        let (old, all) = (known.unwrap_or_default(), self.all_deleted_upto(key));
+        let old = known.unwrap_or_default();
+        let all = self.all_deleted_upto(key);
         let is_raised = |kind: Kind| upto[kind as usize] > old[kind as usize].max(all);
         let raised = Kind::ALL.into_iter().filter(|kind| is_raised(*kind));
         let mut raised: Vec<Stamp> = raised.map(|kind| upto[kind as usize]).collect();
@@ -165,7 +166,8 @@ impl MergedState {
     /// The registers of a key that a tombstone deletes, for these types of value. A scan that meets another type skips
     /// it: it can be a large collection.
     fn written_before(&self, key: &Key, upto: &Deleted, is_wanted: impl Fn(Kind) -> bool) -> Vec<RegisterId> {
-        let (mut found, mut from) = (Vec::new(), Some(Kind::String));
+        let mut found = Vec::new();
+        let mut from = Some(Kind::String);
         while let Some(kind) = from.take() {
             let there = self.registers.range(RegisterId::first(key, kind)..);
             for (id, register) in there.take_while(|(id, _)| id.key.may_be(key)) {
@@ -195,12 +197,15 @@ impl MergedState {
         let is_new = matches!(entry, Entry::Vacant(_));
         let register = entry.or_default();
         self.len_bytes -= if is_new { 0 } else { register_bytes(&id, register) };
-        let (before, known) = (register.visible(), register.deletes_upto());
+        let before = register.visible();
+        let known = register.deletes_upto();
         let newest = known.max(delta.deletes_upto());
         register.merge(delta);
         register.delete(deleted);
         self.len_bytes += register_bytes(&id, register);
-        let (after, written, deletes_upto) = (register.visible(), register.written, register.deletes_upto());
+        let after = register.visible();
+        let written = register.written;
+        let deletes_upto = register.deletes_upto();
         let is_combined = !register.shares.is_empty();
         let is_empty = *register == Register::default();
         let is_tombstone = register.is_tombstone();

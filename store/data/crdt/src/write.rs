@@ -124,7 +124,8 @@ impl Writer<'_> {
         let key = |name: &[u8]| Key::new(effect.database, name);
         match &effect.change {
             Change::PutString { key: name, value, expiry, .. } => {
-                let (key, value) = (key(name), bytes(value));
+                let key = key(name);
+                let value = bytes(value);
                 if *expiry == Expiry::Kept {
                     return self.put(&key, Kind::String, std::iter::once((&b""[..], value)));
                 }

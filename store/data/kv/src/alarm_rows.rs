@@ -28,7 +28,8 @@ pub(crate) struct Alarms {
 impl Alarms {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
         let mut raised = OrdMap::new();
-        let (from, to) = (Bound::Included(PREFIX), Bound::Excluded(PREFIX_END));
+        let from = Bound::Included(PREFIX);
+        let to = Bound::Excluded(PREFIX_END);
         for item in rows.range(row::META, (from, to), Direction::Forward) {
             let (key, value) = item?;
             let (alarm, by) = alarm_of(&key, value).ok_or_else(|| row::corrupt("alarm row", &key))?;

@@ -105,7 +105,8 @@ impl AuthChange<'_> {
     fn auth_disable(&mut self) {
         if self.auth.enabled {
             self.set_auth_state(|auth| {
-                (auth.enabled, auth.secret) = (false, Bytes::new());
+                auth.enabled = false;
+                auth.secret = Bytes::new();
                 auth.revision += 1;
             });
         }

@@ -154,7 +154,9 @@ impl Codec for PutRequest {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (key, value, lease) = (input.read()?, input.read()?, or_zero::decode(input)?);
+        let key = input.read()?;
+        let value = input.read()?;
+        let lease = or_zero::decode(input)?;
         let [prev_kv, ignore_value, ignore_lease] = flags(input)?;
         Ok(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease })
     }

@@ -65,13 +65,15 @@ impl Store {
 
     /// The next history rows, including those of the compacted revision `upto`.
     fn slice(&self, from: Position, upto: Revision, rows_max: usize) -> Result<Vec<Obsolete>, TableError> {
-        let (from, to) = (from.key(), Position::start_of(upto.next()).key());
+        let from = from.key();
+        let to = Position::start_of(upto.next()).key();
         let rows = self.rows.read();
         let range =
             rows.range(row::HISTORY, (Bound::Included(&from), Bound::Excluded(&to)), Direction::Forward);
         let obsolete = |item: Result<(Bytes, Bytes), TableError>| {
             let (key, value) = item?;
-            let (position, change) = (Position::of(&key)?, row::change(&value)?);
+            let position = Position::of(&key)?;
+            let change = row::change(&value)?;
             if change.put.is_none() {
                 coverage_points::COMPACTED_DELETION.reach();
             }

@@ -55,7 +55,8 @@ impl Copied {
         }
         // A watcher of this keyspace waits for the next revision, so that one must be compacted, too.
         let revision = store.meta.revision.max(self.revision).next().next();
-        (store.meta.revision, store.meta.compacted) = (revision, revision);
+        store.meta.revision = revision;
+        store.meta.compacted = revision;
         let puts = self.pairs.iter().map(|pair| (&pair.key, Some(pair)));
         for (key, pair) in puts.chain(self.deleted.iter().map(|key| (key, None))) {
             let previous = store.read(revision, |state| state.get(key))?;

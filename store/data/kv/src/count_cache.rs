@@ -85,9 +85,11 @@ mod tests {
         for command in (0..2 * KEYS).map(|number| put(key(number % KEYS))).chain(later) {
             kv.apply(kv.applied().0.next(), Term(1), Some(&command.into())).unwrap();
         }
-        let (view, revision) = (kv.commit().unwrap().view, 2 * KEYS as i64 + 1);
+        let view = kv.commit().unwrap().view;
+        let revision = 2 * KEYS as i64 + 1;
         let count_cache: Vec<CountCache> = (0..nodes).map(|_| CountCache::default()).collect();
-        let (range, limit) = (KeyRange::prefix(b"k/"), PAGE_KEYS as i64);
+        let range = KeyRange::prefix(b"k/");
+        let limit = PAGE_KEYS as i64;
         let mut request = RangeRequest { range, limit, revision, ..RangeRequest::default() };
         for (page, first) in (0..KEYS).step_by(PAGE_KEYS).enumerate() {
             let rows = Counting(&**view.rows(), Cell::new(0));
@@ -122,7 +124,8 @@ mod tests {
 
     #[test]
     fn the_oldest_count_is_replaced() {
-        let (count_cache, range) = (CountCache::default(), KeyRange { key: "b".into(), end: "c".into() });
+        let count_cache = CountCache::default();
+        let range = KeyRange { key: "b".into(), end: "c".into() };
         (0..=COUNTS_MAX as i64).for_each(|revision| count_cache.add(Revision(revision), &range, b"a", 7));
         let keys = |revision| count_cache.before(Revision(revision), &range).map(|cached| cached.keys);
         assert_eq!((keys(0), keys(1)), (None, Some(7)));

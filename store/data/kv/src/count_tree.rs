@@ -164,7 +164,8 @@ impl CountTree {
 
     /// The page of `key`, and the number of keys in the pages before it.
     pub(crate) fn page_of(&self, key: &[u8]) -> (&Page, u64) {
-        let (mut node, mut before) = (&*self.root, 0u64);
+        let mut node = &*self.root;
+        let mut before = 0u64;
         loop {
             match &node.entries {
                 Entries::Nodes(nodes) => {
@@ -199,7 +200,8 @@ impl CountTree {
 
     /// The page after the one with the name `first`.
     pub(crate) fn page_after(&self, first: &[u8]) -> Option<&Page> {
-        let (mut node, mut right) = (&*self.root, None);
+        let mut node = &*self.root;
+        let mut right = None;
         loop {
             match &node.entries {
                 Entries::Nodes(nodes) => {

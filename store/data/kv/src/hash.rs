@@ -127,7 +127,8 @@ impl View {
         if compacted == Revision(0) {
             return Ok(Box::new(std::iter::empty()));
         }
-        let (state, all) = (self.state(), KeyRange::prefix(b""));
+        let state = self.state();
+        let all = KeyRange::prefix(b"");
         if compacted == self.revision() {
             state.pairs(&all, ReadRevision::Now)
         } else {

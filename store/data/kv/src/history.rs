@@ -30,7 +30,9 @@ impl History for View {
             return Err(HistoryError::Compacted { at: compacted });
         }
         let start = Position::start_of(from.max(Revision(0))).key();
-        let (mut revisions, mut len_bytes, mut last) = (0, 0, None);
+        let mut revisions = 0;
+        let mut len_bytes = 0;
+        let mut last = None;
         for item in
             self.rows.range(row::HISTORY, (Bound::Included(&start), Bound::Unbounded), Direction::Forward)
         {

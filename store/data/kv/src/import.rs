@@ -109,7 +109,8 @@ impl Import {
     /// # Errors
     /// [`ImportError`].
     pub fn add(&mut self, record: Record) -> Result<(), ImportError> {
-        let (revision, key) = (record.revision(), record.key().clone());
+        let revision = record.revision();
+        let key = record.key().clone();
         let refuse = |what| Err(ImportError::Record { revision, key: key.clone(), what });
         if revision < self.next.revision {
             return refuse("it comes after a later revision");
@@ -197,7 +198,8 @@ impl Import {
     /// # Errors
     /// [`ImportError`].
     pub fn finish(mut self, index: LogIndex, term: Term) -> Result<Kv, ImportError> {
-        (self.kv.store.meta.applied, self.kv.store.meta.term) = (index, term);
+        self.kv.store.meta.applied = index;
+        self.kv.store.meta.term = term;
         self.kv.commit()?;
         Ok(self.kv)
     }
@@ -205,7 +207,8 @@ impl Import {
 
 /// Why `pair` cannot follow `previous`.
 fn contradiction(pair: &KeyValue, previous: Option<&Stored>, compacted: Revision) -> Option<&'static str> {
-    let (created, changed) = (pair.create_revision, pair.mod_revision);
+    let created = pair.create_revision;
+    let changed = pair.mod_revision;
     if pair.version < 1 || created.0 < 1 || created > changed || changed.0 - created.0 < pair.version - 1 {
         return Some("its versions are inconsistent");
     }

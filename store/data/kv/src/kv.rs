@@ -113,9 +113,13 @@ impl Kv {
     pub fn open_with(tables: Box<dyn Tables>, options: KvOptions) -> Result<Self, OpenError> {
         let store = Store::open(tables)?;
         let rows = store.rows.committed();
-        let (leases, sessions) = (LeaseIndex::open(rows)?, SessionIndex::open(rows)?);
-        let (alarms, members, auth) = (Alarms::open(rows)?, members::open(rows)?, Auth::open(rows)?);
-        let (revision_times, count_cache) = (RevisionTimes::open(rows)?, CountCache::default());
+        let leases = LeaseIndex::open(rows)?;
+        let sessions = SessionIndex::open(rows)?;
+        let alarms = Alarms::open(rows)?;
+        let members = members::open(rows)?;
+        let auth = Auth::open(rows)?;
+        let revision_times = RevisionTimes::open(rows)?;
+        let count_cache = CountCache::default();
         let indexes = Indexes { leases, alarms, members, auth, revision_times, count_cache };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
@@ -159,11 +163,13 @@ impl Kv {
         bug!(ApplyTwiceAfterRestart, (meta.applied, meta.term) = (index.previous(), term));
         assert_eq!(index, meta.applied.next(), "entries are applied one after the other");
         assert!(term >= meta.term, "terms never decrease along a log");
-        (meta.applied, meta.term) = (index, term);
+        meta.applied = index;
+        meta.term = term;
         let Some(envelope) = envelope else {
             return Ok(Applied { outcome: Ok(Outcome::Done), revision: meta.revision });
         };
-        let (before_ns, revision_before) = (meta.log_time_ns, meta.revision);
+        let before_ns = meta.log_time_ns;
+        let revision_before = meta.revision;
         meta.log_time_ns = meta.log_time_ns.max(envelope.log_time_ns);
         if let Some(revision_times) =
             self.indexes.revision_times.advance(before_ns, revision_before, meta.log_time_ns)

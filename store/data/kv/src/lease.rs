@@ -37,7 +37,8 @@ impl LeaseIndex {
         if let Some(to) = to {
             self.by_expiry.insert((to.expiry_ns, id), to.renewal);
         }
-        let (key, from) = (Bytes::copy_from_slice(&row::lease_key(id)), from.map(row::lease_row));
+        let key = Bytes::copy_from_slice(&row::lease_key(id));
+        let from = from.map(row::lease_row);
         rows.replace(row::LEASES, key, from.as_deref(), to.map(row::lease_row));
     }
 

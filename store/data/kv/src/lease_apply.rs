@@ -121,7 +121,8 @@ impl LeaseIndex {
         len_max_bytes: u64,
     ) -> Result<u64, TableError> {
         let mut writing = store.begin();
-        let (mut len_bytes, mut from) = (0, Bytes::new());
+        let mut len_bytes = 0;
+        let mut from = Bytes::new();
         let left = 'keys: loop {
             let keys: Vec<Bytes> =
                 keys_from(&store.rows.read(), id, &from).take(KEYS_AT_ONCE).collect::<Result<_, _>>()?;

@@ -105,12 +105,15 @@ impl<'a> Measure<'a> {
     /// Which pairs are kept is unknown, so each counts as the largest one.
     fn whole(&self, request: &RangeRequest, at: ReadRevision) -> Result<(), TableError> {
         let kept_max = request.pairs_max().saturating_mul(KEPT_FACTOR) as u64;
-        let (mut all, mut largest, mut charged) = (0, 0, 0);
+        let mut all = 0;
+        let mut largest = 0;
+        let mut charged = 0;
         for pair in self.state.pairs(&request.range, at)? {
             let pair = pair?;
             if request.passes(&pair) {
                 let len_bytes = request.kept_len_bytes(&pair);
-                (all, largest) = (all + len_bytes, len_bytes.max(largest));
+                all += len_bytes;
+                largest = len_bytes.max(largest);
                 let kept = all.min(kept_max.saturating_mul(largest));
                 self.meter.respond(kept - std::mem::replace(&mut charged, kept))?;
             }

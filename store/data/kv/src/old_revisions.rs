@@ -234,7 +234,8 @@ impl<'a> Indexed<'a> {
         if *escaped != *self.key {
             self.key.clear();
             self.key.extend_from_slice(escaped);
-            (self.given, self.steps) = (false, 0);
+            self.given = false;
+            self.steps = 0;
             self.keys += 1;
         }
         if !self.given && position.revision > self.revision {

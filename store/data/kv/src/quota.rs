@@ -65,7 +65,8 @@ pub fn deleted_len_bytes(
     command: &Command,
     limit_len_bytes: u64,
 ) -> Result<Option<u64>, TableError> {
-    let (state, mut len_bytes) = (view.state(), 0);
+    let state = view.state();
+    let mut len_bytes = 0;
     for range in deleted_ranges(view, command)? {
         for pair in state.pairs(&range, ReadRevision::Now)? {
             let pair = pair?;

@@ -131,7 +131,8 @@ fn whole(
     meter: &Meter,
 ) -> Result<RangeResponse, TableError> {
     let mut response = RangeResponse::default();
-    let (mut kept, mut charged) = (0, 0);
+    let mut kept = 0;
+    let mut charged = 0;
     for pair in state.pairs(&request.range, at)? {
         let pair = pair?;
         response.count += 1;

@@ -58,7 +58,8 @@ impl SessionIndex {
             self.by_use.remove(&(from.used_ns, id));
         }
         self.by_use.extend(to.map(|to| (to.used_ns, id)));
-        let (key, from) = (Bytes::copy_from_slice(&session_key(id)), from.map(session_row));
+        let key = Bytes::copy_from_slice(&session_key(id));
+        let from = from.map(session_row);
         rows.replace(row::SESSIONS, key, from.as_deref(), to.map(session_row));
     }
 }

@@ -67,7 +67,8 @@ impl Store {
 
     /// Reads the state including uncommitted changes. `revision` is the newest one that a request may name.
     pub(crate) fn read<T>(&self, revision: Revision, read: impl FnOnce(&StoreState<'_>) -> T) -> T {
-        let (rows, compacted) = (self.rows.read(), self.meta.compacted);
+        let rows = self.rows.read();
+        let compacted = self.meta.compacted;
         read(&StoreState {
             rows: &rows,
             counts: self.counts(),

@@ -146,7 +146,8 @@ impl Store {
         request: &DeleteRequest,
         responds: bool,
     ) -> Result<(i64, Vec<KeyValue>), TableError> {
-        let (mut deleted, mut prev_kvs) = (0, Vec::new());
+        let mut deleted = 0;
+        let mut prev_kvs = Vec::new();
         let mut rest = Some(request.range.clone());
         while let Some(range) = rest {
             let doomed;
@@ -166,7 +167,8 @@ impl Store {
             if range.is_one_key() {
                 return Ok((state.get(&range.key)?.into_iter().collect(), None));
             }
-            let (mut first, mut len_bytes) = (Vec::new(), 0);
+            let mut first = Vec::new();
+            let mut len_bytes = 0;
             for stored in state.stored(&range, Direction::Forward) {
                 let stored = stored?;
                 if first.len() == DELETED_AT_ONCE || len_bytes >= DELETED_AT_ONCE_LEN_BYTES {

@@ -98,7 +98,8 @@ fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> 
     let mut pages: Vec<Page> = view.counts.pages();
     let kept = pages.clone();
     pages.iter_mut().for_each(|page| page.keys = 0);
-    let (mut page, mut len_bytes) = (0, 0);
+    let mut page = 0;
+    let mut len_bytes = 0;
     for item in rows(view, row::CURRENT) {
         let (key, value) = item?;
         let pair = row::pair(key, &value)?;
@@ -206,7 +207,8 @@ fn verify_written(view: &View, pair: &KeyValue) -> Result<(), VerifyError> {
     if written <= view.meta().purged && written != view.compacted() {
         return Ok(());
     }
-    let (from, to) = (Position::start_of(written).key(), Position::start_of(written.next()).key());
+    let from = Position::start_of(written).key();
+    let to = Position::start_of(written.next()).key();
     let changes =
         view.rows.range(row::HISTORY, (Bound::Included(&from), Bound::Excluded(&to)), Direction::Forward);
     for item in changes {

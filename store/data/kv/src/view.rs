@@ -56,8 +56,12 @@ impl fmt::Debug for View {
 impl View {
     /// The state of `store` directly after a commit, with what is kept in memory beside it.
     pub(crate) fn new(store: &Store, indexes: Indexes, configuration: Bytes) -> Self {
-        let (rows, meta, counts) = (&store.rows, store.meta, store.counts().clone());
-        let (state_hash, len_bytes, rows) = (rows.hash(), rows.len_bytes(), rows.snapshot());
+        let rows = &store.rows;
+        let meta = store.meta;
+        let counts = store.counts().clone();
+        let state_hash = rows.hash();
+        let len_bytes = rows.len_bytes();
+        let rows = rows.snapshot();
         View { rows, counts, indexes, meta, state_hash, configuration, len_bytes }
     }
 

@@ -134,7 +134,8 @@ fn the_layout_of_users_and_roles_has_not_changed() {
         assert_eq!(decoded(expect).unwrap(), envelope);
     };
     let auth = |change: AuthCommand, expect: &[u8]| check(Command::Auth(change), &[&[45], expect].concat());
-    let (u, r) = (|| "u".to_owned(), || "r".to_owned());
+    let u = || "u".to_owned();
+    let r = || "r".to_owned();
     let range = KeyRange { key: bytes("a"), end: bytes("b") };
     auth(AuthCommand::Enable { secret: bytes("s") }, &[1, 1, b's']);
     auth(AuthCommand::Disable, &[2]);

@@ -9,7 +9,8 @@ use quorate_types::{LeaseId, Revision};
 use std::sync::Arc;
 
 fn put(kv: &mut Kv, key: &str, value: &str) {
-    let (key, value) = (bytes(key), bytes(value));
+    let key = bytes(key);
+    let value = bytes(value);
     apply(kv, Command::Put(PutRequest { key, value, ..PutRequest::default() })).unwrap();
 }
 
@@ -78,7 +79,8 @@ fn each_change_affects_the_hash_from_its_revision_on() {
 
 #[test]
 fn the_hash_of_the_whole_store_covers_more_than_keys() {
-    let (mut left, mut right) = (written(), written());
+    let mut left = written();
+    let mut right = written();
     assert_eq!(view(&mut left).hash().unwrap(), view(&mut right).hash().unwrap());
     apply(&mut left, Command::LeaseGrant { id: LeaseId(1), ttl_s: 9 }).unwrap();
     assert_eq!(hash(&view(&mut left), 0), hash(&view(&mut right), 0));

@@ -34,7 +34,8 @@ fn check_counts(kv: &Kv, exists: &[bool], rng: &mut Rng) {
     verify(&kv.view()).unwrap();
     let keys = exists.len() as u64;
     for _ in 0..50 {
-        let (low, high) = (rng.below(keys), rng.below(keys));
+        let low = rng.below(keys);
+        let high = rng.below(keys);
         let inside = |low: u64, high: u64| {
             exists[low as usize..high as usize].iter().filter(|exists| **exists).count() as i64
         };
@@ -65,7 +66,8 @@ fn counts_are_correct_while_pages_split_and_merge() {
                 apply(&mut kv, command).unwrap();
                 exists[number as usize] = grows;
             }
-            let (low, high) = (rng.below(KEYS), rng.below(KEYS));
+            let low = rng.below(KEYS);
+            let high = rng.below(KEYS);
             if low < high && round % 2 == 1 {
                 apply(&mut kv, Command::Delete(DeleteRequest { range: span(low, high), prev_kv: false }))
                     .unwrap();
@@ -131,7 +133,8 @@ fn old_revisions_of_hot_and_other_keys_are_readable() {
         kv.commit().unwrap();
         for _ in 0..200 {
             let revision = rng.between(compacted as u64, model.revision() as u64) as i64;
-            let (low, high) = (rng.below(KEYS), rng.below(KEYS));
+            let low = rng.below(KEYS);
+            let high = rng.below(KEYS);
             let limit = rng.below(20) as i64;
             let request = RangeRequest { range: span(low, high), revision, limit, ..RangeRequest::default() };
             check_range(&kv, &model.states[revision as usize], &request);

@@ -146,7 +146,9 @@ impl Index {
         hash_of: impl Fn(Slot) -> u64,
         mut each: impl FnMut(Slot),
     ) -> u64 {
-        let (mut from, mut seen, mut visits) = (cursor, 0, count.max(1).saturating_mul(VISITS_PER_MEMBER));
+        let mut from = cursor;
+        let mut seen = 0;
+        let mut visits = count.max(1).saturating_mul(VISITS_PER_MEMBER);
         while seen < count.max(1) && visits > 0 {
             let Some(segment) = self.segment(from) else { return 0 };
             seen += segment.in_home_bucket(from, &hash_of, &mut each);
@@ -170,7 +172,8 @@ impl Index {
         name_of: impl Fn(Slot) -> (u64, &'a [u8]),
         mut each: impl FnMut(Slot),
     ) -> u64 {
-        let (mut next, mut seen) = (cursor << CURSOR_OMITTED_BITS, Vec::new());
+        let mut next = cursor << CURSOR_OMITTED_BITS;
+        let mut seen = Vec::new();
         loop {
             // One more than requested, to know where to continue. A walk proceeds by buckets, which may be more
             // numerous here than elsewhere.
@@ -278,7 +281,9 @@ mod tests {
     fn a_walk_sees_what_stays_once_while_the_table_grows_and_shrinks() {
         for (before, after) in [(3000, 60_000), (60_000, 3000)] {
             let mut index = filled(before, spread);
-            let (mut seen, mut cursor, mut steps) = (vec![0; 60_000], 0, 0);
+            let mut seen = vec![0; 60_000];
+            let mut cursor = 0;
+            let mut steps = 0;
             loop {
                 cursor = index.walk(cursor, 10, spread, |slot| seen[slot.0 as usize] += 1);
                 steps += 1;
@@ -299,7 +304,8 @@ mod tests {
     fn any_cursor_leads_to_the_end() {
         let index = filled(1000, spread);
         for start in [1, 77, u64::MAX, u64::MAX / 2, 1 << 63] {
-            let (mut cursor, mut steps) = (start, 0);
+            let mut cursor = start;
+            let mut steps = 0;
             while cursor != 0 {
                 cursor = index.walk(cursor, 1, spread, |_| ());
                 steps += 1;

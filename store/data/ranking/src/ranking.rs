@@ -101,7 +101,8 @@ impl Ranking {
     /// Adds a new member to slab and index; the caller adds it to the tree.
     fn take_in(&mut self, hash: u64, member: &[u8], score: Score) -> Slot {
         let slot = self.slab.insert(member, score);
-        let (slab, seed) = (&self.slab, self.seed);
+        let slab = &self.slab;
+        let seed = self.seed;
         self.index.insert(hash, slot, |slot| xxh3_64_with_seed(slab.member(slot), seed));
         slot
     }
@@ -135,7 +136,8 @@ impl Ranking {
     /// Removes a slot that is no longer in the tree from index and slab.
     fn forget(&mut self, hash: u64, slot: Slot) {
         self.note_end(slot);
-        let (slab, seed) = (&self.slab, self.seed);
+        let slab = &self.slab;
+        let seed = self.seed;
         self.index.remove(hash, slot, |slot| xxh3_64_with_seed(slab.member(slot), seed));
         self.slab.remove(slot);
         if let Some(old) = self.slab.next_to_move(slot) {
@@ -145,7 +147,8 @@ impl Ranking {
 
     /// Moves a member to another slot.
     fn relocate(&mut self, old: Slot) {
-        let (member, score) = (self.slab.member(old).to_vec(), self.slab.score(old));
+        let member = self.slab.member(old).to_vec();
+        let score = self.slab.score(old);
         let new = self.slab.insert(&member, score);
         self.note_move(old, new);
         self.index.replace(self.hash(&member), old, new);
@@ -165,7 +168,8 @@ impl Ranking {
 
     fn pop(&mut self, rank: usize) -> (Vec<u8>, Score) {
         let slot = self.tree.remove_rank(&self.slab, rank);
-        let (member, score) = (self.slab.member(slot).to_vec(), self.slab.score(slot));
+        let member = self.slab.member(slot).to_vec();
+        let score = self.slab.score(slot);
         self.forget(self.hash(&member), slot);
         (member, score)
     }
@@ -184,7 +188,8 @@ impl Ranking {
         for slot in gone.iter().copied().map(Slot) {
             self.note_end(slot);
             let hash = self.hash(self.slab.member(slot));
-            let (slab, seed) = (&self.slab, self.seed);
+            let slab = &self.slab;
+            let seed = self.seed;
             self.index.remove(hash, slot, |slot| xxh3_64_with_seed(slab.member(slot), seed));
             self.slab.remove(slot);
         }

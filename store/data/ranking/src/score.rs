@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn both_zeros_are_equal_but_keep_their_sign() {
-        let (minus, plus) = (Score::new(-0.0).unwrap(), Score::new(0.0).unwrap());
+        let minus = Score::new(-0.0).unwrap();
+        let plus = Score::new(0.0).unwrap();
         assert_eq!(minus, plus);
         assert_eq!(minus.key(), plus.key());
         assert!(minus.get().is_sign_negative() && plus.get().is_sign_positive());

@@ -97,7 +97,8 @@ impl Slab {
     /// Whether there are slots for members of all these lengths. This may return `false` although they would fit, but
     /// only once half of the slab is used.
     pub fn has_capacity_for(&self, lens_bytes: impl Iterator<Item = usize>) -> bool {
-        let (mut shared_bytes, mut own) = (0, 0);
+        let mut shared_bytes = 0;
+        let mut own = 0;
         for len in lens_bytes {
             match class_of(entry_len_bytes(len)) {
                 _ if len > MEMBER_LEN_BYTES_MAX => return false,
@@ -190,7 +191,8 @@ impl Slab {
             state.idle = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
             return place;
         }
-        let (size, at) = (cell_bytes(state.class), bytes.len());
+        let size = cell_bytes(state.class);
+        let at = bytes.len();
         if bytes.capacity() < at + size {
             let whole = cells_of(state.class) * size;
             // The only chunk of a small ranking grows with it; later chunks have their full size from the start.
@@ -316,7 +318,8 @@ impl Slab {
     #[inline]
     pub fn member(&self, slot: Slot) -> &[u8] {
         let entry = self.entry(slot);
-        let (head, rest) = (entry[HEAD_AT] & LENGTH_BITS, &entry[HEAD_AT + 1..]);
+        let head = entry[HEAD_AT] & LENGTH_BITS;
+        let rest = &entry[HEAD_AT + 1..];
         if head == LONG {
             let len = u32::from_le_bytes(rest[..4].try_into().expect("a long length has four bytes"));
             &rest[4..4 + len as usize]
@@ -367,7 +370,8 @@ impl Slab {
     }
 
     fn live_in(&self, chunk: usize) -> impl Iterator<Item = Slot> {
-        let (bytes, state) = (&self.chunks[chunk], &self.states[chunk]);
+        let bytes = &self.chunks[chunk];
+        let state = &self.states[chunk];
         let places = (HEAD_AT..bytes.len()).step_by(step_bytes(state));
         let live = places.filter(|at| bytes[*at] & LENGTH_BITS != 0);
         live.map(move |at| Slot::new(chunk, (at - HEAD_AT) / UNIT_BYTES))
@@ -479,7 +483,8 @@ mod tests {
             let gone = std::mem::replace(&mut slots[n], Slot(u32::MAX));
             slab.remove(gone);
             if let Some(old) = slab.next_to_move(gone) {
-                let (member, score) = (slab.member(old).to_vec(), slab.score(old));
+                let member = slab.member(old).to_vec();
+                let score = slab.score(old);
                 let new = slab.insert(&member, score);
                 *slots.iter_mut().find(|slot| **slot == old).unwrap() = new;
                 slab.remove(old);

@@ -105,7 +105,8 @@ impl Tree {
     /// Like `path_to`, and counts the members before the leaf.
     #[inline]
     fn count_to(&self, slab: &Slab, item: Item<'_>) -> (&Keys, usize) {
-        let (mut node, mut before) = (self.root, 0);
+        let mut node = self.root;
+        let mut before = 0;
         for _ in 0..self.height {
             let inner = self.inners.get(node);
             // The number of the child is loaded while digests are counted.
@@ -278,9 +279,11 @@ impl Tree {
 
     /// Whether `item` belongs in the leaf at the end of `path`.
     fn stays(&self, slab: &Slab, path: &Path, item: Item<'_>) -> bool {
-        let (mut low_holds, mut high_holds) = (false, false);
+        let mut low_holds = false;
+        let mut high_holds = false;
         for (inner, child) in path.steps() {
-            let (keys, at) = (&self.inners.get(*inner).keys, usize::from(*child));
+            let keys = &self.inners.get(*inner).keys;
+            let at = usize::from(*child);
             if !low_holds && at > 0 {
                 low_holds = true;
                 if keys.is_before(slab, item, at) {

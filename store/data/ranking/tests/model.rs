@@ -149,7 +149,8 @@ fn change(rng: &mut Rng, plan: &Plan, ranking: &mut Ranking, model: &mut Model) 
 
 /// Compares queries for one member and one rank.
 fn query(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
-    let (member, score) = (plan.member(rng), plan.score(rng));
+    let member = plan.member(rng);
+    let score = plan.score(rng);
     assert_eq!(ranking.rank(&member), model.rank(&member));
     assert!(same(ranking.score(&member), model.scores.get(&member).copied()));
     let before = model.order.range(..(score, member.clone())).count();
@@ -161,7 +162,8 @@ fn query(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     assert_eq!(ranking.select(rank).map(|(member, score)| (member, bits(score))), expected);
     let to = rank + rng.below(200) as usize;
     let mut middle = ranking.iter(rank..to);
-    let (mut front, mut back) = (Vec::new(), Vec::new());
+    let mut front = Vec::new();
+    let mut back = Vec::new();
     loop {
         let item = if rng.chance(1, 2) { middle.next() } else { middle.next_back() };
         let Some((member, score)) = item else { break };
@@ -181,7 +183,8 @@ fn compare(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     assert_eq!(listed, model.listed());
     let members: Vec<_> = (0..50).map(|_| plan.member(rng)).collect();
     let members: Vec<&[u8]> = members.iter().map(|member| &member[..]).collect();
-    let (mut ranks, mut scores) = (Vec::new(), Vec::new());
+    let mut ranks = Vec::new();
+    let mut scores = Vec::new();
     ranking.ranks(&members, &mut ranks);
     ranking.scores(&members, &mut scores);
     assert!(members.iter().zip(ranks).all(|(member, rank)| rank == model.rank(member)));
@@ -230,7 +233,8 @@ fn preloaded(rng: &mut Rng, plan: &Plan, seed: u64, members: usize) -> (Ranking,
 fn run(seed: u64, operations: usize) -> Ranking {
     let mut rng = Rng::new(seed);
     let plan = Plan::draw(&mut rng);
-    let (mut ranking, mut model) = (Ranking::with_seed(seed), Model::default());
+    let mut ranking = Ranking::with_seed(seed);
+    let mut model = Model::default();
     if seed.is_multiple_of(3) {
         (ranking, model) = preloaded(&mut rng, &plan, seed, operations * 5);
     }

@@ -31,13 +31,18 @@ fn content(ranking: &Ranking) -> Rows {
 fn rows_follow_and_the_newest_generation_gets_all() {
     let mut turns = 0;
     for seed in 0..40 {
-        let (mut rng, mut ranking) = (Rng::new(seed), Ranking::new());
-        let (mut generation, mut before, mut rows) = (0, Rows::new(), Rows::new());
+        let mut rng = Rng::new(seed);
+        let mut ranking = Ranking::new();
+        let mut generation = 0;
+        let mut before = Rows::new();
+        let mut rows = Rows::new();
         for _ in 0..60 {
             (0..rng.below(300)).for_each(|_| change(&mut ranking, &mut rng));
             ranking.check_invariants();
             if ranking.left() == 0 && rng.chance(1, 4) {
-                (generation, before, rows) = (generation + 1, std::mem::take(&mut rows), Rows::new());
+                generation += 1;
+                before = std::mem::take(&mut rows);
+                rows = Rows::new();
                 turns += 1;
             }
             ranking.carry(generation, &mut (rng.below(90) as usize));
@@ -67,7 +72,8 @@ fn rows_follow_and_the_newest_generation_gets_all() {
 
 #[test]
 fn a_copy_has_no_rows_and_what_was_read_has_all() {
-    let (mut rng, mut ranking) = (Rng::new(1), Ranking::new());
+    let mut rng = Rng::new(1);
+    let mut ranking = Ranking::new();
     (0..2_000).for_each(|_| change(&mut ranking, &mut rng));
     let saved = |ranking: &mut Ranking| {
         let mut count = 0;
@@ -88,7 +94,8 @@ fn a_copy_has_no_rows_and_what_was_read_has_all() {
 
 #[test]
 fn the_list_of_changes_is_bounded() {
-    let (mut rng, mut ranking) = (Rng::new(2), Ranking::new());
+    let mut rng = Rng::new(2);
+    let mut ranking = Ranking::new();
     ranking.save(0, |_, _| ());
     let before = ranking.memory_bytes();
     for _ in 0..50_000 {
@@ -103,8 +110,10 @@ fn the_list_of_changes_is_bounded() {
 /// A freed slot can point into the middle of a longer member by the time its row is written.
 #[test]
 fn space_reused_for_other_lengths_is_not_mistaken_for_members() {
-    let (mut rng, mut ranking) = (Rng::new(4), Ranking::new());
-    let (mut rows, mut generation) = (Rows::new(), 0);
+    let mut rng = Rng::new(4);
+    let mut ranking = Ranking::new();
+    let mut rows = Rows::new();
+    let mut generation = 0;
     for round in 0..400 {
         // Whole chunks of one length are allocated and freed between two saves.
         let len = 8 + 8 * rng.below(5) as usize;

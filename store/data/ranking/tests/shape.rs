@@ -15,7 +15,8 @@ fn name(number: u64) -> Vec<u8> {
 
 /// Members `0..count` with random scores.
 fn random(count: u64, seed: u64) -> Ranking {
-    let (mut ranking, mut rng) = (Ranking::new(), Rng::new(seed));
+    let mut ranking = Ranking::new();
+    let mut rng = Rng::new(seed);
     for number in 0..count {
         ranking.insert(&name(number), score(rng.below(1_000_000_000)));
     }
@@ -28,7 +29,8 @@ fn bytes_per_member(ranking: &Ranking) -> f64 {
 
 #[test]
 fn members_that_come_in_order_leave_full_nodes() {
-    let (mut up, mut down) = (Ranking::new(), Ranking::new());
+    let mut up = Ranking::new();
+    let mut down = Ranking::new();
     for number in 0..30_000 {
         up.insert(&name(number), score(number));
         down.insert(&name(number), score(30_000 - number));
@@ -82,7 +84,8 @@ fn ranges_go_by_whole_nodes_and_leave_sound_ones() {
         assert!(ranking.iter(0..60_000).map(|(member, _)| member.to_vec()).eq(kept));
     }
     let mut ranking = random(1000, 6);
-    let (start, end) = (7, 3);
+    let start = 7;
+    let end = 3;
     assert_eq!((ranking.remove_ranks(1000..2000), ranking.remove_ranks(start..end)), (0, 0));
     assert_eq!((ranking.remove_ranks(990..2000), ranking.len()), (10, 990));
 }
@@ -90,11 +93,14 @@ fn ranges_go_by_whole_nodes_and_leave_sound_ones() {
 #[test]
 fn ends_are_popped_until_nothing_is_left() {
     let mut ranking = random(20_000, 7);
-    let (mut low, mut high) = (ranking.select(0).unwrap().1, ranking.select(19_999).unwrap().1);
+    let mut low = ranking.select(0).unwrap().1;
+    let mut high = ranking.select(19_999).unwrap().1;
     for left in (0..10_000).rev() {
-        let (first, last) = (ranking.pop_first().unwrap().1, ranking.pop_last().unwrap().1);
+        let first = ranking.pop_first().unwrap().1;
+        let last = ranking.pop_last().unwrap().1;
         assert!(low <= first && last <= high && first <= last);
-        (low, high) = (first, last);
+        low = first;
+        high = last;
         if left % 1000 == 0 {
             ranking.check_invariants();
         }
@@ -108,7 +114,9 @@ fn the_same_operations_leave_the_same_nodes_and_a_batch_is_its_parts() {
     let mut rng = Rng::new(8);
     let draws = (0..20_000).map(|_| (&names[rng.below(5000) as usize][..], score(rng.below(3000))));
     let items: Vec<(&[u8], Score)> = draws.collect();
-    let (mut single, mut batched, mut other) = (Ranking::new(), Ranking::new(), Ranking::new());
+    let mut single = Ranking::new();
+    let mut batched = Ranking::new();
+    let mut other = Ranking::new();
     let old: Vec<Option<Score>> = items.iter().map(|(member, score)| single.insert(member, *score)).collect();
     let mut results = Vec::new();
     items.chunks(37).for_each(|chunk| batched.insert_batch(chunk, &mut results));
@@ -126,7 +134,8 @@ fn a_tall_tree_keeps_its_counts_through_batches_and_range_removals() {
     let names: Vec<Vec<u8>> = (0..160_000).map(name).collect();
     let items: Vec<(&[u8], Score)> =
         names.iter().map(|name| (&name[..], score(rng.below(1 << 40)))).collect();
-    let (mut ranking, mut old) = (Ranking::new(), Vec::new());
+    let mut ranking = Ranking::new();
+    let mut old = Vec::new();
     ranking.insert_batch(&items, &mut old);
     assert!(old.iter().all(Option::is_none));
     let mut order: Vec<(Score, &[u8])> = items.iter().map(|(member, score)| (*score, *member)).collect();
@@ -195,7 +204,9 @@ fn what_is_not_sorted_is_refused_and_named() {
 #[test]
 fn a_scan_sees_every_member_that_stays() {
     let mut ranking = random(3000, 12);
-    let (mut seen, mut cursor, mut steps) = (vec![0; 3000], 0, 0);
+    let mut seen = vec![0; 3000];
+    let mut cursor = 0;
+    let mut steps = 0;
     loop {
         cursor = ranking.scan(cursor, 10, |member, _| {
             let number: usize = std::str::from_utf8(&member[7..]).unwrap().parse().unwrap();

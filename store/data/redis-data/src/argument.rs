@@ -38,7 +38,8 @@ pub(crate) fn resolve_index(index: i64, len: usize) -> i64 {
 
 /// Converts the range from `start` to `end` to its first position and length.
 pub(crate) fn range(start: i64, end: i64, len: usize) -> (usize, usize) {
-    let (start, end) = (resolve_index(start, len).max(0), resolve_index(end, len));
+    let start = resolve_index(start, len).max(0);
+    let end = resolve_index(end, len);
     let last = i64::try_from(len).unwrap_or(i64::MAX) - 1;
     let end = end.min(last);
     if start > end { (0, 0) } else { (start as usize, (end - start + 1) as usize) }

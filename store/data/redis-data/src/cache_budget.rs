@@ -110,7 +110,8 @@ fn divide(budget: u64, shards: &[ShardUsage]) -> CacheShare {
         };
         caches().map(size).sum::<u64>() <= budget
     };
-    let (mut low, mut high) = (0, CacheShare::FULL.0);
+    let mut low = 0;
+    let mut high = CacheShare::FULL.0;
     while low < high {
         let middle = (low + high).div_ceil(2);
         (low, high) = if fits(CacheShare(middle)) { (middle, high) } else { (low, middle - 1) };

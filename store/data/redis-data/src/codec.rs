@@ -82,7 +82,8 @@ impl Codec for Effect {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (number, database) = (input.u8()?, input.read()?);
+        let number = input.u8()?;
+        let database = input.read()?;
         let change = Change::decode_as(number, input)?;
         match invalid_field(&change) {
             None => Ok(Effect { database, change }),

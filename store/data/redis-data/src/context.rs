@@ -145,7 +145,8 @@ impl<'a> Edit<'a> {
         work: impl FnOnce(&mut Edit<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         let Edit { database, now, seed, arguments, .. } = *self;
-        let (count, effects) = (self.effects.len(), &mut *self.effects);
+        let count = self.effects.len();
+        let effects = &mut *self.effects;
         let result = self
             .dataset
             .atomically(|dataset| work(&mut Edit { dataset, database, now, seed, arguments, effects }));

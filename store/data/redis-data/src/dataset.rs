@@ -336,7 +336,8 @@ impl Dataset {
     /// Whether there is memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
     #[must_use]
     pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> bool {
-        let (meter, is_shard) = (self.budget.meter().map(|meter| &**meter), self.slots().is_some());
+        let meter = self.budget.meter().map(|meter| &**meter);
+        let is_shard = self.slots().is_some();
         self.write_limits.reserve(&self.state, meter, more, copied, self.budget.reserved_bytes(), is_shard)
     }
 

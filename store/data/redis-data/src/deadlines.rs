@@ -85,7 +85,9 @@ impl Deadlines {
         let buckets: Vec<_> = (0..=u8::MAX).zip(&mut self.buckets).map(take).collect();
         let (kept, firsts) = self.firsts.iter().partition(|(_, bucket)| *bucket < at);
         let len = buckets.iter().map(BTreeSet::len).sum();
-        (self.firsts, self.len, self.counted) = (kept, self.len - len, Cell::default());
+        self.firsts = kept;
+        self.len -= len;
+        self.counted = Cell::default();
         Deadlines { buckets, firsts, len, counted: Cell::default() }
     }
 
@@ -102,8 +104,8 @@ impl Deadlines {
     /// last call. Without a leader, expired keys stay for as long as a replica is away.
     pub(crate) fn count_before(&self, now_ms: i64) -> (usize, usize) {
         let start_of = |at_ms| Deadline::new(at_ms, Position { bucket: 0, index: 0 });
-        let (end, (last_end, count)) =
-            (start_of(now_ms), self.counted.get().unwrap_or((start_of(i64::MIN), 0)));
+        let end = start_of(now_ms);
+        let (last_end, count) = self.counted.get().unwrap_or((start_of(i64::MIN), 0));
         let between = end.min(last_end)..end.max(last_end);
         let buckets = self.firsts.iter().take_while(|(first, _)| *first < between.end);
         let visited =
@@ -116,7 +118,8 @@ impl Deadlines {
     /// All deadlines, the earliest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, Position)> {
         // The next deadline of each bucket that has begun.
-        let (mut firsts, mut begun) = (self.firsts.iter().copied().peekable(), BinaryHeap::new());
+        let mut firsts = self.firsts.iter().copied().peekable();
+        let mut begun = BinaryHeap::new();
         let mut last: Option<(Deadline, u8)> = None;
         std::iter::from_fn(move || {
             if let Some((deadline, bucket)) = last {
@@ -148,9 +151,12 @@ mod tests {
 
     #[test]
     fn counting_visits_no_deadline_twice() {
-        let (mut deadlines, mut all, mut rng) = (Deadlines::default(), [None; 60], Rng::new(1));
+        let mut deadlines = Deadlines::default();
+        let mut all = [None; 60];
+        let mut rng = Rng::new(1);
         for _ in 0..5_000 {
-            let (index, now_ms) = (rng.below(60) as usize, rng.below(50) as i64 - 10);
+            let index = rng.below(60) as usize;
+            let now_ms = rng.below(50) as i64 - 10;
             let at_ms = rng.chance(3, 4).then(|| rng.below(50) as i64 - 10);
             let position = Position { bucket: index as u8 % 4, index: index as u32 / 4 };
             deadlines.replace(position, std::mem::replace(&mut all[index], at_ms), at_ms);

@@ -53,7 +53,8 @@ impl DirtySet {
     }
 
     fn set(&mut self, position: usize, bits: u64) {
-        let (word, shift) = (&mut self.words[position / PLACES], position % PLACES * 2);
+        let word = &mut self.words[position / PLACES];
+        let shift = position % PLACES * 2;
         *word = *word & !(3 << shift) | bits << shift;
     }
 
@@ -136,7 +137,9 @@ impl DirtySet {
         if self.generation != generation {
             assert_eq!(self.left, 0, "a generation begins when nothing before the last one is needed");
             let changed: usize = self.words.iter().map(|word| (word & CHANGED).count_ones() as usize).sum();
-            (self.generation, self.left, self.next) = (generation, len - changed, 0);
+            self.generation = generation;
+            self.left = len - changed;
+            self.next = 0;
         }
     }
 

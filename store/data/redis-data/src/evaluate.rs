@@ -79,7 +79,8 @@ impl Dataset {
     pub fn read(&self, now: UnixMs, seed: u64, command: &Command) -> Reply {
         let Run::Read(read) = command.spec.run else { panic!("`{}` does not only read", command.spec.name) };
         self.state().uses().begin(now.0, seed);
-        let (database, arguments) = (command.database, &command.arguments[..]);
+        let database = command.database;
+        let arguments = &command.arguments[..];
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
         self.budget().begin();
         self.state().uses().ignore_reads(!command.touches);
@@ -165,8 +166,10 @@ impl Dataset {
         commands: &[Command],
         len_max_bytes: usize,
     ) -> Result<Evaluated, Option<Failure>> {
-        let (mut seeds, mut len_bytes) = (Rng::new(seed), 0);
-        let (mut replies, mut effects) = (Vec::with_capacity(commands.len()), Vec::new());
+        let mut seeds = Rng::new(seed);
+        let mut len_bytes = 0;
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut effects = Vec::new();
         for command in commands {
             let start = self.budget().begin_command();
             let (BlockingResult::Done(reply) | BlockingResult::Empty { otherwise: reply, .. }) =
@@ -233,7 +236,8 @@ impl Dataset {
     /// If the command's database does not exist.
     pub fn requeue(&mut self, now: UnixMs, command: &Command, reply: &Reply) -> Evaluated {
         let mut effects = Vec::new();
-        let (database, arguments) = (command.database, &command.arguments[..]);
+        let database = command.database;
+        let arguments = &command.arguments[..];
         let mut edit = Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
         edit.budget().begin();
         let is_done = requeue(&mut edit, command, reply);
@@ -244,7 +248,8 @@ impl Dataset {
     /// Evicts up to `limit` keys until the data is within its limit. Locked keys stay, so it may end earlier. Returns
     /// the effects, which were applied.
     pub fn evict(&mut self, now: UnixMs, seed: u64, limit: usize) -> Vec<Effect> {
-        let (mut rng, mut effects) = (Rng::new(seed), Vec::new());
+        let mut rng = Rng::new(seed);
+        let mut effects = Vec::new();
         self.state().uses().begin(now.0, rng.next_u64());
         for _ in 0..limit {
             let eviction = self.eviction().filter(|_| self.must_evict());
@@ -280,7 +285,8 @@ impl Dataset {
         if let Err(failure) = self.charge_arguments(command) {
             return BlockingResult::Done(failure.into());
         }
-        let (database, arguments) = (command.database, &command.arguments[..]);
+        let database = command.database;
+        let arguments = &command.arguments[..];
         let first = effects.len();
         self.state().uses().begin(now.0, seed);
         // The commands of a script inherit this.

@@ -39,7 +39,8 @@ pub(crate) fn call(
         resource_limit: resource_limit.filter(|_| !info.allows_growth()),
         rights: rights.cloned(),
     };
-    let (only_reads, rest) = (info.only_reads(), &edit.arguments[3..]);
+    let only_reads = info.only_reads();
+    let rest = &edit.arguments[3..];
     let keys = integer(edit.argument(2)).map_err(|_| Failure::fixed("ERR Bad number of keys provided"))?;
     let (keys, arguments) = script::split_keys(keys, rest)?;
     if must_only_read && !only_reads {
@@ -57,7 +58,8 @@ pub(crate) fn call(
 
 /// `FUNCTION`: loads, lists and removes libraries.
 pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> CommandResult {
-    let (arg, rest) = (edit.argument(1), &edit.arguments[2..]);
+    let arg = edit.argument(1);
+    let rest = &edit.arguments[2..];
     let known = [
         ("delete", 1..=1),
         ("dump", 0..=0),
@@ -145,7 +147,8 @@ fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
 }
 
 fn put(edit: &mut Edit<'_>, name: &str, code: &Bytes) {
-    let (key, value) = (Bytes::copy_from_slice(name.as_bytes()), Bytes::copy_from_slice(code));
+    let key = Bytes::copy_from_slice(name.as_bytes());
+    let value = Bytes::copy_from_slice(code);
     let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
     edit.make_in(edit.dataset.library_database(), change);
 }
@@ -208,7 +211,8 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
 }
 
 fn list(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
-    let (mut pattern, mut has_code) = (None, false);
+    let mut pattern = None;
+    let mut has_code = false;
     let mut args = arguments.iter();
     while let Some(arg) = args.next() {
         if is(arg, "withcode") && !has_code {

@@ -149,7 +149,8 @@ impl Keys {
 
     fn bucket_mut(&mut self, bucket: u8) -> &mut Bucket {
         if self.buckets.is_empty() {
-            (self.buckets, self.lens) = (vec![None; BUCKETS], vec![0; BUCKETS]);
+            self.buckets = vec![None; BUCKETS];
+            self.lens = vec![0; BUCKETS];
         }
         self.buckets[usize::from(bucket)].get_or_insert_default()
     }
@@ -198,10 +199,11 @@ impl Keys {
 
     /// As [`NameTable::walk`]. A cursor is a bucket, and a cursor in it.
     pub(crate) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(&'a Record)) -> u64 {
-        let (first, mut seen) = ((cursor >> CURSOR_BUCKET_SHIFT) as u8, 0);
+        let first = (cursor >> CURSOR_BUCKET_SHIFT) as u8;
+        let mut seen = 0;
         for (bucket, table) in self.tables().filter(|(bucket, table)| *bucket >= first && table.len() > 0) {
-            let (start, from) =
-                (u64::from(bucket) << CURSOR_BUCKET_SHIFT, if bucket == first { cursor as u32 } else { 0 });
+            let start = u64::from(bucket) << CURSOR_BUCKET_SHIFT;
+            let from = if bucket == first { cursor as u32 } else { 0 };
             if seen >= count.max(1) {
                 return start;
             }
@@ -344,7 +346,8 @@ impl Keys {
 
     /// Includes the key at `position` in the next [`Keys::save`], if its row is in the previous generation.
     pub(crate) fn carry_key(&mut self, position: Position) {
-        let (table, index) = (self.table_mut(position.bucket), position.index as usize);
+        let table = self.table_mut(position.bucket);
+        let index = position.index as usize;
         if table.is_left(index) {
             table.at_mut(index);
         }
@@ -353,7 +356,8 @@ impl Keys {
     /// Includes parts of the value at `position` in the next [`Keys::save`], as long as `capacity` lasts. Returns how
     /// many are left in the previous generation.
     pub(crate) fn carry_parts(&mut self, position: Position, generation: u64, capacity: &mut usize) -> usize {
-        let (table, index) = (self.table_mut(position.bucket), position.index as usize);
+        let table = self.table_mut(position.bucket);
+        let index = position.index as usize;
         if !table.is_left(index) && !table.is_changed(index) {
             return 0;
         }
@@ -414,11 +418,15 @@ impl Keys {
             table.check_invariants();
             assert_eq!(self.lens[usize::from(bucket)] as usize, table.len());
         }
-        let (mut hash, mut memory_bytes, mut len) = (StateHash::default(), 0, 0);
+        let mut hash = StateHash::default();
+        let mut memory_bytes = 0;
+        let mut len = 0;
         for (position, record) in self.iter() {
-            let (share, Opened { name, content, .. }) = (Share::of(&record.body), record.body.open());
+            let share = Share::of(&record.body);
+            let Opened { name, content, .. } = record.body.open();
             share.row.iter().for_each(|row| hash.add_item(row));
-            (memory_bytes, len) = (memory_bytes + share.memory_bytes, len + 1);
+            memory_bytes += share.memory_bytes;
+            len += 1;
             assert_eq!(bucket_of(record.name()), position.bucket, "a key is in the bucket of its slot");
             assert!(!content.value().is_empty(), "an empty collection goes with its key");
             assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");

@@ -119,7 +119,8 @@ impl Pages {
     pub(crate) fn split_off(&mut self, at: u8, memory_bytes: u64) -> Pages {
         let Range { start, end } = self.buckets();
         self.complete_memory_bytes.get_or_insert(memory_bytes);
-        (self.shared_before, self.buckets) = (self.next, Some((start, at.into())));
+        self.shared_before = self.next;
+        self.buckets = Some((start, at.into()));
         Pages { buckets: Some((at.into(), end)), ..self.clone() }
     }
 
@@ -136,7 +137,8 @@ impl Pages {
 
     /// The tables and numbers of all current pages, the newest first.
     pub(crate) fn counting(&self) -> impl Iterator<Item = (TableId, u64)> {
-        let (newest, older) = (table(self.generation), table(self.generation + 1));
+        let newest = table(self.generation);
+        let older = table(self.generation + 1);
         let oldest = if self.needs_older { self.oldest } else { self.first };
         let of_newest = (self.first..self.next).rev().map(move |number| (newest, number));
         of_newest.chain((oldest..self.first).rev().map(move |number| (older, number)))
@@ -190,7 +192,9 @@ impl Pages {
         self.complete_memory_bytes.get_or_insert(sizes.memory_bytes);
         if self.is_due(sizes) {
             self.generation += 1;
-            (self.first, self.needs_older, self.len_bytes) = (self.next, true, 0);
+            self.first = self.next;
+            self.needs_older = true;
+            self.len_bytes = 0;
             self.loaded_len_bytes = 0;
             self.began_with_memory_bytes = Some(sizes.memory_bytes);
         }
@@ -212,7 +216,8 @@ impl Pages {
         if self.needs_older && is_complete {
             self.complete_memory_bytes = Some(memory_bytes);
             GENERATION_COMPLETE.reach();
-            (self.needs_older, self.complete_len_bytes) = (false, self.len_bytes);
+            self.needs_older = false;
+            self.complete_len_bytes = self.len_bytes;
         }
         let mut removed = std::mem::take(&mut self.swept.0);
         if !self.needs_older {
@@ -268,7 +273,8 @@ pub(crate) fn key(number: u64) -> Bytes {
 
 /// The rows of a page, in order.
 pub(crate) fn read(page: Bytes) -> Result<Vec<Row>, DecodeError> {
-    let (mut input, mut rows) = (Reader::new(page), Vec::new());
+    let mut input = Reader::new(page);
+    let mut rows = Vec::new();
     while input.remaining() > 0 {
         let kind = match input.u8()? {
             0 => Kind::KeyGone,
@@ -277,7 +283,8 @@ pub(crate) fn read(page: Bytes) -> Result<Vec<Row>, DecodeError> {
             3 => Kind::Part,
             _ => return Err(DecodeError::Invalid { field: "row" }),
         };
-        let (incarnation, name) = (Incarnation(input.varint()?), input.bytes()?);
+        let incarnation = Incarnation(input.varint()?);
+        let name = input.bytes()?;
         let is_gone = matches!(kind, Kind::KeyGone | Kind::PartGone);
         let value = if is_gone { Bytes::new() } else { input.bytes()? };
         rows.push(Row { kind, incarnation, name, value });
@@ -317,7 +324,8 @@ impl<'a> Writer<'a> {
     /// Adds a key. `put` encodes its value.
     pub(crate) fn put_key(&mut self, incarnation: Incarnation, key: &[u8], put: impl FnOnce(&mut Vec<u8>)) {
         self.end_if_full(0);
-        let (start, mut value) = (self.page.len(), std::mem::take(&mut self.value));
+        let start = self.page.len();
+        let mut value = std::mem::take(&mut self.value);
         value.clear();
         put(&mut value);
         self.put(Kind::Key, incarnation, key, Some(&value));

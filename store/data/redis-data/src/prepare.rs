@@ -70,7 +70,8 @@ impl Dataset {
         if self.state().prepared_transactions().lock_nothing() {
             return false;
         }
-        let (mut keys, writes) = (command.keys().peekable(), !command.spec.only_reads());
+        let mut keys = command.keys().peekable();
+        let writes = !command.spec.only_reads();
         if keys.peek().is_none() {
             // It deletes all keys, or it would miss those of a transaction that is acknowledged already.
             let reads_all = matches!(command.spec.name, "dbsize" | "keys" | "scan" | "randomkey");

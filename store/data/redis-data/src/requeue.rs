@@ -67,7 +67,8 @@ fn move_back(edit: &mut Edit<'_>, name: &str, element: &Bytes) -> Result<bool, F
         "blmove" => pop::ends(edit)?,
         _ => (End::Right, End::Left),
     };
-    let (key, to) = (edit.argument(1).clone(), edit.argument(2).clone());
+    let key = edit.argument(1).clone();
+    let to = edit.argument(2).clone();
     edit.view().list(&key)?;
     let is_there = |list: List<'_>| list.iter_from(onto).next() == Some(&element[..]);
     // If the list's only element was moved within the list, it is already in the right position.

@@ -71,7 +71,8 @@ impl Edit<'_> {
         if end > VALUE_LEN_MAX_BYTES {
             return Err(Failure::TOO_LONG);
         }
-        let (new_len, more) = (end.max(len), end.saturating_sub(len));
+        let new_len = end.max(len);
+        let more = end.saturating_sub(len);
         let copied = match new_len {
             ..LONG_LEN_BYTES => 0,
             _ if self.dataset.database(self.database).is_unwritten(key) => more,

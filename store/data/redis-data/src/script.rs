@@ -106,7 +106,8 @@ pub(crate) fn evaluate(
         // Redis checks this before other errors.
         Kind::Name { .. } if edit.argument(1).len() != NAME_LEN_BYTES => Err(NO_SCRIPT),
         Kind::Text { only_reads } | Kind::Name { only_reads } => {
-            let (named, rest) = (edit.argument(1), &edit.arguments[3..]);
+            let named = edit.argument(1);
+            let rest = &edit.arguments[3..];
             let call = split_keys(integer(edit.argument(2))?, rest)?;
             let has_text = matches!(kind, Kind::Text { .. });
             let script = if has_text {
@@ -207,7 +208,8 @@ pub(crate) fn run(
         let (result, host) = work(&mut interpreter, Box::new(commands));
         let host: Box<dyn Any> = host;
         let commands: Box<Commands> = host.downcast().expect("a script returns its host");
-        (*edit.dataset, *edit.effects) = (commands.dataset, commands.effects);
+        *edit.dataset = commands.dataset;
+        *edit.effects = commands.effects;
         *edit.dataset.interpreter() = interpreter;
         if !commands.missing.is_empty() {
             edit.dataset.scope_mut().note_missing(Refusal::MissingKeys(commands.missing));
@@ -404,7 +406,8 @@ impl Commands {
 /// The error of a command that concerns all shards of the keyspace.
 fn all_shards(scope: &KeyScope, command: &Command) -> Option<Reply> {
     if command.spec.name == "lb.create" {
-        let (name, options) = (&command.arguments[1], &command.arguments[2..]);
+        let name = &command.arguments[1];
+        let options = &command.arguments[2..];
         if Spread::declared(name, options, scope.is_limited()).is_some() {
             return Some(Reply::error("ERR a leaderboard with SHARDS must be created outside of scripts"));
         }
@@ -437,7 +440,8 @@ fn wrong_count() -> Reply {
 
 /// `SCRIPT`: loads, finds and removes scripts.
 fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> CommandResult {
-    let (arg, rest) = (edit.argument(1), &edit.arguments[2..]);
+    let arg = edit.argument(1);
+    let rest = &edit.arguments[2..];
     let known = [
         ("load", 1..=1),
         ("exists", 1..=usize::MAX),

@@ -238,7 +238,8 @@ impl Spec {
 
 /// The key under which `SORT` or `GEORADIUS` stores its result: the last one counts.
 fn stored(arguments: &[Bytes]) -> Option<&Bytes> {
-    let (mut stored, mut at) = (None, 2);
+    let mut stored = None;
+    let mut at = 2;
     while let Some(arg) = arguments.get(at) {
         let is = |name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
         if is("store") || is("storedist") {

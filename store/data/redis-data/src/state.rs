@@ -174,7 +174,8 @@ impl ReplicatedState {
 
     /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts.
     pub(crate) fn split_off(&mut self, at: u8) -> ReplicatedState {
-        let (pages, selectable) = (self.pages.split_off(at, self.memory_bytes()), self.selectable().len());
+        let pages = self.pages.split_off(at, self.memory_bytes());
+        let selectable = self.selectable().len();
         let mut undo_log = self.undo_log.continued();
         // Transactions stay here. With another incarnation, their rows in shared pages do not count.
         let hidden = [
@@ -218,7 +219,8 @@ impl ReplicatedState {
     /// Undoes all effects since `to`, the newest first.
     pub(crate) fn retract(&mut self, to: Position) {
         assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
-        let (mut lifted, mut has_prepared) = (None, false);
+        let mut lifted = None;
+        let mut has_prepared = false;
         while let Some(step) = self.undo_log.pop(to.steps) {
             let database = usize::from(step.database);
             lifted = self.databases[database].restore(step, lifted);
@@ -251,7 +253,8 @@ mod tests {
     fn locks_follow_effects_that_are_applied_and_undone() {
         let mut state = ReplicatedState::new(Stored::default(), 1);
         state.record(true);
-        let (before, hash) = (state.position(), state.hash());
+        let before = state.position();
+        let hash = state.hash();
         let key = Record::Prepared(TransactionId { coordinator: 0, term: Term(1), number: 1 }).key();
         // A prepared transaction that writes the key `a`.
         let value = Bytes::from_static(&[0, 1, 1, b'a', 1]);

@@ -167,7 +167,8 @@ pub(crate) fn store(
         len_bytes -= evicted_len_bytes;
         edit.make_in(database, Change::Delete { key });
     }
-    let (key, value) = (Bytes::copy_from_slice(digest), [&[source as u8], &text[..]].concat().into());
+    let key = Bytes::copy_from_slice(digest);
+    let value = [&[source as u8], &text[..]].concat().into();
     edit.make_in(
         database,
         Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never },

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn the_idle_time_counts_from_the_last_use() {
-        let (uses, key) = (Uses::default(), Usage::default());
+        let uses = Uses::default();
+        let key = Usage::default();
         uses.begin(START_MS, 0);
         uses.begin(START_MS + 10_000, 0);
         let about =

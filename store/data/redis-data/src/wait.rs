@@ -200,7 +200,8 @@ impl Waiting {
         seed: u64,
         effects: &[Effect],
     ) -> Vec<Served> {
-        let (mut seeds, steps) = (Rng::new(seed), dataset.steps());
+        let mut seeds = Rng::new(seed);
+        let steps = dataset.steps();
         let grown = |effects: &[Effect]| -> Vec<(u16, Bytes)> {
             effects.iter().filter_map(Effect::grown).map(|(database, key)| (database, key.clone())).collect()
         };
@@ -377,7 +378,8 @@ mod tests {
     /// A leader copies each reply once more to forward it, after all measurements.
     #[test]
     fn the_readers_of_a_stream_share_the_memory_for_replies() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(99));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(99);
         dataset.set_memory_meter(Some(std::sync::Arc::new(TenMegabytes)));
         (0..20).for_each(|client| blocked(&mut dataset, &mut waiting, client, "XREAD BLOCK 0 STREAMS a 0"));
         let replies = served(&mut dataset, &mut waiting, &format!("XADD a * f {}", "x".repeat(1 << 20)));
@@ -387,7 +389,8 @@ mod tests {
 
     #[test]
     fn the_longest_waiting_is_served_first() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(9);
         blocked(&mut dataset, &mut waiting, 1, "BLPOP a b 0");
         blocked(&mut dataset, &mut waiting, 2, "BRPOP b 0");
         blocked(&mut dataset, &mut waiting, 3, "BLMPOP 0 2 c b LEFT COUNT 5");
@@ -405,7 +408,8 @@ mod tests {
 
     #[test]
     fn what_a_served_client_pushes_serves_others() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(9);
         blocked(&mut dataset, &mut waiting, 1, "BLPOP c 0");
         blocked(&mut dataset, &mut waiting, 2, "BLMOVE b c LEFT RIGHT 0");
         blocked(&mut dataset, &mut waiting, 3, "BRPOPLPUSH a b 0");
@@ -417,7 +421,8 @@ mod tests {
 
     #[test]
     fn other_types_serve_nobody_and_a_wrong_target_is_an_error() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(9);
         blocked(&mut dataset, &mut waiting, 1, "BLMOVE a s LEFT RIGHT 0");
         dataset.evaluate(NOW, 0, &command("SADD s 1"));
         assert_eq!(served(&mut dataset, &mut waiting, "SET a 1"), []);
@@ -429,7 +434,8 @@ mod tests {
 
     #[test]
     fn each_kind_serves_its_own() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(9);
         blocked(&mut dataset, &mut waiting, 1, "BLPOP a 0");
         blocked(&mut dataset, &mut waiting, 2, "BZPOPMAX b a 0");
         blocked(&mut dataset, &mut waiting, 3, "BZMPOP 0 2 a b MIN COUNT 5");
@@ -441,7 +447,8 @@ mod tests {
 
     #[test]
     fn all_clients_that_wait_for_a_stream_are_served() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(9);
         dataset.evaluate(NOW, 0, &command("XADD s 1-1 a b"));
         blocked(&mut dataset, &mut waiting, 1, "XREAD BLOCK 0 STREAMS other s 0 $");
         blocked(&mut dataset, &mut waiting, 2, "XREAD BLOCK 0 STREAMS s 2");
@@ -467,7 +474,8 @@ mod tests {
 
     #[test]
     fn leaving_and_the_bound() {
-        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(2));
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(2);
         blocked(&mut dataset, &mut waiting, 1, "BLPOP a b 0");
         blocked(&mut dataset, &mut waiting, 2, "BLPOP a 0.5");
         assert!(!waiting.wait(&dataset, 3, command("BLPOP a 0")));

@@ -41,7 +41,8 @@ mod tests {
     #[test]
     fn no_script_reads_the_time_of_another_one() {
         let mut clock = WallClock::default();
-        let (now, now_us) = (UnixMs(1_700_000_000_000), 1_700_000_000_000_000);
+        let now = UnixMs(1_700_000_000_000);
+        let now_us = 1_700_000_000_000_000;
         assert_eq!([now; 3].map(|now| clock.read_us(now)), [now_us, now_us + 1, now_us + 2]);
         clock.set_ahead(-TIME_LEAD_MAX_US / 1000);
         assert_eq!(clock.read_us(now), now_us - TIME_LEAD_MAX_US, "a clock that was set back is followed");

@@ -121,14 +121,16 @@ impl WriteLimits {
             self.unmeasured_bytes = 0;
             return true;
         };
-        let (copies, memory_bytes) = ((ROW_COPIES * copied) as u64, state.memory_bytes());
+        let copies = (ROW_COPIES * copied) as u64;
+        let memory_bytes = state.memory_bytes();
         let reusable = self.most_bytes.saturating_sub(memory_bytes);
         let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);
         let all = is_shard.then(|| meter.reserve(0));
         let recent = all.map_or(0, |all| all.grown + all.running.saturating_sub(reserved_bytes));
-        let (others, overdraft) = (SHARDS_FACTOR * recent, max / OVERDRAFT_SHARE);
+        let others = SHARDS_FACTOR * recent;
+        let overdraft = max / OVERDRAFT_SHARE;
         // Evictions keep up with small writes, unless they arrive very fast.
         let is_paced = more < MEASURED_BYTES && recent <= overdraft.max(CACHE_GROWTH_MIN_BYTES);
         let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free

@@ -47,7 +47,8 @@ fn check(dataset: &Dataset, now_ms: i64, model: &Model) {
 
 /// Changes the model at random. Returns the command that does the same.
 fn draw(rng: &mut Rng, now_ms: i64, names: u64, model: &mut Model) -> String {
-    let (name, at_ms) = (format!("f{}", rng.below(names)), now_ms + 1 + rng.below(4 * names) as i64);
+    let name = format!("f{}", rng.below(names));
+    let at_ms = now_ms + 1 + rng.below(4 * names) as i64;
     // Values that are too long for the ordered form, and for any packed one.
     let value = "v".repeat([1, 1, 70, 1100][rng.below(if names > 3 { 4 } else { 3 }) as usize]);
     let old = model.get(&name).cloned();
@@ -69,14 +70,19 @@ fn draw(rng: &mut Rng, now_ms: i64, names: u64, model: &mut Model) -> String {
 #[test]
 fn a_hash_is_a_map_with_times() {
     for (seed, names) in (0..12).zip([1, 3, 20, 100].into_iter().cycle()) {
-        let (mut leader, mut follower, mut tables) = (Dataset::new(1), Dataset::new(1), MemoryTables::new());
-        let (mut rng, mut model, mut now_ms) = (Rng::new(seed), Model::new(), 0);
+        let mut leader = Dataset::new(1);
+        let mut follower = Dataset::new(1);
+        let mut tables = MemoryTables::new();
+        let mut rng = Rng::new(seed);
+        let mut model = Model::new();
+        let mut now_ms = 0;
         leader.record();
         for _ in 0..400 {
             now_ms += rng.below(3) as i64;
             model.retain(|_, (_, at_ms)| at_ms.is_none_or(|at_ms| now_ms <= at_ms));
             check(&follower, now_ms, &model);
-            let (savepoint, hash) = (leader.savepoint(), leader.state_hash());
+            let savepoint = leader.savepoint();
+            let hash = leader.state_hash();
             let effects = match rng.below(10) {
                 0 => leader
                     .due(UnixMs(now_ms), 1)

@@ -15,7 +15,8 @@ fn command(line: &str) -> Command {
 
 /// A random command, mostly about a few members of two large sorted sets.
 fn drawn(rng: &mut Rng) -> Command {
-    let (key, member) = (["a", "b"][rng.below(2) as usize], rng.below(40) * 1_000);
+    let key = ["a", "b"][rng.below(2) as usize];
+    let member = rng.below(40) * 1_000;
     let score = rng.below(1_000_000);
     let line = match rng.below(9) {
         0 | 1 => format!("ZADD {key} {score} {member}"),
@@ -38,7 +39,8 @@ fn reading_ahead_changes_nothing() {
             (0..MEMBERS).map(|member| format!(" {} {member}", member * 7 % 10_007)).collect();
         leader.evaluate(NOW, 0, &command(&format!("ZADD {dataset}{members}")));
     }
-    let (mut plain, mut follower) = (leader.clone(), leader.clone());
+    let mut plain = leader.clone();
+    let mut follower = leader.clone();
     let mut rng = Rng::new(3);
     for count in [1, 2, 15, 16, 17, 100] {
         let commands: Vec<Command> = (0..count).map(|_| drawn(&mut rng)).collect();

@@ -53,7 +53,9 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Cluster {
-        let (now, nodes, clients) = (Time::from_millis(1), BTreeMap::new(), BTreeMap::new());
+        let now = Time::from_millis(1);
+        let nodes = BTreeMap::new();
+        let clients = BTreeMap::new();
         let mut cluster = Cluster { now, nodes, clients, last_id: 0, in_flight: Vec::new() };
         (1..=NODES).for_each(|id| cluster.restart(NodeId(id)));
         cluster
@@ -68,8 +70,8 @@ impl Cluster {
     }
 
     fn toggle(&mut self, id: NodeId, topic: &Topic) {
-        let (broker, (client, topics)) =
-            (self.nodes.get_mut(&id).unwrap(), self.clients.get_mut(&id).unwrap());
+        let broker = self.nodes.get_mut(&id).unwrap();
+        let (client, topics) = self.clients.get_mut(&id).unwrap();
         if topics.remove(topic) {
             broker.unsubscribe(client.id, topic);
         } else {
@@ -171,7 +173,8 @@ proptest! {
 fn a_subscription_is_known_when_all_nodes_that_respond_have_it() {
     let mut cluster = Cluster::new();
     cluster.heal();
-    let (news, first) = (topic(Kind::Channel, "news"), NodeId(1));
+    let news = topic(Kind::Channel, "news");
+    let first = NodeId(1);
     let client: Arc<dyn Subscriber> = cluster.clients[&first].0.clone();
     let number = cluster.nodes.get_mut(&first).unwrap().subscribe(&client, &news);
     let is_known = |cluster: &Cluster| cluster.nodes[&first].known_until() >= number;
@@ -206,12 +209,15 @@ fn the_last_setting_counts_on_all_nodes() {
 
 #[test]
 fn a_member_that_joins_later_gets_the_setting_from_any_node() {
-    let (setter, other, new) = (NodeId(1), NodeId(2), NodeId(3));
+    let setter = NodeId(1);
+    let other = NodeId(2);
+    let new = NodeId(3);
     let run_without = |cluster: &mut Cluster, absent| {
         (0..100).for_each(|_| cluster.step(&|from, to| from != absent && to != absent, || false));
     };
     for is_restarted in [false, true] {
-        let (mut cluster, notifications) = (Cluster::new(), Notifications::parse(b"KEA").unwrap());
+        let mut cluster = Cluster::new();
+        let notifications = Notifications::parse(b"KEA").unwrap();
         cluster.nodes.get_mut(&setter).unwrap().set_notifications(notifications);
         run_without(&mut cluster, new);
         if is_restarted {
@@ -228,7 +234,8 @@ fn a_member_that_joins_later_gets_the_setting_from_any_node() {
 #[test]
 fn clients_are_paused_on_all_nodes_for_the_same_time() {
     let mut cluster = Cluster::new();
-    let (first, now) = (NodeId(1), cluster.now);
+    let first = NodeId(1);
+    let now = cluster.now;
     let pause = Pause { left_ms: 60_000, only_writes: true };
     cluster.nodes.get_mut(&first).unwrap().set_pause(now, pause);
     cluster.heal();
@@ -258,8 +265,10 @@ fn a_short_pause_does_not_end_a_long_one() {
 #[test]
 fn nodes_agree_on_one_of_two_changes_at_the_same_time() {
     for (pausing, resuming) in [(1, 2), (2, 1)] {
-        let (mut cluster, pause) = (Cluster::new(), Pause { left_ms: 60_000, only_writes: false });
-        let (now, nodes) = (cluster.now, &mut cluster.nodes);
+        let mut cluster = Cluster::new();
+        let pause = Pause { left_ms: 60_000, only_writes: false };
+        let now = cluster.now;
+        let nodes = &mut cluster.nodes;
         nodes.get_mut(&NodeId(pausing)).unwrap().set_pause(now, pause);
         nodes.get_mut(&NodeId(resuming)).unwrap().set_pause(now, Pause::default());
         // Another setting, which is changed at the same time, takes effect in any case.

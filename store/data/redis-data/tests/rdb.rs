@@ -46,7 +46,8 @@ fn fixture(name: &str) -> Vec<u8> {
 
 /// The commands for the items of one key.
 fn commands(items: &[Item], name: &str) -> Vec<String> {
-    let (mut commands, mut lines) = (Commands::default(), Vec::new());
+    let mut commands = Commands::default();
+    let mut lines = Vec::new();
     let mut put = |args: &[&[u8]]| lines.push(String::from_utf8_lossy(&args.join(&b' ')).into_owned());
     let mut is_wanted = false;
     for item in items {
@@ -72,7 +73,8 @@ fn files_of_current_servers_are_read() {
         check("set", &["SADD set a"]);
         check("scores", &["ZADD scores 1.5 a"]);
         check("elsewhere", &["SET elsewhere 1"]);
-        let (small, large) = (commands(&items, "small"), commands(&items, "large"));
+        let small = commands(&items, "small");
+        let large = commands(&items, "large");
         assert!(["HSET small a 1 b 2", "HSET small b 2 a 1"].contains(&&*small[0]), "{server}");
         assert!([" a 1", " b 2", " c 3"].iter().all(|field| large[0].contains(field)), "{server}");
         let expiries = [

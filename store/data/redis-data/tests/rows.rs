@@ -96,9 +96,12 @@ impl Follower {
 #[test]
 fn a_dataset_survives_a_restart() {
     for seed in 0..25 {
-        let (mut leader, mut follower, mut rng) = (Dataset::new(2), Follower::new(), Rng::new(seed));
+        let mut leader = Dataset::new(2);
+        let mut follower = Follower::new();
+        let mut rng = Rng::new(seed);
         for moment in 0..200 {
-            let (command, chance) = (crate::large::command(&mut rng), rng.next_u64());
+            let command = crate::large::command(&mut rng);
+            let chance = rng.next_u64();
             let effects = leader.evaluate(UnixMs(moment), chance, &command).effects;
             effects.iter().for_each(|effect| assert!(follower.dataset.apply(effect).changed));
             follower.log.extend(effects);
@@ -113,7 +116,9 @@ fn a_dataset_survives_a_restart() {
 #[test]
 fn small_values_keep_their_order() {
     for seed in 0..100 {
-        let (mut dataset, mut tables, mut rng) = (Dataset::new(2), MemoryTables::new(), Rng::new(seed));
+        let mut dataset = Dataset::new(2);
+        let mut tables = MemoryTables::new();
+        let mut rng = Rng::new(seed);
         let args = |step| match step {
             Step::One(args) => vec![args],
             Step::Together(commands) => commands,
@@ -161,10 +166,13 @@ fn live_rows_survive_when_old_pages_are_freed_one_by_one() {
 fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
     let mut turned = 0;
     for seed in 0..4 {
-        let (mut dataset, mut tables, mut rng) = (Dataset::new(2), MemoryTables::new(), Rng::new(seed));
+        let mut dataset = Dataset::new(2);
+        let mut tables = MemoryTables::new();
+        let mut rng = Rng::new(seed);
         for moment in 0..250 {
             for _ in 0..rng.below(100) {
-                let (one, other) = (rng.below(4000), rng.below(4000));
+                let one = rng.below(4000);
+                let other = rng.below(4000);
                 let line = match rng.below(40) {
                     0..12 => format!("ZADD z{} {other} m{one} {one} m{other}", other % 2),
                     12..20 => format!("HSET h{} f{one} {other} f{other} {one}", other % 2),
@@ -175,9 +183,9 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
                     32 => format!("HDEL h0 f{one}"),
                     33 => format!("SREM t m{one}"),
                     34..37 => format!("SET s{one} {other}"),
-                    37 if one % 20 == 0 => "RENAME z0 z1".to_owned(),
-                    38 if one % 20 == 0 => format!("DEL h{}", other % 2),
-                    39 if one % 50 == 0 => "COPY t t2 REPLACE".to_owned(),
+                    37 if one.is_multiple_of(20) => "RENAME z0 z1".to_owned(),
+                    38 if one.is_multiple_of(20) => format!("DEL h{}", other % 2),
+                    39 if one.is_multiple_of(50) => "COPY t t2 REPLACE".to_owned(),
                     39 if one % 50 < 25 => format!("SET long{} {one:01000}", other % 400),
                     _ => format!("DEL s{one}"),
                 };
@@ -207,7 +215,8 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
 /// A collection that is written all the time is never old itself, but its unchanged parts must still be rewritten.
 #[test]
 fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
-    let (mut dataset, mut tables) = (Dataset::new(1), MemoryTables::new());
+    let mut dataset = Dataset::new(1);
+    let mut tables = MemoryTables::new();
     for start in (0..50_000).step_by(1_000) {
         let mut args = vec![b"ZADD".to_vec(), b"z".to_vec()];
         args.extend(
@@ -226,7 +235,9 @@ fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
 
 #[test]
 fn a_key_longer_than_a_page_keeps_its_parts() {
-    let (mut dataset, mut tables, key) = (Dataset::new(1), MemoryTables::new(), vec![b'k'; 70_000]);
+    let mut dataset = Dataset::new(1);
+    let mut tables = MemoryTables::new();
+    let key = vec![b'k'; 70_000];
     for round in 0..40 {
         let value = vec![b'a' + round % 20; 2_000];
         run(&mut dataset, &[b"HSET", &key, &[round % 7], &value, b"x", &value]);
@@ -237,7 +248,8 @@ fn a_key_longer_than_a_page_keeps_its_parts() {
 
 #[test]
 fn a_dataset_can_be_loaded_in_chunks() {
-    let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());
+    let mut dataset = Dataset::new(2);
+    let mut tables = MemoryTables::new();
     for number in 0..200 {
         let name = number.to_string();
         run(&mut dataset, &[b"SET", name.as_bytes(), b"v"]);
@@ -302,7 +314,8 @@ fn deletes_free_their_pages_without_further_writes() {
     for (delete, (spare_bytes, kept)) in
         deletes.into_iter().zip([(1_000_000, 8_000), (u64::MAX, 3_000)].repeat(2))
     {
-        let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());
+        let mut dataset = Dataset::new(2);
+        let mut tables = MemoryTables::new();
         let keys = || (0..10_000).map(|number: u32| number.to_string().into_bytes());
         keys().for_each(|key| run(&mut dataset, &[b"SET", &key, &[7; 1_000]]));
         settle(&mut dataset, &mut tables, u64::MAX);
@@ -317,7 +330,8 @@ fn deletes_free_their_pages_without_further_writes() {
 
 #[test]
 fn collections_free_their_pages_on_a_tight_disk_also_under_other_names() {
-    let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());
+    let mut dataset = Dataset::new(2);
+    let mut tables = MemoryTables::new();
     let name = |number: u32| number.to_string().into_bytes();
     for (key, field) in (0..40).flat_map(|key| (0..250).map(move |field| (key, field))) {
         run(&mut dataset, &[b"HSET", &name(key), &name(field), &[7; 1_000]]);

@@ -446,7 +446,8 @@ fn a_short_library_cannot_load_for_long() {
 
 #[test]
 fn a_library_can_be_replaced_any_number_of_times() {
-    let (mut dataset, code) = (Dataset::new(1), library("a", "redis.register_function('a', function() end)"));
+    let mut dataset = Dataset::new(1);
+    let code = library("a", "redis.register_function('a', function() end)");
     // If each load left half a kilobyte behind, they would exceed the memory of all libraries.
     for _ in 0..5_000 {
         assert_eq!(reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", "REPLACE", &code])), "a");

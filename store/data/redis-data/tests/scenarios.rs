@@ -34,7 +34,8 @@ fn shown(reply: &Reply) -> String {
 
 /// The file with the current results.
 fn run(input: &str) -> String {
-    let (mut dataset, mut now) = (Dataset::new(16), UnixMs(0));
+    let mut dataset = Dataset::new(16);
+    let mut now = UnixMs(0);
     let mut output = String::new();
     for line in input.lines().filter(|line| !line.starts_with("  ")) {
         output += &format!("{line}\n");

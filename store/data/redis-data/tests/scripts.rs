@@ -286,7 +286,8 @@ fn has(dataset: &Dataset, name: &str) -> bool {
 
 #[test]
 fn scripts_are_replicated_stored_and_hidden() {
-    let (mut leader, mut follower) = (Dataset::new(1), Dataset::new(1));
+    let mut leader = Dataset::new(1);
+    let mut follower = Dataset::new(1);
     let texts = ["return 'a'", "return 'b'", "return 'c'"];
     let commands: [&[&str]; 5] = [
         &["SCRIPT", "LOAD", texts[0]],
@@ -298,7 +299,8 @@ fn scripts_are_replicated_stored_and_hidden() {
     for args in commands {
         follower.apply_all(UnixMs(0), &evaluate(&mut leader, args).effects);
     }
-    let (mut tables, mut batch) = (MemoryTables::default(), Batch::default());
+    let mut tables = MemoryTables::default();
+    let mut batch = Batch::default();
     follower.stage(&mut batch, u64::MAX);
     tables.commit(batch).unwrap();
     let mut restarted = Dataset::load(&tables, 1).unwrap();
@@ -321,7 +323,8 @@ fn scripts_are_replicated_stored_and_hidden() {
 
 #[test]
 fn scripts_follow_what_is_undone() {
-    let (mut dataset, text) = (Dataset::new(1), "return 1");
+    let mut dataset = Dataset::new(1);
+    let text = "return 1";
     dataset.record();
     let before = dataset.savepoint();
     evaluate(&mut dataset, &["EVAL", text, "0"]);

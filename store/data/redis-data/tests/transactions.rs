@@ -145,7 +145,8 @@ fn prepare(dataset: &mut Dataset) -> (TransactionId, Vec<Effect>) {
 
 #[test]
 fn a_prepared_transaction_locks_its_keys_until_it_is_finished() {
-    let (mut dataset, mut replica) = (Dataset::new(1), Dataset::new(1));
+    let mut dataset = Dataset::new(1);
+    let mut replica = Dataset::new(1);
     dataset.record();
     let set = dataset.evaluate(UnixMs(0), 0, &command("SET read 1 PXAT 50")).effects;
     let before = dataset.savepoint();
@@ -213,7 +214,8 @@ fn locked_keys_are_not_evicted() {
 #[test]
 fn a_backup_contains_prepared_transactions_that_are_decided() {
     for is_decided in [true, false] {
-        let (mut shard, mut last) = (Dataset::new(1), Dataset::new(1));
+        let mut shard = Dataset::new(1);
+        let mut last = Dataset::new(1);
         shard.record();
         evaluate(&mut shard, 0, "SET read 1");
         let (id, _) = prepare(&mut shard);
@@ -261,7 +263,8 @@ fn changes_that_are_undone_break_no_watch() {
         dataset.record();
         let watched =
             ["text", "list", "missing"].map(|key| (key, dataset.version(0, key.as_bytes(), UnixMs(0))));
-        let (before, transaction) = (dataset.savepoint(), transaction(&watched, lines));
+        let before = dataset.savepoint();
+        let transaction = transaction(&watched, lines);
         let first = dataset.evaluate_transaction(UnixMs(0), 0, &transaction);
         dataset.retract(before);
         assert_eq!(dataset.evaluate_transaction(UnixMs(0), 0, &transaction), first, "{lines:?}");

@@ -58,7 +58,8 @@ impl Pair {
 fn a_rollback_leaves_no_trace() {
     let mut returns = 0;
     for seed in 0..120 {
-        let (mut pair, mut rng) = (Pair::new(), Rng::new(seed));
+        let mut pair = Pair::new();
+        let mut rng = Rng::new(seed);
         let mut copy: Option<Dataset> = None;
         let mut now = UnixMs(4_000_000_000_000 - 1_000_000);
         for step in sequence(seed).into_iter().chain(sequence(seed + 1_000_000)) {
@@ -82,10 +83,13 @@ fn a_rollback_leaves_no_trace() {
 fn large_collections_come_back() {
     let mut returns = 0;
     for seed in 0..25 {
-        let (mut pair, mut rng) = (Pair::new(), Rng::new(seed));
+        let mut pair = Pair::new();
+        let mut rng = Rng::new(seed);
         let mut copy: Option<Dataset> = None;
         for moment in 0..300 {
-            let (command, chance, now) = (crate::large::command(&mut rng), rng.next_u64(), UnixMs(moment));
+            let command = crate::large::command(&mut rng);
+            let chance = rng.next_u64();
+            let now = UnixMs(moment);
             let actual = pair.dataset.evaluate(now, chance, &command);
             if let Some(copy) = &mut copy {
                 assert_eq!(actual, copy.evaluate(now, chance, &command), "seed {seed}: {command:?}");

@@ -38,7 +38,9 @@ fn put(requests: &mut Vec<Vec<u8>>, database: u64, arguments: &[&[u8]]) {
 /// # Errors
 /// [`DecodeError`] if it is invalid, or has far more arguments than a [`Batch`] has.
 pub fn decode_commands(request: Bytes) -> Result<Vec<(u16, Vec<Bytes>)>, DecodeError> {
-    let (mut input, mut commands, mut room) = (Reader::new(request), Vec::new(), 2 * REQUEST_LEN_BYTES);
+    let mut input = Reader::new(request);
+    let mut commands = Vec::new();
+    let mut room = 2 * REQUEST_LEN_BYTES;
     let mut take =
         || room.checked_sub(1).map(|less| room = less).ok_or(DecodeError::Invalid { field: "arguments" });
     while input.remaining() > 0 {
@@ -74,8 +76,10 @@ impl ReadBatches {
     /// # Errors
     /// As above.
     pub fn read(&mut self) -> Result<Option<Batch>, rdb::ReadError> {
-        let (mut batch, mut commands, mut database, mut has_expired) =
-            (Batch::default(), Commands::default(), 0, false);
+        let mut batch = Batch::default();
+        let mut commands = Commands::default();
+        let mut database = 0;
+        let mut has_expired = false;
         while let Some(item) = self.held.take().map_or_else(|| self.reader.next(), |held| Ok(Some(held)))? {
             if let Item::Key(key) = &item {
                 commands.end_key(|arguments| put(&mut batch.requests, database, arguments));
@@ -83,8 +87,8 @@ impl ReadBatches {
                     self.held = Some(item);
                     break;
                 }
-                (database, has_expired) =
-                    (key.database, key.expires_at_ms.is_some_and(|at_ms| at_ms < self.now_ms));
+                database = key.database;
+                has_expired = key.expires_at_ms.is_some_and(|at_ms| at_ms < self.now_ms);
                 if has_expired {
                     batch.omitted += 1;
                 } else {
@@ -111,9 +115,10 @@ pub fn key_batches(
 ) -> Result<Box<dyn Iterator<Item = Result<Batch, ReadError>> + '_>, ReadError> {
     let mut pairs = view.pairs_at(view.revision())?;
     let mut read = move || {
-        let (mut copied, mut leases) =
-            (Copied { revision: view.revision(), ..Copied::default() }, BTreeMap::new());
-        let (mut len_bytes, mut omitted) = (0, 0);
+        let mut copied = Copied { revision: view.revision(), ..Copied::default() };
+        let mut leases = BTreeMap::new();
+        let mut len_bytes = 0;
+        let mut omitted = 0;
         while len_bytes < REQUEST_LEN_BYTES
             && let Some(pair) = pairs.next().transpose()?
         {

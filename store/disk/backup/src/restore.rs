@@ -49,7 +49,8 @@ impl Backup {
     /// # Errors
     /// [`FillError`].
     pub fn check_revision(&self, upto: Option<Revision>) -> Result<(), FillError> {
-        let (oldest, newest) = (self.compacted()?.max(Revision(1)), self.revision()?);
+        let oldest = self.compacted()?.max(Revision(1));
+        let newest = self.revision()?;
         match upto {
             Some(requested) if !(oldest..=newest).contains(&requested) => {
                 Err(FillError::NoSuchRevision { requested, oldest, newest })
@@ -106,7 +107,8 @@ impl Backup {
         let unknown_leases = import.grant_missing_leases(LEASE_OF_UNKNOWN_TTL_S).map_err(failed)?;
         let kv = import.finish(index, term).map_err(failed)?;
         let view = kv.view();
-        let (keys, leases) = (view.key_count(), view.leases().len());
+        let keys = view.key_count();
+        let leases = view.leases().len();
         let filled = Filled { revision: view.revision(), compacted, keys, leases, unknown_leases };
         Ok((kv, filled))
     }

@@ -38,7 +38,8 @@ impl Sorter {
     }
 
     fn with_limit(scratch: PathBuf, max_len_bytes: usize) -> Self {
-        let (gathered, ends) = (Vec::new(), Vec::new());
+        let gathered = Vec::new();
+        let ends = Vec::new();
         Sorter { scratch, max_len_bytes, gathered, gathered_len_bytes: 0, file: None, ends }
     }
 

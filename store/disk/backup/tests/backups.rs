@@ -120,7 +120,8 @@ fn a_store_comes_back_whole() {
         }
         assert_eq!(events(&is), events(&was));
         for id in was.leases() {
-            let (before, after) = (was.lease(id, true, 40 * NS_PER_S), is.lease(id, true, 0));
+            let before = was.lease(id, true, 40 * NS_PER_S);
+            let after = is.lease(id, true, 0);
             assert_eq!(after.unwrap(), before.unwrap());
         }
         // Nothing depends on where or when it was written, so a second generation is the same file.
@@ -149,7 +150,8 @@ fn a_snapshot_of_etcd_is_understood() {
     };
     assert_eq!(backup.status().unwrap(), expect);
     let (kv, filled) = fill(&backup, None).unwrap();
-    let (revision, compacted) = (Revision(73), Revision(9));
+    let revision = Revision(73);
+    let compacted = Revision(9);
     assert_eq!(filled, Filled { revision, compacted, keys: 65, leases: 1, unknown_leases: 0 });
     let view = kv.view();
     verify(&view).unwrap();

@@ -144,7 +144,8 @@ fn measure(
     rounds: u64,
     mut body: impl FnMut() -> Result<(), Box<dyn Error>>,
 ) -> Result<(), Box<dyn Error>> {
-    let (started, cpu) = (Instant::now(), cpu_time()?);
+    let started = Instant::now();
+    let cpu = cpu_time()?;
     let mut longest = Duration::ZERO;
     for _ in 0..rounds {
         let round = Instant::now();

@@ -78,8 +78,8 @@ fn parse(text: &str) -> Option<Gaps> {
     let ended = flag(ENDED, lines.next()?)?;
     let logs = lines.map(|line| {
         let mut words = line.split(' ');
-        let (group, complete_since) =
-            (GroupId(words.next()?.parse().ok()?), Term(words.next()?.parse().ok()?));
+        let group = GroupId(words.next()?.parse().ok()?);
+        let complete_since = Term(words.next()?.parse().ok()?);
         Some((group, Gap { complete_since, is_in_memory: flag(IN_MEMORY, words.next()?)? }))
     });
     Some(Gaps { ended, logs: logs.collect::<Option<_>>()?, catalog_version: version.parse().ok()? })
@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn only_a_whole_record_proves_a_clean_shutdown() {
-        let (disk, dir) = (FaultyDisk::new(1), Path::new("/data"));
+        let disk = FaultyDisk::new(1);
+        let dir = Path::new("/data");
         disk.create_dir(dir).unwrap();
         assert_eq!(Gaps::read(&disk, dir).unwrap(), None);
         for (ended, is_in_memory) in [(false, true), (true, false)] {

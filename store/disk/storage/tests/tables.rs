@@ -279,7 +279,8 @@ fn lost_tables_are_refused_and_nothing_is_removed() {
         put(tables.as_mut(), TABLE_B, "k", "second");
         tables.persist_handle().persist().expect("the disk works");
         drop(tables);
-        let (place, aside) = (dir.path().join(SPACE).join(lost), dir.path().join("aside"));
+        let place = dir.path().join(SPACE).join(lost);
+        let aside = dir.path().join("aside");
         fs::rename(&place, &aside).expect("it is there");
         for _ in 0..2 {
             let refused = engine.open(SPACE).err();
@@ -355,7 +356,8 @@ fn a_crash_during_a_flush_leaves_the_state_before() {
     commit(tables.as_mut(), 1);
     tables.persist_handle().persist().expect("the disk works");
     let list = dir.path().join(SPACE).join("1").join("list");
-    let (before, len_bytes) = (fs::read(&list).expect("it is there"), disk_len_bytes(dir.path()));
+    let before = fs::read(&list).expect("it is there");
+    let len_bytes = disk_len_bytes(dir.path());
     commit(tables.as_mut(), 2);
     tables.persist_handle().persist().expect("the disk works");
     drop(tables);
@@ -377,7 +379,8 @@ const VALUE_LEN_BYTES: u64 = 1_000;
 /// Puts values that cannot be compressed, or deletes them.
 fn change(tables: &mut dyn Tables, keys: impl Iterator<Item = u64>, mut values: Option<&mut Rng>) {
     for key in keys {
-        let (mut batch, key) = (Batch::new(), Bytes::copy_from_slice(&key.to_be_bytes()));
+        let mut batch = Batch::new();
+        let key = Bytes::copy_from_slice(&key.to_be_bytes());
         match &mut values {
             Some(rng) => {
                 batch.put(TABLE_A, key, (0..VALUE_LEN_BYTES).map(|_| rng.next_u64() as u8).collect());
@@ -400,7 +403,8 @@ fn await_size(root: &Path, rows: u64, percent: u64) {
 
 #[test]
 fn the_files_follow_the_live_rows() {
-    let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
+    let dir = TempDir::new().expect("a directory");
+    let mut rng = Rng::new(1);
     let engine = engine(dir.path());
     let mut tables = engine.open(SPACE).expect("a new space");
     for round in 0..10 {
@@ -421,7 +425,8 @@ fn the_files_follow_the_live_rows() {
 #[test]
 fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
     for reserve_bytes in [0, u64::MAX] {
-        let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
+        let dir = TempDir::new().expect("a directory");
+        let mut rng = Rng::new(1);
         let options =
             TableOptions { reserve_bytes: Some(reserve_bytes), memtable_bytes: 128 << 10, ..options() };
         let engine = DiskEngine::new(dir.path(), options).expect("a fresh directory");
@@ -442,10 +447,12 @@ fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
 
 #[test]
 fn the_snapshot_of_an_idle_shard_keeps_no_files() {
-    let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
+    let dir = TempDir::new().expect("a directory");
+    let mut rng = Rng::new(1);
     let engine = engine(dir.path());
     let all = ShardedTables::open(engine.open(SPACE).expect("a new space"), &[]).expect("new tables");
-    let (mut idle, mut busy) = (all.shard(1), all.shard(2));
+    let mut idle = all.shard(1);
+    let mut busy = all.shard(2);
     change(idle.as_mut(), 0..1, Some(&mut rng));
     change(busy.as_mut(), 0..500, Some(&mut rng));
     let snapshot = idle.snapshot();
@@ -460,7 +467,8 @@ fn the_snapshot_of_an_idle_shard_keeps_no_files() {
 fn flushed_rows_leave_the_memory_of_idle_tables() {
     let dir = TempDir::new().expect("a directory");
     let mut tables = engine(dir.path()).open(SPACE).expect("a new space");
-    let (mut batch, value) = (Batch::new(), Bytes::from(vec![7; options().memtable_bytes as usize]));
+    let mut batch = Batch::new();
+    let value = Bytes::from(vec![7; options().memtable_bytes as usize]);
     batch.put(TABLE_A, "key".into(), value.clone());
     tables.commit(batch).expect("the disk works");
     let end = Instant::now() + Duration::from_secs(120);

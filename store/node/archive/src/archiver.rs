@@ -140,7 +140,8 @@ impl Archiver {
         Round { policy, members, led, confirmed }: Round,
         out: &mut Vec<Effect>,
     ) {
-        (self.policy, self.round) = (policy, self.round + 1);
+        self.policy = policy;
+        self.round += 1;
         self.writers.retain(|group, writer| led.get(group) == Some(&writer.term()));
         if self.round > self.progress_round + STALLED_ROUNDS {
             self.writers.values_mut().for_each(|writer| *writer.upload() = None);
@@ -198,7 +199,8 @@ impl Archiver {
     fn on_done(&mut self, purpose: Purpose, outcome: Option<Outcome>, out: &mut Vec<Effect>) {
         match (purpose, outcome) {
             (Purpose::ReadManifests(new, began), Some(Outcome::Manifest(read))) => {
-                (self.is_blocked, self.last_read) = (false, Some(began));
+                self.is_blocked = false;
+                self.last_read = Some(began);
                 self.published.merge(read);
                 for one in new {
                     if self.published.shards.get(&one.group).is_none_or(|known| known.version.0 <= one.term) {
@@ -274,8 +276,8 @@ impl Archiver {
             self.progress_round = self.round;
             return;
         };
-        let (purpose, job) =
-            (Purpose::Snapshot(group, upload.snapshot.id), upload.job(group, self.policy.object_len_bytes));
+        let purpose = Purpose::Snapshot(group, upload.snapshot.id);
+        let job = upload.job(group, self.policy.object_len_bytes);
         let done = job.map(|job| self.run(purpose, job, out));
         self.note(done);
     }

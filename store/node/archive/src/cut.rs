@@ -78,7 +78,8 @@ impl<'a> End<'a> {
         let mut end =
             End { objects, span, number: base.number, entries: vec![(base.index, base.causes.clone())] };
         // Searches the first segment that completes the moment, or else the last one.
-        let (mut low, mut high) = (base.number, span.end.saturating_sub(1));
+        let mut low = base.number;
+        let mut high = span.end.saturating_sub(1);
         while low < high {
             let middle = low.midpoint(high);
             match objects.segment(middle) {
@@ -102,8 +103,8 @@ impl<'a> End<'a> {
     fn enter(&mut self, number: u64, segment: Segment) {
         let causes = |entry| redis_head(entry).map(|head| head.stamp.causes).unwrap_or_default();
         let entries = segment.entries.iter().map(|(_, entry)| (entry.index, causes(entry)));
-        (self.number, self.entries) =
-            (number, [(segment.after, segment.causes)].into_iter().chain(entries).collect());
+        self.number = number;
+        self.entries = [(segment.after, segment.causes)].into_iter().chain(entries).collect();
     }
 
     fn index(&self) -> LogIndex {

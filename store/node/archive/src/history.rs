@@ -96,7 +96,8 @@ impl Window {
     /// The moments that are in each of the lists.
     pub fn common(lists: impl Iterator<Item = Vec<Window>>) -> Vec<Window> {
         let both = |one: &Window, other: &Window| {
-            let (from_ms, until_ms) = (one.from_ms.max(other.from_ms), one.until_ms.min(other.until_ms));
+            let from_ms = one.from_ms.max(other.from_ms);
+            let until_ms = one.until_ms.min(other.until_ms);
             (from_ms <= until_ms).then_some(Window { from_ms, until_ms })
         };
         let common = lists.reduce(|ones, others| {

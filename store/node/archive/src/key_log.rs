@@ -56,7 +56,8 @@ impl<'a> RedisLog<'a> {
         let Some(entry) = valid else { return };
         self.last = Some(entry.sequence);
         // The effects before this position belong to a transaction that was prepared at this time.
-        let (mut end, mut prepared_ms) = (0, entry_ms);
+        let mut end = 0;
+        let mut prepared_ms = entry_ms;
         for (position, effect) in entry.effects.iter().enumerate() {
             if effect.database < DATABASES_MAX {
                 let at_ms = if position < end { prepared_ms } else { entry_ms };
@@ -71,7 +72,8 @@ impl<'a> RedisLog<'a> {
                 effect.change.key().and_then(|record| self.prepared.remove(record))
                 && entry.effects[position + 1..].starts_with(&effects)
             {
-                (end, prepared_ms) = (position + 1 + effects.len(), at_ms);
+                end = position + 1 + effects.len();
+                prepared_ms = at_ms;
             }
         }
     }

@@ -52,8 +52,8 @@ impl ArchivedKeyspace {
 impl Manifest {
     /// The groups that need a history for `keyspace`, in order, each with the split that has created it.
     pub(crate) fn groups(&self, keyspace: &Keyspace) -> BTreeMap<GroupId, Option<Split>> {
-        let (id, count) =
-            (keyspace.id, if keyspace.level.has_leader() { keyspace.first_shard_count() } else { 1 });
+        let id = keyspace.id;
+        let count = if keyspace.level.has_leader() { keyspace.first_shard_count() } else { 1 };
         let histories = self.shards.range(id..).take_while(|(group, _)| group.keyspace() == id);
         let splits = histories.flat_map(|(_, history)| history.splits.values());
         let first = ShardSet::even(count).iter().map(|shard| (id.shard(shard), None));

@@ -30,9 +30,11 @@ impl<'a> Reader<'a> {
         manifest: &'a Manifest,
         keyspace: &'a Keyspace,
     ) -> Result<Reader<'a>, ReadError> {
-        let (mut shards, mut origins) = (BTreeMap::new(), BTreeMap::new());
+        let mut shards = BTreeMap::new();
+        let mut origins = BTreeMap::new();
         for (group, origin) in manifest.groups(keyspace) {
-            let (number, history) = ((group.0 - keyspace.id.0) as usize, manifest.shards.get(&group));
+            let number = (group.0 - keyspace.id.0) as usize;
+            let history = manifest.shards.get(&group);
             if history.is_none() && origin.is_none() {
                 return Err(ReadError::NotCovered);
             }
@@ -92,7 +94,8 @@ impl<'a> Reader<'a> {
 
     /// A keyspace with etcd keys at a revision.
     pub fn keys_at(&self, revision: Revision) -> Result<Kv, ReadError> {
-        let (objects, fits) = (self.shards[&0], |snapshot: &Snapshot| snapshot.revision <= revision);
+        let objects = self.shards[&0];
+        let fits = |snapshot: &Snapshot| snapshot.revision <= revision;
         let span = objects.history.spans.iter().rfind(|span| span.snapshots.iter().any(fits));
         let span = span.ok_or(ReadError::NotCovered)?;
         match self.load(objects, span, fits)?.run(span, span.last.index, Some(revision), &mut |_, _| {})? {

@@ -118,7 +118,8 @@ impl<'a> Replay<'a> {
             replay.applied >= upto
                 || matches!(&replay.data, Restored::Keys(kv) if revision.is_some_and(|at| kv.revision() >= at))
         };
-        let (objects, numbers) = (self.objects, self.snapshot.number..span.end);
+        let objects = self.objects;
+        let numbers = self.snapshot.number..span.end;
         let mut segments = numbers.clone().zip(objects.segments(numbers));
         while !is_done(self) {
             let Some((number, segment)) = segments.next() else {
@@ -151,7 +152,8 @@ impl<'a> Replay<'a> {
 
     /// As on a replica, an entry that cannot be decoded changes nothing.
     fn apply(&mut self, at_ms: i64, entry: &Entry) -> Result<(), ReadError> {
-        (self.applied, self.half) = (entry.index, None);
+        self.applied = entry.index;
+        self.half = None;
         match &mut self.data {
             Restored::Keys(kv) => {
                 let envelope = match &entry.payload {
@@ -168,7 +170,8 @@ impl<'a> Replay<'a> {
                     None
                 };
                 if let Some(entry) = redis_entry(entry).filter(|entry| entry.sequence.follows(self.last)) {
-                    (self.last, *ahead_ms) = (entry.sequence, entry.stamp.ahead_ms);
+                    self.last = entry.sequence;
+                    *ahead_ms = entry.stamp.ahead_ms;
                     dataset.apply_all(entry.at, &entry.effects);
                     // The next manifest lists it. Without that, half of the keys would be missing.
                     if split_at.is_some_and(|at| !self.objects.history.splits.contains_key(&at.into())) {

@@ -59,8 +59,8 @@ impl World {
     }
 
     fn write(&mut self, command: Command) {
-        let (index, envelope) =
-            (self.kv.applied().0.next(), Envelope { unix_ms: Some(self.now_ms + 500), ..command.into() });
+        let index = self.kv.applied().0.next();
+        let envelope = Envelope { unix_ms: Some(self.now_ms + 500), ..command.into() };
         self.kv.apply(index, self.term, Some(&envelope)).unwrap().outcome.unwrap();
         self.log.push(Entry { index, term: self.term, payload: Payload::Command(envelope.encode()) });
     }
@@ -73,7 +73,9 @@ impl World {
                 ..PutRequest::default()
             }));
             self.now_ms += ROUND_MS;
-            let (group, term, keyspace) = (self.keyspace.id, self.term, Arc::new(self.keyspace.clone()));
+            let group = self.keyspace.id;
+            let term = self.term;
+            let keyspace = Arc::new(self.keyspace.clone());
             let state = Some(ShardState::of_view(&self.kv.commit().unwrap().view));
             let confirmed = vec![Confirmed {
                 group,
@@ -161,7 +163,9 @@ fn an_outage_leaves_a_gap_only_if_the_log_is_gone() {
         world.run(5);
         assert_eq!(world.archiver.error(), Some("gone"));
         world.log.retain(|_| keeps_log);
-        (world.archiver, world.term, world.is_bucket_gone) = (Archiver::new(Rng::new(2)), Term(2), false);
+        world.archiver = Archiver::new(Rng::new(2));
+        world.term = Term(2);
+        world.is_bucket_gone = false;
         world.run(5);
         assert_eq!(world.windows_s(), expect);
         world.check_all_moments();
@@ -199,8 +203,11 @@ fn a_log_that_is_always_too_short_does_not_fill_the_bucket() {
 
 #[test]
 fn a_log_that_has_lost_stored_entries_gets_a_new_snapshot() {
-    let (mut world, shorter) = (World::after(8), World::after(7));
-    (world.kv, world.log, world.term) = (shorter.kv, shorter.log, Term(2));
+    let mut world = World::after(8);
+    let shorter = World::after(7);
+    world.kv = shorter.kv;
+    world.log = shorter.log;
+    world.term = Term(2);
     world.run(4);
     assert_eq!(world.windows_s(), [(1, 8), (9, 12)]);
     assert_eq!([8000, 12_000].map(|at_ms| world.keys_at(at_ms).unwrap()), [8, 11]);
@@ -237,8 +244,8 @@ fn a_new_snapshot_follows_when_objects_disappear() {
 async fn a_missing_manifest_or_claim_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let to = Destination { url: dir.path().to_str().unwrap().to_owned(), ..Destination::default() };
-    let (world, bucket) =
-        (World::after(3), Bucket::new(&to, Bucket::claim(&to, "one").await.unwrap()).unwrap());
+    let world = World::after(3);
+    let bucket = Bucket::new(&to, Bucket::claim(&to, "one").await.unwrap()).unwrap();
     let slot = world.manifest().shards[&world.keyspace.id].slot;
     for (node, slot) in [(1, slot), (2, 7)] {
         bucket.write_manifest(NodeId(node), slot, world.objects["manifest"].clone()).await.unwrap();

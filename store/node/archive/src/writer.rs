@@ -177,7 +177,8 @@ impl ShardWriter {
 
     fn needs_snapshot(&mut self, policy: &Policy) -> bool {
         let requested_ms = policy.requested_ms.max(self.lost_ms);
-        let (now_ms, span) = (self.target.ended_ms, self.span());
+        let now_ms = self.target.ended_ms;
+        let span = self.span();
         let Some(last) = span.snapshots.last() else { return span.until_ms > 0 };
         let is_long = span.logged_bytes - last.logged_bytes >= last.len_bytes.max(LOG_LEN_BYTES)
             || span.end - last.number >= SEGMENTS_MAX;
@@ -188,13 +189,15 @@ impl ShardWriter {
 
     /// Continues with the content of the tables, at the start or after a gap.
     fn begin_span(&mut self, state: &ShardState, out: &mut Vec<Effect>) -> Result<(), TableError> {
-        let (group, (_, causes)) = (self.history.group, last_entry(&*state.stored.rows)?);
+        let group = self.history.group;
+        let (_, causes) = last_entry(&*state.stored.rows)?;
         let before = self.history.spans.last().and_then(Span::window);
         let is_repeated = before.is_none() && !self.history.spans.is_empty();
         self.gap_since_ms = self.gap_since_ms.or(before.map(|window| window.until_ms));
         out.push(Effect::Archived { group, upto: state.stored.at.index });
         self.history.begin_span(Span { last: state.stored_at(), causes, ..Span::default() });
-        (self.is_checked, self.upload) = (true, None);
+        self.is_checked = true;
+        self.upload = None;
         // If the log is too short for even one round, snapshots would only fill the bucket. So the log comes first.
         if is_repeated { Ok(()) } else { self.begin_snapshot(state) }
     }
@@ -221,10 +224,12 @@ impl ShardWriter {
 
     /// The next job for the log, if there is one. Its result goes to [`ShardWriter::on_log_done`].
     pub fn log_job(&mut self, policy: &Policy) -> Option<Job> {
-        let (state, span) = (self.target.state.as_ref()?, self.history.spans.last_mut()?);
+        let state = self.target.state.as_ref()?;
+        let span = self.history.spans.last_mut()?;
         match &mut self.log {
             LogState::Ready if self.is_checked && span.last.index >= state.applied => {
-                (span.until_ms, span.hash) = (span.until_ms.max(self.target.began_ms), Some(state.hash));
+                span.until_ms = span.until_ms.max(self.target.began_ms);
+                span.hash = Some(state.hash);
                 let uploading = self.upload.as_mut().map(|upload| &mut upload.snapshot);
                 for snapshot in span.snapshots.last_mut().into_iter().chain(uploading) {
                     if snapshot.index == span.last.index {
@@ -237,16 +242,19 @@ impl ShardWriter {
             LogState::Ready => {
                 self.log = LogState::Reading(Vec::new());
                 let first = if self.is_checked { span.last.index.next() } else { span.last.index };
-                let (group, max_bytes) = (self.target.group, policy.object_len_bytes);
+                let group = self.target.group;
+                let max_bytes = policy.object_len_bytes;
                 Some(Job::ReadLog { group, first, last: state.applied, max_bytes })
             }
             LogState::Partial(entries) => {
-                let (first, max_bytes) = (entries.last()?.index.next(), room_bytes(entries, policy));
+                let first = entries.last()?.index.next();
+                let max_bytes = room_bytes(entries, policy);
                 self.log = LogState::Reading(std::mem::take(entries));
                 Some(Job::ReadLog { group: self.target.group, first, last: state.applied, max_bytes })
             }
             LogState::Built(content, next) => {
-                let (content, number) = (std::mem::take(content), span.end);
+                let content = std::mem::take(content);
+                let number = span.end;
                 self.log = LogState::Storing(std::mem::take(next));
                 Some(Job::Put { name: self.history.segment_name(number), content })
             }
@@ -325,7 +333,8 @@ impl ShardWriter {
 
     fn build(&mut self, entries: Vec<Entry>) -> LogState {
         let ShardState { applied, hash, .. } = *self.state();
-        let (ended_ms, span) = (self.target.ended_ms, self.span());
+        let ended_ms = self.target.ended_ms;
+        let span = self.span();
         let mut next =
             Span { snapshots: Vec::new(), end: span.end + 1, causes: span.causes.clone(), ..*span };
         let stamp = |mut entry: Entry| {
@@ -341,7 +350,9 @@ impl ShardWriter {
         if next.hash.is_some() {
             next.until_ms = next.until_ms.max(self.target.began_ms);
         }
-        let (until_ms, hash, span) = (next.until_ms, next.hash, self.span());
+        let until_ms = next.until_ms;
+        let hash = next.hash;
+        let span = self.span();
         let content =
             Segment { after: span.last.index, causes: span.causes.clone(), entries, until_ms, hash }
                 .encoded();
@@ -382,7 +393,8 @@ impl ShardWriter {
         };
         let mut snapshot = upload.snapshot;
         if !has_log {
-            (snapshot.at_ms, span.until_ms) = (now_ms, now_ms);
+            snapshot.at_ms = now_ms;
+            span.until_ms = now_ms;
         }
         span.snapshots.push(snapshot);
     }

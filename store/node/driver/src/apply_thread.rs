@@ -216,7 +216,8 @@ impl Actor for SharedMachine {
             return false;
         }
         // A thread that adds more jobs meanwhile wakes the machine's own thread.
-        let (count, mut is_done) = (self.jobs.len(), true);
+        let count = self.jobs.len();
+        let mut is_done = true;
         for _ in 0..count {
             let Some(job) = self.jobs.pop() else { break };
             match job {
@@ -404,7 +405,8 @@ impl Applier {
     }
 
     fn execute(&mut self, group: &GroupShared) {
-        let (mut messages, mut completions) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut completions = Vec::new();
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {

@@ -50,7 +50,8 @@ impl Handle {
 
     /// Passes the progress of the backup to one group, or to all.
     fn set_archived(&self, only: Option<GroupId>, upto: Option<LogIndex>) {
-        let (registry, unix_ms) = (self.inner.registry.load(), self.unix_ms());
+        let registry = self.inner.registry.load();
+        let unix_ms = self.unix_ms();
         for shard in registry.shards.values().filter(|shard| shard.group.has_leader) {
             let group = shard.group.id;
             if only.is_none_or(|only| only == group) {
@@ -103,10 +104,12 @@ struct Session<'a> {
 impl Session<'_> {
     async fn run(&self) {
         let seed = getrandom::u64().expect("the node has used the random device at its start");
-        let (mut archiver, mut jobs, mut effects) =
-            (Archiver::new(Rng::new(seed)), FuturesUnordered::new(), Vec::new());
-        let (mut round, mut rounds, mut led_since_ms) =
-            (Box::pin(self.round(Instant::now(), BTreeMap::new())), 0, BTreeMap::new());
+        let mut archiver = Archiver::new(Rng::new(seed));
+        let mut jobs = FuturesUnordered::new();
+        let mut effects = Vec::new();
+        let mut round = Box::pin(self.round(Instant::now(), BTreeMap::new()));
+        let mut rounds = 0;
+        let mut led_since_ms = BTreeMap::new();
         loop {
             let input = tokio::select! {
                 Some((id, result)) = jobs.next() => Input::Done(id, result),
@@ -141,7 +144,8 @@ impl Session<'_> {
             let status = shard.shard().group.status.borrow();
             (status.is_leader() && shard.diverged().is_none()).then_some(status.term)
         };
-        let (default, mut led) = (term(&self.node.default_keyspace()), Vec::new());
+        let default = term(&self.node.default_keyspace());
+        let mut led = Vec::new();
         for keyspace in self.node.hosted_keyspaces() {
             if keyspace.has_leader() {
                 led.extend(
@@ -166,7 +170,8 @@ impl Session<'_> {
             sleep_until(due_at.min(Instant::now() + POLL_INTERVAL)).await;
             self.node.backup_settings().filter(|now| *now == self.settings)?;
         }
-        let (began_at, led) = (Instant::now(), self.led());
+        let began_at = Instant::now();
+        let led = self.led();
         self.node.set_archived(None, Some(LogIndex(0)));
         self.reader.borrow_mut().keep_last_index();
         let confirmed = join_all(led.iter().map(|(shard, term)| self.confirm(shard, *term))).await;
@@ -181,7 +186,8 @@ impl Session<'_> {
     }
 
     async fn confirm(&self, shard: &Keyspace, term: Term) -> Option<Confirmed> {
-        let (group, began_ms) = (&shard.shard().group, self.node.unix_ms());
+        let group = &shard.shard().group;
+        let began_ms = self.node.unix_ms();
         let leader = if shard.has_leader() { shard.clone() } else { self.node.default_keyspace() };
         let options = RequestOptions { timeout: Some(CONFIRM_TIMEOUT), ..RequestOptions::default() };
         leader.confirm(Duration::ZERO, options).await.ok()?;
@@ -193,7 +199,8 @@ impl Session<'_> {
                 ShardState { applied, hash, stored, revision: Revision(0) }
             }
         });
-        let (keyspace, ended_ms) = (shard.declaration(), self.node.unix_ms());
+        let keyspace = shard.declaration();
+        let ended_ms = self.node.unix_ms();
         // A purge empties the shared state of a shard.
         let has_data = state.as_ref().is_none_or(|state| state.applied > LogIndex(0));
         let leads = leader.status().borrow().term == term;
@@ -263,7 +270,8 @@ impl Session<'_> {
     }
 
     fn report(&self, archiver: &Archiver, led_since_ms: &mut BTreeMap<GroupId, i64>) {
-        let (now_ms, before) = (self.node.unix_ms(), std::mem::take(led_since_ms));
+        let now_ms = self.node.unix_ms();
+        let before = std::mem::take(led_since_ms);
         let mut progress =
             BackupProgress { error: archiver.error().map(str::to_owned), keyspaces: BTreeMap::new() };
         for (shard, _) in self.led().into_iter().filter(|(shard, _)| !shard.is_retired()) {
@@ -279,7 +287,8 @@ impl Session<'_> {
             if all.shards > 0 {
                 all.windows = Window::common([windows, std::mem::take(&mut all.windows)].into_iter());
             }
-            (all.shards, all.due_ms) = (all.shards + 1, all.due_ms.min(due_ms));
+            all.shards += 1;
+            all.due_ms = all.due_ms.min(due_ms);
         }
         let failed = self.node.inner.shared.backup.hold().replace(progress).and_then(|before| before.error);
         match (failed, archiver.error()) {
@@ -294,7 +303,8 @@ impl Session<'_> {
 fn rows_of(keyspace: Keyspace) -> Rows {
     let (sender, rows) = mpsc::channel(1);
     tokio::spawn(async move {
-        let (mut backup, mut has_more) = (keyspace.backup(), true);
+        let mut backup = keyspace.backup();
+        let mut has_more = true;
         while has_more {
             let step = backup.next().await;
             has_more = matches!(step, Ok(BackupStep::Rows { .. }));

@@ -115,8 +115,8 @@ impl AuditLog {
 
     fn record_at(&self, now: SystemTime, kind: AuditKind, event: impl FnOnce() -> AuditEvent) {
         let Some(dir) = &self.dir else { return };
-        let (mut open, now) =
-            (self.files[kind as usize].hold(), now.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let mut open = self.files[kind as usize].hold();
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         open.second =
             (now.as_secs(), if open.second.0 == now.as_secs() { open.second.1.saturating_add(1) } else { 1 });
         if kind == AuditKind::Refusal && open.second.1 > REFUSALS_PER_S {
@@ -188,7 +188,8 @@ fn paths(dir: &Path, kind: AuditKind) -> [PathBuf; 2] {
 
 fn rfc3339(unix: std::time::Duration) -> String {
     let at = time::OffsetDateTime::UNIX_EPOCH + unix;
-    let ((year, month, day), (hour, minute, second, ms)) = (at.to_calendar_date(), at.to_hms_milli());
+    let (year, month, day) = at.to_calendar_date();
+    let (hour, minute, second, ms) = at.to_hms_milli();
     format!("{year}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", u8::from(month))
 }
 

@@ -160,7 +160,8 @@ impl Handle {
     }
 
     async fn catalog_within(&self, freshness: Freshness) -> Result<Arc<Members>, RequestFailure> {
-        let (default, deadline) = (self.default_keyspace(), Instant::now() + self.timing().request_timeout());
+        let default = self.default_keyspace();
+        let deadline = Instant::now() + self.timing().request_timeout();
         let wanted =
             default.fresh_view(freshness, RequestOptions::default()).await?.members().catalog.version.max(1);
         if self.declarations().version() < wanted {
@@ -263,7 +264,8 @@ impl Handle {
         &self,
         change: impl Fn(&Declarations) -> Result<Change, ChangeRefusal>,
     ) -> Result<(GroupId, u64), ChangeError> {
-        let (default, deadline) = (self.default_keyspace(), Instant::now() + self.timing().request_timeout());
+        let default = self.default_keyspace();
+        let deadline = Instant::now() + self.timing().request_timeout();
         // Concurrent changes would refuse each other.
         let turn = timeout_at(deadline, self.inner.changing.lock()).await;
         let _turn = turn.map_err(|_| RequestFailure::Overloaded)?;
@@ -300,7 +302,8 @@ impl Handle {
     }
 
     async fn await_responding(&self, id: GroupId, version: u64) -> Changed {
-        let (default, deadline) = (self.default_keyspace(), Instant::now() + self.timing().request_timeout());
+        let default = self.default_keyspace();
+        let deadline = Instant::now() + self.timing().request_timeout();
         loop {
             let list = default.local_view().members().clone();
             if Instant::now() >= deadline || !list.unconfirmed(version).any(|member| self.responds(member)) {
@@ -367,9 +370,11 @@ impl Keyspace {
 
 /// Confirms each version of the catalog that this node has put in force. The leader also purges expired keyspaces.
 pub async fn keep_up(node: Handle) {
-    let (default, mut in_force) = (node.default_keyspace(), node.inner.in_force.subscribe());
+    let default = node.default_keyspace();
+    let mut in_force = node.inner.in_force.subscribe();
     loop {
-        let (list, version) = (default.local_view().members().clone(), *in_force.borrow_and_update());
+        let list = default.local_view().members().clone();
+        let version = *in_force.borrow_and_update();
         // The list shows whether these have worked.
         if let Some(confirmation) = CatalogFollower::confirmation(&list, node.inner.me, version) {
             let _ = default.execute_own(confirmation).await;

@@ -185,7 +185,8 @@ impl DiskSpace {
 
 /// Removes the ballast if less than its size is free. Returns the free space before that.
 pub fn release_ballast(data_dir: &Path, options: &StorageOptions) -> Option<FreeSpace> {
-    let (free, path) = (FreeSpace::of(data_dir, options.reserve_bytes)?, data_dir.join(BALLAST_FILE));
+    let free = FreeSpace::of(data_dir, options.reserve_bytes)?;
+    let path = data_dir.join(BALLAST_FILE);
     if free.len_bytes < BALLAST_SEGMENTS * options.segment_bytes && fs::remove_file(&path).is_ok() {
         tracing::warn!(path = %path.display(), "the disk is full: removed the ballast, to free space for deletes");
     }

@@ -260,7 +260,8 @@ impl Executor {
         match change {
             ShardChange::Open(shard) => {
                 let handle = self.node.opening.hold().remove(&shard.id()).expect("it was put there before");
-                let (group, durable) = (shard.id(), *handle.group.applied.borrow());
+                let group = shard.id();
+                let durable = *handle.group.applied.borrow();
                 self.disk
                     .log
                     .send(LogJob::Open { group, exit: (handle.inbox.clone(), self.peers.senders()) });

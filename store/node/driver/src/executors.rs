@@ -137,8 +137,8 @@ impl Executors {
     /// # Errors
     /// [`StartError::System`]. The node must stop.
     pub fn start(&mut self) -> Result<(), StartError> {
-        let (default, timing) =
-            (Handle { inner: self.node.clone() }.default_keyspace(), self.node.config.timing);
+        let default = Handle { inner: self.node.clone() }.default_keyspace();
+        let timing = self.node.config.timing;
         for (position, slot) in self.all.iter_mut().enumerate() {
             let Some(mut executor) = slot.waiting.take() else { continue };
             if let Some(monitors) = self.monitors.as_ref().filter(|_| slot.has_leaders) {

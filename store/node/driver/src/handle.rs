@@ -181,7 +181,8 @@ impl Handle {
     /// The same in milliseconds.
     #[must_use]
     pub fn unix_ms(&self) -> i64 {
-        let (now, own) = (self.inner.clock.now(), self.inner.clock.unix());
+        let now = self.inner.clock.now();
+        let own = self.inner.clock.unix();
         self.inner.shared.wall_clocks().common(now, own).unwrap_or(own).0
     }
 

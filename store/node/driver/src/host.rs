@@ -51,9 +51,11 @@ impl Host {
     /// # Errors
     /// [`OpenError`]. The call can be repeated.
     pub fn follow(&mut self, follower: &mut CatalogFollower) -> Result<(), OpenError> {
-        let (node, default) = (self.node.clone(), Handle { inner: self.node.clone() }.default_keyspace());
+        let node = self.node.clone();
+        let default = Handle { inner: self.node.clone() }.default_keyspace();
         // The tables are at least as new as a view that was read before them.
-        let (list, tables) = (default.local_view().members().clone(), default.shard().group.persist_handle());
+        let list = default.local_view().members().clone();
+        let tables = default.shard().group.persist_handle();
         follower
             .set_backed_up(default.local_view().backup_settings().is_ok_and(|settings| !settings.is_empty()));
         let update = follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
@@ -128,7 +130,8 @@ impl Host {
     fn place(&mut self, keyspace: &Keyspace, registry: &mut Registry) -> Setup {
         let HandleInner { config, shared, .. } = &*self.node;
         let hosted = registry.keyspaces.entry(keyspace.id).or_insert_with(|| {
-            let (timeout, meter) = (config.timing.request_timeout(), config.memory_meter.clone());
+            let timeout = config.timing.request_timeout();
+            let meter = config.memory_meter.clone();
             let routing = Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter);
             routing.declare(keyspace.shard_map(), keyspace.shard_set());
             Arc::new(Hosted::new(
@@ -146,7 +149,8 @@ impl Host {
     }
 
     fn add(&self, (shard, handle): (Shard, ShardHandle), hosted: &Hosted, registry: &mut Registry) {
-        let (id, handle) = (shard.id(), Arc::new(handle));
+        let id = shard.id();
+        let handle = Arc::new(handle);
         let number = (id.0 - handle.group.declaration.load().id.0) as usize;
         registry.shards.insert(id, handle.clone());
         self.node.opening.hold().insert(id, handle.clone());
@@ -166,7 +170,8 @@ impl Host {
     fn with_machine(&self, setup: &Setup, opened: OpenedGroup) -> (Shard, ShardHandle) {
         let OpenedGroup { group, mut machine, .. } = opened;
         let HandleInner { config, clock, shared, .. } = &*self.node;
-        let (id, inbox) = (group.id(), setup.inbox.clone());
+        let id = group.id();
+        let inbox = setup.inbox.clone();
         let running = SharedMachine::new(id, self.pool.clone());
         match &mut machine {
             Machine::Keys(machine) => {
@@ -175,8 +180,8 @@ impl Host {
             }
             Machine::Redis(machine) => {
                 machine.set_up(self.pubsub(setup), config.memory_meter.clone());
-                let (jobs, steps_max) =
-                    (running.jobs.clone(), config.script_instructions_max.unwrap_or(STEPS_MAX));
+                let jobs = running.jobs.clone();
+                let steps_max = config.script_instructions_max.unwrap_or(STEPS_MAX);
                 let supervisor = BusyLeader::new(id, jobs, inbox.clone(), *clock, shared.clone(), steps_max);
                 machine.set_supervisor(Arc::new(supervisor));
             }

@@ -104,8 +104,10 @@ mod tests {
 
     #[test]
     fn an_executor_is_stalled_while_the_reader_of_its_messages_is() {
-        let (ms, at) = (Duration::from_millis, Time::from_millis);
-        let (detector, activity) = (StallDetector::new(ms(50), ms(300)), Arc::<Activity>::default());
+        let ms = Duration::from_millis;
+        let at = Time::from_millis;
+        let detector = StallDetector::new(ms(50), ms(300));
+        let activity = Arc::<Activity>::default();
         let mut reader = StallMonitor::new(at(0), detector, activity.clone(), activity.clone());
         let mut other = StallMonitor::new(at(0), detector, Arc::default(), activity);
         let run = |monitor: &mut StallMonitor, now| {

@@ -229,7 +229,8 @@ impl Keyspace {
         envelope: impl Into<Envelope>,
         options: RequestOptions,
     ) -> Result<WriteResult, RequestFailure> {
-        let (traced, begun_at) = (self.begin_step(options), self.node.clock.now());
+        let traced = self.begin_step(options);
+        let begun_at = self.node.clock.now();
         let trace = traced.map(|(context, _)| context);
         let response = self.execute_traced(Envelope { trace, ..envelope.into() }, options).await;
         self.count(begun_at, 1, response.as_ref().err().copied());
@@ -322,7 +323,8 @@ impl Keyspace {
         let traced = self.begin_step(options);
         let deadline = self.deadline(options);
         let (waiting, end) = self.node.shared.waiters.register();
-        let (sequence, require_leader) = (waiting.sequence, options.require_leader);
+        let sequence = waiting.sequence;
+        let require_leader = options.require_leader;
         let read = ReadRequest { sequence, deadline, require_leader, max_staleness };
         let requested_at = self.node.clock.now();
         self.send(Event::Read(self.shard().group.id, read))?;

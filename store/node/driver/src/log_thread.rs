@@ -207,7 +207,8 @@ impl LogWriter {
 
     /// Writes and syncs the waiting jobs as one batch, if there are any.
     fn write(&mut self, jobs: &JobQueue<LogJob>) -> Result<(), WalError> {
-        let (mut batch, mut len_bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut len_bytes = 0;
         while batch.len() < MAX_APPENDS_PER_SYNC
             && len_bytes < MAX_LEN_BYTES_PER_SYNC
             && let Some(job) = jobs.pop()
@@ -265,7 +266,8 @@ fn write_batch(
 ) -> Result<bool, WalError> {
     let mut go_on = true;
     let mut done: BTreeMap<GroupId, Completed> = BTreeMap::new();
-    let (mut compactions, mut reads) = (Vec::new(), Vec::new());
+    let mut compactions = Vec::new();
+    let mut reads = Vec::new();
     let mut all_traced = Vec::new();
     let appends = batch.len();
     for job in batch {

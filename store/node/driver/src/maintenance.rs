@@ -52,7 +52,8 @@ pub struct Maintenance {
 impl Maintenance {
     pub fn new(node: Arc<HandleInner>, log: LogSender, reader: Option<WalReader>) -> Maintenance {
         let now = Instant::now();
-        let (limits, persisted) = ((RetentionLimits::NONE, now), (now, 0));
+        let limits = (RetentionLimits::NONE, now);
+        let persisted = (now, 0);
         Maintenance { node, groups: BTreeMap::new(), log, reader, limits, persisted, forgot_at: now }
     }
 
@@ -72,7 +73,8 @@ impl Maintenance {
                     self.groups.get(&group).map_or(Ok(()), |one| persist_one(one, index, &self.node.shared))
                 }
                 Ok(MaintenanceJob::Open { shard, durable }) => {
-                    let (group, snapshots) = (shard.group.id, SnapshotReader::default());
+                    let group = shard.group.id;
+                    let snapshots = SnapshotReader::default();
                     self.groups.insert(group, Maintained { shard, snapshots, durable });
                     Ok(())
                 }
@@ -134,8 +136,8 @@ impl Maintenance {
 
     fn persist_if_due(&mut self) -> Result<(), ()> {
         let shared = &self.node.shared;
-        let (elapsed, written_bytes) =
-            (self.persisted.0.elapsed(), shared.log_written_bytes.load(Ordering::Relaxed));
+        let elapsed = self.persisted.0.elapsed();
+        let written_bytes = shared.log_written_bytes.load(Ordering::Relaxed);
         let has_grown = written_bytes - self.persisted.1 >= self.node.config.storage.segment_bytes;
         let is_awaited = shared.disk_space.awaits_flush() && elapsed >= CHECK_INTERVAL;
         if !(has_grown || is_awaited || elapsed >= PERSIST_INTERVAL) {

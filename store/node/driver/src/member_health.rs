@@ -30,7 +30,8 @@ impl HealthMonitor {
     /// Knows no members yet. The seed must differ between nodes and starts: responses to an earlier process must not
     /// count.
     pub fn new(me: NodeId, now: Time, seed: u64) -> HealthMonitor {
-        let (detector, members) = (Detector::new(me, now, seed), Arc::from([]));
+        let detector = Detector::new(me, now, seed);
+        let members = Arc::from([]);
         HealthMonitor { me, detector, members, effects: Vec::new() }
     }
 

@@ -24,13 +24,15 @@ impl Handle {
     /// Requests the published statuses of the other members. It needs neither a leader nor a majority. It does not wait
     /// for members that the failure detector suspects, or that did not respond last time.
     pub async fn member_statuses(&self) -> Vec<Bytes> {
-        let (monitoring, mut awaited) = (&self.inner.shared.monitoring, self.responding_members());
+        let monitoring = &self.inner.shared.monitoring;
+        let mut awaited = self.responding_members();
         let others: BTreeSet<NodeId> = self.member_health().into_keys().collect();
         let late = std::mem::replace(&mut monitoring.state.hold().requested, others.clone());
         awaited.retain(|id| !late.contains(id));
         self.send_to(&others, Message::StatusRequest);
         monitoring.wait(STATUS_TIMEOUT, |state| state.requested.is_disjoint(&awaited)).await;
-        let (now, state) = (self.inner.clock.now(), monitoring.state.hold());
+        let now = self.inner.clock.now();
+        let state = monitoring.state.hold();
         let is_usable =
             |(at, status): &&(Time, Bytes)| now.since(*at) < STATUS_LIFETIME && !status.is_empty();
         state.received.values().filter(is_usable).map(|(_, status)| status.clone()).collect()
@@ -52,7 +54,8 @@ impl Handle {
     /// How long ago members have announced their shutdown, unless they are back.
     #[must_use]
     pub fn member_shutdowns(&self) -> BTreeMap<NodeId, Duration> {
-        let (now, state) = (self.inner.clock.now(), self.inner.shared.monitoring.state.hold());
+        let now = self.inner.clock.now();
+        let state = self.inner.shared.monitoring.state.hold();
         state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect()
     }
 

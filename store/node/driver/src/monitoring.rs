@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn a_shutdown_is_remembered_until_the_member_is_back_or_removed() {
-        let (monitoring, later) = (Monitoring::default(), Time(1) + 100 * SHUTDOWN_KEPT_FOR);
+        let monitoring = Monitoring::default();
+        let later = Time(1) + 100 * SHUTDOWN_KEPT_FOR;
         let is_known = |now, members: &[NodeId]| {
             monitoring.forget(now, members);
             monitoring.state.hold().shutdowns.contains_key(&PEER)

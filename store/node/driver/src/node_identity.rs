@@ -69,7 +69,8 @@ impl NodeIdentity {
         if let Some(me) = members.iter_mut().find(|member| member.name == config.name) {
             me.id = identity.node;
         }
-        let (cluster, me) = (identity.cluster, identity.node);
+        let cluster = identity.cluster;
+        let me = identity.node;
         NodeIdentity { cluster, me, initial_voters, is_new: false, directory, members }
     }
 }

@@ -185,7 +185,8 @@ mod tests {
             std::fs::write(&path, text).expect("written");
             PeerSecret::read(&path)
         };
-        let (old, new) = ("o".repeat(64), "n".repeat(64));
+        let old = "o".repeat(64);
+        let new = "n".repeat(64);
         let before = read(&format!("{old}\n")).expect("one secret");
         let between = read(&format!("{old}\n\n {new} \r\n")).expect("two secrets");
         let after = read(&new).expect("one secret");

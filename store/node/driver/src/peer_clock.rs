@@ -71,9 +71,10 @@ mod tests {
     #[test]
     fn a_delayed_message_is_old_on_the_clock_of_its_receiver() {
         // Node a started 90 s before node b.
-        let (a, b) = (PeerClock::default(), PeerClock::default());
-        let (on_a, on_b) =
-            (|s: u64| Time::from_millis(1000 * (s + 90)), |s: u64| Time::from_millis(1000 * s));
+        let a = PeerClock::default();
+        let b = PeerClock::default();
+        let on_a = |s: u64| Time::from_millis(1000 * (s + 90));
+        let on_b = |s: u64| Time::from_millis(1000 * s);
         let unknown = a.on_send(on_a(1));
         assert_eq!(unknown.on_receivers_clock(on_b(7)), on_b(7));
         b.on_urgent(on_b(1), unknown);

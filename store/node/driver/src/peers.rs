@@ -131,7 +131,8 @@ impl Peers {
     }
 
     pub fn new(node: Arc<HandleInner>, hello: Hello, security: PeerSecurity, senders: PeerSenders) -> Self {
-        let (links, detours) = (BTreeMap::new(), Detours::new(node.me));
+        let links = BTreeMap::new();
+        let detours = Detours::new(node.me);
         Peers {
             hello,
             security,
@@ -219,8 +220,8 @@ impl Peers {
 
     fn dial(&self, to: NodeId, addresses: &[String], lane: u8) -> Outgoing {
         let hello = Hello { to, lane: self.hello.lane + lane, ..self.hello.clone() };
-        let (peer_directory, traffic) =
-            (self.node.peer_directory.clone(), self.node.shared.meters.traffic.with(to));
+        let peer_directory = self.node.peer_directory.clone();
+        let traffic = self.node.shared.meters.traffic.with(to);
         Outgoing::start(
             addresses.to_vec(),
             hello,

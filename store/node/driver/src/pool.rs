@@ -61,7 +61,8 @@ impl Pool {
         let workers = Mutex::new(Workers { ready: VecDeque::new(), idle: Vec::new(), threads: None });
         let timers = Mutex::new(Some(Timers::new()));
         let pool = Arc::new(Pool { clock, workers, timers, timers_changed: Condvar::new() });
-        let (of_timers, of_work) = (pool.clone(), pool.clone());
+        let of_timers = pool.clone();
+        let of_work = pool.clone();
         let started = {
             let mut workers = pool.workers.hold();
             let threads = workers.threads.insert(threads);
@@ -118,7 +119,8 @@ impl Pool {
 
     /// `None` if this thread must end.
     fn next_task(&self) -> Option<Arc<dyn Task>> {
-        let (me, mut idle_since) = (thread::current(), None);
+        let me = thread::current();
+        let mut idle_since = None;
         loop {
             let mut workers = self.workers.hold();
             let place =

@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn a_published_message_that_was_overtaken_is_dropped() {
-        let (order, at) = (PublishOrder::default(), Time::from_millis);
+        let order = PublishOrder::default();
+        let at = Time::from_millis;
         let admit = |now, neighbor, sent| order.admit(at(now), NodeId(neighbor), at(sent));
         assert!(admit(0, 3, 100) && admit(1, 2, 102));
         assert!(!admit(2, 3, 101));

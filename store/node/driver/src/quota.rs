@@ -53,7 +53,9 @@ impl Keyspace {
     /// # Errors
     /// [`OverQuota`]. Await [`Keyspace::pace_refusal`] before the client gets it.
     pub fn admit(&self, connection: &mut ConnectionPermits, requests: usize) -> Result<(), OverQuota> {
-        let (keyspace, usage, declared) = (self.id(), self.usage(), self.shard().group.declaration.load());
+        let keyspace = self.id();
+        let usage = self.usage();
+        let declared = self.shard().group.declaration.load();
         if connection.0.iter().all(|permit| permit.keyspace != keyspace) {
             let max = declared.quota_connections.map_or(u32::MAX, u32::from);
             let more = |open| (open < max).then_some(open + 1);
@@ -77,10 +79,8 @@ impl Keyspace {
     /// [`OverQuota::Bytes`].
     pub fn admit_growth(&self, len_bytes: usize) -> Result<(), OverQuota> {
         let Some(quota) = self.shard().group.declaration.load().quota_bytes else { return Ok(()) };
-        let (used, share) = (
-            || self.redis_usage().map(|shard| shard.len_bytes),
-            quota.0 / self.hosted.routing.shards().numbers.len() as u64,
-        );
+        let used = || self.redis_usage().map(|shard| shard.len_bytes);
+        let share = quota.0 / self.hosted.routing.shards().numbers.len() as u64;
         let is_too_large = len_bytes > SMALL_LEN_BYTES && used().sum::<u64>() + len_bytes as u64 > quota.0;
         let is_full = !self.has_leader() && used().any(|used| used > share);
         if is_too_large || is_full { Err(OverQuota::Bytes(quota.0)) } else { Ok(()) }

@@ -42,7 +42,9 @@ impl Handle {
             return self.send_to(&BTreeSet::from([order.node]), Message::Recover { order });
         }
         if let Some(shard) = self.inner.registry.load().shards.get(&order.group) {
-            let (keyspace, group, last_index) = (shard.group.name(), order.group.0, order.last.1.0);
+            let keyspace = shard.group.name();
+            let group = order.group.0;
+            let last_index = order.last.1.0;
             tracing::warn!(keyspace, group, last_index, "recovering a shard by force: later writes are lost");
             shard.inbox.complete_while_busy(Event::Input(Input::Recover(order)));
         }
@@ -55,8 +57,9 @@ impl Handle {
     }
 
     async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {
-        let (registry, mut report, mut listing) =
-            (self.inner.registry.load_full(), RecoveryReport::default(), Vec::new());
+        let registry = self.inner.registry.load_full();
+        let mut report = RecoveryReport::default();
+        let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
             let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };
             if lists_prepared && own.is_redis && own.has_copy && (own.leads || own.is_stranded) {

@@ -39,7 +39,8 @@ impl Hosted {
         inboxes: ByShard<Inbox>,
         routing: Arc<Routing>,
     ) -> Hosted {
-        let (is_retired, is_read_only) = (AtomicBool::new(!is_serving), AtomicBool::new(keyspace.read_only));
+        let is_retired = AtomicBool::new(!is_serving);
+        let is_read_only = AtomicBool::new(keyspace.read_only);
         Hosted { name: keyspace.name.clone(), shards, inboxes, routing, is_retired, is_read_only }
     }
 

@@ -82,7 +82,10 @@ mod tests {
 
     #[test]
     fn only_the_response_to_the_last_numbered_heartbeat_counts() {
-        let (mut trips, meters, peer, group) = (RoundTrips::default(), Meters::new(), NodeId(2), GroupId(1));
+        let mut trips = RoundTrips::default();
+        let meters = Meters::new();
+        let peer = NodeId(2);
+        let group = GroupId(1);
         let mut exchange = |sent: &[u64], answered: &[u64]| {
             for round in sent {
                 let beat = raft(Body::Heartbeat { commit: LogIndex(0), round: *round });
@@ -103,7 +106,10 @@ mod tests {
 
     #[test]
     fn without_a_number_the_first_unanswered_heartbeat_counts() {
-        let (mut trips, meters, peer, group) = (RoundTrips::default(), Meters::new(), NodeId(2), GroupId(1));
+        let mut trips = RoundTrips::default();
+        let meters = Meters::new();
+        let peer = NodeId(2);
+        let group = GroupId(1);
         for at_ms in [100, 6000, 6050, 6100] {
             let beat = raft(Body::Heartbeat { commit: LogIndex(0), round: 0 });
             trips.on_send(Time::from_millis(at_ms), peer, group, &beat);

@@ -10,7 +10,8 @@ pub async fn split_and_move(node: Handle) {
     let (default, mut policy) = (node.default_keyspace(), ShardPolicy::default());
     loop {
         tokio::time::sleep(ShardPolicy::INTERVAL).await;
-        let (list, declarations) = (&default.local_view().members().clone(), &node.declarations());
+        let list = &default.local_view().members().clone();
+        let declarations = &node.declarations();
         let mut led = Vec::new();
         for keyspace in node.hosted_keyspaces().filter(|keyspace| keyspace.declaration().may_split()) {
             led.extend(keyspace.shards().filter_map(|shard| observe(&shard, list)));
@@ -33,8 +34,9 @@ pub async fn split_and_move(node: Handle) {
                         Ok(Change::Split { name: name(all).ok_or(ChangeRefusal::Overtaken)?, at })
                     };
                     if node.change_keyspace(split).await.is_ok() {
-                        let (keyspace, len_bytes, busy_permille) =
-                            (name(declarations), usage.len_bytes, usage.busy_permille);
+                        let keyspace = name(declarations);
+                        let len_bytes = usage.len_bytes;
+                        let busy_permille = usage.busy_permille;
                         tracing::info!(
                             keyspace,
                             new_shard = at,
@@ -52,7 +54,8 @@ pub async fn split_and_move(node: Handle) {
 /// `None` unless this node leads the shard.
 fn observe(shard: &Keyspace, list: &Members) -> Option<Observation> {
     let group = &shard.shard().group;
-    let (load, data) = (group.activity.load.take(), shard.redis_shard().status);
+    let load = group.activity.load.take();
+    let data = shard.redis_shard().status;
     let status = group.status.borrow();
     status.is_leader().then(|| {
         let is_placed =

@@ -108,7 +108,8 @@ impl GroupShared {
         view: Arc<View>,
         persist: Arc<dyn Persist>,
     ) -> Self {
-        let (has_leader, data) = (keyspace.load().level.has_leader(), keyspace.load().data);
+        let has_leader = keyspace.load().level.has_leader();
+        let data = keyspace.load().data;
         GroupShared {
             id: status.group,
             complete_until_ns: AtomicU64::new(0),
@@ -160,7 +161,8 @@ impl GroupShared {
         redis.sizes.extend(replica.database_sizes());
         redis.status = replica.redis_status();
         let status = replica.status();
-        let (round, is_outrun) = (status.row_rounds, status.is_outrun());
+        let round = status.row_rounds;
+        let is_outrun = status.is_outrun();
         let received_bytes = status.copied_len_bytes;
         let before = redis.replica.replace(status);
         drop(redis);
@@ -226,7 +228,8 @@ impl GroupShared {
             }
             Machine::Redis(machine) => {
                 let mut redis = self.redis();
-                (redis.status, redis.state) = (machine.status(), machine.state());
+                redis.status = machine.status();
+                redis.state = machine.state();
                 redis.sizes.clear();
                 redis.sizes.extend(machine.database_sizes());
                 if std::mem::take(&mut redis.lists_prepared) {

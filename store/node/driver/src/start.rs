@@ -119,7 +119,8 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     };
     let surroundings = Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds };
     let running = Running::start(handle, opened, surroundings)?;
-    let (node, deadline) = (running.handle(), Instant::now() + running.handle.timing().request_timeout());
+    let node = running.handle();
+    let deadline = Instant::now() + running.handle.timing().request_timeout();
     while is_alone
         && node.declarations().version() == 0
         && node.failure().borrow().is_none()
@@ -182,16 +183,18 @@ impl Running {
         let Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds } =
             surroundings;
         let Opened { groups, replicas, log, bootstrap: first_start, catalog } = opened;
-        let (node, shared) = (handle.inner.clone(), handle.inner.shared.clone());
+        let node = handle.inner.clone();
+        let shared = handle.inner.shared.clone();
         node.peer_directory.bootstrapping.begin(first_start);
         node.in_force.send_replace(catalog.in_force());
         let threads = || Threads::new(&node.config.name, &shared);
-        let (shared_log, (maintenance, maintenance_jobs)) =
-            (Arc::<SharedLog>::default(), maintenance_job::channel());
+        let shared_log = Arc::<SharedLog>::default();
+        let (maintenance, maintenance_jobs) = maintenance_job::channel();
         let disk = DiskThreads { log: LogSender::new(shared_log.clone()), maintenance };
         let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
         let (wake_catalog, changes) = mpsc::sync_channel(1);
-        let (peer_directory, executors) = (node.peer_directory.clone(), Arc::default());
+        let peer_directory = node.peer_directory.clone();
+        let executors = Arc::default();
         let members_changed =
             MembersChanged { peer_directory, shared: shared.clone(), catalog: wake_catalog, executors };
         let executors =
@@ -223,7 +226,8 @@ impl Running {
         host.executors.add_task(Box::pin(publish(handle.default_keyspace())));
         host.executors.add_task(Box::pin(keep_up(handle.clone())));
         host.executors.add_task(Box::pin(crate::shard_policy::split_and_move(handle.clone())));
-        let (inbox, monitors) = (host.executors.first().clone(), host.executors.monitors());
+        let inbox = host.executors.first().clone();
+        let monitors = host.executors.monitors();
         let host = Arc::new(Mutex::new(Some((host, catalog))));
         let mut running = Running {
             handle,
@@ -241,7 +245,8 @@ impl Running {
         host.hold().iter_mut().try_for_each(|(host, _)| host.executors.start())?;
         running.threads.spawn("catalog", move || follow_catalog(&host, &changes))?;
         if let Some(monitors) = monitors {
-            let (stopped, clock) = (running.stop_signal(), node.clock);
+            let stopped = running.stop_signal();
+            let clock = node.clock;
             running.threads.spawn("keepalive", move || send_keepalives(&monitors, clock, &stopped))?;
         }
         Ok(running)
@@ -253,12 +258,14 @@ impl Running {
         shared_log: Arc<SharedLog>,
         maintenance_jobs: mpsc::Receiver<MaintenanceJob>,
     ) -> Result<(), StartError> {
-        let (node, shared) = (self.handle.inner.clone(), self.handle.inner.shared.clone());
+        let node = self.handle.inner.clone();
+        let shared = self.handle.inner.shared.clone();
         let maintenance =
             Maintenance::new(node.clone(), self.disk.log.clone(), log.wal().map(|wal| wal.reader()));
         if let Some(reader) = log.wal().map(|wal| wal.reader()) {
-            let (handle, sender, stop) =
-                (self.handle.clone(), self.disk.log.clone(), self.stop_backup.clone());
+            let handle = self.handle.clone();
+            let sender = self.disk.log.clone();
+            let stop = self.stop_backup.clone();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             self.threads.spawn("backup", move || {
                 runtime.block_on(stop.run_until_cancelled(archiving::run(&handle, &sender, reader)));

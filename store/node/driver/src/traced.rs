@@ -83,7 +83,8 @@ impl TracedRequests {
             let Some(Appended { parent, context, at }) = self.entries.remove(&(group, entry.index)) else {
                 continue;
             };
-            let (start, end) = (self.clock.instant(at), self.clock.instant(now));
+            let start = self.clock.instant(at);
+            let end = self.clock.instant(now);
             let mut span = self.tracer.span(context, Some(parent.span), "replicate", start, end);
             span.attributes = vec![
                 ("quorate.log.index", SpanValue::Number(entry.index.0)),
@@ -95,7 +96,8 @@ impl TracedRequests {
     }
 
     fn end_step(&self, parent: TraceContext, name: &'static str, start: Time, end: Time) {
-        let (start, end) = (self.clock.instant(start), self.clock.instant(end));
+        let start = self.clock.instant(start);
+        let end = self.clock.instant(end);
         self.tracer.end(self.tracer.span(self.tracer.child(parent), Some(parent.span), name, start, end));
     }
 }

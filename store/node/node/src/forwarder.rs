@@ -93,15 +93,17 @@ impl<T> Forwarder<T> {
         requests: impl Iterator<Item = (ForwardedRequest, T)>,
         out: &mut Vec<Effect>,
     ) {
-        let (mut batch, mut first, mut len_bytes) =
-            (Vec::with_capacity(requests.size_hint().0), self.last_number + 1, 0);
+        let mut batch = Vec::with_capacity(requests.size_hint().0);
+        let mut first = self.last_number + 1;
+        let mut len_bytes = 0;
         for (request, sent) in requests {
             self.last_number += 1;
             self.sent.insert(self.last_number, sent);
             let own_len_bytes = request.body.len_bytes();
             if len_bytes + own_len_bytes > BATCH_LEN_BYTES {
                 self.send_numbered(route, first, std::mem::take(&mut batch), out);
-                (first, len_bytes) = (self.last_number, 0);
+                first = self.last_number;
+                len_bytes = 0;
             }
             len_bytes += own_len_bytes;
             batch.push(request);
@@ -200,7 +202,8 @@ mod tests {
     #[test]
     fn requests_are_numbered_across_messages_of_a_limited_size() {
         let mut sender = Forwarder::new(1);
-        let (before, large) = (sender.last_number(), 2 * BATCH_LEN_BYTES);
+        let before = sender.last_number();
+        let large = 2 * BATCH_LEN_BYTES;
         let sent = batches(&mut sender, 1, &[large, 1, 2, large, 3]);
         let shapes: Vec<_> = sent.iter().map(|batch| (batch.first - before, batch.requests.len())).collect();
         assert_eq!(shapes, [(1, 1), (2, 2), (4, 1), (5, 1)]);

@@ -47,7 +47,8 @@ impl Node {
     /// # Panics
     /// If the node already has this shard.
     pub fn add(&mut self, now: Time, shard: Shard, out: &mut Vec<Effect>) {
-        let (id, deadline) = (shard.id(), shard.next_deadline());
+        let id = shard.id();
+        let deadline = shard.next_deadline();
         let mut hosted = Hosted { shard, deadline, has_changed: true };
         self.lasting.iter().for_each(|input| hosted.step(now, input.clone(), out));
         assert!(self.shards.insert(id, hosted).is_none(), "shard {id} was added twice");
@@ -154,7 +155,8 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
         // This node forwards requests to them. And they may have been removed without learning of it.
         return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));
     }
-    let (leader, members) = (group.raft.leader(), group.raft.possible_members());
+    let leader = group.raft.leader();
+    let members = group.raft.possible_members();
     let has_contact = if group.id == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
     *has_contact |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
     match (leader, &mut needs.members) {

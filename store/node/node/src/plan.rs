@@ -260,12 +260,14 @@ const fn by_read_index(guarantee: &'static str) -> Guarantee {
 
 /// Operations that only need the contacted node.
 const fn by_one_node(guarantee: &'static str, minority_side: &'static str) -> Guarantee {
-    let (round_trips, pacelc) = (NONE, Pacelc::AvailableAlways);
+    let round_trips = NONE;
+    let pacelc = Pacelc::AvailableAlways;
     Guarantee { guarantee, round_trips, majority_side: CONTINUES, minority_side, pacelc }
 }
 
 const fn refused(reason: &'static str) -> Guarantee {
-    let (guarantee, refused) = (reason, "refused");
+    let guarantee = reason;
+    let refused = "refused";
     let pacelc = Pacelc::ConsistentAlways;
     Guarantee { guarantee, round_trips: None, majority_side: refused, minority_side: refused, pacelc }
 }
@@ -388,8 +390,8 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
     }
     let shards = plan.keyspace.shards().len();
     if let Some(nodes) = replicas.filter(|_| plan.keyspace.may_split()) {
-        let (noun, mib) =
-            (if shards == 1 { "shard" } else { "shards" }, plan.keyspace.split_len_bytes() >> 20);
+        let noun = if shards == 1 { "shard" } else { "shards" };
+        let mib = plan.keyspace.split_len_bytes() >> 20;
         let _ = writeln!(
             out,
             "The data starts with {shards} {noun}. Each shard is on {nodes} nodes, and splits above {mib} MiB or under load."

@@ -56,7 +56,8 @@ impl<T> ReadRounds<T> {
 
     /// Removes these rounds. Returns when the newest one started, if there is one, and all their reads.
     pub fn take(&mut self, rounds: impl RangeBounds<u64> + Clone) -> (Option<Time>, Vec<T>) {
-        let (mut started_at, mut taken) = (None, Vec::new());
+        let mut started_at = None;
+        let mut taken = Vec::new();
         while let Some(round) = self.rounds.range(rounds.clone()).next().map(|(round, _)| *round) {
             let (at, reads) = self.rounds.remove(&round).expect("it was just found");
             started_at = Some(at);

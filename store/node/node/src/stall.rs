@@ -66,8 +66,10 @@ mod tests {
 
     #[test]
     fn a_stall_begins_when_a_thread_is_late_and_ends_when_it_hangs() {
-        let (ms, at) = (Duration::from_millis, Time::from_millis);
-        let (detector, ran_at) = (StallDetector::new(ms(50), ms(300)), at(1_000));
+        let ms = Duration::from_millis;
+        let at = Time::from_millis;
+        let detector = StallDetector::new(ms(50), ms(300));
+        let ran_at = at(1_000);
         let is_stalled = [999, 1_029, 1_030, 2_499, 2_500].map(|now| detector.is_stalled(at(now), ran_at));
         assert_eq!(is_stalled, [false, false, true, true, false]);
         let check =

@@ -67,7 +67,8 @@ impl WallClocks {
     /// Knows no other members yet.
     #[must_use]
     pub fn new(me: NodeId, now: Time) -> Self {
-        let (others, reported) = (BTreeMap::new(), BTreeMap::new());
+        let others = BTreeMap::new();
+        let reported = BTreeMap::new();
         WallClocks { me, started_at: now, sent_at: None, own_epoch_ms: 0, others, reported }
     }
 
@@ -238,7 +239,8 @@ mod tests {
     fn the_message_with_the_shortest_round_trip_counts() {
         let mut clocks = clocks(&[0, 0]);
         let mut receive = |sent_ms: u64, now_ms: u64, unix_ms: i64| {
-            let (sent_at, now) = (Time::from_millis(sent_ms), Time::from_millis(now_ms));
+            let sent_at = Time::from_millis(sent_ms);
+            let now = Time::from_millis(now_ms);
             clocks.on_time(sent_at, now, NodeId(2), UnixMs(UNIX_MS + unix_ms));
             clocks.ahead_ms()[&NodeId(2)]
         };

@@ -100,7 +100,8 @@ impl Cluster {
 
     fn with(settings: impl Fn(&mut Config)) -> Cluster {
         let member = |id: u64| {
-            let (engine, mut protocol) = (MemoryEngine::default(), Config::new(NodeId(id)));
+            let engine = MemoryEngine::default();
+            let mut protocol = Config::new(NodeId(id));
             settings(&mut protocol);
             let replica = open(protocol.clone(), &engine, Vec::new(), Time(0), true);
             (NodeId(id), Member { replica, protocol, engine, log: Vec::new() })
@@ -213,7 +214,8 @@ impl Cluster {
     /// A client waits until `copies` other nodes have all that `node` has written.
     fn wait(&mut self, node: u64, copies: usize, ms: u64) -> u64 {
         self.last += 1;
-        let (sequence, deadline) = (self.last, Time(self.now.0 + ms * 1_000_000));
+        let sequence = self.last;
+        let deadline = Time(self.now.0 + ms * 1_000_000);
         let next = self.members[&NodeId(node)].replica.core().next_dot().sequence;
         let written = LogIndex(next - 1);
         self.step(NodeId(node), Input::Wait { group: GROUP, sequence, written, copies, deadline });
@@ -232,7 +234,8 @@ impl Cluster {
 
     fn join(&mut self, id: u64) {
         self.change(&MemberCommand::Add { member: member(id) });
-        let (engine, protocol) = (MemoryEngine::default(), Config::new(NodeId(id)));
+        let engine = MemoryEngine::default();
+        let protocol = Config::new(NodeId(id));
         let replica = open(protocol.clone(), &engine, Vec::new(), self.now, true);
         self.members.insert(NodeId(id), Member { replica, protocol, engine, log: Vec::new() });
     }
@@ -431,7 +434,9 @@ fn unsupported_commands_are_refused_with_a_reason() {
 #[test]
 fn reads_and_writes_need_as_many_nodes_as_declared() {
     let mut cluster = Cluster::with(|protocol| {
-        (protocol.write_quorum, protocol.read_quorum, protocol.is_strict) = (2, 2, true);
+        protocol.write_quorum = 2;
+        protocol.read_quorum = 2;
+        protocol.is_strict = true;
     });
     cluster.run(100);
     assert_eq!(cluster.get(1, "SET key 1"), Reply::OK);
@@ -441,7 +446,8 @@ fn reads_and_writes_need_as_many_nodes_as_declared() {
     cluster.cut_off = vec![NodeId(3)];
     cluster.run(2_000);
     assert_eq!(cluster.get(1, "SET key 2"), Reply::OK);
-    let (write, read) = (cluster.send_request(3, "SET key 3"), cluster.send_request(3, "GET key"));
+    let write = cluster.send_request(3, "SET key 3");
+    let read = cluster.send_request(3, "GET key");
     cluster.run(2_000);
     for request in [write, read] {
         assert_eq!(cluster.outcomes[&request], Err(RequestFailure::TooFewReplicas));

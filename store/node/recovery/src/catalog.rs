@@ -97,7 +97,8 @@ impl CatalogFollower {
         }
         let mut before: BTreeMap<GroupId, &Keyspace> =
             self.declarations.hosted().map(|was| (was.id, was)).collect();
-        let (mut shards, mut altered) = (Shards::default(), Vec::new());
+        let mut shards = Shards::default();
+        let mut altered = Vec::new();
         for keyspace in declarations.hosted() {
             match before.remove(&keyspace.id) {
                 Some(was) if was == keyspace => {}
@@ -109,7 +110,8 @@ impl CatalogFollower {
                         .iter()
                         .for_each(|recorder| recorder.on_open(keyspace));
                     for child in keyspace.splits.iter().filter(|shard| !was.splits.contains(*shard)) {
-                        let (id, me) = (keyspace.id.shard(child), self.opener.plan.me);
+                        let id = keyspace.id.shard(child);
+                        let me = self.opener.plan.me;
                         bug!(
                             ChildNotOpened,
                             if list.placement(id).is_some_and(|placed| !placed.nodes.contains(&me)) {
@@ -137,7 +139,8 @@ impl CatalogFollower {
             self.opener.logs.entry(group).or_default().is_in_memory = true;
         }
         self.record(false, &declarations)?;
-        (self.declarations, self.list) = (declarations.clone(), list.clone());
+        self.declarations = declarations.clone();
+        self.list = list.clone();
         let Shards { groups, replicas } = shards;
         Ok(Some(CatalogUpdate { declarations, groups, replicas, altered, purged }))
     }
@@ -147,7 +150,8 @@ impl CatalogFollower {
     /// # Errors
     /// [`OpenError`]. The version is not in force yet, and the call can be repeated.
     pub fn finish(&mut self) -> Result<(), OpenError> {
-        let (catalog, in_memory) = (&self.list.catalog, in_memory(&self.declarations).collect::<Vec<_>>());
+        let catalog = &self.list.catalog;
+        let in_memory = in_memory(&self.declarations).collect::<Vec<_>>();
         self.opener.logs.retain(|group, gap| {
             gap.is_in_memory &= in_memory.contains(group);
             !catalog.is_purged(*group) && *gap != quorate_storage::Gap::default()

@@ -44,7 +44,10 @@ pub fn open(
     seed: impl FnMut() -> u64,
 ) -> Result<Opened, OpenError> {
     let mut data_dir = DataDir::open(disk.as_ref(), path)?;
-    let (cluster, node, name, bootstrap) = (plan.cluster, plan.me, plan.name.clone(), plan.bootstrap.clone());
+    let cluster = plan.cluster;
+    let node = plan.me;
+    let name = plan.name.clone();
+    let bootstrap = plan.bootstrap.clone();
     data_dir.establish(disk.as_ref(), &Identity { cluster, node, name, bootstrap })?;
     plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.start());
     let options = WalOptions { cluster, node, segment_bytes: plan.segment_bytes };
@@ -60,7 +63,8 @@ pub fn open(
     let engine = open_engine(&data_dir.tables_dir())
         .map_err(|source| OpenError::Tables { keyspace: "all".to_owned(), source })?;
     let opener = Opener::new(plan.clone(), engine, recovered, gaps.unwrap_or_default());
-    let (bootstrap, dir) = (Bootstrap::durable(disk.clone(), data_dir), (disk.clone(), path.to_path_buf()));
+    let bootstrap = Bootstrap::durable(disk.clone(), data_dir);
+    let dir = (disk.clone(), path.to_path_buf());
     open_keyspaces(opener, Log::durable(wal), bootstrap, Some(dir), now, seed)
 }
 

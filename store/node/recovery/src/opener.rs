@@ -118,7 +118,8 @@ impl Opener {
         let mut protocol = keyspace.protocol(&self.plan.leaderless);
         protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards
         let options = ReplicaOptions { id, level: keyspace.level.name(), databases: DATABASES_MAX, protocol };
-        let (may_lack_entries, min_incarnation) = (!self.gaps.ended, self.plan.min_incarnation);
+        let may_lack_entries = !self.gaps.ended;
+        let min_incarnation = self.plan.min_incarnation;
         let replayed = entries.iter().filter(|entry| entry.index > stored).count();
         let guard = self.plan.crash_recovery.guard(id, replayed as u64);
         let recovered = RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, guard };
@@ -135,7 +136,8 @@ impl Opener {
         seed: u64,
     ) -> Result<OpenedGroup, OpenError> {
         let mut rng = Rng::new(seed).fork();
-        let (redis_seed, sole_leader) = (rng.next_u64(), SoleLeader::default());
+        let redis_seed = rng.next_u64();
+        let sole_leader = SoleLeader::default();
         let range_end = RangeEnd::default();
         let mut machine = match keyspace.data {
             Data::Keys => self.keys_machine(keyspace, id, now, seed)?,
@@ -215,7 +217,8 @@ impl Opener {
             Entry::Vacant(space) => space
                 .insert((shard_tables::sharded(&self.engine, keyspace).map_err(failed)?, Offers::default())),
         };
-        let (me, keyspace) = (self.plan.me, keyspace.clone());
+        let me = self.plan.me;
+        let keyspace = keyspace.clone();
         let options =
             RedisOptions { me, group, databases: DATABASES_MAX, keyspace, sole_leader, range_end, rng };
         let machine =
@@ -265,7 +268,8 @@ impl Opener {
         had_log: bool,
         log: &mut Log,
     ) -> Result<(), OpenError> {
-        let (term, is_in_memory) = (restored.hard_state.term, keyspace.durability == Durability::Memory);
+        let term = restored.hard_state.term;
+        let is_in_memory = keyspace.durability == Durability::Memory;
         // The record can be unreadable.
         let noted = self.gaps.logs.get(&id).copied().unwrap_or(Gap { complete_since: Term(0), is_in_memory });
         let mut complete_since = match had_log {

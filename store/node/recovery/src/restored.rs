@@ -75,7 +75,8 @@ pub fn restore<T, E: std::error::Error + 'static>(
         return Err(RestoreError::HasData { dir: path.to_path_buf() });
     }
     let engine = open_engine(&data_dir.tables_dir())?;
-    let (mut filled, mut state) = (Vec::new(), StateHash::default());
+    let mut filled = Vec::new();
+    let mut state = StateHash::default();
     let default = declarations.get(DEFAULT_KEYSPACE).expect("all declarations have it");
     // The catalog needs the default keyspace, even if that has no backup.
     let empty = keyspaces.iter().all(|keyspace| keyspace.id != DEFAULT_GROUP).then_some(default);
@@ -135,6 +136,7 @@ fn restored_row(cluster: ClusterId, keyspace: &str, data: &RestoredData) -> RowH
         RestoredData::Keys(kv) => (kv.state_hash(), kv.revision()),
         RestoredData::Redis(state) => (*state, Revision(0)),
     };
-    let (state, revision) = (state.0.to_le_bytes(), revision.0.to_le_bytes());
+    let state = state.0.to_le_bytes();
+    let revision = revision.0.to_le_bytes();
     RowHash::new().part(&cluster.0.to_le_bytes()).part(keyspace.as_bytes()).part(&state).part(&revision)
 }

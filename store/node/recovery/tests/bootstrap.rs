@@ -118,11 +118,13 @@ impl Cluster {
 
 #[test]
 fn no_member_participates_with_a_second_directory() {
-    let (mut completed, mut refused) = (0, 0);
+    let mut completed = 0;
+    let mut refused = 0;
     for seed in 0..200 {
         let mut cluster = Cluster::new(seed * 1000);
         for _ in 0..200 {
-            let (at, other) = (cluster.rng.below(3) as usize, cluster.rng.below(2) as usize + 1);
+            let at = cluster.rng.below(3) as usize;
+            let other = cluster.rng.below(2) as usize + 1;
             match cluster.rng.below(40) {
                 0 => cluster.crash(at),
                 1 => cluster.lose_disk(at),

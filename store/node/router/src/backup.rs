@@ -77,7 +77,8 @@ impl Backup {
                 self.state = BackupRound::Probe;
             }
             BackupRound::Begin => {
-                (self.left, self.state) = (self.shards(context).len(), BackupRound::Ready);
+                self.left = self.shards(context).len();
+                self.state = BackupRound::Ready;
             }
             BackupRound::Probe => return self.on_probed(context),
             BackupRound::Pause => self.on_paused(context),
@@ -136,7 +137,9 @@ impl Backup {
         let barrier = |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
         self.barriers = context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
         if self.barriers.len() == self.shards(context).len() {
-            (self.left, self.failures, self.state) = (self.barriers.len(), 0, BackupRound::Ready);
+            self.left = self.barriers.len();
+            self.failures = 0;
+            self.state = BackupRound::Ready;
             return Poll::Pending;
         }
         context.release_all();
@@ -153,7 +156,9 @@ impl Backup {
             self.reader = context.random();
         }
         // A transaction is decided in its last shard, so the caller knows each decision before it needs it.
-        let (shard, reader, chunk) = (self.shard(context), self.reader, self.chunk);
+        let shard = self.shard(context);
+        let reader = self.reader;
+        let chunk = self.chunk;
         let body = match self.barriers.get(self.left - 1) {
             Some(&barrier) => ShardRequest::Barrier(BarrierRequest::Read { barrier, reader, chunk }),
             None => ShardRequest::ReadRows { backup: reader, chunk },
@@ -165,10 +170,14 @@ impl Backup {
     fn on_read(&mut self, context: &mut Context<'_>) -> End {
         let failure = match context.take_outcome() {
             Ok(ShardResponse::Rows { rows, is_last }) => {
-                let (shard, is_first) = (self.shard(context), self.chunk == 0);
-                (self.chunk, self.state) = (self.chunk + 1, BackupRound::Ready);
+                let shard = self.shard(context);
+                let is_first = self.chunk == 0;
+                self.chunk += 1;
+                self.state = BackupRound::Ready;
                 if is_last {
-                    (self.left, self.chunk, self.failures) = (self.left - 1, 0, 0);
+                    self.left -= 1;
+                    self.chunk = 0;
+                    self.failures = 0;
                     context.release_last();
                 }
                 context.out.push(Effect::Backup(Ok(BackupStep::Rows { shard, rows, is_first, is_last })));

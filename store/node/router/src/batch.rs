@@ -74,7 +74,8 @@ impl Batch {
                     queue.outcomes.append(&mut ready!(outcomes));
                 }
             }
-            (self.continued, context.round.shards) = (None, self.shards);
+            self.continued = None;
+            context.round.shards = self.shards;
         }
         for call in context.take_calls() {
             self.queues.get_mut(&call.shard).expect("it has sent the request").on_outcome(call.outcome);
@@ -144,7 +145,8 @@ impl ShardQueue {
                         return;
                     }
                 });
-                (self.window, self.refusal) = (1, Some(refusal));
+                self.window = 1;
+                self.refusal = Some(refusal);
                 replies
             }
             Ok(ShardResponse::Refused(Refusal::Moved { range_end, mut returned })) => {

@@ -128,7 +128,8 @@ impl Round {
         let is_enough =
             self.is_enough.zip(outcome.as_ref().ok()).is_some_and(|(accepts, body)| accepts(body));
         call.outcome = outcome.map_err(|failure| without_doubt(failure, call.can_repeat));
-        (call.seen, call.is_pending) = (seen, false);
+        call.seen = seen;
+        call.is_pending = false;
         self.pending -= 1;
         if is_enough {
             self.calls.iter_mut().for_each(|call| call.is_pending = false);
@@ -178,7 +179,8 @@ impl Context<'_> {
         {
             coverage_points::RANGE_MOVED.reach();
             self.routing.shards.learn(range_end);
-            let (old, new) = (self.shards(), self.routing.shards());
+            let old = self.shards();
+            let new = self.routing.shards();
             let has = |map: ShardMap| map.numbers.contains(range_end.into());
             if has(new) != has(old) || new.is_sharded != old.is_sharded {
                 self.round.stuck_since = None;
@@ -210,7 +212,8 @@ impl Context<'_> {
         };
         // The shard responds to these in any case. Once a script has begun, it may take as long as it needs.
         let give_up_at = if may_take_long { NEVER } else { deadline + GRACE };
-        let (id, can_repeat) = (CallId(self.round.next_id), body.can_repeat());
+        let id = CallId(self.round.next_id);
+        let can_repeat = body.can_repeat();
         let outcome = Err(without_doubt(RequestFailure::TimedOut, can_repeat));
         self.round.calls.push(RoundRequest {
             shard,
@@ -265,7 +268,8 @@ impl Context<'_> {
         let max = self.staleness_of_shards().filter(|max| *max >= REFRESHED_STALENESS_MIN);
         if max.is_some_and(|max| self.routing.is_refresh_due(self.now, max / 4)) {
             self.send_to_all(&ShardRequest::Commands(Vec::new()));
-            (self.round.calls, self.round.pending) = (Vec::new(), 0);
+            self.round.calls = Vec::new();
+            self.round.pending = 0;
         }
     }
 
@@ -344,7 +348,8 @@ impl Context<'_> {
     pub fn release_last(&mut self) -> bool {
         let Some((shard, body)) = self.round.releases.pop() else { return false };
         self.send(shard, body);
-        (self.round.calls, self.round.pending) = (Vec::new(), 0);
+        self.round.calls = Vec::new();
+        self.round.pending = 0;
         true
     }
 

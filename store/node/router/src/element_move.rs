@@ -74,7 +74,8 @@ impl ElementMove {
     /// The reads that decide what the command does.
     pub fn reads(&self) -> Vec<Command> {
         let arguments = self.command.arguments();
-        let (source, target) = (&arguments[1], &arguments[2]);
+        let source = &arguments[1];
+        let target = &arguments[2];
         match self.kind {
             Kind::List { from, .. } => vec![
                 self.build("LINDEX", [source, &from.choose("0", "-1").into()]),
@@ -92,7 +93,8 @@ impl ElementMove {
     /// Decides with the replies to [`ElementMove::reads`]. Like Redis, it ignores the target if the source is missing.
     pub fn decide(&self, replies: &[Reply]) -> Decision {
         let arguments = self.command.arguments();
-        let (source, target) = (&arguments[1], &arguments[2]);
+        let source = &arguments[1];
+        let target = &arguments[2];
         let error = replies.iter().find(|reply| reply.is_error());
         match (&self.kind, &replies[0], error) {
             (Kind::List { .. }, Reply::Null, _) | (Kind::Set, Reply::Integer(0), _) => {
@@ -112,7 +114,8 @@ impl ElementMove {
             (Kind::Pop { keys }, ..) => {
                 // If no key exists, the first one checks the options.
                 let first = replies.iter().position(|exists| *exists != Reply::Integer(0)).unwrap_or(0);
-                let (one, options) = (Bytes::from("1"), &arguments[2 + keys..]);
+                let one = Bytes::from("1");
+                let options = &arguments[2 + keys..];
                 let own = [&one, &arguments[2 + first]].into_iter().chain(options);
                 Decision::Write(vec![self.build(self.command.spec().name, own)])
             }

@@ -159,9 +159,10 @@ impl FanOut {
         commands: Vec<Command>,
         scope_of: fn(&Command) -> Scope,
     ) -> (FanOut, BTreeMap<usize, ShardCommands>) {
-        let (shards, only_shards) = (context.shards(), context.session.only_shards.as_deref());
-        let (mut split, mut sources) =
-            (BTreeMap::<usize, ShardCommands>::new(), Vec::with_capacity(commands.len()));
+        let shards = context.shards();
+        let only_shards = context.session.only_shards.as_deref();
+        let mut split = BTreeMap::<usize, ShardCommands>::new();
+        let mut sources = Vec::with_capacity(commands.len());
         for (position, command) in commands.into_iter().enumerate() {
             let mut add = |shard: usize, command: Command| {
                 let own = split.entry(shard).or_default();
@@ -247,7 +248,8 @@ pub(crate) fn all_replies(outcomes: Vec<Outcome>, is_read: bool) -> Result<Vec<R
 
 /// A command for each shard that has some of the keys.
 fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>) {
-    let (name, arguments) = (command.spec().name, command.arguments());
+    let name = command.spec().name;
+    let arguments = command.arguments();
     let parts = (name == "msetex").then(|| msetex_parts(command)).flatten();
     let (groups, options) = parts.unwrap_or((&arguments[1..], &[]));
     let groups = groups.chunks(if name.starts_with("mset") { 2 } else { 1 }).enumerate();

@@ -237,8 +237,8 @@ impl Optimistic {
                 element,
             ));
         }
-        let (used, shards) =
-            (self.used_keys(), context.shards().group(self.versions.clone(), |version| &version.key));
+        let used = self.used_keys();
+        let shards = context.shards().group(self.versions.clone(), |version| &version.key);
         let len_max_bytes = VALUES_LEN_MAX_BYTES / shards.len().max(1);
         for (shard, mut watched) in shards {
             let keys = watched.iter().map(|version| (version.database, version.key.clone()));
@@ -251,7 +251,8 @@ impl Optimistic {
 
     fn dry_run(&self, context: &mut Context<'_>, values: Vec<Command>) -> OptimisticRound {
         let shard = plan::first_shard(context.shards(), &[], &self.commands);
-        let (commands, seed) = (self.commands.clone(), self.seed);
+        let commands = self.commands.clone();
+        let seed = self.seed;
         context.send(shard, ShardRequest::DryRun { values: values.clone(), commands, seed });
         OptimisticRound::DryRun(values)
     }

@@ -89,7 +89,8 @@ impl Pipeline {
 
     fn next_commands(&mut self, context: &mut Context<'_>) -> Option<Running> {
         context.refresh_shards();
-        let (shards, first) = (context.shards(), self.left.front()?);
+        let shards = context.shards();
+        let first = self.left.front()?;
         let refusal = context.limit_replies().refusal().map(Ok);
         if let Some(outcome) = self.has_failed.then_some(Err(RequestFailure::NotApplied)).or(refusal) {
             self.outcomes.resize(self.outcomes.len() + self.left.len(), outcome);

@@ -50,7 +50,9 @@ impl RankHistogram {
     /// The rank of a score, the maximum error, the number of players, and the age of the histogram in milliseconds.
     pub(crate) fn estimate(&self, now: Time, score: Double) -> Reply {
         let is_better = |other: &Double| if self.is_lowest_best { *other < score } else { *other > score };
-        let (mut least, mut most, mut players) = (0, 0, 0);
+        let mut least = 0;
+        let mut most = 0;
+        let mut players = 0;
         for shard in &self.shards {
             let rank = |step: usize| step * shard.players / shard.scores.len().max(1);
             let better = shard.scores.partition_point(is_better);
@@ -59,7 +61,8 @@ impl RankHistogram {
             most += rank(better);
             players += shard.players;
         }
-        let (middle, error) = ((least + most) / 2, (most - least).div_ceil(2));
+        let middle = (least + most) / 2;
+        let error = (most - least).div_ceil(2);
         let age_ms = usize::try_from(now.since(self.taken_at).as_millis()).unwrap_or(usize::MAX);
         Reply::Array([middle + 1, error, players, age_ms].map(Reply::count).to_vec())
     }
@@ -123,7 +126,8 @@ mod tests {
             let Reply::Array(reply) = histogram.estimate(Time(0), score as f64) else {
                 panic!("not an array")
             };
-            let (estimated, error) = (count(&reply[0]), count(&reply[1]));
+            let estimated = count(&reply[0]);
+            let error = count(&reply[1]);
             assert!(estimated.abs_diff(rank) <= error, "{score}: {estimated} ± {error}, not {rank}");
             worst = worst.max(error);
         }

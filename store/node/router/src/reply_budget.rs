@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn commands_stop_before_replies_are_dropped() {
-        let (mut budget, long) = (ReplyBudget::new(100_000), || Reply::Bulk(vec![0; 30_000].into()));
+        let mut budget = ReplyBudget::new(100_000);
+        let long = || Reply::Bulk(vec![0; 30_000].into());
         let mut keep = |mut reply: Reply| {
             budget.keep(&mut reply);
             (!reply.is_error(), budget.refusal().is_some())

@@ -94,7 +94,8 @@ impl KnownShards {
     }
 
     pub fn get(&self) -> ShardMap {
-        let (numbers, may_split) = (self.serving.get(), self.may_split.load(Ordering::Acquire));
+        let numbers = self.serving.get();
+        let may_split = self.may_split.load(Ordering::Acquire);
         ShardMap { numbers, may_split, is_sharded: self.first.is_sharded || may_split, ..self.first }
     }
 

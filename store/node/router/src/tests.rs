@@ -172,7 +172,8 @@ impl Test {
 
 #[test]
 fn without_shards_a_request_is_passed_on_with_the_position_of_its_session() {
-    let (seen, max_staleness) = (LogIndex(3), Some(TIMEOUT));
+    let seen = LogIndex(3);
+    let max_staleness = Some(TIMEOUT);
     let session = Session { seen, max_staleness, ..Session::default() };
     let execute = || Input::Execute(Request::Commands(commands("mget foo bar; dbsize")));
     let mut test = Test::with(UNSHARDED, session, execute());
@@ -241,8 +242,8 @@ fn commands_are_split_and_their_replies_merged() {
         let sent: Vec<&str> = sent.iter().map(String::as_str).collect();
         Test::pipeline(SHARDED, line).round(&sent, all.map(|reply| replies([reply]))).ends_with([expect]);
     };
-    let (error, flags) =
-        (|| Reply::error("ERR no"), |flags: [bool; 2]| Reply::Array(flags.map(Reply::flag).into()));
+    let error = || Reply::error("ERR no");
+    let flags = |flags: [bool; 2]| Reply::Array(flags.map(Reply::flag).into());
     check("dbsize", [1, 2, 3, 4].map(number), number(10));
     check("dbsize", [number(1), error(), number(1), number(1)], error());
     check("keys *", [texts(&["a"]), texts(&[]), texts(&["b", "c"]), texts(&[])], texts(&["a", "b", "c"]));
@@ -294,7 +295,8 @@ fn some_requests_cannot_use_several_shards() {
 
 #[test]
 fn a_write_that_some_shards_have_done_has_an_unknown_outcome() {
-    let (done, refusal) = (|| replies([Reply::Integer(1)]), RequestFailure::TooFewReplicas);
+    let done = || replies([Reply::Integer(1)]);
+    let refusal = RequestFailure::TooFewReplicas;
     let failure = |outcomes| {
         Test::pipeline(LEADERLESS, "del foo bar").round(&["1 del bar", "2 del foo"], outcomes).response()
     };
@@ -314,7 +316,8 @@ fn the_failure_of_a_shard_does_not_hide_that_a_session_has_lost_writes() {
 #[test]
 fn a_cross_shard_command_runs_between_its_neighbors_and_not_after_a_failure() {
     let begin = || Test::pipeline(SHARDED, "set foo 1; set bar 1; mset foo 2 bar 2; get foo");
-    let (first, ok) = (["1 set bar 1", "2 set foo 1"], || replies([Reply::OK]));
+    let first = ["1 set bar 1", "2 set foo 1"];
+    let ok = || replies([Reply::OK]);
     begin()
         .round(&first, [ok(), ok()])
         .round(
@@ -351,7 +354,8 @@ fn msetex_without_a_condition_is_split_with_its_options() {
 
 #[test]
 fn a_leaderboard_is_dropped_in_its_shards_before_the_next_command() {
-    let (spread, one) = (Reply::error("SPREAD highest 1: elsewhere"), || replies([Reply::Integer(1)]));
+    let spread = Reply::error("SPREAD highest 1: elsewhere");
+    let one = || replies([Reply::Integer(1)]);
     let mut test = Test::pipeline(UNSHARDED, "lb.drop a; exists a");
     test.round(&["0 lb.drop a"], [replies([spread])]);
     let shard = describe(&test.sent[0]);
@@ -411,8 +415,8 @@ fn reads_lock_their_keys_after_two_changes() {
 #[test]
 fn a_script_is_found_in_another_shard_although_a_third_one_is_down() {
     let missing = || refused(Refusal::MissingScript("x".into()));
-    let (search, absent) =
-        ([0, 1, 2, 3].map(|shard| format!("{shard} SCRIPT SHOW x")), || replies([Reply::error("NOSCRIPT")]));
+    let search = [0, 1, 2, 3].map(|shard| format!("{shard} SCRIPT SHOW x"));
+    let absent = || replies([Reply::error("NOSCRIPT")]);
     let search: Vec<&str> = search.iter().map(String::as_str).collect();
     let begin = || {
         let mut test = Test::multi(SHARDED, Vec::new(), "decr foo; evalsha x 1 foo");
@@ -469,7 +473,9 @@ fn after_a_conflict_the_keys_are_locked_in_the_order_of_their_shards() {
 
 #[test]
 fn an_element_moves_without_its_collection() {
-    let (none, one, wrong) = (Reply::Integer(0), Reply::Integer(1), Reply::error("WRONGTYPE"));
+    let none = Reply::Integer(0);
+    let one = Reply::Integer(1);
+    let wrong = Reply::error("WRONGTYPE");
     let read = |line, reads: [&str; 2], of_bar: &[&Reply], of_foo: &[&Reply]| {
         let mut test = Test::pipeline(SHARDED, line);
         let outcomes =
@@ -480,13 +486,15 @@ fn an_element_moves_without_its_collection() {
     let committed = |bar: &[&Reply], foo: &Reply| {
         Ok(ShardResponse::Committed(vec![bar.iter().copied().cloned().collect(), vec![foo.clone()]]))
     };
-    let (line, reads) = ("lmove foo bar left RIGHT", ["1 multi LLEN bar", "2 multi LINDEX foo 0"]);
+    let line = "lmove foo bar left RIGHT";
+    let reads = ["1 multi LLEN bar", "2 multi LINDEX foo 0"];
     read(line, reads, &[&none], &[&text("x")])
         .round(&["2 commit [1: RPUSH bar x, 2: LPOP foo]"], [committed(&[&one], &text("x"))])
         .ends_with([text("x")]);
     read(line, reads, &[&wrong], &[&text("x")]).ends_with_error("WRONGTYPE");
     read(line, reads, &[&wrong], &[&Reply::Null]).ends_with([Reply::Null]);
-    let (line, reads) = ("smove foo bar x", ["1 multi SCARD bar", "2 multi SCARD foo; SISMEMBER foo x"]);
+    let line = "smove foo bar x";
+    let reads = ["1 multi SCARD bar", "2 multi SCARD foo; SISMEMBER foo x"];
     read(line, reads, &[&one], &[&one, &one])
         .round(&["2 commit [1: SADD bar x, 2: SREM foo x]"], [committed(&[&none], &one)])
         .ends_with([one.clone()]);
@@ -522,7 +530,8 @@ fn a_script_without_declared_keys_moves_to_their_shard_once() {
 
 #[test]
 fn an_element_is_put_back_if_its_client_has_disconnected() {
-    let (mut test, element) = (Test::pipeline(SHARDED, "blpop foo 0"), || replies([texts(&["foo", "x"])]));
+    let mut test = Test::pipeline(SHARDED, "blpop foo 0");
+    let element = || replies([texts(&["foo", "x"])]);
     test.step(Input::Disconnect);
     assert!(matches!(test.effects.pop(), Some(Effect::Cancel(CallId(0)))));
     test.round(&["2 blpop foo 0"], [element()]);
@@ -581,7 +590,8 @@ fn moved(lines: &str) -> Outcome {
 
 #[test]
 fn commands_that_a_split_refuses_are_routed_again_within_the_old_range() {
-    let (upper, number) = ("incr foo; dbsize; mset foo 1 a 1; incr a", Reply::Integer);
+    let upper = "incr foo; dbsize; mset foo 1 a 1; incr a";
+    let number = Reply::Integer;
     let mut test = Test::pipeline(HALVES, upper);
     test.routing.declare(HALVES, SHARDED.numbers);
     test.round(&["0 dbsize", &format!("2 {upper}")], [replies([number(10)]), moved(upper)])

@@ -125,7 +125,8 @@ impl Transaction {
                 self.begin(context, plan)
             }
             TransactionRound::Refused(shard, refusal) => {
-                let (shard, refusal) = (*shard, refusal.clone());
+                let shard = *shard;
+                let refusal = refusal.clone();
                 self.on_refusal(context, shard, refusal)?
             }
             TransactionRound::Single(shard) => match context.take_outcome().map_err(Stop::Failed)? {
@@ -176,7 +177,8 @@ impl Transaction {
     fn begin(&mut self, context: &mut Context<'_>, plan: Plan) -> TransactionRound {
         match plan {
             Plan::Single(shard) => {
-                let (watched, commands) = (self.watched.clone(), self.commands.clone());
+                let watched = self.watched.clone();
+                let commands = self.commands.clone();
                 let body = if self.is_multi {
                     ShardRequest::Transaction { watched, commands }
                 } else {
@@ -212,7 +214,8 @@ impl Transaction {
     }
 
     fn optimistic(&mut self, context: &Context<'_>, undeclared: Vec<(u16, Bytes)>) -> TransactionRound {
-        let (watched, commands) = (std::mem::take(&mut self.watched), std::mem::take(&mut self.commands));
+        let watched = std::mem::take(&mut self.watched);
+        let commands = std::mem::take(&mut self.commands);
         TransactionRound::Optimistic(Box::new(Optimistic::new(context, watched, commands, undeclared)))
     }
 

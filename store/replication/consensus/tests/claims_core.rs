@@ -63,7 +63,8 @@ fn raft_5_2_election_timeouts_differ_from_member_to_member() {
             raft.next_deadline().expect("a timer is always set")
         })
         .collect();
-    let (first, last) = (deadlines.iter().min().copied(), deadlines.iter().max().copied());
+    let first = deadlines.iter().min().copied();
+    let last = deadlines.iter().max().copied();
     assert!(first >= Some(Time::from_millis(150)) && last <= Some(Time::from_millis(300)));
     assert!(
         last.expect("twenty").since(first.expect("twenty")) > Duration::from_millis(75),
@@ -102,7 +103,8 @@ fn raft_5_3_figure_7_a_leader_repairs_every_kind_of_follower_log() {
 #[test]
 fn raft_5_3_the_leader_skips_conflicts_one_term_at_a_time() {
     let mut cluster = Cluster::of_voters(3);
-    let (mut old, mut new) = (vec![1; 1], vec![1; 1]);
+    let mut old = vec![1; 1];
+    let mut new = vec![1; 1];
     old.extend([2; 200]);
     new.extend([3; 200]);
     give_log(&mut cluster, id(1), 3, &new);

@@ -69,7 +69,8 @@ fn dissertation_4_2_3_members_that_hear_from_a_leader_refuse_to_vote() {
 
 #[test]
 fn a_candidate_with_a_slow_disk_waits_as_long_for_the_votes_of_others() {
-    let (mut candidate, ms) = (Lone::follower(&[1]), Duration::from_millis);
+    let mut candidate = Lone::follower(&[1]);
+    let ms = Duration::from_millis;
     candidate.now = candidate.now + ms(300);
     candidate.step(Input::Tick);
     candidate.hear(2, Body::PreVoteReply { granted: true, gap_before: Term(0) });
@@ -83,7 +84,8 @@ fn a_candidate_with_a_slow_disk_waits_as_long_for_the_votes_of_others() {
 
 #[test]
 fn a_stall_does_not_count_as_silence_of_the_leader() {
-    let (mut follower, ms) = (Lone::follower(&[1]), Duration::from_millis);
+    let mut follower = Lone::follower(&[1]);
+    let ms = Duration::from_millis;
     follower.hear(2, Body::Heartbeat { commit: LogIndex(0), round: 0 });
     follower.now = follower.now + ms(1_000);
     follower.step(Input::Stalled { duration: ms(900) });
@@ -99,7 +101,8 @@ fn a_stall_does_not_count_as_silence_of_the_leader() {
 
 #[test]
 fn a_stall_does_not_count_as_silence_of_followers_or_of_the_disk() {
-    let (mut leader, ms) = (settled_leader(|_| ()), Duration::from_millis);
+    let mut leader = settled_leader(|_| ());
+    let ms = Duration::from_millis;
     leader.propose(1);
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(2) });
     leader.now = leader.now + ms(1_000);
@@ -113,7 +116,8 @@ fn a_stall_does_not_count_as_silence_of_followers_or_of_the_disk() {
 
 #[test]
 fn neither_a_stall_nor_a_keepalive_extends_a_lease() {
-    let (mut leader, ms) = (settled_leader(|config| config.lease_reads = Some(0)), Duration::from_millis);
+    let mut leader = settled_leader(|config| config.lease_reads = Some(0));
+    let ms = Duration::from_millis;
     leader.now = leader.now + ms(50);
     leader.step(Input::Tick);
     leader.hear(2, Body::HeartbeatReply { round: last_round(&leader).unwrap() });
@@ -484,7 +488,8 @@ fn nobody_follows_a_leader_that_lacks_committed_entries() {
     };
     let check = |follower: &mut Lone, term, body: Body, what: Option<Contradiction>| {
         follower.effects.clear();
-        let (before, commit) = (follower.raft.term(), follower.raft.commit());
+        let before = follower.raft.term();
+        let commit = follower.raft.commit();
         follower.step(Input::Message { from: id(3), message: Message { term: Term(term), body } });
         let is_report = |effect: &&Effect| matches!(effect, Effect::Contradicted { .. });
         let report = what.map(|what| Effect::Contradicted { from: id(3), what });

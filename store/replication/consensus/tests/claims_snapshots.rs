@@ -169,7 +169,8 @@ fn leader_that_sent_a_snapshot() -> Lone {
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(3) });
     leader.step(Input::Applied { index: LogIndex(3) });
     leader.step(Input::Compactable { index: LogIndex(3) });
-    let (hint_index, hint_term) = (LogIndex(0), Term(0));
+    let hint_index = LogIndex(0);
+    let hint_term = Term(0);
     leader.hear(3, Body::AppendRejected { rejected: LogIndex(2), hint_index, hint_term });
     assert!(leader.effects.contains(&Effect::ReadSnapshot { to: id(3), index: None, sequence: 0 }));
     let configuration = leader.raft.configuration().clone();
@@ -239,7 +240,8 @@ fn found_the_commit_index_may_pass_a_snapshot_that_is_being_installed() {
 /// A leader in term 4 that has entries of the terms 1, 1, 3, 3 and 4, all of them only on its disk.
 fn leader_with_log_on_disk() -> Lone {
     let mut leader = Lone::leader_with(&[1, 1, 3, 3], |config| {
-        (config.max_log_tail_entries, config.reads_log_from_disk) = (0, true);
+        config.max_log_tail_entries = 0;
+        config.reads_log_from_disk = true;
     });
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(5) });
     leader.step(Input::Applied { index: LogIndex(5) });
@@ -253,7 +255,9 @@ fn leader_that_reads_its_disk() -> Lone {
     let mut leader = leader_with_log_on_disk();
     leader
         .hear(3, Body::AppendRejected { rejected: LogIndex(4), hint_index: LogIndex(4), hint_term: Term(2) });
-    let (previous_index, previous_term, commit) = (LogIndex(2), Term(1), LogIndex(5));
+    let previous_index = LogIndex(2);
+    let previous_term = Term(1);
+    let commit = LogIndex(5);
     assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries: vec![], commit }]);
     leader.effects.clear();
     leader.hear(3, Body::AppendAccepted { matched: LogIndex(2) });
@@ -268,7 +272,9 @@ fn a_member_that_is_behind_gets_entries_from_the_disk() {
     let mut leader = leader_that_reads_its_disk();
     let entries = crate::support::entries(&[1, 1, 3, 3, 4]).split_off(2);
     leader.step(Input::LogRead { to: id(3), first: LogIndex(3), entries: entries.clone() });
-    let (previous_index, previous_term, commit) = (LogIndex(2), Term(1), LogIndex(5));
+    let previous_index = LogIndex(2);
+    let previous_term = Term(1);
+    let commit = LogIndex(5);
     assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries, commit }]);
     assert_eq!(leader.raft.catching_up().iter().map(|one| one.lag).collect::<Vec<_>>(), [3]);
     leader.hear(3, Body::AppendAccepted { matched: LogIndex(5) });
@@ -383,7 +389,8 @@ fn found_a_voter_that_needs_a_snapshot_takes_one_at_its_commit_index() {
     let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
     let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
     let meta = SnapshotMeta { index: LogIndex(2), term: Term(1), ..snapshot.clone() };
-    let (hard_state, entries) = (HardState { term: Term(1), vote: None }, entries(&[1, 1]));
+    let hard_state = HardState { term: Term(1), vote: None };
+    let entries = entries(&[1, 1]);
     let committed = LogIndex(2);
     let restored =
         Restored { lacks_data: true, hard_state, snapshot, entries, committed, ..Restored::default() };

@@ -146,7 +146,8 @@ fn scenarios_have_the_recorded_output() {
             let differs_at =
                 output.lines().zip(scenario.lines()).position(|(output, written)| output != written);
             let line = differs_at.unwrap_or(output.lines().count().min(scenario.lines().count()));
-            let (now, then) = (output.lines().nth(line), scenario.lines().nth(line));
+            let now = output.lines().nth(line);
+            let then = scenario.lines().nth(line);
             assert!(
                 output == scenario,
                 "{}:{}: {now:?}, was {then:?}; UPDATE=1 rewrites the file",

@@ -68,8 +68,10 @@ fn meta() -> impl Strategy<Value = SnapshotMeta> {
 fn append() -> impl Strategy<Value = Message> {
     let entries = proptest::collection::vec((0..3u64, payload()), 0..5);
     (0..1u64 << 40, 0..1u64 << 40, entries, 0..1u64 << 40).prop_map(|(index, term, list, commit)| {
-        let (previous_index, previous_term) = (LogIndex(index), Term(term));
-        let (mut last, mut entries) = ((previous_index, previous_term), Vec::new());
+        let previous_index = LogIndex(index);
+        let previous_term = Term(term);
+        let mut last = (previous_index, previous_term);
+        let mut entries = Vec::new();
         for (rise, payload) in list {
             last = (last.0.next(), Term(last.1.0 + rise));
             entries.push(Entry { index: last.0, term: last.1, payload });
@@ -198,7 +200,8 @@ fn an_append_that_violates_the_order_of_the_log_is_rejected() {
 }
 
 fn golden_messages() -> Vec<(&'static str, Message)> {
-    let (last_index, last_term) = (LogIndex(300), Term(6));
+    let last_index = LogIndex(300);
+    let last_term = Term(6);
     let configuration = Configuration::new(
         vec![NodeId(1), NodeId(2), NodeId(3)],
         vec![NodeId(3), NodeId(4)],
@@ -213,7 +216,8 @@ fn golden_messages() -> Vec<(&'static str, Message)> {
     let meta = SnapshotMeta { index: last_index, term: last_term, configuration };
     let forward = ForwardId { incarnation: u64::MAX, number: 9 };
     let id = ProposalId { origin: NodeId(2), sequence: 1 << 33 };
-    let (data, reason) = (Bytes::from_static(b"piece"), Rejection::NotLeader { leader: Some(NodeId(3)) });
+    let data = Bytes::from_static(b"piece");
+    let reason = Rejection::NotLeader { leader: Some(NodeId(3)) };
     let bodies = [
         ("pre_vote", Body::PreVote { last_index, last_term }),
         ("pre_vote_reply", Body::PreVoteReply { granted: true, gap_before: Term(0) }),

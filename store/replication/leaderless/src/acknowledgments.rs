@@ -38,7 +38,8 @@ pub(crate) struct Peer {
 impl Peer {
     /// Nothing is known yet. The peer counts as reachable until it has been silent for too long.
     pub(crate) fn new(now: Time) -> Self {
-        let (version, durable) = (VersionVector::new(), VersionVector::new());
+        let version = VersionVector::new();
+        let durable = VersionVector::new();
         Peer { last_contact: now, epoch: None, version, durable, unix_ms: i64::MIN }
     }
 
@@ -252,8 +253,8 @@ impl Leaderless {
     /// not strict.
     #[must_use]
     pub fn accepts_writes(&self, quorum: Option<usize>) -> bool {
-        let (is_strict, quorum) =
-            (self.config.is_strict || quorum.is_some(), quorum.unwrap_or(self.config.write_quorum));
+        let is_strict = self.config.is_strict || quorum.is_some();
+        let quorum = quorum.unwrap_or(self.config.write_quorum);
         let max_lag = MAX_LAG_TIMEOUTS * self.config.response_timeout;
         let is_replicable = || self.replicas.has_quorum(|_| quorum, |node| self.is_keeping_up(node, max_lag));
         // No other replica would receive a write from a node that has left the cluster.

@@ -242,7 +242,8 @@ impl Leaderless {
             // catches up for a second each time.
             return request.into_iter().for_each(|request| self.on_fetched(request, false));
         }
-        let (before, is_empty) = (self.log.version.clone(), updates.is_empty());
+        let before = self.log.version.clone();
+        let is_empty = updates.is_empty();
         for update in updates {
             self.learn(update.dot.replica);
             if update.dot.replica == self.replica || self.log.version.contains(update.dot) {
@@ -299,7 +300,8 @@ impl Leaderless {
         for writer in writers.into_iter().filter(|node| self.peers.contains_key(node)) {
             match self.config.durability {
                 Durability::Disk => {
-                    let (version, unix_ms) = (self.log.version.clone(), self.unix_ms);
+                    let version = self.log.version.clone();
+                    let unix_ms = self.unix_ms;
                     let durable = version.clone();
                     let has = Acknowledgment { request: None, version, durable, unix_ms };
                     then.push((writer, self.message(Body::Acknowledge(has))));

@@ -114,7 +114,9 @@ impl Leaderless {
             return;
         }
         let Some(source) = self.source() else {
-            (self.fetcher.due, self.fetcher.response_len_bytes, self.fetcher.rounds) = (None, 0, 0);
+            self.fetcher.due = None;
+            self.fetcher.response_len_bytes = 0;
+            self.fetcher.rounds = 0;
             self.fetcher.copied_len_bytes = 0;
             bug!(LateRowsMerged, return);
             self.fetcher.open = None;
@@ -172,7 +174,8 @@ impl Leaderless {
         if let Some(source) = self.fetcher.take_open(request)
             && has_helped
         {
-            (self.fetcher.due, self.fetcher.first_choice) = (Some(self.now), source);
+            self.fetcher.due = Some(self.now);
+            self.fetcher.first_choice = source;
         }
     }
 
@@ -204,7 +207,8 @@ impl Leaderless {
             bug!(LateRowsMerged, is_new_enough = true);
             if !is_new_enough {
                 // An outdated source needs a moment to notice that it is one.
-                (self.fetcher.open, self.fetcher.due) = (None, None);
+                self.fetcher.open = None;
+                self.fetcher.due = None;
                 return coverage_points::LATE_ROWS_DROPPED.reach();
             }
             open.state = (rows.state, rows.version.clone());
@@ -212,7 +216,8 @@ impl Leaderless {
         if open.state.0 != rows.state {
             // The source has selected a state twice, because the request arrived twice or the source restarted.
             coverage_points::ROWS_OF_TWO_STATES.reach();
-            (self.fetcher.open, self.fetcher.due) = (None, Some(self.now));
+            self.fetcher.open = None;
+            self.fetcher.due = Some(self.now);
             return;
         }
         open.chunk = if rows.is_last { Chunk::LastBeingStored } else { Chunk::BeingStored };
@@ -235,7 +240,8 @@ impl Leaderless {
             Chunk::LastBeingStored => {
                 coverage_points::ROWS_MERGED.reach();
                 self.fetcher.rounds = self.fetcher.rounds.saturating_add(1);
-                (self.fetcher.due, self.fetcher.first_choice) = (Some(self.now), open.source);
+                self.fetcher.due = Some(self.now);
+                self.fetcher.first_choice = open.source;
                 if self.log.version().includes(&open.state.1) {
                     self.has_everything_of(open.source);
                 }

@@ -75,7 +75,8 @@ impl Leaderless {
 
     fn begin_incarnation(&mut self, next: ReplicaId) {
         self.end_start();
-        (self.replica, self.replicated) = (next, 0);
+        self.replica = next;
+        self.replicated = 0;
         self.log.begin(next);
     }
 
@@ -109,8 +110,8 @@ impl Leaderless {
 
     /// Tells a replica that lacks stable updates which ones there are, instead of sending what it lacks.
     pub(crate) fn stable_here(&self, request: RequestId) -> Acknowledgment {
-        let (version, durable) =
-            (self.stable_updates.version().clone(), self.stable_updates.version().clone());
+        let version = self.stable_updates.version().clone();
+        let durable = self.stable_updates.version().clone();
         Acknowledgment { request: Some(request), version, durable, unix_ms: i64::MIN }
     }
 

@@ -34,7 +34,8 @@ pub(crate) struct Journal {
 impl Journal {
     /// A log that ends at `last`, where `durable` is on disk.
     pub(crate) fn new(last: LogIndex, durable: VersionVector) -> Self {
-        let (staged, in_flight) = (Vec::new(), VecDeque::new());
+        let staged = Vec::new();
+        let in_flight = VecDeque::new();
         Journal { staged, last, persisted: last, silent_until: last, in_flight, unsynced_bytes: 0, durable }
     }
 

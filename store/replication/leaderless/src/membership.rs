@@ -54,7 +54,8 @@ impl Leaderless {
     }
 
     pub(crate) fn on_replicas(&mut self, replicas: Replicas) {
-        let (since, is_known) = (replicas.since(self.replica.node), self.replicas.is_known());
+        let since = replicas.since(self.replica.node);
+        let is_known = self.replicas.is_known();
         // A node that has left remembers in which epoch. After a restart, its copy of the list may still be an older
         // one.
         let is_old =
@@ -84,7 +85,8 @@ impl Leaderless {
             }
         });
         self.log.journal.stage_before_sending(Record::Replicas(logged));
-        (self.replicas, self.arrival) = (replicas, Arrival::new(self.now, self.arrival.outdated.clone()));
+        self.replicas = replicas;
+        self.arrival = Arrival::new(self.now, self.arrival.outdated.clone());
         if self.data == Data::Missing && has_data(&self.replicas, self.log.version(), self.replica.node) {
             self.data = Data::Present;
         }
@@ -123,8 +125,9 @@ impl Leaderless {
     /// them is short: they may never come back.
     pub(crate) fn has_arrival_quorum(&self, responded: &BTreeSet<NodeId>) -> bool {
         let Replicas { current, removed, .. } = &self.replicas;
-        let (old, write_quorum, read_quorum) =
-            (current.len(), self.config.write_quorum, self.config.read_quorum);
+        let old = current.len();
+        let write_quorum = self.config.write_quorum;
+        let read_quorum = self.config.read_quorum;
         let reads_are_fresh = write_quorum + read_quorum > old;
         let smallest_quorum = if reads_are_fresh { write_quorum.min(read_quorum) } else { write_quorum };
         let count = responded.iter().filter(|node| current.contains_key(node)).count();

@@ -79,7 +79,8 @@ impl Reads {
 
 impl Leaderless {
     pub(crate) fn start_read(&mut self, waiter: Waiter, out: &mut Vec<Effect>) {
-        let (responded, version) = (BTreeSet::from([self.replica.node]), VersionVector::new());
+        let responded = BTreeSet::from([self.replica.node]);
+        let version = VersionVector::new();
         let read = Read { waiter, responded, version, deadline: self.now + self.config.response_timeout };
         let request = self.new_request();
         if !self.has_response(&read) {

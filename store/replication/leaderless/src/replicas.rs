@@ -155,7 +155,8 @@ impl Placement {
             return;
         }
         if next.keys().eq(&self.target) {
-            let (epoch, next) = (Epoch(epoch.0 + 1), next.clone());
+            let epoch = Epoch(epoch.0 + 1);
+            let next = next.clone();
             self.replicas = Replicas { epoch, current: next.clone(), next, removed: BTreeSet::new() };
             self.arrived.clear();
         } else {

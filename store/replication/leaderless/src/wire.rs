@@ -59,7 +59,9 @@ impl Codec for Message {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (kind, incarnation, epoch) = (input.u8()?, input.read()?, input.read()?);
+        let kind = input.u8()?;
+        let incarnation = input.read()?;
+        let epoch = input.read()?;
         if incarnation == 0 {
             return Err(DecodeError::Invalid { field: "incarnation" });
         }
@@ -80,7 +82,8 @@ impl Codec for Update {
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let dot = Dot { replica: input.read()?, sequence: input.read()? };
         let time = HybridClock::decode_time(input)?;
-        let (dependencies, body) = (input.read()?, input.read()?);
+        let dependencies = input.read()?;
+        let body = input.read()?;
         let is_valid = is_replica(&dot.replica) && is_version(&dependencies) && dot.sequence > 0;
         if is_valid && dependencies.get(dot.replica).is_none() {
             Ok(Update { dot, time, dependencies, body })
@@ -100,7 +103,9 @@ impl Codec for Placement {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (replicas, target, arrived) = (input.read()?, input.read()?, input.read()?);
+        let replicas = input.read()?;
+        let target = input.read()?;
+        let arrived = input.read()?;
         let replication_factor = if input.remaining() > 0 { some::decode(input)? } else { None };
         Ok(Placement { replicas, target, arrived, replication_factor })
     }

@@ -119,7 +119,8 @@ fn an_overload_makes_writes_slower_before_it_stops_them() {
 /// The link from C is slow: A learns of each update from B before it arrives.
 #[test]
 fn updates_become_stable_while_others_write() {
-    let (mut core, mut stable) = (core(|_| ()), 0);
+    let mut core = core(|_| ());
+    let mut stable = 0;
     for number in 1..=50 {
         let at_ms = number * 100;
         let has = [(replica(A, 1), 0), (replica(B, 1), 0), (replica(C, 1), number)];
@@ -195,7 +196,8 @@ fn one_query_serves_all_reads_that_came_before_it() {
     const LAST: u64 = 3000;
     let mut core = core(|config| config.read_quorum = 2);
     let respond = |core: &mut Leaderless, from, request| {
-        let (version, durable) = (VersionVector::new(), VersionVector::new());
+        let version = VersionVector::new();
+        let durable = VersionVector::new();
         let has = Acknowledgment { request: Some(request), version, durable, unix_ms: 1000 };
         let effects = receive(core, 0, from, Body::Acknowledge(has));
         let ready = |effect: &Effect| match effect {
@@ -289,7 +291,8 @@ fn a_read_waits_for_as_many_replicas_as_it_demands() {
     let more = step(&mut core, 0, Input::Read { id: ReadId(2), quorum: 3 });
     let request = query(&more);
     let respond = |core: &mut Leaderless, from| {
-        let (version, durable) = (VersionVector::new(), VersionVector::new());
+        let version = VersionVector::new();
+        let durable = VersionVector::new();
         receive(core, 0, from, Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms: 1000 }))
     };
     assert!(!respond(&mut core, B).contains(&Effect::ReadReady { id: ReadId(2) }));
@@ -342,7 +345,8 @@ fn a_request_after_a_large_response_gets_more_time() {
         for (_, body) in sent(&effects) {
             let Body::Fetch(fetch) = body else { continue };
             if requests.is_empty() {
-                let (dot, body) = (Dot { replica: replica(B, 1), sequence: 2 }, vec![0; 512 << 10].into());
+                let dot = Dot { replica: replica(B, 1), sequence: 2 };
+                let body = vec![0; 512 << 10].into();
                 let updates = vec![Update { dot, time: 2, dependencies: Default::default(), body }];
                 receive(&mut core, at_ms, B, Body::Updates { request: Some(fetch.request), updates });
             }

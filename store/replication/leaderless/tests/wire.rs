@@ -135,7 +135,8 @@ fn golden_files_of_every_kind_are_read_and_written_alike() {
     let replica = |node, incarnation| ReplicaId { node: NodeId(node), incarnation };
     let version: VersionVector =
         [(replica(1, 1), 300), (replica(1, 2), 0), (replica(1 << 40, 1), 7)].into_iter().collect();
-    let (request, data) = (RequestId(u64::MAX >> 1), Bytes::from_static(b"data"));
+    let request = RequestId(u64::MAX >> 1);
+    let data = Bytes::from_static(b"data");
     let update = Update {
         dot: Dot { replica: replica(2, 3), sequence: 301 },
         time: 1_700_000_000_000 << 16,

@@ -90,7 +90,8 @@ impl Members {
         for (at, cost) in &costs {
             placed[*at].1.iter().for_each(|node| _ = holders.entry(*node).and_modify(|of| of.add(*cost)));
         }
-        let (mut givers, mut moves) = (alive.clone(), 0);
+        let mut givers = alive.clone();
+        let mut moves = 0;
         while moves < MOVES_MAX {
             givers.sort_by_key(|node| holders[node].total.iter().sum::<i128>() / holders[node].weight);
             let Some(&from) = givers.last() else { return };
@@ -206,7 +207,8 @@ mod tests {
     fn the_fullest_member_stays_near_the_average() {
         let mut fullest_by_count = 0;
         for seed in 0..24 {
-            let (mut rng, regions) = (Rng::new(seed), 1 + seed % 2 * 2);
+            let mut rng = Rng::new(seed);
+            let regions = 1 + seed % 2 * 2;
             let (keyspaces, shards) = [(1, 16), (16, 1), (4, 8)][seed as usize % 3];
             let weighted = |id| Member { weight: 1 + u16::from(seed > 11 && id < 4), ..member(id, regions) };
             let list = cluster((1..=9).map(weighted), keyspaces, shards);
@@ -226,7 +228,8 @@ mod tests {
 
     #[test]
     fn only_what_must_move_does_so() {
-        let (mut rng, list) = (Rng::new(1), cluster((1..=8).map(|id| member(id, 1)), 1, 32));
+        let mut rng = Rng::new(1);
+        let list = cluster((1..=8).map(|id| member(id, 1)), 1, 32);
         let list = settle(report(&list, |_| (500, 0)));
         let joined = settle(list.apply(&MemberCommand::Add { member: member(9, 1) }).unwrap());
         assert_eq!(moves(&list, &joined), joined.shards_placed_on(NodeId(9)).count());

@@ -48,7 +48,8 @@ impl Bootstrapper {
             self.command = None;
         }
         let Some(command) = self.command.as_ref().filter(|_| leads) else {
-            (self.retry_at, self.attempts) = (None, 0);
+            self.retry_at = None;
+            self.attempts = 0;
             return None;
         };
         if self.retry_at.is_some_and(|retry_at| now < retry_at) {

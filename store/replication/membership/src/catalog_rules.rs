@@ -72,7 +72,8 @@ impl Members {
         // The default keyspace, which has the first ids, starts with the members themselves.
         for id in ids.filter(|id| id.0 >= GroupId::PER_KEYSPACE) {
             let entry = &self.catalog.keyspaces[&id];
-            let (groups, factor): (Vec<GroupId>, _) = (entry.groups(id).collect(), entry.replication_factor);
+            let groups: Vec<GroupId> = entry.groups(id).collect();
+            let factor = entry.replication_factor;
             if entry.state == KeyspaceState::Purged {
                 self.groups.retain(|group, _| !groups.contains(group));
                 self.replicas.retain(|group, _| !groups.contains(group));
@@ -118,7 +119,8 @@ pub(crate) mod tests {
         has_leader: bool,
         replication_factor: Option<u8>,
     ) -> MemberCommand {
-        let (declaration, state) = (String::new(), KeyspaceState::Serving);
+        let declaration = String::new();
+        let state = KeyspaceState::Serving;
         let (splits, splitting) = Default::default();
         let entry = CatalogEntry {
             declaration,
@@ -134,7 +136,8 @@ pub(crate) mod tests {
     }
 
     fn put(list: &Members, id: GroupId, entry: CatalogEntry) -> MemberCommand {
-        let (version, first_candidate) = (list.catalog.version, NodeId(1));
+        let version = list.catalog.version;
+        let first_candidate = NodeId(1);
         MemberCommand::Keyspaces(CatalogChange { version, keyspaces: [(id, entry)].into(), first_candidate })
     }
 
@@ -154,8 +157,10 @@ pub(crate) mod tests {
                 list = list.apply(&MemberCommand::Report { shards: [(id, usage)].into() }).unwrap();
             }
             for at in [128, 64, 192] {
-                let (before, entry) = (list.clone(), list.catalog.keyspaces[&id].clone());
-                let (splits, child) = (entry.splits.iter().chain([at]).collect(), id.shard(at));
+                let before = list.clone();
+                let entry = list.catalog.keyspaces[&id].clone();
+                let splits = entry.splits.iter().chain([at]).collect();
+                let child = id.shard(at);
                 let entry = CatalogEntry { splits, splitting: Some(at as u8), ..entry };
                 let (parent, _) = entry.pending_split(id).unwrap();
                 list = list.apply(&put(&list, id, entry)).unwrap();
@@ -172,7 +177,8 @@ pub(crate) mod tests {
     #[test]
     fn a_change_needs_the_version_that_it_was_checked_against() {
         let list = of_two();
-        let (first, second) = (declare(&list, 256, 1, true, None), declare(&list, 512, 1, true, None));
+        let first = declare(&list, 256, 1, true, None);
+        let second = declare(&list, 512, 1, true, None);
         assert_eq!(Members::default().apply(&first), Err(MemberRefusal::NotBootstrapped));
         let list = list.apply(&first).unwrap();
         assert_eq!(list.groups[&GroupId(256)].voters, [NodeId(1), NodeId(2)]);
@@ -182,7 +188,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_purged_keyspace_is_listed_until_all_have_confirmed_and_its_id_never_returns() {
-        let (id, list) = (GroupId(256), of_two());
+        let id = GroupId(256);
+        let list = of_two();
         let list = list.apply(&declare(&list, id.0, 2, false, None)).unwrap();
         assert!(!list.catalog.is_purged(GroupId(257)) && !list.catalog.is_purged(GroupId(512)));
         let entry = list.catalog.keyspaces[&id].clone();
@@ -201,7 +208,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_new_member_follows_the_catalog_once_changes_wait_for_it() {
-        let (id, list) = (NodeId(3), of_two());
+        let id = NodeId(3);
+        let list = of_two();
         let added = list.apply(&MemberCommand::Add { member: Member::new(id, "", "host3:1") }).unwrap();
         let started = added.apply(&MemberCommand::Publish { member: Member::new(id, "n3", "") }).unwrap();
         let check = |list: &Members| (list.is_followed_by(id), list.unconfirmed(1).any(|other| other == id));

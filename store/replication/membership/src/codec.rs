@@ -71,8 +71,12 @@ pub(crate) fn put_attributes(out: &mut Vec<u8>, member: &Member) {
 }
 
 pub(crate) fn attributes(id: NodeId, input: &mut Reader) -> Result<Member, DecodeError> {
-    let (name, peer_urls, client_urls) = (input.read()?, input.read()?, input.read()?);
-    let (is_learner, version, region) = (input.read()?, input.read()?, input.read()?);
+    let name = input.read()?;
+    let peer_urls = input.read()?;
+    let client_urls = input.read()?;
+    let is_learner = input.read()?;
+    let version = input.read()?;
+    let region = input.read()?;
     let weight = input.read()?;
     Ok(Member { id, name, peer_urls, client_urls, is_learner, version, region, weight })
 }
@@ -93,7 +97,8 @@ mod tests {
 
     #[test]
     fn commands_have_these_bytes() {
-        let (id, urls) = (NodeId(300), vec!["u".to_owned()]);
+        let id = NodeId(300);
+        let urls = vec!["u".to_owned()];
         let member = Member {
             id,
             name: "n".to_owned(),

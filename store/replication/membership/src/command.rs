@@ -100,7 +100,7 @@ impl MemberCommand {
             return Some(MemberCommand::Update { id, peer_urls });
         }
         let client_urls = or(&own.client_urls, &listed.client_urls);
-        let (peer_urls, is_learner) = (peer_urls, listed.is_learner);
+        let is_learner = listed.is_learner;
         let member = Member { id, peer_urls, client_urls, is_learner, ..own.clone() };
         (*listed != member).then(|| MemberCommand::Publish {
             member: Member { peer_urls: Vec::new(), is_learner: false, ..member },

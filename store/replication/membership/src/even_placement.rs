@@ -96,7 +96,8 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
     fn emptiest_first(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.candidates.keys().copied().collect();
         nodes.sort_by(|a, b| {
-            let (full_a, full_b) = (self.utilization(*a, true), self.utilization(*b, true));
+            let full_a = self.utilization(*a, true);
+            let full_b = self.utilization(*b, true);
             let order = (full_a.shards * full_b.weight).cmp(&(full_b.shards * full_a.weight));
             order.then_with(|| a.0.rotate_left(self.keyspace).cmp(&b.0.rotate_left(self.keyspace)))
         });
@@ -229,7 +230,8 @@ mod tests {
 
     /// Returns how many shards each member holds.
     fn place(weights: &[u16], replication_factor: usize) -> Vec<usize> {
-        let (candidates, mut shards) = (candidates(weights, 1), shards(32, replication_factor));
+        let candidates = candidates(weights, 1);
+        let mut shards = shards(32, replication_factor);
         place_evenly(&candidates, &mut shards, |_, _| true);
         assert!(shards.iter().all(|shard| shard.nodes.len() == replication_factor.min(candidates.len())));
         let placed = shards.clone();
@@ -258,7 +260,8 @@ mod tests {
         let mut shards = shards(128, 3);
         place_evenly(&candidates(&[1; 3], 1), &mut shards, |_, _| true);
         for count in 4..30 {
-            let (before, candidates) = (shards.clone(), candidates(&vec![1; count], 1));
+            let before = shards.clone();
+            let candidates = candidates(&vec![1; count], 1);
             place_evenly(&candidates, &mut shards, |_, _| true);
             let moved: usize =
                 before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
@@ -266,7 +269,8 @@ mod tests {
             let loads = loads(&candidates, &shards);
             assert!(loads.iter().max() <= loads.iter().min().map(|least| least + 1).as_ref(), "{loads:?}");
         }
-        let (before, remaining) = (shards.clone(), &candidates(&[1; 29], 1)[1..]);
+        let before = shards.clone();
+        let remaining = &candidates(&[1; 29], 1)[1..];
         place_evenly(remaining, &mut shards, |_, _| true);
         let lost = before.iter().filter(|shard| shard.nodes.contains(&NodeId(1))).count();
         let moved: usize = before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
@@ -297,7 +301,8 @@ mod tests {
 
     #[test]
     fn members_that_cannot_hold_a_shard_get_none() {
-        let (candidates, mut shards) = (candidates(&[1; 4], 1), shards(32, 2));
+        let candidates = candidates(&[1; 4], 1);
+        let mut shards = shards(32, 2);
         place_evenly(&candidates, &mut shards, |group, node| node != NodeId(4) || group.0 % 2 == 0);
         assert!(shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4))));
         assert_eq!(loads(&candidates, &shards), [16; 4]);

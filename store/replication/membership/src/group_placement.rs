@@ -33,14 +33,16 @@ impl Members {
             Movable::New,
         );
         for (group, placement) in placed {
-            let (first_candidate, voters) = (placement.leader, placement.nodes.iter().copied().collect());
+            let first_candidate = placement.leader;
+            let voters = placement.nodes.iter().copied().collect();
             let initial = InitialVoters { first_candidate, voters, placement: Some(placement) };
             self.groups.insert(group, initial);
         }
         for group in groups {
             let Some(initial) = self.groups.get_mut(group) else { continue };
             // Without a placement, all voters have had it so far.
-            let (nodes, leader) = (voters.iter().copied().collect(), initial.first_candidate);
+            let nodes = voters.iter().copied().collect();
+            let leader = initial.first_candidate;
             initial
                 .placement
                 .get_or_insert(GroupPlacement {
@@ -159,7 +161,8 @@ mod tests {
     }
 
     fn assert_even(list: &Members, replication_factor: usize) {
-        let (nodes, loads) = (list.present.len(), loads(list));
+        let nodes = list.present.len();
+        let loads = loads(list);
         let is_even = |count: usize, all: usize, slack: usize| {
             (all / nodes).saturating_sub(slack) <= count && count <= all.div_ceil(nodes) + slack
         };
@@ -187,8 +190,8 @@ mod tests {
             (256..512).step_by(2).filter(has).collect::<Vec<u32>>()
         };
         for (id, region) in [(7, "us"), (8, "ap"), (9, "us")] {
-            let (member, before) =
-                (Member { is_learner: true, region: region.into(), ..member(id) }, of(&list, 7));
+            let member = Member { is_learner: true, region: region.into(), ..member(id) };
+            let before = of(&list, 7);
             list = list.apply(&MemberCommand::Add { member }).unwrap();
             assert_eq!(of(&list, id).len(), 64, "as many as a voter");
             assert!(id == 7 || of(&list, 7) == before, "nothing moves");

@@ -100,7 +100,8 @@ impl KnownMembers {
 
     /// The log contains this list.
     pub fn set_list(&mut self, list: Arc<Members>) {
-        (self.list, self.is_logged) = (list, true);
+        self.list = list;
+        self.is_logged = true;
     }
 
     /// Sets the members that the groups of an executor rely on. Returns whether this changes which nodes are accepted.
@@ -236,12 +237,13 @@ mod tests {
 
     #[test]
     fn a_removed_member_is_accepted_while_a_group_is_unknown() {
-        let (mut known, list) =
-            (KnownMembers::new(NodeId(1), Vec::new(), false), Members::of(members(&[1, 2]), 7));
+        let mut known = KnownMembers::new(NodeId(1), Vec::new(), false);
+        let list = Members::of(members(&[1, 2]), 7);
         let list = list.apply(&crate::catalog_rules::tests::declare(&list, 256, 2, true, None)).unwrap();
         known.set_list(Arc::new(list.apply(&MemberCommand::Remove { id: NodeId(2) }).unwrap()));
         for (executor, group, expect) in [(0, 256, Ok(Access::Full)), (1, 384, Err(AccessRefusal::Removed))] {
-            let (members, groups) = (Some([NodeId(1)].into()), vec![GroupId(group)]);
+            let members = Some([NodeId(1)].into());
+            let groups = vec![GroupId(group)];
             assert!(known.set_needs(executor, GroupNeeds { members, groups, ..GroupNeeds::default() }));
             assert_eq!(known.access(NodeId(2), 0), expect);
         }

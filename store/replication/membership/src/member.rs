@@ -29,7 +29,9 @@ pub struct Member {
 impl Member {
     /// Copies the fields that the member has published.
     pub(crate) fn publish(&mut self, own: &Member) {
-        let (id, peer_urls, is_learner) = (self.id, std::mem::take(&mut self.peer_urls), self.is_learner);
+        let id = self.id;
+        let peer_urls = std::mem::take(&mut self.peer_urls);
+        let is_learner = self.is_learner;
         *self = Member { id, peer_urls, is_learner, ..own.clone() };
     }
 

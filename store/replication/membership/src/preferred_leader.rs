@@ -88,7 +88,8 @@ impl PreferredLeader {
             let is_back =
                 self.region.is_none() && self.handed_over_at.is_some_and(|at| now.since(at) < LONGEST_STAY);
             self.stay = if is_back { (self.stay * 2).clamp(SECOND_STAY, LONGEST_STAY) } else { FIRST_STAY };
-            (self.stays_until, self.retry_interval) = (Some(now + self.stay), RETRY_INTERVAL);
+            self.stays_until = Some(now + self.stay);
+            self.retry_interval = RETRY_INTERVAL;
         }
     }
 
@@ -105,7 +106,8 @@ impl PreferredLeader {
         if !self.turns.begin(now) {
             return None;
         }
-        (self.handed_over_at, self.stays_until) = (Some(now), Some(now + self.retry_interval));
+        self.handed_over_at = Some(now);
+        self.stays_until = Some(now + self.retry_interval);
         bug!(HandoverToLearner, return Some(next));
         self.retry_interval = LONGEST_STAY.min(self.retry_interval * 2);
         Some(next)
@@ -150,7 +152,8 @@ mod tests {
     #[test]
     fn a_member_that_gets_the_leadership_back_keeps_it_longer_each_time() {
         let mut preferred = group(Some(0), None, true, &HandoverTurns::default());
-        let (mut now, mut stays) = (Time(0), Vec::new());
+        let mut now = Time(0);
+        let mut stays = Vec::new();
         for _ in 0..4 {
             let since = now;
             while preferred.successor(now, NodeId(2), |_| true).is_none() {

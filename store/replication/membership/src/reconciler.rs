@@ -100,7 +100,9 @@ mod tests {
 
     #[test]
     fn a_leader_retries_until_the_configuration_is_right() {
-        let (target, mut reconciler, start) = (of(&[1, 2]), MembershipReconciler::default(), Time(100));
+        let target = of(&[1, 2]);
+        let mut reconciler = MembershipReconciler::default();
+        let start = Time(100);
         assert_eq!(reconciler.step(start, true, &of(&[1])), None, "there is no target yet");
         reconciler.set_target(start, target.clone());
         assert_eq!(reconciler.step(start, true, &of(&[1])), Some(target.clone()));
@@ -114,7 +116,8 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_lead_sleeps_until_it_does() {
-        let (target, mut reconciler) = (of(&[1, 2]), MembershipReconciler::default());
+        let target = of(&[1, 2]);
+        let mut reconciler = MembershipReconciler::default();
         reconciler.set_target(Time(100), target.clone());
         assert_eq!(reconciler.step(Time(100), false, &of(&[1])), None);
         assert_eq!(reconciler.next_deadline(), None);

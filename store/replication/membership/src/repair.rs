@@ -78,7 +78,8 @@ impl Repair {
                 *self.excused.entry(*id).or_default() += now.since(self.observed_at);
             }
         }
-        (self.silent, self.observed_at) = (silent, now);
+        self.silent = silent;
+        self.observed_at = now;
         let overdue = if leads { self.overdue(now, list) } else { Vec::new() };
         self.withheld.retain(|id, _| overdue.contains(id));
         leads && now >= self.decide_at && (!overdue.is_empty() || self.returned(now, list).is_some())
@@ -213,7 +214,8 @@ mod tests {
     #[test]
     fn a_member_is_marked_after_the_wait_unless_that_is_dangerous() {
         let check = |regions, silent: &[u64], free_bytes, expect: Option<Withheld>| {
-            let (list, mut repair) = (cluster(regions), Repair::new(Some(Duration::from_secs(600))));
+            let list = cluster(regions);
+            let mut repair = Repair::new(Some(Duration::from_secs(600)));
             let capacity = |id: &NodeId| {
                 let shard_bytes = list.shards_placed_on(*id).map(|shard| (shard, 10)).collect();
                 (*id, Capacity { free_bytes, shard_bytes })
@@ -247,7 +249,8 @@ mod tests {
     #[test]
     fn an_outage_pauses_the_wait() {
         let marked_at = |is_second_silent: fn(u64) -> bool| {
-            let (list, mut repair) = (cluster("aaaaa"), Repair::new(Some(Duration::from_secs(600))));
+            let list = cluster("aaaaa");
+            let mut repair = Repair::new(Some(Duration::from_secs(600)));
             let capacities = list.present.keys().map(|id| (*id, Capacity::default())).collect();
             (0..2_000).step_by(5).find(|s| {
                 let silent = (1..=1 + u64::from(is_second_silent(*s))).map(NodeId).collect();
@@ -267,7 +270,8 @@ mod tests {
 
     #[test]
     fn a_dead_member_stays_only_where_it_is_needed() {
-        let (list, dead) = (cluster("aaaa").apply(&mark(1)).unwrap(), NodeId(1));
+        let list = cluster("aaaa").apply(&mark(1)).unwrap();
+        let dead = NodeId(1);
         assert_eq!(list.shards_placed_on(dead).count(), 0);
         assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
         assert_eq!(list.apply(&mark(2)).as_ref(), Ok(&list), "a second leader may not know the first mark");

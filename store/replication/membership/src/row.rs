@@ -111,7 +111,8 @@ impl Members {
             return reader.finish();
         }
         if let Ok(group) = suffix.try_into().map(u32::from_be_bytes) {
-            let (first_candidate, voters) = (reader.read()?, reader.read()?);
+            let first_candidate = reader.read()?;
+            let voters = reader.read()?;
             let placement = if reader.remaining() == 0 { None } else { some::decode(&mut reader)? };
             self.groups.insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
             return reader.finish();

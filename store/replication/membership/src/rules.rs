@@ -414,7 +414,9 @@ mod tests {
         assert!(change(&mut list, &to(&["http://elsewhere:2380"])).is_ok());
         let client_urls = vec!["http://c:2379".to_owned()];
         let publish = |id| {
-            let (id, name, client_urls) = (NodeId(id), "two".to_owned(), client_urls.clone());
+            let id = NodeId(id);
+            let name = "two".to_owned();
+            let client_urls = client_urls.clone();
             MemberCommand::Publish { member: Member { id, name, client_urls, ..Member::default() } }
         };
         assert!(change(&mut list, &publish(2)).is_ok());

@@ -32,7 +32,8 @@ impl Members {
             if let Some(parent) = parent.filter(|parent| parent.keyspace() == child.keyspace())
                 && let Some(whole) = self.usage.get(&parent)
             {
-                let (len_bytes, busy_permille) = (whole.len_bytes / 2, whole.busy_permille / 2);
+                let len_bytes = whole.len_bytes / 2;
+                let busy_permille = whole.busy_permille / 2;
                 let half = Usage { len_bytes, busy_permille, hot_bucket: None };
                 self.usage.extend([(parent, half), (*child, half)]);
             }

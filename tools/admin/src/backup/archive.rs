@@ -60,7 +60,8 @@ impl<'a> Archive<'a> {
             None => (None, context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?),
             Some(from) => {
                 let bucket = context.runtime.block_on(Bucket::open(&from)).map_err(failed)?;
-                let (url, encrypted) = (Some(from.url), from.key.is_some());
+                let url = Some(from.url);
+                let encrypted = from.key.is_some();
                 (Some(bucket), BackupInfo { url, encrypted, unix_ms: moment::now(), ..BackupInfo::default() })
             }
         };
@@ -72,8 +73,8 @@ impl<'a> Archive<'a> {
         let scratch = TempDir::with_prefix("quorate-restore-")?;
         let engine =
             DiskEngine::new(&scratch.path().join("tables"), TableOptions::default()).map_err(failed)?;
-        let (progress, (manifest, damaged_manifests, spaces)) =
-            (progress_line("{msg} [{bar:30}] {bytes}"), Default::default());
+        let progress = progress_line("{msg} [{bar:30}] {bytes}");
+        let (manifest, damaged_manifests, spaces) = Default::default();
         let mut archive =
             Archive { context, bucket, info, manifest, damaged_manifests, progress, spaces, engine, scratch };
         archive.refresh()?;
@@ -176,8 +177,8 @@ impl<'a> Archive<'a> {
     pub fn restore(&self, keyspace: &ArchivedKeyspace, at_ms: i64) -> Result<(i64, Content), Failure> {
         let Some(shown_ms) = keyspace.moment_for(at_ms) else {
             let next = keyspace.windows.iter().map(|window| window.from_ms).find(|from_ms| *from_ms > at_ms);
-            let (name, others) =
-                (&keyspace.declaration.name, alternatives(keyspace.last_moment(at_ms), next));
+            let name = &keyspace.declaration.name;
+            let others = alternatives(keyspace.last_moment(at_ms), next);
             return Err(Failure::new(format!(
                 "the backup of keyspace {name} does not have {}. {others}",
                 show(at_ms)

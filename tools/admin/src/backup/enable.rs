@@ -50,14 +50,16 @@ impl Args {
         let (keep_s, interval_s) =
             if begun.url.is_some() { (begun.keep_s, begun.interval_s) } else { (KEEP_S, INTERVAL_S) };
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
-        let (keep_s, interval_s) =
-            (self.keep.map_or(keep_s, seconds), self.interval.map_or(interval_s, seconds));
+        let keep_s = self.keep.map_or(keep_s, seconds);
+        let interval_s = self.interval.map_or(interval_s, seconds);
         let request =
             json!(BackupRequest { destination: self.access.destination(&self.url)?, keep_s, interval_s });
         runtime
             .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/enable", Some(&request)).await))?;
-        let (mut archive, started) = (Archive::open(context, None)?, Instant::now());
-        let (mut is_done, mut is_announced) = (self.no_wait, false);
+        let mut archive = Archive::open(context, None)?;
+        let started = Instant::now();
+        let mut is_done = self.no_wait;
+        let mut is_announced = false;
         while !is_done || !self.no_wait && started.elapsed() < REPORT_TIME {
             std::thread::sleep(POLL_INTERVAL);
             archive.refresh()?;

@@ -96,8 +96,9 @@ impl Args {
                 "keyspace {name} has no leader, so its backup has only snapshots: see `quorate backup status`"
             )));
         }
-        let (mut newest, mut count, mut has_more) =
-            (BTreeMap::<(i64, u64), (KeyChange, String)>::new(), 0, false);
+        let mut newest = BTreeMap::<(i64, u64), (KeyChange, String)>::new();
+        let mut count = 0;
+        let mut has_more = false;
         let mut add = |mut change: KeyChange, name: &str| {
             if !(self.since..self.until.unwrap_or(i64::MAX)).contains(&change.at_ms) {
                 return;

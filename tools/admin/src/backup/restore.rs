@@ -62,7 +62,8 @@ impl Args {
         let revision = if let Content::Keys(kv) = &content { Some(kv.revision().0) } else { None };
         let parts: Vec<_> =
             at_ms.map(show).into_iter().chain(revision.map(|number| format!("revision {number}"))).collect();
-        let (old, mut json) = (&self.keyspace, json!({ "at": at_ms.map(show), "revision": revision }));
+        let old = &self.keyspace;
+        let mut json = json!({ "at": at_ms.map(show), "revision": revision });
         let what = format!("keyspace {old} as of {}", parts.join(", "));
         let Some(new) = &self.new_name else {
             let file = self.to_file.as_ref().expect("one of the two is required");
@@ -166,7 +167,8 @@ async fn create(
     keyspace: Keyspace,
     content: Content,
 ) -> Result<(u64, u64), Failure> {
-    let (name, mut stop) = (&keyspace.name, StopSignals::listen()?);
+    let name = &keyspace.name;
+    let mut stop = StopSignals::listen()?;
     let id = repeated(async || api.post("", &json!(keyspace)).await).await?.id;
     let failure = tokio::select! {
         filled = fill(api, archive, id, content) => match filled {
@@ -200,7 +202,8 @@ async fn fill(api: &Api, archive: &Archive<'_>, id: u32, content: Content) -> Re
         }
     };
     archive.begin("writing".to_owned(), len_bytes);
-    let (path, mut counts) = (&format!("/v1/backup/load?id={id}"), (0, 0));
+    let path = &format!("/v1/backup/load?id={id}");
+    let mut counts = (0, 0);
     let mut sent = stream::iter(batches)
         .map(async |batch| send(api, path, batch?).await)
         .buffer_unordered(CONCURRENT_BATCHES);

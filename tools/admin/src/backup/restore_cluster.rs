@@ -45,7 +45,8 @@ impl Args {
         if !archive.damaged_manifests.is_empty() {
             self.accept("the backup is incomplete")?;
         }
-        let (dir, catalog) = (archive.scratch(), archive.catalog(self.at.unwrap_or(i64::MAX))?);
+        let dir = archive.scratch();
+        let catalog = archive.catalog(self.at.unwrap_or(i64::MAX))?;
         for keyspace in catalog.iter() {
             archive.save(
                 self.read(&archive, keyspace)?,

@@ -33,8 +33,8 @@ impl Args {
             .keyspace
             .as_ref()
             .map_or_else(|| Ok(archive.manifest.keyspaces().collect()), |name| archive.all_named(name))?;
-        let (mut results, mut is_intact) =
-            (Vec::new(), archive.damaged_manifests.is_empty() && !all.is_empty());
+        let mut results = Vec::new();
+        let mut is_intact = archive.damaged_manifests.is_empty() && !all.is_empty();
         let unlisted = self.unlisted(&mut archive)?;
         unlisted.iter().for_each(|problem| eprintln!("{problem}"));
         is_intact &= unlisted.is_empty();

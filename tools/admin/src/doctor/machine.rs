@@ -76,7 +76,8 @@ impl Machine {
         let Some((path, written)) = self.backups.as_deref().and_then(newest_backup) else {
             return Outcome::Skipped(format!("{dir} has none; use --backups if this machine keeps them"));
         };
-        let (path, age) = (path.display(), written.elapsed().unwrap_or_default());
+        let path = path.display();
+        let age = written.elapsed().unwrap_or_default();
         if age <= BACKUP_AGE_MAX {
             return Outcome::Passed(format!("{path} is {} h old", age.as_secs() / 3600));
         }

@@ -41,7 +41,8 @@ impl Cluster {
         for line in nodes.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [_, endpoint, _, _, _, _, _, _, slots @ ..] = &words[..] else { return None };
-            let (address, mut ranges) = (address(endpoint, asked)?, Vec::new());
+            let address = address(endpoint, asked)?;
+            let mut ranges = Vec::new();
             for word in slots {
                 if word.starts_with('[') {
                     cluster.is_migrating = true;

@@ -84,7 +84,8 @@ impl Destination {
         let why = match watched.await {
             Ok(reply) if !reply.is_error() || is_temporary(&reply) => {
                 // The connection could time out while the files are loaded.
-                (self.link, self.database) = (None, None);
+                self.link = None;
+                self.database = None;
                 return Ok(());
             }
             Ok(reply) => format!(
@@ -98,7 +99,8 @@ impl Destination {
 
     /// Records what the destination already has from the source.
     pub(super) fn continue_after(&mut self, loaded: Survey) {
-        (self.used, self.has_expiring_fields) = (loaded.databases, loaded.has_expiring_fields);
+        self.used = loaded.databases;
+        self.has_expiring_fields = loaded.has_expiring_fields;
     }
 
     /// Applies a batch. Repeats requests while nodes fail.
@@ -170,7 +172,8 @@ impl Destination {
     }
 
     fn disconnect(&mut self) {
-        (self.link, self.database) = (None, None);
+        self.link = None;
+        self.database = None;
         self.current = (self.current + 1) % self.addresses.len();
     }
 

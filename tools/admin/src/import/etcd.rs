@@ -39,7 +39,8 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let source = Client::connect(config)?;
     let endpoints = args.destination(|| args.connection.endpoints())?;
     let destination = args.connection.connect_with(&endpoints, |config| {
-        (config.exactly_once, config.timeout) = (true, config.timeout.max(TIMEOUT));
+        config.exactly_once = true;
+        config.timeout = config.timeout.max(TIMEOUT);
     })?;
     if !args.options.replace {
         let any = destination.range(pb::RangeRequest { limit: 1, ..all_from(Bytes::new(), 0) }).await?;
@@ -92,7 +93,9 @@ struct Import {
 impl Import {
     /// Copies all keys. Returns their revision.
     async fn copy(&mut self) -> Result<i64, Failure> {
-        let (mut first, mut revision, progress) = (Bytes::new(), 0, progress_line("{human_pos} keys"));
+        let mut first = Bytes::new();
+        let mut revision = 0;
+        let progress = progress_line("{human_pos} keys");
         loop {
             let page = pb::RangeRequest { limit: PAGE_KEYS, ..all_from(first, revision) };
             let page = self.source.range(page).await?;
@@ -198,7 +201,8 @@ impl Import {
         signals: &mut StopSignals,
     ) -> Result<(), Failure> {
         let mut ticks = tokio::time::interval(INTERVAL);
-        let (mut has_caught_up, mut end): (bool, Option<i64>) = (false, None);
+        let mut has_caught_up: bool = false;
+        let mut end: Option<i64> = None;
         loop {
             tokio::select! {
                 update = watcher.next() => {

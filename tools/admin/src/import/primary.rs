@@ -211,8 +211,9 @@ impl<'a> Primary<'a> {
         destination: &Mutex<Destination>,
         on_caught_up: impl FnOnce(),
     ) -> Result<u64, Failure> {
-        let (mut changes, mut count, mut on_caught_up) =
-            (Changes::new(self.start.get()), 0, Some(on_caught_up));
+        let mut changes = Changes::new(self.start.get());
+        let mut count = 0;
+        let mut on_caught_up = Some(on_caught_up);
         let stop = |why: String| self.failure(&format!("{why}. Later changes are missing. {BEGIN_AGAIN}"));
         loop {
             while let Some(Batch { database, transactions }) = changes.next().map_err(stop)? {

@@ -76,7 +76,8 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
 
 /// The cluster of the first address that responds. `None` if the source is a single server.
 async fn find_cluster(servers: &Servers<'_>) -> Result<Option<Cluster>, Failure> {
-    let (addresses, mut failures) = (&servers.source.addresses, Vec::new());
+    let addresses = &servers.source.addresses;
+    let mut failures = Vec::new();
     for address in addresses {
         match servers.cluster(address).await {
             Ok(None) if addresses.len() > 1 => {
@@ -129,12 +130,14 @@ impl Import<'_> {
 
     async fn follow(&self, files: Vec<NamedTempFile>) -> Result<(), Failure> {
         let Args { connection, options, .. } = self.args;
-        let (tls, user) = (connection.tls.options(), connection.user()?);
+        let tls = connection.tls.options();
+        let user = connection.user()?;
         let mut destination =
             Destination::new(self.addresses.clone(), tls, user, connection.keyspace.clone())?;
         destination.check().await?;
         destination.continue_after(self.load(files).await?);
-        let (destination, behind) = (Mutex::new(destination), Cell::new(self.primaries.len()));
+        let destination = Mutex::new(destination);
+        let behind = Cell::new(self.primaries.len());
         let on_caught_up = || {
             if behind.replace(behind.get() - 1) == 1 {
                 let addresses: Vec<_> = self.primaries.iter().map(Primary::address).collect();
@@ -142,7 +145,8 @@ impl Import<'_> {
             }
         };
         let counts = try_join_all(self.primaries.iter().enumerate().map(async |(number, primary)| {
-            let (ignores_functions, skips_unsupported) = (number > 0, options.skip_unsupported);
+            let ignores_functions = number > 0;
+            let skips_unsupported = options.skip_unsupported;
             let mut translator =
                 Translator { slots: primary.slots(), ignores_functions, skips_unsupported, skipped: 0 };
             let applied = primary.apply(&mut translator, &destination, on_caught_up).await?;

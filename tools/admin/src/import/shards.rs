@@ -10,7 +10,8 @@ use quorate_redis_data::{Command, slot};
 
 /// Joins the transactions of the source, as far as that is cheap.
 pub(super) fn join(transactions: Vec<Vec<Args>>) -> Vec<Vec<Args>> {
-    let (mut all, mut is_open) = (Vec::<Vec<Args>>::new(), false);
+    let mut all = Vec::<Vec<Args>>::new();
+    let mut is_open = false;
     for transaction in transactions {
         let commands: Vec<Args> = transaction.into_iter().flat_map(split_set_move).collect();
         let is_cheap = !commands.iter().any(combines_slots);

@@ -53,7 +53,8 @@ impl Spool {
         inner.read += len;
         if inner.read == inner.written {
             inner.file.set_len(0)?;
-            (inner.read, inner.written) = (0, 0);
+            inner.read = 0;
+            inner.written = 0;
         }
         Ok(Some(bytes))
     }

@@ -98,7 +98,8 @@ impl Translator {
         } else if key.kind != Kind::Hash {
             return Ok(vec![args]);
         }
-        let (mut commands, mut has_expiries) = (Commands::default(), false);
+        let mut commands = Commands::default();
+        let mut has_expiries = false;
         let mut put = |args: &[&[u8]]| all.push(args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
         // Servers that have such hashes always send the deadline as a Unix time.
         let expires_at_ms = parse_integer(deadline).filter(|at_ms| *at_ms != 0);
@@ -136,7 +137,9 @@ fn without_producer(mut args: Args) -> Args {
 fn release(args: &[Bytes]) -> Option<Args> {
     let [_, key, group, mode, options @ ..] = args else { return None };
     let mut deliveries = mode.eq_ignore_ascii_case(b"fatal").then(|| i64::MAX.to_string().into());
-    let (mut options, mut ids, mut creates) = (options, None, false);
+    let mut options = options;
+    let mut ids = None;
+    let mut creates = false;
     while let Some(option) = options.split_off_first() {
         match &option.to_ascii_lowercase()[..] {
             b"ids" => {

@@ -117,7 +117,8 @@ impl Directory {
     fn client_settings(&self, nodes: &[Node], dir: &Path) -> String {
         let endpoints: Vec<String> =
             nodes.iter().map(|node| format!("https://{}", node.at(CLIENT_PORT))).collect();
-        let (endpoints, password) = (endpoints.join(","), quoted(&self.password));
+        let endpoints = endpoints.join(",");
+        let password = quoted(&self.password);
         let authority = quoted(&dir.join(CA_FILE).to_string_lossy());
         format!(
             "# Access as the user root, for `quorate` and `etcdctl`
@@ -189,7 +190,8 @@ fn configuration(node: &Node, cluster: &Cluster) -> String {
         ),
     };
     let members: String = members.iter().map(|(name, address)| format!("{name} = \"{address}\"\n")).collect();
-    let (keyspaces, token) = (&cluster.keyspaces, toml::Value::from(cluster.token.as_str()));
+    let keyspaces = &cluster.keyspaces;
+    let token = toml::Value::from(cluster.token.as_str());
     format!(
         "# Settings of the node {name}. `quorate serve --help` lists all of them: each flag is also a setting here.
 
@@ -352,7 +354,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         write(dir.path(), &three, false).expect("written");
         let file = |path: &str| fs::read_to_string(dir.path().join(path)).expect("exists");
-        let (config, authority) = (file("n3/quorate.toml"), file("ca.pem"));
+        let config = file("n3/quorate.toml");
+        let authority = file("ca.pem");
         for lost in ["n2", "n3"] {
             fs::remove_dir_all(dir.path().join(lost)).expect("removed");
         }

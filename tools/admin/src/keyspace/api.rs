@@ -191,7 +191,9 @@ pub(super) struct Wait {
 impl Wait {
     /// Waits until all members have confirmed the last change of a keyspace, and names the missing ones meanwhile.
     pub(super) async fn for_all(&self, api: &Api, changed: KeyspaceInfo) -> Result<KeyspaceInfo, Failure> {
-        let (started, name, mut named) = (Instant::now(), &changed.name, String::new());
+        let started = Instant::now();
+        let name = &changed.name;
+        let mut named = String::new();
         let mut now = changed.clone();
         while !now.awaited.is_empty() {
             let awaited = now.awaited.join(", ");

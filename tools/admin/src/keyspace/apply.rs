@@ -65,7 +65,8 @@ impl Args {
         let file: File = toml::from_str(&text).map_err(|error| in_file(&error))?;
         let list = api.list().await?;
         let plan = Plan::of(&file.keyspace, &list).map_err(|error| in_file(&error))?;
-        let (changes, asks) = (plan.create.len() + plan.alter.len(), !self.yes && !self.dry_run);
+        let changes = plan.create.len() + plan.alter.len();
+        let asks = !self.yes && !self.dry_run;
         if !json {
             println!("{}", plan.text());
         } else if asks {
@@ -95,7 +96,8 @@ impl Args {
 
 impl<'a> Plan<'a> {
     fn of(file: &[Keyspace], list: &'a KeyspaceList) -> Result<Plan<'a>, DeclarationError> {
-        let (mut plan, mut all) = (Plan::default(), Vec::new());
+        let mut plan = Plan::default();
+        let mut all = Vec::new();
         for was in &list.keyspaces {
             let Some(declared) = file.iter().find(|declared| declared.name == was.name) else {
                 plan.not_in_file.push(&was.name);

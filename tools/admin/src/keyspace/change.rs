@@ -183,7 +183,8 @@ pub(crate) struct Drop {
 
 impl Drop {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
-        let (list, name) = (api.list().await?, &self.name);
+        let list = api.list().await?;
+        let name = &self.name;
         let was = list.named(name).map_err(refused)?;
         let keep_s = self.keep.as_secs() + u64::from(self.keep.subsec_nanos() > 0);
         let is_repeated =

@@ -37,7 +37,8 @@ impl List {
             };
             let settings =
                 one.declaration.line().split(' ').skip(1).filter(is_shown).collect::<Vec<_>>().join(" ");
-            let (level, data) = (one.level.to_string(), plain(&json!(one.data)));
+            let level = one.level.to_string();
+            let data = plain(&json!(one.data));
             [one.name.clone(), one.id.to_string(), level, data, state(one), settings]
         }));
         print_columns(&rows);

@@ -31,13 +31,15 @@ impl<'a> Pair<'a> {
 
     /// Goes through both keyspaces once.
     pub(super) async fn pass(&self, mode: CopyMode) -> Result<CopyResponse, Failure> {
-        let (from, from_id) = (self.from.name.clone(), Some(self.from.id));
-        let (mut request, mut total) =
-            (CopyRequest { from, from_id, mode, position: None }, CopyResponse::default());
+        let from = self.from.name.clone();
+        let from_id = Some(self.from.id);
+        let mut request = CopyRequest { from, from_id, mode, position: None };
+        let mut total = CopyResponse::default();
         let progress = progress_line("{human_pos} keys");
         loop {
             let step = repeated(async || self.api.copy(&self.to, &request).await).await?;
-            (total.keys, total.differences) = (total.keys + step.keys, total.differences + step.differences);
+            total.keys += step.keys;
+            total.differences += step.differences;
             total.example = total.example.or(step.example);
             progress.set_position(total.keys);
             request.position = step.next;

@@ -37,8 +37,10 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
-        let (name, id) = (&self.name, api.list().await?.named(&self.name).map_err(refused)?.id);
-        let (mut now, mut has_split) = (self.completed(api, id).await?, false);
+        let name = &self.name;
+        let id = api.list().await?.named(&self.name).map_err(refused)?.id;
+        let mut now = self.completed(api, id).await?;
+        let mut has_split = false;
         while self.to.map_or(!has_split, |count| now.shards.len() < count.into()) {
             let begun = api.post(&format!("/{name}/split?id={id}"), &json!({ "shard": self.shard })).await;
             let before = std::mem::replace(&mut now, self.completed(api, id).await?);

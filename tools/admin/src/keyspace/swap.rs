@@ -48,7 +48,8 @@ pub(crate) struct Args {
 
 /// Checks that the two can be swapped.
 pub(super) fn check(Pair { from, to, .. }: &Pair<'_>) -> Result<(), Failure> {
-    let (name, other) = (from.name.clone(), to.name.clone());
+    let name = from.name.clone();
+    let other = to.name.clone();
     if name == DEFAULT_KEYSPACE || other == DEFAULT_KEYSPACE {
         Err(refused(ChangeRefusal::Default))
     } else if from.data != to.data || name == other {
@@ -96,7 +97,8 @@ impl Args {
                 "{failure}. Keyspace {name} may be read-only; finish with: {again}"
             ))
         };
-        let (mut named, started) = (pair.from.clone(), Instant::now());
+        let mut named = pair.from.clone();
+        let started = Instant::now();
         if !is_swapped {
             self.set_read_only(api, &pair.from, true).await.map_err(unfinished)?;
             if let Err(failure) = self.freeze_equal(&pair).await {
@@ -107,7 +109,8 @@ impl Args {
                 }
                 return Err(Failure::new(format!("{failure}. The two were not swapped")));
             }
-            let (path, body) = (format!("/{name}/swap?id={id}"), json!({ "other": other }));
+            let path = format!("/{name}/swap?id={id}");
+            let body = json!({ "other": other });
             named = repeated(async || api.post(&path, &body).await).await.map_err(unfinished)?;
         }
         let named = self.wait.for_all(api, named).await.map_err(unfinished)?;

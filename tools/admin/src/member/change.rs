@@ -52,7 +52,8 @@ impl Add {
 
     /// Checks that this command has added the member before, and that it still waits for its first start.
     fn check_repeated(&self, member: &pb::Member) -> Result<(), Failure> {
-        let (name, urls) = (shown(member), member.peer_ur_ls.join(", "));
+        let name = shown(member);
+        let urls = member.peer_ur_ls.join(", ");
         if !member.name.is_empty() {
             return Err(Failure::new(format!(
                 "{name} is already a member at {urls}, and has been started; nothing was changed. If it has lost its \

@@ -40,7 +40,8 @@ pub(super) fn print(members: &[pb::Member], json: bool) -> Result<(), Failure> {
             (false, true) => "learner",
             (false, false) => "started",
         };
-        let (peers, clients) = (member.peer_ur_ls.join(","), member.client_ur_ls.join(","));
+        let peers = member.peer_ur_ls.join(",");
+        let clients = member.client_ur_ls.join(",");
         println!("{:016x}  {:<10}  {status:<9}  {peers:<28}  {clients}", member.id, member.name);
     }
     Ok(())

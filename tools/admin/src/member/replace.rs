@@ -150,7 +150,8 @@ impl Args {
         connection: &ConnectionArgs,
         added: &pb::Member,
     ) -> Result<(), Failure> {
-        let (started, shows) = (Instant::now(), std::io::stderr().is_terminal());
+        let started = Instant::now();
+        let shows = std::io::stderr().is_terminal();
         while started.elapsed() < self.wait {
             let members = client.member_list().await?.members;
             let member = members.into_iter().find(|member| member.id == added.id);
@@ -193,7 +194,8 @@ fn replaces(new: u64, old: u64) -> bool {
 
 /// Another member has the new address.
 fn is_member(new: &pb::Member, old: &pb::Member) -> Failure {
-    let (new, old) = (shown(new), shown(old));
+    let new = shown(new);
+    let old = shown(old);
     Failure::new(format!(
         "{new} has this peer address, and is already a member; nothing was changed. If it was added to replace {old}, run: quorate member remove {old}"
     ))

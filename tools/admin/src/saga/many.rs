@@ -98,7 +98,8 @@ impl Target {
 
 /// Counts the selected sagas, grouped by what is wrong with them.
 pub(super) async fn count(api: &Api, filter: &str) -> Result<Value, Failure> {
-    let (mut counts, mut after) = (BTreeMap::<String, (u64, Value)>::new(), String::new());
+    let mut counts = BTreeMap::<String, (u64, Value)>::new();
+    let mut after = String::new();
     loop {
         let page: Value = api.get(&format!("/v1/sagas?count{filter}&after={}", escaped(&after))).await?;
         for group in page["groups"].as_array().into_iter().flatten() {
@@ -143,7 +144,9 @@ pub(super) async fn change(
         eprintln!("Nothing was changed. With --yes, the operation `{operation}` changes these sagas.");
         return Ok(());
     }
-    let (mut changed, mut refused, mut after) = (0, Vec::new(), String::new());
+    let mut changed = 0;
+    let mut refused = Vec::new();
+    let mut after = String::new();
     let limit = (target.rate / REQUESTS_PER_SECOND).max(1);
     loop {
         let started = Instant::now();

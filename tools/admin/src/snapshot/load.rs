@@ -114,7 +114,9 @@ impl Args {
         connection: &ConnectionArgs,
     ) -> Args {
         let ConnectionArgs { keyspace, user, password, tls, .. } = connection;
-        let (user, password, tls) = (user.clone(), password.clone(), tls.clone());
+        let user = user.clone();
+        let password = password.clone();
+        let tls = tls.clone();
         Args { files, to, options, keyspace: keyspace.clone(), user, password, tls, postpones }
     }
 
@@ -155,8 +157,10 @@ impl Args {
     }
 
     fn survey(&self, check_key: impl Fn(usize, &[u8]) -> Result<(), Failure>) -> Result<Survey, Failure> {
-        let (mut survey, mut name, mut database, mut is_counted) =
-            (Survey::default(), Bytes::new(), 0, false);
+        let mut survey = Survey::default();
+        let mut name = Bytes::new();
+        let mut database = 0;
+        let mut is_counted = false;
         for item in self.items() {
             let (file, item) = item?;
             let feature = match &item {
@@ -174,7 +178,9 @@ impl Args {
                     check_key(file, &key.name)?;
                     survey.supported.add(key.kind);
                     survey.databases.insert(key.database);
-                    (name, database, is_counted) = (key.name, key.database, false);
+                    name = key.name;
+                    database = key.database;
+                    is_counted = false;
                     name.len()
                 }
                 Item::Part(Part::String(part) | Part::Element(part) | Part::Scored(part, _)) => part.len(),

@@ -34,8 +34,10 @@ pub(super) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError
 
 /// Adds the content of a file to the data of a new keyspace.
 pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<KeyCounts, Failure> {
-    let (mut commands, mut database) = (Commands::default(), 0);
-    let (mut supported, mut unsupported) = (KeyCounts::default(), KeyCounts::default());
+    let mut commands = Commands::default();
+    let mut database = 0;
+    let mut supported = KeyCounts::default();
+    let mut unsupported = KeyCounts::default();
     let mut put = |database: u64, args: &[&[u8]]| {
         data.execute(database, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
     };

@@ -280,7 +280,8 @@ impl Args {
         keyspace: &str,
         part: &NamedTempFile,
     ) -> Result<(u64, Gaps), Failure> {
-        let (mut gaps, mut attempts) = (Gaps::default(), 0);
+        let mut gaps = Gaps::default();
+        let mut attempts = 0;
         loop {
             attempts += 1;
             let error = match self.receive(&client, &gaps.all(), part).await {

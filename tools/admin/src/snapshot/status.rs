@@ -40,7 +40,9 @@ impl Args {
         }
         let read = || -> Result<_, BackupError> {
             let backup = Backup::open(&self.file, self.skip_hash_check)?;
-            let (status, compacted, keyspace) = (backup.status()?, backup.compacted()?, backup.keyspace()?);
+            let status = backup.status()?;
+            let compacted = backup.compacted()?;
+            let keyspace = backup.keyspace()?;
             Ok((backup, status, compacted, keyspace))
         };
         let (backup, status, compacted, keyspace) =

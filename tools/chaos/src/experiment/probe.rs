@@ -26,7 +26,8 @@ pub struct Measurement {
 pub async fn probe(url: &Uri, requests: u32, tls: TlsOptions, timeout: Duration) -> Measurement {
     assert!(requests > 0, "a percentile needs a request");
     let client = HttpClient::new(tls, timeout);
-    let (mut latencies, mut failed) = (Vec::new(), 0);
+    let mut latencies = Vec::new();
+    let mut failed = 0;
     for _ in 0..requests {
         // On one connection, all requests could reach the same instance.
         let request = Request::get(url).header(CONNECTION, "close").body(Bytes::new());

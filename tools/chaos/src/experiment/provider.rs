@@ -35,7 +35,8 @@ async fn send(request: &HttpRequest) -> Result<Value, String> {
     let method: Method = method.parse().map_err(|_| format!("`{method}` is no method"))?;
     let kind = headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
     let is_json = kind.is_some_and(|(_, kind)| kind.as_str().is_some_and(|kind| kind.contains("json")));
-    let (mut url, mut body) = (url.clone(), String::new());
+    let mut url = url.clone();
+    let mut body = String::new();
     if let Some(arguments) = arguments {
         match (&method, is_json) {
             (&Method::GET, _) => url = format!("{url}?{}", form(arguments)),
@@ -81,7 +82,8 @@ async fn execute(path: &str, arguments: Option<&Value>) -> Result<Value, String>
     let mut command = Command::new(path);
     command.args(words(arguments)).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn().map_err(|error| format!("{path}: {error}"))?;
-    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let stdout = child.stdout.take();
+    let stderr = child.stderr.take();
     let (stdout, stderr, status) = tokio::join!(read(stdout), read(stderr), child.wait());
     let status = status.map_err(|error| format!("{path}: {error}"))?;
     Ok(json!({ "status": status.code().unwrap_or(-1), "stdout": stdout, "stderr": stderr }))
@@ -113,7 +115,10 @@ fn words(arguments: Option<&Value>) -> Vec<String> {
 
 /// Splits a line into words. Quotes of both kinds keep spaces.
 fn split(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote, mut is_open) = (Vec::new(), String::new(), None, false);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
+    let mut is_open = false;
     for c in line.chars() {
         match (quote, c) {
             (Some(end), c) if c == end => quote = None,

@@ -185,7 +185,8 @@ impl Runner<'_> {
         let mut background = JoinSet::new();
         for activity in method {
             if activity.background {
-                let (activity, start) = (activity.clone(), self.start);
+                let activity = activity.clone();
+                let start = self.start;
                 background.spawn(async move {
                     let run = perform(&activity, start).await;
                     pause_after(&activity).await;

@@ -99,7 +99,8 @@ fn cycle(text: &mut String, names: &Names, edges: &[Edge]) {
     let _ = writeln!(text, "\n  Each must come before the next:");
     for edge in edges {
         let why = if edge.why.is_empty() { describe_relation(edge.relation) } else { &edge.why };
-        let (from, to) = (names.name(edge.from), names.name(edge.to));
+        let from = names.name(edge.from);
+        let to = names.name(edge.to);
         paragraph(text, "    ", &format!("{from} < {to} because {why} ({})", edge.relation));
     }
     paragraph(text, "  ", "These constraints form a cycle, so no valid order exists.");

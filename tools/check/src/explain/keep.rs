@@ -220,7 +220,8 @@ enum Hub {
 
 impl OpEffect {
     fn of(model: &dyn ErasedModel, item: &Item, is_whole: bool, all_results_count: bool) -> OpEffect {
-        let (mut accesses, mut masked) = (Vec::new(), Vec::new());
+        let mut accesses = Vec::new();
+        let mut masked = Vec::new();
         let is_known_masked = model.accesses(item.call, false, &mut masked);
         let mut is_known = model.accesses(item.call, item.certain, &mut accesses);
         if !is_known && !item.certain {

@@ -121,7 +121,8 @@ fn stale(history: &History, violation: &Violation, read: OpId) -> Option<String>
         if !is_newer {
             continue;
         }
-        let (reading, newer) = (reading(history, read), operation(history, later));
+        let reading = reading(history, read);
+        let newer = operation(history, later);
         return Some(match &old[..] {
             [] if *value == history.initial => {
                 format!("{reading} although {newer} had finished before that read began.")
@@ -150,7 +151,8 @@ fn lost_update(history: &History, violation: &Violation) -> Option<String> {
         for second in &violation.ops[at + 1..] {
             if let Some((key, version)) = both_replaced(history.op(*first), history.op(*second)) {
                 let key = if key.is_nil() { String::new() } else { format!(" of {key}") };
-                let (first, second) = (operation(history, *first), operation(history, *second));
+                let first = operation(history, *first);
+                let second = operation(history, *second);
                 return Some(format!(
                     "{first} and {second} both replaced the version {version}{key}, and neither saw the other."
                 ));
@@ -166,7 +168,8 @@ fn both_replaced<'h>(first: &'h Op, second: &'h Op) -> Option<(&'h Value, &'h Va
     if first.outcome != Outcome::Ok || second.outcome != Outcome::Ok {
         return None;
     }
-    let (first, second) = (mops::txn(id, first)?, mops::txn(id, second)?);
+    let first = mops::txn(id, first)?;
+    let second = mops::txn(id, second)?;
     let replaced: Vec<_> = second.external_reads().filter(|(key, _)| second.writes_key(key)).collect();
     first.external_reads().find(|read| first.writes_key(read.0) && replaced.contains(read))
 }

@@ -84,7 +84,8 @@ impl Search<'_, '_> {
     /// violation, the result is a prefix with a violation, but not necessarily the shortest one.
     fn shortest_prefix(&mut self) -> Result<(), Exhausted> {
         let all = self.best.clone();
-        let (mut passes, mut fails) = (0, all.len());
+        let mut passes = 0;
+        let mut fails = all.len();
         while fails - passes > 1 {
             let middle = usize::midpoint(passes, fails);
             if self.take(&self.keep.closed_part(&all[..middle]))? { fails = middle } else { passes = middle }
@@ -110,7 +111,8 @@ impl Search<'_, '_> {
     fn halves(&mut self, mut groups: Vec<Vec<OpId>>) -> Result<(), Exhausted> {
         let mut size = groups.len().div_ceil(2);
         while groups.len() > 1 {
-            let (mut at, mut is_smaller) = (0, false);
+            let mut at = 0;
+            let mut is_smaller = false;
             while at < groups.len() {
                 let mut out: Vec<OpId> = groups.iter().skip(at).take(size).flatten().copied().collect();
                 out.sort_unstable();

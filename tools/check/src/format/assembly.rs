@@ -68,7 +68,8 @@ impl Assembly {
     pub fn push(&mut self, event: Event) -> Result<(), (u32, Reason)> {
         let line = event.line;
         if let EventKind::Header(order) = event.what {
-            (self.order, self.initial) = (order, event.value);
+            self.order = order;
+            self.initial = event.value;
             return Ok(());
         }
         self.check_index(&event).map_err(|reason| (line, reason))?;

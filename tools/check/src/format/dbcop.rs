@@ -126,7 +126,9 @@ fn json_sessions(
     bytes: &[u8],
     transactions: &mut Vec<Transaction>,
 ) -> Result<(), ScanError> {
-    let (mut session_count, mut line, mut counted) = (0, 1, 0);
+    let mut session_count = 0;
+    let mut line = 1;
+    let mut counted = 0;
     open_list(scanner, "a list of sessions")?;
     scanner.each(b']', |scanner| {
         let session: Arc<str> = session_count.to_string().into();

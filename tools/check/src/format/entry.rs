@@ -203,7 +203,8 @@ impl Entry {
         if !is_whole {
             return Ok(EventKind::Return(outcome));
         }
-        let (start, end) = (self.number(Field::Start)?, self.number(Field::End)?);
+        let start = self.number(Field::Start)?;
+        let end = self.number(Field::End)?;
         if start.is_none() && end.is_some() {
             return Err(Reason::Missing {
                 field: "start",

@@ -58,7 +58,9 @@ enum Found {
 impl<R: BufRead> Forms<R> {
     /// Reads from the beginning. `name` is the file name for error messages.
     pub fn new(name: &str, syntax: Syntax, source: Source<R>) -> Self {
-        let (keywords, entry, operation) = (Keywords::default(), Entry::default(), Value::Nil);
+        let keywords = Keywords::default();
+        let entry = Entry::default();
+        let operation = Value::Nil;
         Forms { name: name.into(), syntax, source, keywords, entry, operation, list: List::Unknown }
     }
 
@@ -69,7 +71,8 @@ impl<R: BufRead> Forms<R> {
     pub fn next_event(&mut self) -> Result<Option<Event>, BadInput> {
         loop {
             let list = self.list;
-            let (window, ended) = (self.source.window(), self.source.ended());
+            let window = self.source.window();
+            let ended = self.source.ended();
             let found = match self.syntax {
                 Syntax::Edn => {
                     let scanner = edn::Scanner::new(window, ended, &mut self.keywords);

@@ -209,7 +209,8 @@ fn next_line_event<R: BufRead>(
     keywords: &mut Keywords,
 ) -> Result<Option<Event>, (u32, Reason)> {
     loop {
-        let (window, line) = (source.window(), source.line());
+        let window = source.window();
+        let line = source.line();
         let length = match window.iter().position(|byte| *byte == b'\n') {
             Some(length) => length,
             None if source.ended() => window.len(),

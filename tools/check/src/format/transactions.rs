@@ -49,8 +49,10 @@ pub fn history(mut transactions: Vec<Transaction>, zero_is_initial: bool) -> Res
             Outcome::Ok => (Value::Nil, micro_ops),
             Outcome::Fail | Outcome::Info => (micro_ops, Value::Nil),
         };
-        let (process, line) = (&*transaction.session, transaction.line);
-        let (f, at) = (Arc::clone(&txn), Stamp::Next);
+        let process = &*transaction.session;
+        let line = transaction.line;
+        let f = Arc::clone(&txn);
+        let at = Stamp::Next;
         let key = Value::Nil;
         builder.call(Invoke { process, session: None, node: None, f, key, input, at, line, time: None })?;
         builder.ret(process, Return { outcome: transaction.outcome, output, at, line, time: None })?;

@@ -254,7 +254,8 @@ impl Builder {
         ops.sort_by_key(|op| op.call);
         let mut faults: Vec<Fault> = self.faults.into_iter().map(|(fault, ..)| fault).collect();
         faults.sort_by_key(|fault| fault.from);
-        let (processes, sessions) = (self.processes.names, self.sessions.names);
+        let processes = self.processes.names;
+        let sessions = self.sessions.names;
         let history = History { ops, faults, order: self.order, initial: Value::Nil, processes, sessions };
         check_sessions(&history)?;
         Ok(history)
@@ -292,7 +293,8 @@ fn check_sessions(history: &History) -> Result<(), Misuse> {
         if let Some(before) = last[session].map(|last| history.op(last))
             && before.ret > op.call
         {
-            let (first, second) = (before.lines.call, op.lines.call);
+            let first = before.lines.call;
+            let second = op.lines.call;
             return Err(Misuse::Overlap { session: Arc::clone(&history.sessions[session]), first, second });
         }
         last[session] = Some(id);
@@ -306,7 +308,8 @@ mod tests {
     use crate::history::{History, OpId, Order, Outcome, Point, Value};
 
     fn call(process: &str, at: Stamp) -> Invoke<'_> {
-        let (key, input) = (Value::Nil, Value::Nil);
+        let key = Value::Nil;
+        let input = Value::Nil;
         Invoke { process, session: None, node: None, f: "read".into(), key, input, at, line: 0, time: None }
     }
 

@@ -170,7 +170,8 @@ impl History {
     /// Whether `a` returned before `b` was called. Always false for different sessions if the history has no real-time
     /// order.
     pub fn precedes(&self, a: OpId, b: OpId) -> bool {
-        let (first, second) = (self.op(a), self.op(b));
+        let first = self.op(a);
+        let second = self.op(b);
         first.ret < second.call && (self.order == Order::RealTime || first.session == second.session)
     }
 

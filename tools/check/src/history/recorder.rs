@@ -129,7 +129,9 @@ impl Client {
         let mut shared = self.recorder.lock();
         let is_full = shared.refused_count > 0 || shared.builder.len() >= shared.max_ops;
         let recorded = !is_full && {
-            let (node, key, input) = (self.node.clone(), key.into(), input.into());
+            let node = self.node.clone();
+            let key = key.into();
+            let input = input.into();
             let process = &self.name;
             let call = Invoke { process, session: None, node, f, key, input, at: Stamp::Next, line: 0, time };
             shared.builder.call(call).is_ok()

@@ -146,7 +146,8 @@ impl Problem<'_> {
             let fails = self.violation_of(Level::Linearizable, &history.until(moment), budget).is_some();
             budget.poll().ok().map(|()| fails)
         };
-        let (mut passes, mut fails) = (0, returns.len());
+        let mut passes = 0;
+        let mut fails = returns.len();
         // Usually, the operations that the violation names are sufficient.
         let last = returns.iter().rposition(|id| named.contains(id)).map_or(fails, |at| at + 1);
         if last < fails {

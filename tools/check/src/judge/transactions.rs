@@ -32,7 +32,8 @@ pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Re
             finding.violation = smaller;
         }
     }
-    let (levels, statistics) = (table.finish(), analysis.statistics);
+    let levels = table.finish();
+    let statistics = analysis.statistics;
     Ok(Report { model: name(kind), levels, findings, statistics })
 }
 

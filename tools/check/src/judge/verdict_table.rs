@@ -88,7 +88,8 @@ impl Entry {
             (None | Some(Verdict::Unknown(_)), _) => self.verdict = Some(verdict),
             (Some(Verdict::Holds(_)), Verdict::Violated(_))
             | (Some(Verdict::Violated(_)), Verdict::Holds(_)) => {
-                let (level, old) = (self.level, &self.verdict);
+                let level = self.level;
+                let old = &self.verdict;
                 panic!("two methods contradict each other about {level}: {old:?} and {verdict:?}")
             }
             (Some(_), _) => {}
@@ -108,7 +109,8 @@ mod tests {
     }
 
     fn violated() -> Verdict {
-        let (ops, reason) = (Vec::new(), String::new());
+        let ops = Vec::new();
+        let reason = String::new();
         let violation = Violation { anomaly: "test", ops, reason, refutation: Refutation::Direct };
         Verdict::Violated(Box::new(violation))
     }
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn implied_results_are_entered() {
-        let (yes, no) = (Some(VerdictKind::Holds), Some(VerdictKind::Violated));
+        let yes = Some(VerdictKind::Holds);
+        let no = Some(VerdictKind::Violated);
         check(
             &[(Level::Pram, violated()), (Level::Causal, holds())],
             &[

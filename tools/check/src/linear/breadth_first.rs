@@ -101,7 +101,8 @@ pub struct BreadthFirst<'a> {
 impl<'a> BreadthFirst<'a> {
     /// A search at the first return.
     pub fn new(space: &Space<'a>) -> Result<Self, Exhausted> {
-        let (words, budget) = (space.timeline.words, space.budget);
+        let words = space.timeline.words;
+        let budget = space.budget;
         let mut current = Configurations::new(words, budget)?;
         current.push(
             Head { state: INITIAL, spent: NOTHING, freed: 0, link: ROOT, placed: 0 },
@@ -282,7 +283,8 @@ fn insert(
     free: &mut [u64],
 ) -> Result<bool, Exhausted> {
     window.free(done, head.freed, free);
-    let (front, overwrites) = (window.front(), window.overwrites());
+    let front = window.front();
+    let overwrites = window.overwrites();
     let config = Config { front, state: head.state, spent: head.spent, done, free, overwrites };
     configs.insert(config, &space.spent)
 }

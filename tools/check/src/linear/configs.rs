@@ -46,7 +46,8 @@ pub struct Configs<'a> {
 impl<'a> Configs<'a> {
     /// An empty set for configurations whose bit sets have this number of 64-bit words.
     pub fn new(words: usize, budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
-        let (index, held) = (Index::new(budget)?, budget.hold(0)?);
+        let index = Index::new(budget)?;
+        let held = budget.hold(0)?;
         Ok(Configs { keys: Vec::new(), spent: Vec::new(), stride: 2 * words + 1, index, held, paid: 0 })
     }
 

@@ -64,7 +64,8 @@ pub struct DepthFirst<'a> {
 
 impl<'a> DepthFirst<'a> {
     pub fn new(space: &mut Space<'a>) -> Result<Self, Exhausted> {
-        let (timeline, budget) = (space.timeline, space.budget);
+        let timeline = space.timeline;
+        let budget = space.budget;
         let bytes = timeline.len() * (std::mem::size_of::<Frame>() + std::mem::size_of::<u32>());
         let mut deep = DepthFirst {
             timeline,
@@ -187,7 +188,8 @@ impl<'a> DepthFirst<'a> {
     }
 
     fn place(&mut self, space: &mut Space<'a>, op: u32, state: u32, next: u32) -> Result<(), Exhausted> {
-        let (front, freed) = (self.window.front(), self.freed);
+        let front = self.window.front();
+        let freed = self.freed;
         self.frames.push(Frame { op, front, state: self.state, spent: self.spent, freed, next });
         let real = op & !HIDDEN;
         let slot = self.timeline.slot[real as usize];
@@ -251,8 +253,10 @@ impl<'a> DepthFirst<'a> {
             if self.timeline.is_certain(op) {
                 self.take_bit(self.timeline.slot[op as usize]);
             }
-            (self.state, self.spent) = (frame.state, frame.spent);
-            (self.freed, self.next) = (frame.freed, frame.next);
+            self.state = frame.state;
+            self.spent = frame.spent;
+            self.freed = frame.freed;
+            self.next = frame.next;
             self.best.common = self.best.common.min(self.frames.len());
             if frame.next != FORCED {
                 return true;

@@ -37,7 +37,8 @@ impl<'a> Machine<'a> {
     ) -> Result<Self, Exhausted> {
         let classes = timeline.kinds.len();
         let row = if classes <= CLASSES_MAX { classes } else { 0 };
-        let (states, held) = (model.states(budget)?, budget.hold(0)?);
+        let states = model.states(budget)?;
+        let held = budget.hold(0)?;
         let mut machine = Machine { items, timeline, states, state_count: 0, table: Vec::new(), row, held };
         machine.add_row()?;
         Ok(machine)
@@ -78,7 +79,8 @@ impl<'a> Machine<'a> {
             let Some(next) = self.step(state, first)? else { return Ok(false) };
             return Ok(self.peek(next, then)?.is_legal);
         }
-        let ((first, first_seen), (then, then_seen)) = (self.call(first), self.call(then));
+        let (first, first_seen) = self.call(first);
+        let (then, then_seen) = self.call(then);
         Ok(self.states.allows(state, first, first_seen, then, then_seen))
     }
 

@@ -133,7 +133,9 @@ fn decide_object(
 
 fn join(parts: &[Part], results: impl Iterator<Item = Option<ObjectResult>>, ops: usize) -> Verdict {
     let mut orders = Vec::with_capacity(parts.len());
-    let (mut placed, mut decided, mut open) = (0, 0, None);
+    let mut placed = 0;
+    let mut decided = 0;
+    let mut open = None;
     for (part, result) in parts.iter().zip(results) {
         decided += 1;
         placed += part.items.len();

@@ -87,7 +87,9 @@ impl Moves {
         self.list.clear();
         self.gather(space, window, spent, done);
         space.budget.step((self.open.len() + self.doubtful.len()) as u64)?;
-        let (timeline, machine, front) = (space.timeline, &mut space.machine, window.front_op());
+        let timeline = space.timeline;
+        let machine = &mut space.machine;
+        let front = window.front_op();
         for at in 0..self.open.len() {
             let (rank, op) = self.open[at];
             let seen = &mut self.seen[timeline.class(op) as usize];

@@ -154,6 +154,7 @@ fn judge_read(
         shows_other && item.certain && item.until < read.from && ended.is_none_or(|ended| ended < item.from)
     })?;
     let wrote = accesses.iter().any(|access| matches!(access, Access::Write { .. }));
-    let (id, did) = (other.id.0, if wrote { "wrote" } else { "saw" });
+    let id = other.id.0;
+    let did = if wrote { "wrote" } else { "saw" };
     Some((STALE, format!("it gives a value that had been overwritten when operation {id} {did} another; ")))
 }

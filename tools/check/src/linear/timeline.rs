@@ -104,7 +104,8 @@ impl<'a> Timeline<'a> {
         let mut slot = vec![0; count as usize];
         let mut free = Slots::default();
         let mut groups: FxHashMap<u32, u32> = FxHashMap::default();
-        let (mut maybe, mut called) = (Vec::<Vec<u32>>::new(), Vec::with_capacity(returns.len()));
+        let mut maybe = Vec::<Vec<u32>>::new();
+        let mut called = Vec::with_capacity(returns.len());
         let mut next = 0;
         for (at, ret) in returns.iter().enumerate() {
             while next < count && item(next).from <= item(*ret).until {
@@ -123,8 +124,11 @@ impl<'a> Timeline<'a> {
             free.give(slot[*ret as usize]);
         }
         self.words = free.taken.len().max(1);
-        (self.returns, self.called, self.rank) = (returns, called, rank);
-        (self.slot, self.maybe) = (slot, maybe);
+        self.returns = returns;
+        self.called = called;
+        self.rank = rank;
+        self.slot = slot;
+        self.maybe = maybe;
     }
 
     pub fn len(&self) -> usize {

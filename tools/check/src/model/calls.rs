@@ -57,7 +57,8 @@ fn parse_items(
     let mut items = Vec::with_capacity(history.ops.len());
     for (id, op) in history.iter().filter(|(_, op)| op.outcome != Outcome::Fail) {
         parse(op).map_err(|unsupported| BadOperation { op: id, unsupported })?;
-        let (call, certain) = (items.len() as u32, op.outcome == Outcome::Ok);
+        let call = items.len() as u32;
+        let certain = op.outcome == Outcome::Ok;
         items.push(Item { id, call, from: op.call, until: op.ret, session: op.session, certain });
     }
     Ok(items)
@@ -167,7 +168,8 @@ impl<M: Model> ErasedModel for Parsed<M> {
     }
 
     fn states<'a>(&'a self, budget: &'a Budget<'a>) -> Result<Box<dyn States + 'a>, Exhausted> {
-        let (index, held) = (Index::new(budget)?, budget.hold(0)?);
+        let index = Index::new(budget)?;
+        let held = budget.hold(0)?;
         let mut table = Table { parsed: self, states: Vec::new(), index, held };
         table.number(self.model.initial())?;
         Ok(Box::new(table))

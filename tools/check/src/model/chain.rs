@@ -89,7 +89,8 @@ impl<T: Eq> PartialEq for Chain<T> {
         if self.len() != other.len() || self.hash() != other.hash() {
             return false;
         }
-        let (mut a, mut b) = (&self.last, &other.last);
+        let mut a = &self.last;
+        let mut b = &other.last;
         while let (Some(x), Some(y)) = (a, b) {
             if Arc::ptr_eq(x, y) {
                 return true;
@@ -97,7 +98,8 @@ impl<T: Eq> PartialEq for Chain<T> {
             if x.value != y.value {
                 return false;
             }
-            (a, b) = (&x.before, &y.before);
+            a = &x.before;
+            b = &y.before;
         }
         true
     }

@@ -53,7 +53,8 @@ impl Standings {
 
     fn with(&self, member: &Member, score: i64) -> Standings {
         let Standings { scores, order } = self.without(member);
-        let (by_member, by_score) = (Arc::clone(member), Arc::clone(member));
+        let by_member = Arc::clone(member);
+        let by_score = Arc::clone(member);
         Standings { scores: scores.with(by_member, score), order: order.with((score, by_score), ()) }
     }
 

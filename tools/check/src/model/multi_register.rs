@@ -79,7 +79,8 @@ impl MultiRegister {
     fn connect(&mut self, mops: &[Mop]) {
         let Some((first, rest)) = mops.split_first() else { return };
         for mop in rest {
-            let (a, b) = (self.root(first.key), self.root(mop.key));
+            let a = self.root(first.key);
+            let b = self.root(mop.key);
             if a == b {
                 continue;
             }

@@ -99,7 +99,8 @@ impl<K: Clone + Ord + Hash, V: Clone + Hash> Ordered<K, V> {
 
     /// The number of smaller keys.
     pub fn rank(&self, key: &K) -> usize {
-        let (mut tree, mut rank) = (&self.root, 0);
+        let mut tree = &self.root;
+        let mut rank = 0;
         while let Some(node) = tree {
             if *key <= node.key {
                 tree = &node.left;
@@ -241,9 +242,11 @@ mod tests {
     fn it_behaves_like_a_sorted_map() {
         for seed in 0..20 {
             let mut rng = Rng::new(seed);
-            let (mut map, mut naive) = (Ordered::<u32, u64>::default(), BTreeMap::new());
+            let mut map = Ordered::<u32, u64>::default();
+            let mut naive = BTreeMap::new();
             for _ in 0..300 {
-                let (key, value) = (rng.below(40) as u32, rng.below(3));
+                let key = rng.below(40) as u32;
+                let value = rng.below(3);
                 if rng.chance(2, 3) {
                     map = map.with(key, value);
                     naive.insert(key, value);

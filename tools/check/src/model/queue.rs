@@ -62,7 +62,9 @@ impl Line {
         let first = self.front[self.taken];
         let behind = (self.len() - 1) as u32;
         let hash = self.hash.wrapping_sub(spread(first.into()).wrapping_mul(BASE.wrapping_pow(behind)));
-        let (front, taken, back) = (Arc::clone(&self.front), self.taken + 1, self.back.clone());
+        let front = Arc::clone(&self.front);
+        let taken = self.taken + 1;
+        let back = self.back.clone();
         Some((first, Line { front, taken, back, hash }))
     }
 

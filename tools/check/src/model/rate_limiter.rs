@@ -71,7 +71,9 @@ impl Usage {
     /// The state after a request with this cost, if it is admitted.
     fn admit(&self, rule: Rule, now: i64, cost: i64) -> Option<Usage> {
         let now = self.last.map_or(now, |last| now.max(last));
-        let (limit, window, cost_wide) = (i128::from(rule.limit), i128::from(rule.window), i128::from(cost));
+        let limit = i128::from(rule.limit);
+        let window = i128::from(rule.window);
+        let cost_wide = i128::from(cost);
         let last = Some(now);
         match rule.algorithm {
             Algorithm::SlidingWindow => {

@@ -149,7 +149,8 @@ impl Graph {
             seen[node as usize] = true;
             node = before[node as usize];
         }
-        let (start, mut best): (u32, Option<Vec<u32>>) = (node, None);
+        let start: u32 = node;
+        let mut best: Option<Vec<u32>> = None;
         for _ in 0..TRIES {
             let cycle = self.path_in(index, node, node, u32::MAX, budget)?.expect("the node lies on a cycle");
             if best.as_ref().is_none_or(|best| cycle.len() < best.len()) {

@@ -137,11 +137,13 @@ struct Conditions<'a> {
 impl Conditions<'_> {
     /// Adds the conditions of one operation. Returns a violation if no order can satisfy them.
     fn see(&mut self, op: u32) -> Result<Option<Verdict>, Exhausted> {
-        let (case, rw_sets) = (self.case, self.rw_sets);
+        let case = self.case;
+        let rw_sets = self.rw_sets;
         let reads = &rw_sets.reads[op as usize];
         case.budget.step(1 + reads.len() as u64)?;
         let is_future = |source: u32| {
-            let (of, position) = (&case.sessions.of, &case.sessions.position);
+            let of = &case.sessions.of;
+            let position = &case.sessions.position;
             of[source as usize] == of[op as usize] && position[source as usize] >= position[op as usize]
         };
         let sources = reads.iter().map(|read| read.source).filter(|source| *source != INITIAL);
@@ -176,7 +178,8 @@ impl Conditions<'_> {
 
     /// The visible writes of the objects that an operation reads, except those that are known to precede the source.
     fn visible(&mut self, op: u32) -> Result<Vec<(u32, u32, Visibility)>, Exhausted> {
-        let (case, rw_sets) = (self.case, self.rw_sets);
+        let case = self.case;
+        let rw_sets = self.rw_sets;
         let reads = &rw_sets.reads[op as usize];
         let mut visible = Vec::new();
         let sources = || reads.iter().map(|read| read.source).filter(|source| *source != INITIAL);

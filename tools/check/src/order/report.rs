@@ -65,7 +65,8 @@ fn edges(case: &Case<'_>, graph: &Graph, cycle: &[u32]) -> Vec<verdict::Edge> {
     let start = cycle.iter().position(|at| !is_session(&graph.edges[*at as usize])).unwrap_or(0);
     for at in cycle[start..].iter().chain(&cycle[..start]) {
         let mut edge = graph.edges[*at as usize];
-        (edge.from, edge.to) = (edge.from % ops, edge.to % ops);
+        edge.from %= ops;
+        edge.to %= ops;
         match merged.last_mut() {
             Some(last) if is_session(last) && is_session(&edge) => last.to = edge.to,
             _ => merged.push(edge),

@@ -98,7 +98,8 @@ impl ReadWriteSets {
         let mut seen: Vec<Vec<Access>> = Vec::with_capacity(case.len());
         for (at, item) in case.items.iter().enumerate() {
             case.budget.step(1)?;
-            let (mut own, mut others) = (Vec::new(), Vec::new());
+            let mut own = Vec::new();
+            let mut others = Vec::new();
             if !case.model.accesses(item.call, item.certain, &mut own) {
                 return Ok(Found::Nothing);
             }

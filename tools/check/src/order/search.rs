@@ -98,7 +98,8 @@ struct PendingReaders {
 impl PendingReaders {
     fn new(rw_sets: &ReadWriteSets) -> Self {
         let objects = rw_sets.writers.len();
-        let (mut readers, mut initial) = (vec![0; rw_sets.reads.len()], vec![0; objects]);
+        let mut readers = vec![0; rw_sets.reads.len()];
+        let mut initial = vec![0; objects];
         for read in rw_sets.reads.iter().flatten() {
             match read.source {
                 INITIAL => initial[read.object as usize] += 1,
@@ -263,7 +264,8 @@ impl<'a> Search<'a> {
             None => {
                 let free: Vec<(u32, u32)> = open.into_iter().filter(|(_, op)| self.is_free(*op)).collect();
                 self.choices.extend(free.iter().map(|(session, _)| session));
-                let (case, frontier) = (self.case, &self.frontier);
+                let case = self.case;
+                let frontier = &self.frontier;
                 sort_by_key(&mut self.choices[choices..], &|session| {
                     let ops = &case.sessions.ops[session as usize];
                     case.items[ops[frontier[session as usize] as usize] as usize].until.0.into()

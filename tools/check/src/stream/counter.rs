@@ -140,7 +140,8 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
             }
             Outcome::Info => {}
         }
-        let (mut decided, mut freed) = (Vec::new(), 0);
+        let mut decided = Vec::new();
+        let mut freed = 0;
         self.waiting.retain_mut(|waiting| {
             let Some(at) = waiting.open.iter().position(|open| *open == id) else { return true };
             waiting.open.swap_remove(at);

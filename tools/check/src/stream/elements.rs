@@ -106,7 +106,8 @@ impl<'b, 'a> Elements<'b, 'a> {
         };
         for (first, last) in &self.runs {
             // Visits the given numbers within the run. Each gap between them is missing.
-            let (mut next, last) = (i128::from(*first), i128::from(*last));
+            let mut next = i128::from(*first);
+            let last = i128::from(*last);
             let from = numbers.partition_point(|number| *number < next);
             for number in numbers[from..].iter().take_while(|number| **number <= last) {
                 take(next..*number);
@@ -149,7 +150,8 @@ mod tests {
         let budget = Budget::unlimited();
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
-            let (mut elements, mut plain) = (Elements::new(&budget), BTreeSet::new());
+            let mut elements = Elements::new(&budget);
+            let mut plain = BTreeSet::new();
             for _ in 0..60 {
                 let number = i64::MAX - rng.below(14) as i64;
                 let value = if rng.below(5) == 0 { Value::text("x") } else { Value::Int(number) };

@@ -290,7 +290,8 @@ impl<'b, 'a> RegisterCheck<'b, 'a> {
     /// If the budget allows no memory.
     pub fn new(budget: &'b Budget<'a>) -> Result<Self, Stop> {
         let held = budget.hold(0)?;
-        let (keys, objects) = (Interner::default(), Vec::new());
+        let keys = Interner::default();
+        let objects = Vec::new();
         Ok(RegisterCheck { budget, held, keys, objects, op_count: 0, violation: None })
     }
 

@@ -103,8 +103,10 @@ impl<'b, 'a> Sessions<'b, 'a> {
     /// # Errors
     /// If the budget allows no memory.
     pub fn new(versions: Versions, budget: &'b Budget<'a>) -> Result<Self, Stop> {
-        let (keys, seen) = (FxHashMap::default(), FxHashMap::default());
-        let (held, guarantees) = (budget.hold(0)?, Default::default());
+        let keys = FxHashMap::default();
+        let seen = FxHashMap::default();
+        let held = budget.hold(0)?;
+        let guarantees = Default::default();
         Ok(Sessions { versions, budget, held, keys, seen, guarantees, op_count: 0 })
     }
 
@@ -196,7 +198,8 @@ impl<'b, 'a> Sessions<'b, 'a> {
         let Some(number) = called.input.as_int() else { return Ok(()) };
         let own = Version { number, id: called.id, line: called.line };
         let seen = self.seen(called)?;
-        let (before, read) = (seen.last_written, seen.largest_read);
+        let before = seen.last_written;
+        let read = seen.largest_read;
         seen.last_written = Some(own);
         seen.largest_written =
             Some(seen.largest_written.filter(|largest| largest.number > number).unwrap_or(own));
@@ -223,11 +226,13 @@ impl<'b, 'a> Sessions<'b, 'a> {
     }
 
     fn end_read(&mut self, called: &Called, output: &Value) -> Result<(), Stop> {
-        let (id, line) = (called.id, called.line);
+        let id = called.id;
+        let line = called.line;
         if output.is_nil() {
             let seen = self.seen.get(&called.session).and_then(|seen| seen.get(&called.key));
             let Some(seen) = seen else { return Ok(()) };
-            let (written, read) = (seen.last_written, seen.recent.back().copied());
+            let written = seen.last_written;
+            let read = seen.recent.back().copied();
             if let Some(written) = written {
                 let reason = format!(
                     "the read on line {line} gives nil after the session's own write on line {}",
@@ -262,7 +267,9 @@ impl<'b, 'a> Sessions<'b, 'a> {
     fn compare(&mut self, called: &Called, now: Version) -> Result<(), Stop> {
         let Version { number, id, line } = now;
         let seen = self.seen(called)?;
-        let (written, largest, last) = (seen.largest_written, seen.largest_read, seen.recent.back().copied());
+        let written = seen.largest_written;
+        let largest = seen.largest_read;
+        let last = seen.recent.back().copied();
         let again = seen.recent.iter().find(|version| version.number == number).copied();
         let is_news = last.is_none_or(|last| last.number != number);
         if is_news {

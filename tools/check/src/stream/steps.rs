@@ -142,12 +142,14 @@ impl<'b, 'a> Steps<'b, 'a> {
             (EventKind::Invoke, Kind::Events) => self.call(event, step),
             (EventKind::Return(outcome), Kind::Events) => self.end(&event, *outcome, step),
             (EventKind::Return(outcome), Kind::Completions(_)) => {
-                let (outcome, output) = (*outcome, event.value.clone());
+                let outcome = *outcome;
+                let output = event.value.clone();
                 self.instant(event, outcome, &output, step)
             }
             (EventKind::Whole(whole), _) if whole.start.is_some() => Err(Reason::StampsInStream),
             (EventKind::Whole(whole), _) => {
-                let (outcome, output) = (whole.outcome, whole.output.clone());
+                let outcome = whole.outcome;
+                let output = whole.output.clone();
                 self.instant(event, outcome, &output, step)
             }
             _ => Ok(Ok(())),
@@ -205,7 +207,8 @@ impl<'b, 'a> Steps<'b, 'a> {
         if let Some(open) = self.open.get(&process) {
             return Err(Misuse::AlreadyOpen { process, line: open.0.line }.into());
         }
-        let (order, has_session) = (self.order(), event.session.is_some());
+        let order = self.order();
+        let has_session = event.session.is_some();
         let opened = self.hold(OPEN_BYTES).and_then(|()| self.called(event, &process));
         let called = match opened {
             Ok(called) => called,
@@ -246,7 +249,8 @@ impl<'b, 'a> Steps<'b, 'a> {
         output: &Value,
         step: &mut impl FnMut(&Step<'_>) -> Result<(), Stop>,
     ) -> Result<Result<(), Stop>, Reason> {
-        let (order, has_session) = (self.order(), event.session.is_some());
+        let order = self.order();
+        let has_session = event.session.is_some();
         let process = event.process.clone().or_else(|| event.session.clone());
         let ends = outcome == Outcome::Info || process.is_none();
         let process = process.unwrap_or_default();

@@ -67,8 +67,8 @@ impl ByKey {
         let count = txns.mops.len() as u64;
         held.grow(13 * count + 8 * txns.keys.len() as u64)?;
         budget.step(count)?;
-        let (mut write_starts, mut read_starts) =
-            (vec![0u32; txns.keys.len() + 1], vec![0u32; txns.keys.len() + 1]);
+        let mut write_starts = vec![0u32; txns.keys.len() + 1];
+        let mut read_starts = vec![0u32; txns.keys.len() + 1];
         for mop in &txns.mops {
             match mop {
                 Mop::Read { key, .. } => read_starts[*key as usize + 1] += 1,
@@ -79,7 +79,8 @@ impl ByKey {
         add_up(&mut read_starts);
         let mut writes = vec![Write::default(); write_starts[txns.keys.len()] as usize];
         let mut reads = vec![Read::default(); read_starts[txns.keys.len()] as usize];
-        let (mut next_write, mut next_read) = (write_starts.clone(), read_starts.clone());
+        let mut next_write = write_starts.clone();
+        let mut next_read = read_starts.clone();
         for (txn, mop, access) in accesses(txns) {
             match *access {
                 Mop::Write { key, value } => {

@@ -168,7 +168,8 @@ impl<'g> Searcher<'g> {
         let state = first.to * MEMORIES as u32 + memory;
         self.meet(state, u32::MAX, first_arc, false);
         while let Some(state) = self.queue.pop_front() {
-            let (node, memory) = (state / MEMORIES as u32, state % MEMORIES as u32);
+            let node = state / MEMORIES as u32;
+            let memory = state % MEMORIES as u32;
             if node == start {
                 return (Some(self.walk(start, state)), steps);
             }

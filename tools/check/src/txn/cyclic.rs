@@ -91,7 +91,8 @@ impl Cyclic<'_, '_, '_> {
         order: u8,
         required: Option<Label>,
     ) -> Result<(), Exhausted> {
-        let (graph, budget) = (self.graph, self.budget);
+        let graph = self.graph;
+        let budget = self.budget;
         let dependencies = components.within(graph, DEPENDENCIES | order, budget)?;
         let writes = dependencies.within(graph, 1 << WW | order, budget)?;
         let query = |labels, policy| Query { labels: labels | order, policy, required };
@@ -152,7 +153,8 @@ impl Cyclic<'_, '_, '_> {
     /// Whether `first` precedes `second` in session order or in real time, depending on `variant`.
     fn order(&self, first: u32, second: u32, variant: Variant) -> Option<Label> {
         let [first, second] = [first, second].map(|txn| &self.describer.txns.txns[txn as usize]);
-        let (precedes, is_session) = (first.until < second.from, first.session == second.session);
+        let precedes = first.until < second.from;
+        let is_session = first.session == second.session;
         match variant {
             Variant::Process if precedes && is_session => Some(Label::So),
             Variant::RealTime if precedes && !is_session && self.describer.has_real_time() => Some(Label::Rt),

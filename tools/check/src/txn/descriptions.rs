@@ -76,7 +76,8 @@ impl Describer<'_> {
             }
             (Label::Rt, _) => self.returned_before(step),
         };
-        let (from, to) = (self.op(step.from), self.op(step.to));
+        let from = self.op(step.from);
+        let to = self.op(step.to);
         Edge { from, to, relation: step.label.relation(), why }
     }
 
@@ -95,7 +96,9 @@ impl Describer<'_> {
     }
 
     fn appended_after(&self, step: &Step) -> String {
-        let (from, to, key) = (self.name(step.from), self.name(step.to), self.key(step.key));
+        let from = self.name(step.from);
+        let to = self.name(step.to);
+        let key = self.key(step.key);
         let chain: Vec<(usize, u32)> = self.inference.chain(step.key).collect();
         let pair = chain.windows(2).find(|pair| (pair[0].1, pair[1].1) == (step.from, step.to));
         match pair {
@@ -114,7 +117,9 @@ impl Describer<'_> {
     }
 
     fn overwrote(&self, step: &Step) -> String {
-        let (from, to, key) = (self.name(step.from), self.name(step.to), self.key(step.key));
+        let from = self.name(step.from);
+        let to = self.name(step.to);
+        let key = self.key(step.key);
         let value = self.last_written(step.to, step.key);
         match self.read_from(step) {
             Some(mop) => {
@@ -125,7 +130,9 @@ impl Describer<'_> {
     }
 
     fn was_read(&self, step: &Step) -> String {
-        let (from, to, key) = (self.name(step.from), self.name(step.to), self.key(step.key));
+        let from = self.name(step.from);
+        let to = self.name(step.to);
+        let key = self.key(step.key);
         let Some(mop) = self.read_from(step) else {
             return format!("{to} read {key} from {from}");
         };
@@ -152,7 +159,9 @@ impl Describer<'_> {
     }
 
     fn misses(&self, step: &Step) -> String {
-        let (from, to, key) = (self.name(step.from), self.name(step.to), self.key(step.key));
+        let from = self.name(step.from);
+        let to = self.name(step.to);
+        let key = self.key(step.key);
         let chain: Vec<(usize, u32)> = self.inference.chain(step.key).collect();
         let reads = self.inference.by_key.reads(step.key).iter().filter(|read| read.txn == step.from);
         for read in reads {
@@ -169,7 +178,9 @@ impl Describer<'_> {
     }
 
     fn read_before(&self, step: &Step) -> String {
-        let (from, to, key) = (self.name(step.from), self.name(step.to), self.key(step.key));
+        let from = self.name(step.from);
+        let to = self.name(step.to);
+        let key = self.key(step.key);
         let value = self.last_written(step.to, step.key);
         let pairs = &self.inference.versions[step.key as usize].known;
         let reads = self.inference.by_key.reads(step.key).iter().enumerate();
@@ -192,7 +203,8 @@ impl Describer<'_> {
     }
 
     fn returned_before(&self, step: &Step) -> String {
-        let (from, to) = (self.name(step.from), self.name(step.to));
+        let from = self.name(step.from);
+        let to = self.name(step.to);
         let first = self.history.op(self.op(step.from)).lines;
         let second = self.history.op(self.op(step.to)).lines;
         if first.ret == 0 || second.call == 0 {

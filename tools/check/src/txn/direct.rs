@@ -132,8 +132,9 @@ impl Direct<'_> {
         if !self.tally.count("internal") {
             return;
         }
-        let (name, key, seen) =
-            (self.describer.name(txn), self.describer.key(expected.key), self.describer.seen(mop));
+        let name = self.describer.name(txn);
+        let key = self.describer.key(expected.key);
+        let seen = self.describer.seen(mop);
         let level = if *mismatch == Mismatch::Other { Level::ReadAtomic } else { Level::ReadCommitted };
         let reason = match (mismatch, expected.written.last()) {
             (Mismatch::Write, Some(value)) => {
@@ -162,8 +163,9 @@ impl Direct<'_> {
             return false;
         }
         if self.tally.count("future read") {
-            let (name, key, seen) =
-                (self.describer.name(txn), self.describer.key(key), self.describer.seen(mop));
+            let name = self.describer.name(txn);
+            let key = self.describer.key(key);
+            let seen = self.describer.seen(mop);
             let reason =
                 format!("{name} read {key}={seen} before it wrote {} itself", self.describer.value(value));
             self.tally.direct_violation(
@@ -283,8 +285,9 @@ impl Direct<'_> {
             return;
         }
         let read = read();
-        let (name, key, seen) =
-            (self.describer.name(read.txn), self.describer.key(key), self.describer.seen(read.mop));
+        let name = self.describer.name(read.txn);
+        let key = self.describer.key(key);
+        let seen = self.describer.seen(read.mop);
         let value = self.describer.value(value);
         let mut ops = vec![self.describer.op(read.txn)];
         let reason = match writer {

@@ -274,7 +274,8 @@ impl GraphBuilder {
         let live = || (0..txns.txns.len() as u32).filter(|at| inference.is_live[*at as usize]);
         let mut returns: Vec<(u32, u32)> = live().map(|at| (txns.txns[at as usize].until.0, at)).collect();
         returns.sort_unstable();
-        let (mut next, mut now) = (0, None);
+        let mut next = 0;
+        let mut now = None;
         for at in live() {
             let from = txns.txns[at as usize].from.0;
             if next < returns.len() && returns[next].0 < from {

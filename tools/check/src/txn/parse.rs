@@ -145,7 +145,8 @@ pub fn list_seen(txns: &Txns, history: &History, mop: u32) -> Vec<Value> {
     let txn = &txns.txns[txns.txns.partition_point(|txn| txn.mops.end <= mop)];
     let is_read_of_key = |at: &u32| matches!(txns.mops[*at as usize], Mop::Read { key: of, .. } if of == key);
     let mut earlier = (txn.mops.start..mop).filter(is_read_of_key).count();
-    let (name, mut found) = (txns.keys.value(key), None);
+    let name = txns.keys.value(key);
+    let mut found = None;
     let looked = each_written(history.op(txn.op), &mut |written| {
         if written.seen && is_read(written.word) && written.key == name {
             if earlier == 0 && found.is_none() {
@@ -249,7 +250,8 @@ impl<'h> Reader<'h> {
             let Mop::Read { key, seen } = &mut txns.mops[read.mop as usize] else {
                 unreachable!("only reads are recorded");
             };
-            let (longest, count) = (self.longest[*key as usize], read.elements.len());
+            let longest = self.longest[*key as usize];
+            let count = read.elements.len();
             let start = if longest[..count] == *read.elements {
                 starts[*key as usize]
             } else {

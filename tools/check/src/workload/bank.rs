@@ -120,7 +120,8 @@ impl Bank {
             counts.wrong += 1;
             let evidence: Vec<OpId> = expected.by.into_iter().chain([read.id]).collect();
             let other = expected.by.map_or(String::new(), |by| format!("; but {}", history.describe(by)));
-            let (total, right) = (read.total, expected.total);
+            let total = read.total;
+            let right = expected.total;
             let reason = || format!("the total is {total}, not {right}: {}{other}", describe());
             findings.violation("wrong total", &evidence, reason);
         } else if let Some((account, balance)) =

@@ -79,12 +79,14 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     let mut by_size: Vec<&Add> = adds.iter().collect();
     by_size.sort_by_key(|add| std::cmp::Reverse(add.delta.unsigned_abs()));
 
-    let (mut wrong, mut widest) = (0u64, 0);
+    let mut wrong = 0u64;
+    let mut widest = 0;
     for read in &reads {
         budget.step(1)?;
         let (surely_more, surely_less) = done.before(read.called);
         let (maybe_more, maybe_less) = called.before(read.returned);
-        let (low, high) = (surely_more + maybe_less, maybe_more + surely_less);
+        let low = surely_more + maybe_less;
+        let high = maybe_more + surely_less;
         widest = widest.max(high - low);
         let value = i128::from(read.value);
         if (low..=high).contains(&value) {
@@ -101,7 +103,8 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
         let anomaly = if is_low { "read too low" } else { "read too high" };
         findings.violation(anomaly, &ops, || {
             let bound = if is_low { "at least" } else { "at most" };
-            let (least_or_most, read) = (if is_low { low } else { high }, history.describe(read.id));
+            let least_or_most = if is_low { low } else { high };
+            let read = history.describe(read.id);
             format!("the counter must have been {bound} {least_or_most}, in [{low}, {high}], but {read}")
         });
     }
@@ -130,10 +133,12 @@ fn evidence(by_size: &[&Add], read: &Read, is_low: bool, missing: i128) -> Vec<O
 }
 
 fn parse(history: &History, budget: &Budget<'_>) -> Result<(Vec<Add>, Vec<Read>), Stop> {
-    let (mut adds, mut reads) = (Vec::new(), Vec::new());
+    let mut adds = Vec::new();
+    let mut reads = Vec::new();
     for (id, op) in history.iter() {
         budget.step(1)?;
-        let (called, returned) = (op.call, op.ret);
+        let called = op.call;
+        let returned = op.ret;
         match &*op.f {
             "read" | "r" | "get" if op.outcome == Outcome::Ok => {
                 let value = match op.output {

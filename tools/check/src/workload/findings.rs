@@ -103,6 +103,7 @@ pub(super) fn wrong_value(
     wanted: &'static str,
     given: &Value,
 ) -> BadOperation {
-    let (f, given) = (op.f.to_string(), given.to_string());
+    let f = op.f.to_string();
+    let given = given.to_string();
     BadOperation { op: id, unsupported: UnsupportedOp::WrongValue { model: kind.name(), f, wanted, given } }
 }

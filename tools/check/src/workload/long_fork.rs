@@ -66,7 +66,10 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     let mut findings = Findings::new(KIND);
     let _held = budget.hold(history.ops.len() as u64 * 160)?;
     let mut parsed = parse(history, budget)?;
-    let (mut reads, mut early, mut late, mut forks) = (0u64, 0u64, 0u64, 0u64);
+    let mut reads = 0u64;
+    let mut early = 0u64;
+    let mut late = 0u64;
+    let mut forks = 0u64;
     if let Some(key) = parsed.twice {
         findings.doubt(Cause::NoMethod, format!("key {key} is written more than once"));
         return Ok(findings.report(""));
@@ -110,7 +113,8 @@ fn report_fork(
     let writers = [x, y].into_iter().filter_map(|key| writes.get(key)).map(|write| write.id);
     let ops: Vec<OpId> = writers.chain([a.id, b.id]).collect();
     findings.violation_of("long fork", &ops, &[Level::Invariant, Level::SnapshotIsolation], || {
-        let (a, b) = (history.describe(a.id), history.describe(b.id));
+        let a = history.describe(a.id);
+        let b = history.describe(b.id);
         format!("one read saw the write of {x} and not that of {y}, another the reverse: {a}; {b}")
     });
 }

@@ -103,8 +103,12 @@ impl SetFull {
 
     fn report_elements(&self, history: &History, parsed: &Parsed, findings: &mut Findings) {
         let added = || parsed.elements.iter().enumerate().filter(|(_, element)| element.added.is_some());
-        let (mut stable, mut lost, mut stale, mut never) = (0u64, 0u64, 0u64, 0u64);
-        let (mut stable_after, mut lost_after) = (Vec::new(), Vec::new());
+        let mut stable = 0u64;
+        let mut lost = 0u64;
+        let mut stale = 0u64;
+        let mut never = 0u64;
+        let mut stable_after = Vec::new();
+        let mut lost_after = Vec::new();
         for (at, element) in added() {
             let describe = |id| history.describe(id);
             let value = parsed.names.value(at as u32);
@@ -186,13 +190,15 @@ fn report_impossible(
     budget: &Budget<'_>,
     findings: &mut Findings,
 ) -> Result<(), Stop> {
-    let (mut duplicated, mut unexpected) = (0u64, 0u64);
+    let mut duplicated = 0u64;
+    let mut unexpected = 0u64;
     let mut seen = vec![false; parsed.elements.len()];
     let mut seen_by: Vec<Option<OpId>> = vec![None; parsed.elements.len()];
     for read in &parsed.reads {
         budget.step(read.elements.len() as u64)?;
         for number in &read.elements {
-            let (at, value) = (*number as usize, parsed.names.value(*number));
+            let at = *number as usize;
+            let value = parsed.names.value(*number);
             let element = &parsed.elements[at];
             if seen_by[at] == Some(read.id) {
                 duplicated += 1;
@@ -216,7 +222,8 @@ fn report_impossible(
 }
 
 fn parse(history: &History, budget: &Budget<'_>) -> Result<Parsed, Stop> {
-    let (names, elements) = (Interner::default(), Vec::new());
+    let names = Interner::default();
+    let elements = Vec::new();
     let mut parsed = Parsed { names, elements, reads: Vec::new(), attempts: 0 };
     for (id, op) in history.iter() {
         budget.step(1)?;

@@ -55,13 +55,20 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     let mut findings = Findings::new(KIND);
     let _held = budget.hold(history.ops.len() as u64 * 120)?;
     let parsed = parse(history, budget)?;
-    let (mut duplicated, mut recovered, mut unexpected, mut left) = (0, 0, 0, 0u64);
-    let (mut acknowledged, mut taken) = (0, 0);
-    let (mut missing, mut lost) = (0, Vec::new());
+    let mut duplicated = 0;
+    let mut recovered = 0;
+    let mut unexpected = 0;
+    let mut left = 0u64;
+    let mut acknowledged = 0;
+    let mut taken = 0;
+    let mut missing = 0;
+    let mut lost = Vec::new();
     for value in &parsed.values {
         budget.step(1)?;
-        let (put, out) = (value.put.len() as u64, value.taken.len() as u64);
-        (acknowledged, taken) = (acknowledged + put, taken + out);
+        let put = value.put.len() as u64;
+        let out = value.taken.len() as u64;
+        acknowledged += put;
+        taken += out;
         if put + value.perhaps_put == 0 {
             unexpected += out;
             report_unexpected(history, value, &mut findings);
@@ -81,13 +88,15 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     }
     match (parsed.last_empty, parsed.in_doubt) {
         (Some(empty), Some(in_doubt)) if missing > in_doubt => {
-            let (mut count, mut ops) = (0, Vec::new());
+            let mut count = 0;
+            let mut ops = Vec::new();
             for (surely, before) in lost {
                 count += surely;
                 ops.extend(before);
                 if count > in_doubt {
                     report_lost(history, &ops, empty, in_doubt, &mut findings);
-                    (count, ops) = (0, Vec::new());
+                    count = 0;
+                    ops = Vec::new();
                 }
             }
         }
@@ -141,7 +150,8 @@ fn report_lost(history: &History, lost: &[OpId], empty: OpId, in_doubt: u64, fin
         } else {
             format!(" (dequeues with an unknown outcome may have taken {in_doubt})")
         };
-        let (shown, empty) = (shown.join("; "), history.describe(empty));
+        let shown = shown.join("; ");
+        let empty = history.describe(empty);
         format!("was enqueued more often than dequeued: {shown}{doubt}; later the queue was empty: {empty}")
     });
 }

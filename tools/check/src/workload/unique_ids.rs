@@ -24,7 +24,8 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     let mut findings = Findings::new(KIND);
     let _held = budget.hold(history.ops.len() as u64 * 24)?;
     let mut first: FxHashMap<&Value, OpId> = FxHashMap::default();
-    let (mut given, mut duplicates) = (0u64, 0u64);
+    let mut given = 0u64;
+    let mut duplicates = 0u64;
     let mut range: Option<(&Value, &Value)> = None;
     for (id, op) in history.iter() {
         budget.step(1)?;

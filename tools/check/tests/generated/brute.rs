@@ -24,7 +24,9 @@ use std::fmt::Write as _;
 /// A verdict that the history violates a level, with the whole history as its only proof.
 fn violated(history: &History) -> Verdict {
     let ops = history.iter().map(|(id, _)| id).collect();
-    let (anomaly, reason, refutation) = ("", String::new(), Refutation::Direct);
+    let anomaly = "";
+    let reason = String::new();
+    let refutation = Refutation::Direct;
     Verdict::Violated(Box::new(Violation { anomaly, ops, reason, refutation }))
 }
 
@@ -95,8 +97,11 @@ struct Drawn {
 
 /// Calls and returns in line order. Each transaction's number occurs twice.
 fn draw(rng: &mut Rng) -> (Vec<Drawn>, Vec<usize>) {
-    let (count, processes) = (rng.between(1, 5), rng.between(1, 4));
-    let (mut txns, mut events, mut next) = (Vec::new(), Vec::new(), 0);
+    let count = rng.between(1, 5);
+    let processes = rng.between(1, 4);
+    let mut txns = Vec::new();
+    let mut events = Vec::new();
+    let mut next = 0;
     let mut open: Vec<Option<usize>> = vec![None; processes as usize];
     while (txns.len() as u64) < count || open.iter().any(Option::is_some) {
         let process = rng.below(processes);
@@ -219,7 +224,8 @@ fn objects(rng: &mut Rng, kind: Kind, seed: u64) -> History {
     let mut history = generate::objects(&options);
     for _ in 0..rng.below(3) {
         let [one, other] = [(); 2].map(|()| rng.below(history.ops.len() as u64) as usize);
-        let (a, b) = (&history.ops[one], &history.ops[other]);
+        let a = &history.ops[one];
+        let b = &history.ops[other];
         if a.f == b.f && a.outcome == b.outcome && matches!((&a.input, &b.input), (Value::Nil, Value::Nil)) {
             let output = a.output.clone();
             history.ops[one].output = std::mem::replace(&mut history.ops[other].output, output);

@@ -146,7 +146,9 @@ fn renamed(history: &History) -> History {
     }
     let mut history = history.clone();
     for op in &mut history.ops {
-        (op.key, op.input, op.output) = (value(&op.key), value(&op.input), value(&op.output));
+        op.key = value(&op.key);
+        op.input = value(&op.input);
+        op.output = value(&op.output);
     }
     let rename = |names: &mut Vec<std::sync::Arc<str>>| {
         names.iter_mut().for_each(|name| *name = format!("client of {name}").into());

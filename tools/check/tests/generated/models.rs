@@ -57,7 +57,8 @@ fn search(
 #[test]
 fn histories_of_one_client_are_legal_unless_results_are_changed() {
     for kind in Kind::ALL {
-        let (mut spoiled, mut found) = (0, 0);
+        let mut spoiled = 0;
+        let mut found = 0;
         for seed in 0..60 {
             for (keys, domain) in [(1, 0), (3, 3)] {
                 let options = Objects { processes: 1, keys, domain, ..Objects::new(kind, seed) };

@@ -13,8 +13,14 @@ fn history(steps: &[Step<'_>]) -> History {
     let mut builder = Builder::new(Order::RealTime);
     for (process, f, input, output) in steps {
         let process = process.to_string();
-        let (session, node, key, at, line, time) = (None, None, Value::Nil, Stamp::Next, 0, None);
-        let (f, input) = ((*f).into(), input.clone());
+        let session = None;
+        let node = None;
+        let key = Value::Nil;
+        let at = Stamp::Next;
+        let line = 0;
+        let time = None;
+        let f = (*f).into();
+        let input = input.clone();
         let call = Invoke { process: &process, session, node, f, key, input, at, line, time };
         builder.call(call).expect("it is idle");
         let ret = Return { outcome: Outcome::Ok, output: output.clone(), at, line, time };
@@ -70,7 +76,8 @@ fn accesses_of_calls() {
         parse(kind, &[step]).model.accesses(0, seen, &mut out).then_some(out)
     }
     let register = |step, seen| accesses(Kind::Register, step, seen);
-    let (object, one) = (0, Value::Int(1));
+    let object = 0;
+    let one = Value::Int(1);
     let write = Access::Write { object, value: 0 };
     assert_eq!(register((0, "write", one.clone(), NIL), false), Some(vec![write.clone()]));
     assert_eq!(register((0, "read", NIL, one.clone()), false), Some(vec![]));
@@ -93,7 +100,8 @@ fn equal_texts_are_equal_states_however_they_were_written() {
     check(Kind::Kv, &[get(NIL), get(t("")), put(t("ab")), append(t("c")), get(t("abc")), get(t("acb"))], 6);
     check(Kind::Kv, &[append(n(1)), append(t("2")), get(n(12)), (0, "delete", NIL, NIL), get(t("1"))], 5);
     let steps = [put(t("ab")), append(t("c")), put(t("a")), append(t("bc")), append(t("cb"))];
-    let (kv, budget) = (parse(Kind::Kv, &steps).model, Budget::unlimited());
+    let kv = parse(Kind::Kv, &steps).model;
+    let budget = Budget::unlimited();
     let mut states = kv.states(&budget).unwrap();
     let mut after = |calls: [u32; 2]| {
         calls.into_iter().fold(0, |state, call| states.step(state, call, true).unwrap().unwrap())
@@ -116,7 +124,8 @@ fn registers_without_common_transactions_are_separate_objects() {
 
 #[test]
 fn counters_and_sets() {
-    let (add, inc) = ((0, "add", n(5), n(5)), (0, "inc", NIL, n(6)));
+    let add = (0, "add", n(5), n(5));
+    let inc = (0, "inc", NIL, n(6));
     check(Kind::Counter, &[add.clone(), inc, (0, "read", NIL, n(6)), (0, "fetch-and-add", n(2), n(6))], 0);
     check(Kind::Counter, &[add, (0, "add-and-get", n(2), n(8))], 2);
     let read = |values: &[i64]| (0, "read", NIL, Value::list(values.iter().copied().map(n)));
@@ -132,13 +141,15 @@ fn counters_and_sets() {
 #[test]
 fn queues_and_stacks() {
     let step = |f, input, output| (0, f, input, output);
-    let (put, take) = (|value| step("enqueue", n(value), NIL), |value| step("dequeue", NIL, value));
+    let put = |value| step("enqueue", n(value), NIL);
+    let take = |value| step("dequeue", NIL, value);
     check(
         Kind::Queue,
         &[put(1), put(2), take(n(1)), put(3), take(n(2)), take(n(3)), take(NIL), take(n(1))],
         8,
     );
-    let (push, pop) = (|value| step("push", n(value), NIL), |value| step("pop", NIL, value));
+    let push = |value| step("push", n(value), NIL);
+    let pop = |value| step("pop", NIL, value);
     check(Kind::Stack, &[push(1), push(2), pop(n(2)), pop(n(1)), pop(NIL), pop(n(1))], 6);
     let insert = |priority, value| step("insert", l([n(priority), t(value)]), NIL);
     let least = |value| step("delete-min", NIL, value);

@@ -29,7 +29,9 @@ fn history(ops: &[Operation<'_>]) -> History {
             time: None,
         };
         builder.call(call).expect("each process has one call at a time");
-        let (outcome, output, at) = (*outcome, output.clone(), Stamp::At(*until));
+        let outcome = *outcome;
+        let output = output.clone();
+        let at = Stamp::At(*until);
         let ret = Return { outcome, output, at, line, time: None };
         builder.ret(process, ret).expect("it has called");
     }
@@ -211,7 +213,8 @@ fn read(seen: &[(i64, Value)]) -> (&'static str, Value, Value, Outcome) {
 #[test]
 fn long_forks_are_found() {
     let check = |ops: &[_], expect, names: &[&str]| check(Workload::LongFork, &in_turn(ops), expect, names);
-    let (only_x, only_y) = (read(&[(0, int(1)), (1, NIL)]), read(&[(0, NIL), (1, int(1))]));
+    let only_x = read(&[(0, int(1)), (1, NIL)]);
+    let only_y = read(&[(0, NIL), (1, int(1))]);
     let both = read(&[(1, int(1)), (0, int(1))]);
     check(&[write(0), write(1), only_x.clone(), both], VerdictKind::Holds, &[]);
     check(&[write(0), write(1), only_x.clone(), only_y], VerdictKind::Violated, &["long fork"]);
@@ -255,7 +258,8 @@ fn counter_bounds_are_those_of_the_definition() {
         let adds = || history.iter().filter(|(_, op)| &*op.f == "add" && op.outcome != Fail);
         let is_wrong = |id: OpId| {
             let read = history.op(id);
-            let (mut low, mut high) = (0, 0);
+            let mut low = 0;
+            let mut high = 0;
             for (add, op) in adds().filter(|(_, op)| op.call < read.ret) {
                 let delta = op.input.as_int().unwrap_or_default();
                 let is_sure = history.precedes(add, id);
@@ -289,7 +293,10 @@ fn set_full_counts_what_the_definition_says() {
         let has = |op: &quorate_check::history::Op, value: &Value| {
             op.output.elements().is_some_and(|elements| elements.contains(value))
         };
-        let (mut lost, mut stable, mut stale, mut never) = (0, 0, 0, 0);
+        let mut lost = 0;
+        let mut stable = 0;
+        let mut stale = 0;
+        let mut never = 0;
         for value in (0..5).map(int) {
             let mut attempts = history.ops.iter().filter(|op| &*op.f == "add" && op.outcome != Fail);
             if !attempts.any(|op| op.input == value) {
@@ -361,9 +368,14 @@ fn queue_figures_are_those_of_multisets() {
             let of = history.ops.iter().filter(|op| &*op.f != "enqueue" && op.outcome == Done);
             of.filter(|op| op.output == *value || op.output == Value::list([value.clone()])).count()
         };
-        let (mut unexpected, mut duplicated, mut recovered, mut not_out) = (0, 0, 0, 0);
+        let mut unexpected = 0;
+        let mut duplicated = 0;
+        let mut recovered = 0;
+        let mut not_out = 0;
         for value in (0..7).map(int) {
-            let (sure, tried, out) = (puts(&value, &[Done]), puts(&value, &[Done, Info]), taken(&value));
+            let sure = puts(&value, &[Done]);
+            let tried = puts(&value, &[Done, Info]);
+            let out = taken(&value);
             unexpected += if tried == 0 { out } else { 0 };
             duplicated += if tried == 0 { 0 } else { out.saturating_sub(tried) };
             recovered += out.min(tried).saturating_sub(sure);

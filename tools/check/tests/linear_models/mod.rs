@@ -38,7 +38,9 @@ pub fn random_run<M: Generate>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<
     let mut states: Vec<M::State> = (0..plan.keys).map(|_| model.initial()).collect();
     let mut open: Vec<Option<Running<M>>> = (0..plan.processes).map(|_| None).collect();
     let mut sessions: Vec<u32> = (0..plan.processes as u32).collect();
-    let (mut items, mut clock, mut next) = (Vec::with_capacity(plan.ops), 0, 0);
+    let mut items = Vec::with_capacity(plan.ops);
+    let mut clock = 0;
+    let mut next = 0;
     let mut new_session = plan.processes as u32;
     while items.len() < plan.ops {
         let process = rng.below(plan.processes as u64) as usize;
@@ -378,7 +380,8 @@ impl Model for Switches {
 
 impl Generate for Switches {
     fn sample(&mut self, rng: &mut Rng, _: u32, state: &u8) -> SwitchCall {
-        let (at, on) = (rng.below(3) as u8, rng.chance(1, 2));
+        let at = rng.below(3) as u8;
+        let on = rng.chance(1, 2);
         match rng.below(4) {
             0 => SwitchCall::Turn(at, on),
             1 | 2 => SwitchCall::Flip(at, state & 1 << at != 0),

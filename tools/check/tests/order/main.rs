@@ -24,12 +24,19 @@ fn history(lines: &[Line]) -> History {
     let mut builder = Builder::new(Order::RealTime);
     for (at, (session, f, key, input, output, outcome)) in lines.iter().enumerate() {
         let process = format!("p{session}");
-        let (f, key, input, line) = ((*f).into(), Value::Int(*key), input.clone(), at as u32 + 1);
-        let (session, node, time, stamp) = (None, None, None, Stamp::Next);
+        let f = (*f).into();
+        let key = Value::Int(*key);
+        let input = input.clone();
+        let line = at as u32 + 1;
+        let session = None;
+        let node = None;
+        let time = None;
+        let stamp = Stamp::Next;
         builder
             .call(Invoke { process: &process, session, node, f, key, input, at: stamp, line, time })
             .unwrap();
-        let (outcome, output) = (*outcome, output.clone());
+        let outcome = *outcome;
+        let output = output.clone();
         builder.ret(&process, Return { outcome, output, at: stamp, line, time }).unwrap();
     }
     builder.finish().unwrap()
@@ -220,9 +227,11 @@ fn elements(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
     let mut added = 0;
     for (session, length) in shape.iter().enumerate() {
         for _ in 0..*length {
-            let (mut f, mut input) = ("read", Value::Nil);
+            let mut f = "read";
+            let mut input = Value::Nil;
             if rng.chance(1, 2) {
-                (f, input) = ("add", Value::Int(added));
+                f = "add";
+                input = Value::Int(added);
                 added += 1;
             }
             lines.push((session, f, 0, input, Value::Nil, Outcome::Ok));
@@ -293,7 +302,8 @@ fn a_small_budget_gives_no_verdict() {
 /// Each session has its own copy, which receives writes late and sometimes out of order.
 fn replicas(rng: &mut Rng, count: usize) -> Vec<Line> {
     let sessions = rng.between(2, 4) as usize;
-    let (keys, lag) = (rng.between(1, 2), rng.between(2, 8));
+    let keys = rng.between(1, 2);
+    let lag = rng.between(2, 8);
     let mut copies = vec![vec![Value::Nil; keys as usize]; sessions];
     let mut waiting: Vec<Vec<(usize, Value)>> = vec![Vec::new(); sessions];
     let mut lines = Vec::new();

@@ -157,7 +157,8 @@ fn noise_hides_no_cause_and_is_none() {
     for seed in 0..CASES {
         let mut rng = Rng::new(seed);
         let service = rng.below(SERVICES.len() as u64);
-        let (from, ms) = (rng.between(8_000, 15_000), rng.between(5_000, 12_000));
+        let from = rng.between(8_000, 15_000);
+        let ms = rng.between(5_000, 12_000);
         let name = SERVICES[service as usize];
         let (fault, place) = if rng.chance(1, 2) {
             (Fault::SlowQuery { service }, format!("{name}: SELECT"))
@@ -208,8 +209,8 @@ fn the_resource_that_was_saturated_first_is_the_bottleneck() {
     let cpu = |number: u32, during| {
         series(&format!("node_cpu_seconds_total{{cpu=\"{number}\",mode=\"idle\"}}"), 0.8, 0.01, during)
     };
-    let (own, machine) =
-        (Some("hikaricp_connections_active{job=\"orders\"}"), Some("node_cpu_seconds_total{}"));
+    let own = Some("hikaricp_connections_active{job=\"orders\"}");
+    let machine = Some("node_cpu_seconds_total{}");
     check(&pool("orders", 10.0, 10..30), &[Onset::Before], own);
     check(&pool("orders", 10.0, 11..30), &[Onset::Together], own);
     check(&pool("orders", 10.0, 12..30), &[Onset::After], None);

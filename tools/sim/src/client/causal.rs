@@ -47,8 +47,10 @@ impl MergedRegisters {
         };
         let keys = calls.iter().filter_map(|call| register(call));
         let left_out = keys.filter(|key| ends(*key)).collect();
-        let (builder, has_tokens) = (Builder::new(Order::Sessions), settings.session_tokens);
-        let (members_change, losses) = (scenario.members_change(), BTreeMap::new());
+        let builder = Builder::new(Order::Sessions);
+        let has_tokens = settings.session_tokens;
+        let members_change = scenario.members_change();
+        let losses = BTreeMap::new();
         Some(MergedRegisters { builder, has_tokens, members_change, losses, left_out, open: BTreeMap::new() })
     }
 

@@ -78,7 +78,8 @@ impl Attempted {
                 numbers.acknowledged = numbers.last;
             }
             numbers.last += 1;
-            let (sequence, acknowledged) = (numbers.last, numbers.acknowledged);
+            let sequence = numbers.last;
+            let acknowledged = numbers.acknowledged;
             SessionWrite { session, sequence, acknowledged }
         });
         Envelope { session: Some(*number), ..self.command.clone().into() }

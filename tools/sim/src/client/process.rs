@@ -313,10 +313,12 @@ impl Process {
                 let commands = if let RedisWork::Execute(body) = &work { body.commands() } else { &[] };
                 self.knows.sent_scripts = commands.iter().filter_map(Command::script_text).cloned().collect();
                 let call = &turn.operations[running.operation].call;
-                let (leave, max_staleness) = (call.leave_after(), call.max_staleness());
+                let leave = call.leave_after();
+                let max_staleness = call.max_staleness();
                 running.leave_at = leave.map(|after| turn.now + after);
                 let timeout = leave.is_none().then_some(timeout);
-                let (keyspace, seen) = (self.knows.keyspace, self.knows.position);
+                let keyspace = self.knows.keyspace;
+                let seen = self.knows.position;
                 RequestKind::Redis {
                     request: name,
                     call: RedisCall { keyspace, work, seen, max_staleness, timeout },
@@ -342,7 +344,8 @@ impl Process {
         if lot.chance(1, 2) {
             running.node = running.node % turn.nodes.max(1) + 1;
         }
-        let (node, envelope) = (running.node, attempted.again(numbers));
+        let node = running.node;
+        let envelope = attempted.again(numbers);
         let description =
             if turn.trace.keeps() { format!("repeats the write, at node {node}") } else { String::new() };
         turn.note(self.client, EventKind::Note { description });
@@ -357,14 +360,16 @@ impl Process {
     /// element for the client.
     pub(super) fn leave(&mut self, turn: &mut Turn<'_>) {
         let running = self.running.as_ref().expect("a call is pending");
-        let (node, request) = (NodeId(running.node), running.request());
+        let node = NodeId(running.node);
+        let request = running.request();
         turn.out.push(ClientRequest { node, what: RequestKind::Leave { request } });
         self.end(&End::unknown(Why::Message("the client disconnected")), turn);
     }
 
     fn end(&mut self, end: &End, turn: &mut Turn<'_>) {
         let Running { operation, .. } = self.running.take().expect("a call is pending");
-        let (now, call) = (turn.now, &turn.operations[operation].call);
+        let now = turn.now;
+        let call = &turn.operations[operation].call;
         turn.recorder(self.knows.keyspace).ended(now, self.knows.position, self.client, call, end);
         self.free_at = turn.now;
         match end.outcome {
@@ -390,7 +395,9 @@ impl Process {
             running.request(),
             "each request has one response, before the next request of its call"
         );
-        (running.is_pending, running.again_at, running.leave_at) = (false, None, None);
+        running.is_pending = false;
+        running.again_at = None;
+        running.leave_at = None;
         if running.attempted.is_some() {
             return self.on_attempted(response, turn);
         }

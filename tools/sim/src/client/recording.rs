@@ -442,7 +442,10 @@ fn effect(op: &Op) -> Option<(&'static str, Value)> {
 }
 
 fn called<'a>(process: &'a str, f: &str, at: Stamp) -> Invoke<'a> {
-    let (session, node, key, input) = (None, None, Value::Nil, Value::Nil);
+    let session = None;
+    let node = None;
+    let key = Value::Nil;
+    let input = Value::Nil;
     Invoke { process, session, node, f: f.into(), key, input, at, line: 0, time: None }
 }
 

@@ -60,7 +60,8 @@ const LIMIT: i64 = 10_000;
 
 /// Consumes `requests` requests of the rate limiter. With 0, only reads it.
 fn throttle(requests: u64) -> Command {
-    let (burst, requests) = ((LIMIT - 1).to_string(), requests.to_string());
+    let burst = (LIMIT - 1).to_string();
+    let requests = requests.to_string();
     parse(&["CL.THROTTLE", "limit", &burst, "1", "100000", &requests])
 }
 
@@ -98,7 +99,8 @@ const GROUP: &str = "workers";
 fn take_entry(wait_ms: Option<u64>) -> Command {
     let wait = wait_ms.map(|ms| ["BLOCK".to_owned(), ms.to_string()]);
     let wait: Vec<&str> = wait.iter().flatten().map(String::as_str).collect();
-    let (start, end) = (["XREADGROUP", "GROUP", GROUP, "one", "COUNT", "1"], ["STREAMS", STREAM, ">"]);
+    let start = ["XREADGROUP", "GROUP", GROUP, "one", "COUNT", "1"];
+    let end = ["STREAMS", STREAM, ">"];
     parse(&[&start[..], &wait, &end].concat())
 }
 
@@ -123,7 +125,8 @@ fn account(account: u64) -> String {
 
 /// Reads all accounts, sometimes with a script.
 fn balances(knows: &ClientMemory) -> Command {
-    let (accounts, count): (Vec<String>, _) = ((1..=ACCOUNTS).map(account).collect(), ACCOUNTS.to_string());
+    let accounts: Vec<String> = (1..=ACCOUNTS).map(account).collect();
+    let count = ACCOUNTS.to_string();
     let after = |first| Vec::from_iter(std::iter::once(first).chain(accounts.iter().map(String::as_str)));
     if knows.is_sharded && knows.calls % WAYS_TO_READ == 2 {
         scripts::call(BANK, READ_ALL, &after(&count), knows)
@@ -311,7 +314,9 @@ fn transfer(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Command {
 
 /// The commands that move money after the client has checked the balance. Sometimes one of them is a script.
 fn moves(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Vec<Command> {
-    let (from, to, amount) = (account(from), account(to), amount.to_string());
+    let from = account(from);
+    let to = account(to);
+    let amount = amount.to_string();
     let credit = if knows.is_sharded && knows.calls.is_multiple_of(2) {
         scripts::call(BANK, "return redis.call('INCRBY', KEYS[1], ARGV[1])", &["1", &to, &amount], knows)
     } else {

@@ -37,7 +37,8 @@ pub(super) struct ClientMemory {
 
 impl ClientMemory {
     pub(super) fn new(client: u64, scenario: &Scenario) -> Self {
-        let (value_bytes, keyspace) = (scenario.settings.value_bytes, scenario.keyspace_of(client));
+        let value_bytes = scenario.settings.value_bytes;
+        let keyspace = scenario.keyspace_of(client);
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
         let is_sharded =

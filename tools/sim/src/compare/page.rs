@@ -48,7 +48,8 @@ pub fn table(rows: &[Row]) -> String {
     let widths: [usize; 9] = std::array::from_fn(width);
     let mut text = String::new();
     for line in &lines {
-        let (first, others) = (&line[0], &line[1..]);
+        let first = &line[0];
+        let others = &line[1..];
         let _ = write!(text, "{first:<0$}", widths[0]);
         for (cell, width) in others.iter().zip(&widths[1..]) {
             let _ = write!(text, "  {cell:>width$}");

@@ -50,7 +50,8 @@ pub fn add(seed: u64, options: &DrawOptions, scenario: &mut Scenario) {
 }
 
 fn changes(rng: &mut Rng, keyspace: Keyspace, scenario: &Scenario) -> Vec<KeyspaceChange> {
-    let (is_dropped, changes_durability) = (rng.chance(1, DROPPED_ONE_OF), rng.chance(1, DURABILITY_ONE_OF));
+    let is_dropped = rng.chance(1, DROPPED_ONE_OF);
+    let changes_durability = rng.chance(1, DURABILITY_ONE_OF);
     // As after a purge, the keyspace does not exist.
     let mut last = if rng.chance(1, LATER_ONE_OF) { ChangeKind::Purge } else { ChangeKind::Create };
     let times = times(rng, 1_000 * scenario.faulty_ms);

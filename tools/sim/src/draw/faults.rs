@@ -194,7 +194,8 @@ fn crashes(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Vec<Fault> {
     };
     match weighted(rng, &CRASHED) {
         Crashed::One => {
-            let (target, power) = (target(rng, ids), rng.chance(POWER_OF_TEN, 10));
+            let target = target(rng, ids);
+            let power = rng.chance(POWER_OF_TEN, 10);
             vec![crash(rng, target, occurrence.at_us, power)]
         }
         Crashed::All => ids

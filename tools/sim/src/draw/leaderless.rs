@@ -55,7 +55,8 @@ pub fn add_old_copies(
         // Two outdated replicas would query each other for seconds, longer than a healed cluster may take.
         let target = Target::Node(rng.between(1, nodes));
         for _ in 0..rng.between(1, 3) {
-            let (at_us, for_us) = (rng.below(faulty_us / 2), within(&mut rng, OLD_COPY_US));
+            let at_us = rng.below(faulty_us / 2);
+            let for_us = within(&mut rng, OLD_COPY_US);
             let kind = FaultKind::OldCopy { target };
             faults.push(Fault { at_us, for_us, kind });
         }
@@ -84,7 +85,8 @@ pub fn draw(
     let mut keyspaces = Vec::new();
     for (position, level) in (0..).zip(weighted(&mut rng, &LEVELS)) {
         let workloads = subset(&mut rng, &possible, ALONE_ONE_OF);
-        let (last, before) = (within(&mut rng, CLIENTS), LAST_OTHER + position * APART);
+        let last = within(&mut rng, CLIENTS);
+        let before = LAST_OTHER + position * APART;
         let mut own = operations::draw(&mut rng, nodes, faulty_us, &workloads);
         if new_members > 0 {
             own = spread(&mut rng, nodes, new_members, 0, own);
@@ -111,7 +113,8 @@ fn settings(rng: &mut Rng, level: Level, nodes: u64, clients: Vec<u64>) -> Leade
     // Reads and writes overlap: their sum is the number of nodes plus 1.
     let reads = if rng.chance(1, STALE_ONE_OF) { 1 } else { nodes + 1 - writes };
     let reads = if level == Level::Eventual { reads } else { 1 };
-    let (writes, reads) = (writes as u8, reads as u8);
+    let writes = writes as u8;
+    let reads = reads as u8;
     let session_tokens = rng.clone().chance(1, 2);
     LeaderlessSettings {
         level,
@@ -134,6 +137,7 @@ fn add_shards(seed: u64, requested: Option<bool>, hosts: u64, settings: &mut Lea
         let writes = rng.between(1, replicas);
         settings.writes = writes as u8;
         settings.reads = if settings.reads > 1 { (replicas + 1 - writes) as u8 } else { 1 };
-        (settings.replicas, settings.shards) = (Some(replicas as u8), weighted(&mut rng, &SHARDS));
+        settings.replicas = Some(replicas as u8);
+        settings.shards = weighted(&mut rng, &SHARDS);
     }
 }

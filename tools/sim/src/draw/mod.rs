@@ -189,7 +189,9 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
 
 /// A scenario with shards on some of at least four nodes, and with many stale reads.
 fn with_stale_reads(seed: u64, options: &DrawOptions) -> Scenario {
-    let (nodes, redis, sharded) = (options.nodes.map(|nodes| nodes.max(4)), Some(true), Some(true));
+    let nodes = options.nodes.map(|nodes| nodes.max(4));
+    let redis = Some(true);
+    let sharded = Some(true);
     let options = DrawOptions {
         nodes,
         redis,
@@ -211,7 +213,8 @@ fn with_stale_reads(seed: u64, options: &DrawOptions) -> Scenario {
 /// In three of four runs, the log has room for everything that the backup lacks.
 fn add_backup(seed: u64, settings: &mut crate::scenario::Settings) {
     // A restore uses the limit of production.
-    (settings.backup, settings.sessions_max) = (true, quorate_kv::SESSIONS_MAX as u64);
+    settings.backup = true;
+    settings.sessions_max = quorate_kv::SESSIONS_MAX as u64;
     // The read that confirms a leadership for the backup leaves room for one of a client.
     settings.bounds.pending_reads = settings.bounds.pending_reads.max(2);
     let kib = &mut settings.bounds.log_retention_kib;
@@ -222,7 +225,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let mut rng = Rng::new(seed);
     let drawn_nodes = weighted(&mut rng, &NODES);
     let drawn_ms = banded(&mut rng, &FAULTY_MS);
-    let (nodes, faulty_ms) = (options.nodes.unwrap_or(drawn_nodes), options.faulty_ms.unwrap_or(drawn_ms));
+    let nodes = options.nodes.unwrap_or(drawn_nodes);
+    let faulty_ms = options.faulty_ms.unwrap_or(drawn_ms);
     let noise = rng.next_u64() >> 1;
     // Without workloads, no client adds members.
     let drawn_new_members = if options.workloads.is_empty() { 0 } else { membership::new_members(seed) };
@@ -249,7 +253,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let (expendable, core) = budget(&mut rng.fork(), &ids, &classes);
     // Any member can have lost data, so all of them must be healed.
     let core = if new_members > 0 || from_memory { ids.clone() } else { core };
-    let (lease_reads_ppm, faulty_us) = (settings.lease_reads_ppm, 1_000 * faulty_ms);
+    let lease_reads_ppm = settings.lease_reads_ppm;
+    let faulty_us = 1_000 * faulty_ms;
     let cluster = Cluster { ids: &ids, expendable: &expendable, lease_reads_ppm, faulty_us };
     let mut faults = faults_of(&mut rng.fork(), &classes, &cluster);
     let mut operations = operations::draw(&mut rng.fork(), nodes, faulty_us, &workloads);

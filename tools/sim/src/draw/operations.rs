@@ -361,7 +361,8 @@ impl Script {
 
     /// A lease that is renewed for some time and then revoked, or expires.
     fn lease_session(&mut self, rng: &mut Rng, at_us: u64, client: u64) {
-        let (lease, ttl_s) = (self.new_lease(), within(rng, TTL_S));
+        let lease = self.new_lease();
+        let ttl_s = within(rng, TTL_S);
         self.granted.push(lease);
         self.calls.push((at_us, client, ApiCall::Grant { lease, ttl_s }));
         let mut at_us = at_us;
@@ -378,7 +379,8 @@ impl Script {
     /// A lock that is released, or whose lease expires.
     fn lock_session(&mut self, rng: &mut Rng, at_us: u64, client: u64) {
         let lock = rng.between(1, LOCKS);
-        let (lease, ttl_s) = (self.new_lease(), within(rng, TTL_S));
+        let lease = self.new_lease();
+        let ttl_s = within(rng, TTL_S);
         self.calls.push((at_us, client, ApiCall::Lock { lock, lease, ttl_s }));
         let held_us = banded(rng, &HELD_US);
         if rng.chance(UNLOCKED_OF_TEN, 10) {

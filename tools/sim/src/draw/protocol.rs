@@ -25,7 +25,8 @@ const OWN: u64 = 0x0070_726f_746f_636f;
 
 pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
-    let (faulty_ms, calls) = (banded(&mut rng, &FAULTY_MS), banded(&mut rng, &CALLS));
+    let faulty_ms = banded(&mut rng, &FAULTY_MS);
+    let calls = banded(&mut rng, &CALLS);
     let is_pbft = protocol == Protocol::Pbft;
     let nodes = weighted(&mut rng, if is_pbft { &PBFT_NODES[..] } else { &NODES });
     let nodes = options.nodes.unwrap_or(nodes);

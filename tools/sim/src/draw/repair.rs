@@ -28,8 +28,10 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
 }
 
 pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
-    let (mut rng, faulty_us) = (Rng::new(seed ^ OWN), 1000 * scenario.faulty_ms);
-    (scenario.settings.failure_detector, scenario.settings.repair_after_ms) = (true, rng.between(100, 1_000));
+    let mut rng = Rng::new(seed ^ OWN);
+    let faulty_us = 1000 * scenario.faulty_ms;
+    scenario.settings.failure_detector = true;
+    scenario.settings.repair_after_ms = rng.between(100, 1_000);
     scenario.core = (1..=scenario.hosts()).collect();
     if let Some(redis) = &mut scenario.redis {
         redis.replicas = redis.shards.map(|_| 3);
@@ -40,7 +42,8 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
         1 => FaultKind::Pause { target },
         _ => FaultKind::Isolate { target, direction: Direction::Both },
     };
-    let (at_us, for_us) = (rng.below(faulty_us / 4), rng.between(faulty_us / 4, 3 * faulty_us / 4));
+    let at_us = rng.below(faulty_us / 4);
+    let for_us = rng.between(faulty_us / 4, 3 * faulty_us / 4);
     scenario.faults.push(Fault { at_us, for_us, kind });
     scenario.faults.sort_by_key(|fault| fault.at_us);
     scenario
@@ -63,7 +66,8 @@ pub(super) fn lose_two(seed: u64, mut scenario: Scenario) -> Scenario {
     scenario.settings.lost_nodes = vec![1 + seed % 5, 1 + (seed % 5 + 1 + seed / 5 % 4) % 5];
     scenario.core = (1..=scenario.hosts()).collect();
     if let Some(redis) = &mut scenario.redis {
-        (redis.replicas, redis.durability) = (redis.shards.map(|_| 3), Durability::Disk);
+        redis.replicas = redis.shards.map(|_| 3);
+        redis.durability = Durability::Disk;
     }
     scenario
 }

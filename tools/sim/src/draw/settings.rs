@@ -154,7 +154,8 @@ fn network(rng: &mut Rng, nodes: u64, election_min_us: u64, bad: bool) -> Networ
         region_us: 0,
     };
     if !bad {
-        (network.loss_per_mille, network.duplicate_per_mille) = (0, 0);
+        network.loss_per_mille = 0;
+        network.duplicate_per_mille = 0;
     }
     if nodes > 1 && rng.chance(1, REGIONS_ONE_OF) {
         network.regions = (0..nodes).map(|_| rng.below(REGIONS)).collect();

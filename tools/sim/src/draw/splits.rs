@@ -23,18 +23,22 @@ const OWN: u64 = 0x7370_6c69_7473_2121;
 pub fn prepare(seed: u64, scenario: &mut Scenario) {
     let Some(redis) = &mut scenario.redis else { return };
     let shards = Rng::new(seed ^ OWN).fork().between(0, 3).max(1) as u16;
-    (redis.level, redis.max_staleness_ms) = (Level::Linearizable, None);
-    (redis.shards, redis.replicas) = (Some(shards), Some(3));
+    redis.level = Level::Linearizable;
+    redis.max_staleness_ms = None;
+    redis.shards = Some(shards);
+    redis.replicas = Some(3);
 }
 
 pub fn add(seed: u64, scenario: &mut Scenario) {
     let Scenario { redis: Some(redis), faults, operations, catalog, faulty_ms, nodes, .. } = scenario else {
         return;
     };
-    let (rng, faulty_us) = (&mut Rng::new(seed ^ OWN), 1_000 * *faulty_ms);
+    let rng = &mut Rng::new(seed ^ OWN);
+    let faulty_us = 1_000 * *faulty_ms;
     let is_altered = rng.chance(1, ALTERED_ONE_OF);
     if is_altered {
-        (redis.shards, redis.replicas) = (redis.shards.filter(|count| *count > 1), None);
+        redis.shards = redis.shards.filter(|count| *count > 1);
+        redis.replicas = None;
     }
     let count = within(rng, SPLITS) + u64::from(is_altered);
     let time = |_| match faults.get(rng.below(2 * faults.len() as u64 + 1) as usize) {

@@ -164,7 +164,8 @@ fn describe_shape(shape: Shape) -> &'static str {
 
 /// For example `250 µs`, `1.5 ms`, `30 ms`.
 fn micros(us: u64) -> String {
-    let (whole, rest) = (us / 1000, us % 1000);
+    let whole = us / 1000;
+    let rest = us % 1000;
     if whole == 0 {
         return format!("{us} µs");
     }

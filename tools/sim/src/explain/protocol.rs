@@ -37,7 +37,8 @@ pub fn liars(scenario: &Scenario, events: &[Event]) -> Vec<String> {
     if scenario.protocol != Some(Protocol::Pbft) {
         return Vec::new();
     }
-    let (count, nodes) = (scenario.liars.len(), scenario.nodes);
+    let count = scenario.liars.len();
+    let nodes = scenario.nodes;
     let overview = format!("{count} of {nodes} nodes; PBFT tolerates {}", (nodes - 1) / 3);
     let line = |id: &u64| {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();

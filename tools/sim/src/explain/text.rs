@@ -119,7 +119,8 @@ fn events(out: &mut String, story: &Explanation<'_>) {
         let skipped = if at > next { format!("+{}", at - next) } else { String::new() };
         next = at + 1;
         let description = one_line(&describe_event(story.scenario.protocol, event, before, &sent), MAX_CHARS);
-        let (time, actor) = (event.at.to_string(), event.actor.to_string());
+        let time = event.at.to_string();
+        let actor = event.actor.to_string();
         line(out, &format!("{skipped:>8} {time:>13}  {actor:<width$}  {description}"));
     }
     if let Some(violation) = story.violation {

@@ -62,7 +62,8 @@ impl CatalogOracle {
     /// If an id is used again, or a keyspace is gone although it was not purged.
     pub fn on_list(&mut self, list: &Members) -> Result<Vec<Keyspace>, String> {
         let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| error.to_string())?;
-        let (version, mut created) = (list.catalog.version, Vec::new());
+        let version = list.catalog.version;
+        let mut created = Vec::new();
         for keyspace in declarations.hosted() {
             let Keyspace { id, name, .. } = keyspace;
             let known = self.keyspaces.entry(*id).or_insert_with(|| {

@@ -123,7 +123,8 @@ impl Disks {
             }
         }
         let led = (raft.role() == Role::Leader).then(|| raft.term());
-        (before.led, before.commit) = (led, raft.commit());
+        before.led = led;
+        before.commit = raft.commit();
         if before.configuration != *raft.configuration() {
             before.configuration = raft.configuration().clone();
         }
@@ -200,7 +201,8 @@ impl Disks {
             Body::AppendAccepted { matched }
                 if raft.term() == message.term && differ(disk.terms.at(matched), raft.term_at(matched)) =>
             {
-                let (on_disk, in_memory) = (disk.terms.at(matched), raft.term_at(matched));
+                let on_disk = disk.terms.at(matched);
+                let in_memory = raft.term_at(matched);
                 format!(
                     "acknowledges entry {matched} of term {in_memory:?}, but the one on its disk has term {on_disk:?}"
                 )
@@ -276,12 +278,15 @@ impl Disk {
     /// Compares the state of a starting node with what its disk must contain. Entries are compared only if
     /// `keeps_entries` is set.
     fn check_start(&self, raft: &Raft, stored: LogIndex, keeps_entries: bool) -> Result<(), String> {
-        let (synced, found) = (self.hard_state, raft.hard_state());
+        let synced = self.hard_state;
+        let found = raft.hard_state();
         if found.term < synced.term {
             return Err(format!("in term {}, but had synced term {}", found.term, synced.term));
         }
         if found.term == synced.term && synced.vote.is_some() && found.vote != synced.vote {
-            let (term, was, is) = (synced.term, synced.vote, found.vote);
+            let term = synced.term;
+            let was = synced.vote;
+            let is = found.vote;
             return Err(format!("with the vote {is:?} in term {term}, but had synced the vote {was:?}"));
         }
         let start = raft.first_index().previous();

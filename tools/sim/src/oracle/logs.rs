@@ -84,7 +84,8 @@ impl Logs {
     /// Updates the mirror of a log with the changes at its end.
     fn follow(&mut self, node: NodeId, raft: &Raft) -> Check<Option<LogIndex>> {
         let Some(LogCopy { terms, .. }) = self.mirrors.get_mut(&node) else { return Ok(None) };
-        let (known, last) = (terms.last(), raft.last_index());
+        let known = terms.last();
+        let last = raft.last_index();
         if known == last && terms.at(last) == raft.term_at(last) {
             return Ok(None);
         }
@@ -122,7 +123,8 @@ impl Logs {
 
     fn follow_commit(&mut self, node: NodeId, raft: &Raft) -> Check {
         let Some(mirror) = self.mirrors.get_mut(&node) else { return Ok(()) };
-        let (from, to) = (mirror.commit, raft.commit());
+        let from = mirror.commit;
+        let to = raft.commit();
         let leads = (raft.role() == Role::Leader).then(|| raft.term());
         let led = std::mem::replace(&mut mirror.led, leads);
         if from >= to {

@@ -203,7 +203,8 @@ impl Machines {
             return broken(Invariant::StateMachineSafety, description);
         }
         let jumped = index > *stands;
-        (*stands, *published) = (index.max(*stands), index);
+        *stands = index.max(*stands);
+        *published = index;
         Ok(jumped)
     }
 

@@ -87,7 +87,8 @@ impl Oracle {
 
     /// Expects the Redis data of a keyspace that is created with this declaration.
     pub fn expect_redis(&mut self, keyspace: &Keyspace) {
-        let (base, declared) = (self.invariants.machines.newest(), Declared::new(self.terms(keyspace)));
+        let base = self.invariants.machines.newest();
+        let declared = Declared::new(self.terms(keyspace));
         self.invariants.redis_data = Some(RedisData::new(declared, DATABASES_MAX, base));
     }
 

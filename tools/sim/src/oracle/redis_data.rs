@@ -146,15 +146,18 @@ impl RedisData {
     }
 
     pub(super) fn begin_with(&mut self, Half { at, dataset, since, queues, written, last }: Half) {
-        (self.queues, self.written) = (queues, written);
+        self.queues = queues;
+        self.written = written;
         self.states = vec![DataAfter {
             since,
             redis_data: vec![dataset.clone()],
             hash: dataset.state_hash(),
             term: at.term,
         }];
-        (self.base, self.dataset, self.last, self.members) =
-            (at.index.previous(), dataset, last, at.configuration);
+        self.base = at.index.previous();
+        self.dataset = dataset;
+        self.last = last;
+        self.members = at.configuration;
     }
 
     /// Checks that an effect changes no key that a split has given away.
@@ -205,7 +208,8 @@ impl RedisData {
             return Ok(false);
         }
         let prepared_transactions = |dataset: &Dataset| dataset.prepared_transactions().collect::<Vec<_>>();
-        let (prepared, decisions) = (prepared_transactions(&self.dataset), self.dataset.decisions().count());
+        let prepared = prepared_transactions(&self.dataset);
+        let decisions = self.dataset.decisions().count();
         let mut redis_data = Vec::new();
         if let Payload::Command(command) = &entry.payload
             && RedisEntry::is_one(command)
@@ -371,7 +375,9 @@ impl RedisData {
         seen: LogIndex,
         requested: Option<Duration>,
     ) {
-        let (body, newest, declaration) = (body.clone(), self.newest(), self.declared.oldest_at(node));
+        let body = body.clone();
+        let newest = self.newest();
+        let declaration = self.declared.oldest_at(node);
         self.open.insert(request, OpenRequest { body, at: now, newest, seen, requested, declaration });
     }
 
@@ -428,7 +434,9 @@ impl RedisData {
     /// A request has succeeded.
     pub(super) fn on_response(&mut self, request: RequestId, response: &RedisResponse) -> Check {
         let Some(open) = self.open.remove(&request) else { return Ok(()) };
-        let (floor, body, seen) = (self.floor(&open), open.body, response.seen);
+        let floor = self.floor(&open);
+        let body = open.body;
+        let seen = response.seen;
         if seen > self.newest() {
             let description = format!(
                 "The response to request {request} refers to log index {seen}, which no node has applied."

@@ -124,7 +124,8 @@ impl Stream {
         {
             return Err(format!("a fragment for watcher {fragmented} is followed by {message:?}."));
         }
-        let (newest, revision) = (truth.revision(), header(message));
+        let newest = truth.revision();
+        let revision = header(message);
         if let Some(revision) = revision.filter(|revision| *revision > newest) {
             return Err(format!(
                 "a message contains revision {revision}, but the newest is {newest}: {message:?}."

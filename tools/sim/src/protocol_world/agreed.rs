@@ -69,7 +69,8 @@ impl Agreed {
                 return Ok(());
             }
             let Words { applies, position: place, .. } = self.protocol.words();
-            let (value, chosen) = (name(value), name(*chosen));
+            let value = name(value);
+            let chosen = name(*chosen);
             let description =
                 format!("node {id} {applies} {value} at {place} {position}, where node {first} had {chosen}");
             return Err((Invariant::StateMachineSafety, description));

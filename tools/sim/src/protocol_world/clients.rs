@@ -97,7 +97,8 @@ impl Clients {
             return None;
         }
         state.queue.pop_front();
-        let (command, replies) = (Command(next as u64), BTreeMap::new());
+        let command = Command(next as u64);
+        let replies = BTreeMap::new();
         let is_reachable = self.members.contains(&operation.node);
         let node = if is_reachable { operation.node } else { self.members[0] };
         state.call = Some(OpenCall { command, node, replies, after: self.seen });

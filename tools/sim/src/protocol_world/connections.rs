@@ -94,7 +94,9 @@ impl Connections {
 
 impl End {
     fn restart(&mut self, connection: u64) {
-        (self.connection, self.sent, self.received) = (connection, 0, 0);
+        self.connection = connection;
+        self.sent = 0;
+        self.received = 0;
     }
 }
 

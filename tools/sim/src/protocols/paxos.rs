@@ -347,7 +347,9 @@ impl Paxos {
     /// Phase 2 for the next slot.
     fn propose(&mut self, value: Value, out: &mut Effects<Self>) {
         let Role::Leader(leadership) = &mut self.role else { return };
-        let (ballot, slot, chosen) = (leadership.ballot, leadership.next, self.applied);
+        let ballot = leadership.ballot;
+        let slot = leadership.next;
+        let chosen = self.applied;
         leadership.next += 1;
         let repeat_at = self.now + self.config.timeout_min;
         leadership.open.insert(slot, Proposal { value, acceptors: BTreeSet::new(), repeat_at });
@@ -374,7 +376,8 @@ impl Paxos {
     fn send_heartbeat(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
         let Role::Leader(Leadership { ballot, open, .. }) = &mut self.role else { return };
-        let (ballot, chosen) = (*ballot, self.applied);
+        let ballot = *ballot;
+        let chosen = self.applied;
         self.config.broadcast(&Message::Alive { ballot, chosen }, out);
         for (&slot, proposal) in open.iter_mut().filter(|(_, proposal)| proposal.repeat_at <= self.now) {
             proposal.repeat_at = self.now + self.config.timeout_min;
@@ -411,8 +414,8 @@ impl Paxos {
             |slot: &Position| self.config.has(Bug::PromiseHidesChosen) && self.chosen.contains_key(slot);
         let accepted = self.accepted.range(first..).filter(|(slot, _)| !hides(slot));
         let reports = accepted.map(|(&slot, &(ballot, value))| Report { slot, ballot, value }).collect();
-        let (records, response) =
-            (vec![Record::Promised(ballot)], (from, Message::Promise { ballot, reports }));
+        let records = vec![Record::Promised(ballot)];
+        let response = (from, Message::Promise { ballot, reports });
         if self.config.has(Bug::PromiseBeforeSync) {
             out.push(Effect::Write { records, then: Vec::new() });
             out.push(Effect::Send { to: response.0, message: response.1 });

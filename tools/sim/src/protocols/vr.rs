@@ -160,11 +160,13 @@ impl Core for Vr {
             responses: BTreeMap::new(),
         };
         if is_restart && config.has(Bug::RecoverWithoutDisk) {
-            (vr.status, vr.deadline) = (Status::Recovering, now);
+            vr.status = Status::Recovering;
+            vr.deadline = now;
             return vr;
         }
         for record in records {
-            (vr.view, vr.last_normal) = (record.view, record.last_normal);
+            vr.view = record.view;
+            vr.last_normal = record.last_normal;
             vr.log.truncate(record.after as usize);
             vr.log.extend(record.commands);
         }
@@ -318,7 +320,9 @@ impl Vr {
             }
             Message::GetState { number } => {
                 if self.status == Status::Normal && number <= self.end() {
-                    let (view, log, commit) = (self.view, self.log[number as usize..].to_vec(), self.commit);
+                    let view = self.view;
+                    let log = self.log[number as usize..].to_vec();
+                    let commit = self.commit;
                     let message = Message::NewState { view, after: number, log, commit };
                     out.push(Effect::Send { to: from, message });
                 }
@@ -354,7 +358,9 @@ impl Vr {
 
     fn append(&mut self, command: Command, out: &mut Effects<Self>) {
         self.log.push(command);
-        let (view, number, commit) = (self.view, self.end(), self.commit);
+        let view = self.view;
+        let number = self.end();
+        let commit = self.commit;
         self.config.broadcast(&Message::Prepare { view, number, command, commit }, out);
         self.write(number - 1, vec![(self.config.id, Message::PrepareOk { view, number })], out);
     }
@@ -369,7 +375,9 @@ impl Vr {
         if !is_backup {
             if self.config.has(Bug::TruncateBeforeTransfer) {
                 self.log.truncate(self.commit as usize);
-                (self.view, self.last_normal, self.status) = (view, view, Status::Normal);
+                self.view = view;
+                self.last_normal = view;
+                self.status = Status::Normal;
                 self.write(self.commit, Vec::new(), out);
             }
             self.get_state(from, out);
@@ -417,7 +425,8 @@ impl Vr {
     /// Sends a heartbeat to the backups, and repeats the first operation that each of them may lack.
     fn send_heartbeat(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
-        let (view, commit) = (self.view, self.commit);
+        let view = self.view;
+        let commit = self.commit;
         self.config.broadcast(&Message::Commit { view, commit }, out);
         for to in self.config.members().filter(|id| *id != self.config.id) {
             let number = self.acknowledged.get(&to).copied().unwrap_or_default().max(commit) + 1;
@@ -431,7 +440,8 @@ impl Vr {
     // View changes (section 4.2).
 
     fn change_view(&mut self, view: u64, out: &mut Effects<Self>) {
-        (self.view, self.status) = (view, Status::ViewChange);
+        self.view = view;
+        self.status = Status::ViewChange;
         if self.config.has(Bug::NormalViewEarly) {
             self.last_normal = view;
         }
@@ -455,7 +465,9 @@ impl Vr {
         }
         self.wanted_by.insert(from);
         if self.wanted_by.len() >= self.faulty_max() {
-            let (last_normal, log, commit) = (self.last_normal, self.log.clone(), self.commit);
+            let last_normal = self.last_normal;
+            let log = self.log.clone();
+            let commit = self.commit;
             let vote = Message::DoViewChange { view, last_normal, log, commit };
             self.write(self.end(), vec![(self.primary(), vote)], out);
         }
@@ -489,7 +501,9 @@ impl Vr {
     fn adopt(&mut self, view: u64, after: Position, log: Vec<Command>, out: &mut Effects<Self>) {
         self.log.truncate(after as usize);
         self.log.extend(log);
-        (self.view, self.last_normal, self.status) = (view, view, Status::Normal);
+        self.view = view;
+        self.last_normal = view;
+        self.status = Status::Normal;
         self.deadline = self.now + self.config.timeout(&mut self.rng);
         // In the new view, this member acknowledges the whole log.
         let ok = Message::PrepareOk { view, number: self.end() };

@@ -108,7 +108,8 @@ impl Scenario {
     }
 
     pub(super) fn validate_catalog(&self) -> Result<(), Flaw> {
-        let (wrong, mut before_us) = (|what| field("catalog", what), 0);
+        let wrong = |what| field("catalog", what);
+        let mut before_us = 0;
         for KeyspaceChange { at_us, node, keyspace, .. } in &self.catalog {
             self.timely(*at_us, &mut before_us).map_err(wrong)?;
             self.known(*node).map_err(wrong)?;

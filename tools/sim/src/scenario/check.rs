@@ -171,7 +171,9 @@ impl Scenario {
                 return Err(field("core", Mistake::NodeTwice(*node)));
             }
         }
-        let (found, nodes, quorum) = (core.len() as u64, self.nodes, self.quorum());
+        let found = core.len() as u64;
+        let nodes = self.nodes;
+        let quorum = self.quorum();
         if found < quorum && self.liars.is_empty() {
             return Err(field("core", Mistake::NoQuorum { found, nodes, quorum }));
         }

@@ -163,8 +163,8 @@ impl Scenario {
     /// The settings that differ from the defaults.
     fn settings_text(&self) -> String {
         let clocks = &self.settings.clocks;
-        let (own, plain) =
-            (Settings { clocks: Vec::new(), ..self.settings.clone() }.lines(), Settings::default().lines());
+        let own = Settings { clocks: Vec::new(), ..self.settings.clone() }.lines();
+        let plain = Settings::default().lines();
         let plain: BTreeSet<(String, String)> = plain.into_iter().collect();
         let mut differing: Vec<(String, String)> =
             own.into_iter().filter(|line| !plain.contains(line)).collect();

@@ -53,7 +53,8 @@ fn reduce(search: &mut Search<'_>, groups: Vec<Vec<usize>>, keep: impl Fn(&mut S
     while groups.len() >= 2 {
         let len = groups.len().div_ceil(parts);
         if let Some(subset) = groups.chunks(len).find(|chunk| attempt(chunk)) {
-            (groups, parts) = (subset.to_vec(), 2);
+            groups = subset.to_vec();
+            parts = 2;
             continue;
         }
         let chunks = groups.len().div_ceil(len);

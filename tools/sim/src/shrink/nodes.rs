@@ -37,7 +37,8 @@ fn remove_two(search: &mut Search<'_>) -> bool {
 }
 
 fn remove_one(search: &mut Search<'_>) -> bool {
-    let (initial_members, hosts) = (search.best().nodes, search.best().hosts());
+    let initial_members = search.best().nodes;
+    let hosts = search.best().hosts();
     let may_go = |node: &u64| initial_members >= 2 || *node > initial_members;
     (1..=hosts).rev().filter(may_go).any(|node| remove(search, &[node]))
 }

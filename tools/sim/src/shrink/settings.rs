@@ -75,7 +75,8 @@ fn leave_keyspaces_out(search: &mut Search<'_>) {
             scenario.leaderless.retain(|settings| settings.keyspace() != keyspace);
             scenario.catalog.retain(|change| change.keyspace != keyspace);
             if keyspace == Keyspace::Redis && scenario.redis.is_some() {
-                (scenario.redis, scenario.etcd_clients) = (None, Vec::new());
+                scenario.redis = None;
+                scenario.etcd_clients = Vec::new();
             }
             scenario.operations.retain(|of| stays(of.client, of.call.changed_member().is_some()));
         });

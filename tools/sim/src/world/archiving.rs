@@ -53,12 +53,14 @@ impl World {
             return;
         }
         self.env.timeline.schedule_local(self.hosts[&id].incarnation(), ROUND_MS * MS, Local::BackupRound);
-        let (led, unix_ms, running) = (self.led_by(id), self.unix_ms(id), self.host(id).up());
-        let (groups, members): (Vec<_>, _) =
-            (running.machines().keys().copied().collect(), running.informed.clone());
+        let led = self.led_by(id);
+        let unix_ms = self.unix_ms(id);
+        let running = self.host(id).up();
+        let groups: Vec<_> = running.machines().keys().copied().collect();
+        let members = running.informed.clone();
         let backup = self.node_backup(id);
-        let (mut confirmed, sequence) =
-            (std::mem::take(&mut backup.confirmed), FIRST_CONFIRMATION + backup.began_ms.len() as u64);
+        let mut confirmed = std::mem::take(&mut backup.confirmed);
+        let sequence = FIRST_CONFIRMATION + backup.began_ms.len() as u64;
         backup.began_ms.push(unix_ms);
         confirmed.retain(|one| led.get(&one.group) == Some(&one.term));
         self.step_backup(
@@ -81,8 +83,9 @@ impl World {
     }
 
     pub(super) fn on_backup_confirmed(&mut self, id: NodeId, group: GroupId, sequence: u64) {
-        let (term, ended_ms, running) =
-            (self.led_by(id).remove(&group), self.unix_ms(id), self.host(id).up());
+        let term = self.led_by(id).remove(&group);
+        let ended_ms = self.unix_ms(id);
+        let running = self.host(id).up();
         let keyspace =
             running.catalog.declarations().hosted().find(|one| one.shards().contains(&group)).cloned();
         let (Some(term), Some(keyspace), state @ Some(_)) = (term, keyspace, running.machine(group).state())
@@ -106,7 +109,8 @@ impl World {
     }
 
     fn step_backup(&mut self, id: NodeId, input: Input) {
-        let (unix_ms, mut effects) = (self.unix_ms(id), Vec::new());
+        let unix_ms = self.unix_ms(id);
+        let mut effects = Vec::new();
         self.node_backup(id).archiver.step(unix_ms, input, &mut effects);
         for effect in effects {
             match effect {
@@ -134,7 +138,8 @@ impl World {
     }
 
     fn begin_backup_job(&mut self, id: NodeId, job_id: JobId, job: Job) {
-        let (timeline, is_remote) = (&mut self.env.timeline, !matches!(job, Job::ReadLog { .. }));
+        let timeline = &mut self.env.timeline;
+        let is_remote = !matches!(job, Job::ReadLog { .. });
         let mut rng = timeline.decide(Topic::Backup, id);
         let is_gone = timeline.noise().of(Topic::Backup, 0, timeline.now().0 / MS / PERIOD_MS).chance(1, 4);
         let fails = is_remote && self.healed_at.is_none() && (is_gone || rng.chance(1, FAILS_ONE_OF));

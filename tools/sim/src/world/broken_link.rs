@@ -38,7 +38,8 @@ impl World {
     /// Runs the world until the check is over, if this run has one.
     pub(super) fn check_broken_link(&mut self) {
         let Some(begins_at) = begins_at(&self.env.scenario) else { return };
-        let (mut next, mut all) = (FIRST_LINK_PROBE, Vec::new());
+        let mut next = FIRST_LINK_PROBE;
+        let mut all = Vec::new();
         let mut send_at = |world: &mut World, ms: u64| {
             world.run_until(Time(begins_at.0 + ms * MS));
             let ids = world.hosts.ids();

@@ -195,7 +195,9 @@ impl Caches {
         peers: &BTreeSet<NodeId>,
         env: &mut Environment,
     ) -> (Outbox, Vec<(GroupId, RedisRequest)>) {
-        let (now, mut rng, mut out) = (env.now(), env.timeline.decide(Topic::Cache, id), Vec::new());
+        let now = env.now();
+        let mut rng = env.timeline.decide(Topic::Cache, id);
+        let mut out = Vec::new();
         self.broker.set_connected(local, peers);
         self.broker.tick(local, &mut out);
         for client in self.clients.iter_mut().filter(|client| client.phase == Phase::Off) {
@@ -213,7 +215,9 @@ impl Caches {
 
     /// Compares the cached values with the committed data. Call this after each tick.
     pub(super) fn check(&mut self, id: NodeId, is_any_paused: bool, env: &mut Environment) {
-        let (now, limit_ns, mut violation) = (env.now(), limit_ns(&env.scenario), None);
+        let now = env.now();
+        let limit_ns = limit_ns(&env.scenario);
+        let mut violation = None;
         if is_any_paused || now.0 > self.checked_at.0 + TICK_NS {
             self.paused_at = now;
         }
@@ -256,7 +260,8 @@ impl Caches {
         may_read: bool,
         (keyspace, rng): (GroupId, &mut Rng),
     ) -> Vec<(GroupId, RedisRequest)> {
-        let (mut reads, tracked) = (Vec::new(), &self.interest.tracked);
+        let mut reads = Vec::new();
+        let tracked = &self.interest.tracked;
         for (id, client) in (0..).zip(&mut self.clients) {
             client.read.take_if(|read| now.since(read.sent_at) >= READ_TIMEOUT);
             client.take_invalidations();

@@ -36,7 +36,8 @@ impl World {
     /// Puts the newest catalog in force, and completes one whose last step has failed.
     pub(super) fn follow_catalog(&mut self, id: NodeId) {
         let host = &mut self.hosts[&id];
-        let (local, incarnation) = (host.clock.local(self.env.now()), host.starts());
+        let local = host.clock.local(self.env.now());
+        let incarnation = host.starts();
         let running = host.up();
         if running.awaits_barrier {
             return;
@@ -91,12 +92,14 @@ impl World {
     /// Passes a new declaration to the shards of `id`. Later requests are behind it in the queues of their machines.
     fn declare(&mut self, id: NodeId, keyspace: &Keyspace) {
         coverage_points::KEYSPACE_ALTERED.reach();
-        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        let host = &mut self.hosts[&id];
+        let env = &mut self.env;
         env.timeline.note(id, || format!("it declares {}", keyspace.line()));
         for group in keyspace.shards().into_iter().filter(|_| keyspace.level.has_leader()) {
             host.queue_machine(group, MachineInput::Declare(Arc::new(keyspace.clone())), env);
         }
-        let (local, mut effects) = (host.clock.local(env.now()), Vec::new());
+        let local = host.clock.local(env.now());
+        let mut effects = Vec::new();
         host.up().node.declare(local, keyspace, &mut effects);
         self.requests.routers.declare(id, keyspace);
         self.on_stepped(id, None, effects);
@@ -147,9 +150,12 @@ impl World {
 
     /// Runs these shards on `id`. The node can crash at their first effects.
     pub(super) fn add_shards(&mut self, id: NodeId, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>) {
-        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        let host = &mut self.hosts[&id];
+        let env = &mut self.env;
         let now = env.now();
-        let (local, running, mut effects) = (host.clock.local(now), host.up(), Vec::new());
+        let local = host.clock.local(now);
+        let running = host.up();
+        let mut effects = Vec::new();
         for OpenedGroup { group, machine, .. } in groups {
             let group_id = group.id();
             let worker = running.add_machine(group_id, machine, env);
@@ -173,8 +179,10 @@ impl World {
     /// Proposes the confirmation of the catalog that is in force on `id`, until the list contains it. In phase one, the
     /// leader also purges the keyspaces whose time is over.
     pub(super) fn keep_up_catalog(&mut self, id: NodeId) {
-        let (now, host) = (self.env.now(), &mut self.hosts[&id]);
-        let (unix_s, running) = (host.wall_clock.unix_s(now), host.up());
+        let now = self.env.now();
+        let host = &mut self.hosts[&id];
+        let unix_s = host.wall_clock.unix_s(now);
+        let running = host.up();
         if running.confirmed_at.is_some_and(|at| now.since(at) < CONFIRM_PAUSE) {
             return;
         }

@@ -151,7 +151,9 @@ impl HostDisk {
     fn forget_plans(&mut self) {
         self.files.forget_plans();
         self.tables.forget_plans();
-        (self.tables_fail, self.sync_fails, self.astray) = (false, false, None);
+        self.tables_fail = false;
+        self.sync_fails = false;
+        self.astray = None;
     }
 
     /// Ends all faults. Damage remains.
@@ -170,7 +172,8 @@ impl HostDisk {
     /// The node has stopped, which ends planned failures. Returns false if it must not return: no later data proves
     /// that a misdirected write is missing, so the node could not detect the loss.
     pub fn on_stopped(&mut self) -> bool {
-        (self.tables_fail, self.sync_fails) = (false, false);
+        self.tables_fail = false;
+        self.sync_fails = false;
         self.astray.take().is_none_or(|batches| batches >= ASTRAY_EVIDENCE)
     }
 

@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 impl World {
     /// Handles an event on `id`, which is up.
     pub(super) fn handle_local(&mut self, id: NodeId, what: Local) {
-        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        let host = &mut self.hosts[&id];
+        let env = &mut self.env;
         let (running, disk) = host.up_with_disk();
         if what.shard().is_some_and(|shard| !running.has_opened(shard)) {
             return;
@@ -123,9 +124,11 @@ impl World {
         }
         self.sessions.on_input(&input);
         let host = &mut self.hosts[&id];
-        let (local, node) = (host.clock.local(self.env.now()), &mut host.up().node);
+        let local = host.clock.local(self.env.now());
+        let node = &mut host.up().node;
         self.env.checks.on_input(local, node, &input);
-        let (stepped, mut effects) = (input.group(), Vec::new());
+        let stepped = input.group();
+        let mut effects = Vec::new();
         node.step(local, input, &mut effects);
         node.check_invariants(stepped);
         self.count_step();
@@ -134,7 +137,8 @@ impl World {
 
     /// Checks `id` after a step of the shard `stepped`, or of any, and carries out the effects.
     pub(super) fn on_stepped(&mut self, id: NodeId, stepped: Option<GroupId>, effects: Vec<Effect>) {
-        let (now, incarnation) = (self.env.now(), self.hosts[&id].starts());
+        let now = self.env.now();
+        let incarnation = self.hosts[&id].starts();
         let node = &self.hosts.running(id).expect("the node has just handled an input").node;
         self.env.checks.on_stepped(now, id, node, stepped, &effects);
         self.begin_waiting_faults(id, &effects);
@@ -162,7 +166,8 @@ impl World {
     }
 
     fn execute(&mut self, id: NodeId, effect: Effect) {
-        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        let host = &mut self.hosts[&id];
+        let env = &mut self.env;
         match effect {
             Effect::Append { group, write, log, then } => {
                 if let Some(oracle) = env.checks.group(group) {
@@ -254,7 +259,8 @@ impl World {
 
     fn step_machine(&mut self, id: NodeId, group: GroupId, input: MachineInput) {
         let host = &mut self.hosts[&id];
-        let (local, incarnation) = (host.clock.local(self.env.now()), host.starts());
+        let local = host.clock.local(self.env.now());
+        let incarnation = host.starts();
         let installs = installs_snapshot(&input);
         let (running, disk) = host.up_with_disk();
         let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else { return };
@@ -274,7 +280,8 @@ impl World {
     }
 
     fn execute_machine(&mut self, id: NodeId, group: GroupId, effect: MachineEffect) {
-        let (running, env) = (self.hosts[&id].up(), &mut self.env);
+        let running = self.hosts[&id].up();
+        let env = &mut self.env;
         match effect {
             MachineEffect::Publish { view, .. } => running.machine(group).on_published(view, env),
             MachineEffect::Stored(state) => running.machine(group).on_stored(state, env),
@@ -319,7 +326,8 @@ impl World {
     pub(super) fn transmit(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
         assert_ne!(from, to, "nodes never send messages to themselves");
         self.counts.messages += 1;
-        let (number, link) = (self.counts.messages, (from.0, to.0));
+        let number = self.counts.messages;
+        let link = (from.0, to.0);
         let (kind, term) = descriptions::kind(message);
         let text = self.env.timeline.text(|| descriptions::message(message));
         self.env.timeline.record(
@@ -336,7 +344,8 @@ impl World {
             Fate::Lost(why) => self.lose(to, number, why),
             Fate::Arrives(delays) => {
                 for delay in delays {
-                    let (message, bytes) = (number, bytes.clone());
+                    let message = number;
+                    let bytes = bytes.clone();
                     let event =
                         Event::Message { to, from, bootstrap_id, message, bytes, sent_at: self.env.now() };
                     if let Some(event) = self.network.hold(link, event) {
@@ -419,8 +428,10 @@ impl World {
 
     /// Passes the time to the node and its replicas.
     pub(super) fn tick_node(&mut self, id: NodeId) {
-        let (host, now) = (&mut self.hosts[&id], self.env.now());
-        let (local, unix) = (host.clock.local(now), host.wall_clock.unix(now));
+        let host = &mut self.hosts[&id];
+        let now = self.env.now();
+        let local = host.clock.local(now);
+        let unix = host.wall_clock.unix(now);
         let unix = host.up().clocks.common(local, unix);
         self.step(id, Input::Tick { unix });
     }
@@ -439,7 +450,8 @@ impl World {
         let local = self.hosts[&id].clock.local(self.env.now());
         let running = self.host(id).up();
         let Some(suspicions) = &mut running.suspicions else { return };
-        let (messages, changed) = (suspicions.poll(local, running.known.list()), suspicions.take_changed());
+        let messages = suspicions.poll(local, running.known.list());
+        let changed = suspicions.take_changed();
         self.send_probes(id, messages);
         if let Some(members) = changed {
             if !members.is_empty() {

@@ -94,7 +94,8 @@ impl World {
             }
             FaultKind::Transfer { to } => {
                 if let Some(leader) = self.leader().filter(|leader| !self.hosts.is_paused(*leader)) {
-                    let (group, to) = (self.env.keyspaces.main(), NodeId(*to));
+                    let group = self.env.keyspaces.main();
+                    let to = NodeId(*to);
                     self.step(leader, Input::TransferLeadership { group, to });
                 }
             }
@@ -211,7 +212,8 @@ impl World {
         else {
             return;
         };
-        let (by_ms, every_ns) = (*by_ms, (*every_ms).max(1) * MS);
+        let by_ms = *by_ms;
+        let every_ns = (*every_ms).max(1) * MS;
         if let Some(id) = active.target {
             self.hosts[&id].jump_clock(if forward { by_ms.saturating_neg() } else { by_ms }, &mut self.env);
             self.env.timeline.schedule(every_ns, Event::Strobe { fault, forward: !forward });

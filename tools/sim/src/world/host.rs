@@ -187,7 +187,9 @@ impl Host {
     /// # Errors
     /// [`OpenError`].
     pub fn start(&mut self, may_lose_power: bool, env: &mut Environment) -> Result<Opened, OpenError> {
-        let (now, id, is_restart) = (env.now(), self.id, self.incarnation > 0);
+        let now = env.now();
+        let id = self.id;
+        let is_restart = self.incarnation > 0;
         self.incarnation += 1;
         if is_restart {
             let base = MS * 1000 + env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
@@ -220,7 +222,9 @@ impl Host {
         } else if writes && rng.chance(1, 2) {
             running.log.interrupt();
         }
-        (self.held, self.pauses, self.crash_after) = (None, 0, None);
+        self.held = None;
+        self.pauses = 0;
+        self.crash_after = None;
         self.disk.set_last_batch(running.log.last_batch());
         self.stays_down |= !self.disk.on_stopped();
         let streams = running.connections.watchers();
@@ -263,7 +267,8 @@ impl Host {
         if self.is_up() {
             self.pauses += 1;
             if self.held.is_none() {
-                (self.held, self.paused_at) = (Some(Vec::new()), env.now());
+                self.held = Some(Vec::new());
+                self.paused_at = env.now();
                 self.schedule_keepalives(env);
             }
             env.checks.on_paused(env.now(), self.id);
@@ -273,7 +278,8 @@ impl Host {
     /// Schedules the next keepalives of a paused node, if pauses are stalls. Returns whether they are due now.
     pub fn schedule_keepalives(&self, env: &mut Environment) -> bool {
         let Some(detector) = self.stall_detector(env) else { return false };
-        let (interval, now) = (detector.interval(), env.now());
+        let interval = detector.interval();
+        let now = env.now();
         if !detector.stalled_for(Time(u64::MAX), now, self.paused_at).is_zero() {
             env.timeline.schedule(interval.as_nanos() as u64, Event::Keepalive { node: self.id });
         }
@@ -342,7 +348,8 @@ impl Host {
     /// Ends all faults of the disk and the clocks, and all pauses.
     pub fn heal(&mut self, env: &mut Environment) {
         self.disk.heal();
-        (self.crash_after, self.pauses) = (None, 0);
+        self.crash_after = None;
+        self.pauses = 0;
         self.clock.heal(env.now());
         self.wall_clock.heal();
         self.resume(env);
@@ -373,8 +380,9 @@ impl Host {
 
     /// Ages the groups that the node opens and that are still empty.
     fn age_groups(&self, env: &Environment) -> Result<(), OpenError> {
-        let (first, members, now) =
-            (LogIndex(env.scenario.settings.first_index), env.initial_members(), Time(MS));
+        let first = LogIndex(env.scenario.settings.first_index);
+        let members = env.initial_members();
+        let now = Time(MS);
         let Opened { mut log, mut groups, bootstrap, .. } =
             self.open(env, &members, now, &mut Rng::new(0))?;
         groups.retain(|opened| opened.machine.stored().at.index < first);
@@ -464,7 +472,8 @@ impl Host {
         local: Time,
         seeds: &mut Rng,
     ) -> Result<Opened, OpenError> {
-        let (name, settings) = (format!("n{}", self.id), &env.scenario.settings);
+        let name = format!("n{}", self.id);
+        let settings = &env.scenario.settings;
         let plan = Plan {
             cluster: CLUSTER,
             me: self.id,

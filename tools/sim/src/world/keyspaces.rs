@@ -25,7 +25,8 @@ impl Keyspaces {
     pub fn of(scenario: &Scenario) -> Keyspaces {
         let mut text = String::new();
         let mut declare = |keyspace: Keyspace, level, durability: Durability, more: &str| {
-            let (name, durability) = (keyspace.name(), durability.name());
+            let name = keyspace.name();
+            let durability = durability.name();
             let declared = writeln!(
                 text,
                 "[[keyspace]]\nname = \"{name}\"\nlevel = \"{level}\"\ndurability = \"{durability}\"\ndata = \"redis\"\n{more}"

@@ -32,13 +32,14 @@ impl<'a> KvFrontEnd<'a> {
         if !self.host.is_up() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let (now, node) = (self.env.now(), self.host.id);
+        let now = self.env.now();
+        let node = self.host.id;
         quorate_kv::validate(&envelope.command).expect("clients send only valid commands");
         envelope.id = ProposalId { origin: node, sequence: request };
         self.env.oracle(DEFAULT_GROUP).on_request(now, &envelope, due(now, timeout));
         self.requests.add(request, node, DEFAULT_GROUP, true);
-        let (deadline, require_leader) =
-            (self.host.clock.local(now) + timeout, self.requires_leader(request));
+        let deadline = self.host.clock.local(now) + timeout;
+        let require_leader = self.requires_leader(request);
         let write = WriteRequest { envelope, deadline, require_leader };
         self.host.up().connections.add_write(write, &mut self.env.timeline);
     }
@@ -54,7 +55,8 @@ impl<'a> KvFrontEnd<'a> {
         if !self.host.is_up() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let (now, node) = (self.env.now(), self.host.id);
+        let now = self.env.now();
+        let node = self.host.id;
         self.env.oracle(DEFAULT_GROUP).on_read_request(now, node, request, max_staleness, due(now, timeout));
         self.requests.add(request, node, DEFAULT_GROUP, false);
         let local = self.host.clock.local(now);
@@ -62,7 +64,8 @@ impl<'a> KvFrontEnd<'a> {
         if staleness.is_fresh(local, max_staleness) && !self.host.is_paused() {
             return self.on_readable(request);
         }
-        let (deadline, require_leader) = (local + timeout, self.requires_leader(request));
+        let deadline = local + timeout;
+        let require_leader = self.requires_leader(request);
         let read = ReadRequest { sequence: request, deadline, require_leader, max_staleness };
         self.host.up().connections.add_read(read, &mut self.env.timeline);
     }
@@ -77,7 +80,8 @@ impl<'a> KvFrontEnd<'a> {
         if !self.host.is_up() || self.host.is_paused() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let (now, view) = (self.env.now(), self.host.up().machine(DEFAULT_GROUP).view().clone());
+        let now = self.env.now();
+        let view = self.host.up().machine(DEFAULT_GROUP).view().clone();
         self.env.oracle(DEFAULT_GROUP).on_polled(now, self.host.id, &view);
         self.requests.respond(request, Response::Readable(view), self.env);
     }
@@ -85,7 +89,8 @@ impl<'a> KvFrontEnd<'a> {
     /// Serves a read from the published view.
     pub fn on_readable(&mut self, request: RequestId) {
         if self.requests.remove(request).is_some() {
-            let (now, view) = (self.env.now(), self.host.up().machine(DEFAULT_GROUP).view().clone());
+            let now = self.env.now();
+            let view = self.host.up().machine(DEFAULT_GROUP).view().clone();
             self.env.oracle(DEFAULT_GROUP).on_read(now, request, &view);
             self.requests.respond(request, Response::Readable(view), self.env);
         }
@@ -138,7 +143,8 @@ impl<'a> KvFrontEnd<'a> {
         if self.stream_of(client) != Some(stream) {
             return;
         }
-        let (now, len_bytes) = (self.env.now(), message.len_bytes());
+        let now = self.env.now();
+        let len_bytes = message.len_bytes();
         self.env.oracle(DEFAULT_GROUP).on_watch_message(now, client, &message);
         self.host.queue_machine(DEFAULT_GROUP, MachineInput::Consumed { stream, len_bytes }, self.env);
         self.requests.notify_stream(client, StreamEvent::Message(message), self.env);

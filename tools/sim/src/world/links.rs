@@ -51,7 +51,8 @@ impl World {
         let local = self.hosts[&id].clock.local(self.env.now());
         let links = self.links(id);
         let reports = links.monitor.tick(local, &peers);
-        let (routes, members) = (links.monitor.routes(), Arc::new(links.monitor.unreachable()));
+        let routes = links.monitor.routes();
+        let members = Arc::new(links.monitor.unreachable());
         let has_changed = std::mem::replace(&mut links.unreachable, members.clone()) != members;
         let distances = Arc::new(links.monitor.distances());
         let has_moved = std::mem::replace(&mut links.distances, distances.clone()) != distances;
@@ -97,8 +98,10 @@ impl World {
 
     /// Sends a message along its route. As in the driver, a request without a connection gets a response at once.
     pub(super) fn route(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
-        let (now, local) = (self.env.now(), self.hosts[&from].clock.local(self.env.now()));
-        let (detours, mut body) = (&self.links(from).detours, Vec::new());
+        let now = self.env.now();
+        let local = self.hosts[&from].clock.local(self.env.now());
+        let detours = &self.links(from).detours;
+        let mut body = Vec::new();
         if detours.via(to).is_some() || Detours::may_keep(message) {
             (now.0, group).encode(&mut body);
             message.encode(&mut body);

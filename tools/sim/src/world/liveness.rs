@@ -42,14 +42,16 @@ pub struct LivenessCheck<'a> {
 
 impl<'a> LivenessCheck<'a> {
     pub fn new(world: &'a mut World) -> Self {
-        let (until, settling_ns) = (world.now(), settling_ns(&world.env.scenario.settings));
+        let until = world.now();
+        let settling_ns = settling_ns(&world.env.scenario.settings);
         LivenessCheck { world, until, settling_ns, next_probe: FIRST_PROBE }
     }
 
     /// Checks that a healed cluster serves a write and a read at each node of its core, and that all replicas converge.
     pub fn run(mut self) {
         let World { hosts, env, requests, .. } = self.world;
-        let (core, members_change) = (hosts.core(&env.scenario), env.members_change());
+        let core = hosts.core(&env.scenario);
+        let members_change = env.members_change();
         let lost = hosts.ids().into_iter().find(|id| members_change && !env.scenario.core.contains(&id.0));
         let has_quorums = match lost {
             Some(lost) => have_quorums_without(lost, hosts, env),

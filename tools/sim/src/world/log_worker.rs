@@ -281,7 +281,8 @@ impl LogWorker {
 
     /// Reads entries for a follower. Checks that those after its snapshot are there, unless the limit was reached.
     fn read(&mut self, group: GroupId, request: LogRequest, disk: &HostDisk, env: &mut Environment) {
-        let (id, LogRequest { to, first, last, max_bytes }) = (self.owner.node, request);
+        let id = self.owner.node;
+        let LogRequest { to, first, last, max_bytes } = request;
         let Some((wal, reader)) = self.log.as_mut().and_then(Log::wal).zip(self.reader.as_mut()) else {
             return;
         };
@@ -306,7 +307,8 @@ impl LogWorker {
     }
 
     fn report(&mut self, Batch { writes, newest, then, .. }: Batch, env: &mut Environment) {
-        let (now, id) = (env.now(), self.owner.node);
+        let now = env.now();
+        let id = self.owner.node;
         let mut last = BTreeMap::new();
         for (group, write) in &writes {
             env.checks.on_persisted(now, id, *group, write);

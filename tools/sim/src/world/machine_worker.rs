@@ -170,7 +170,9 @@ impl MachineWorker {
         disk: &HostDisk,
         env: &mut Environment,
     ) -> Option<Vec<MachineEffect>> {
-        let (now, id, group) = (env.now(), self.owner.node, self.group);
+        let now = env.now();
+        let id = self.owner.node;
+        let group = self.group;
         let machine = self.machine.as_mut()?;
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
@@ -220,7 +222,8 @@ impl MachineWorker {
     }
 
     fn on_failure(&mut self, description: &str, disk: &HostDisk, env: &mut Environment) {
-        let (id, group) = (self.owner.node, self.group);
+        let id = self.owner.node;
+        let group = self.group;
         if !disk.may_tables_fail() {
             let description = format!("the state machine of node {id} fails: {description}");
             return env.report_violation(Invariant::Assertion, description);
@@ -262,7 +265,8 @@ impl MachineWorker {
 
     pub fn begin_persist(&mut self, env: &mut Environment) {
         let mut rng = env.timeline.decide(Topic::Persist, self.owner.node);
-        let (group, index) = (self.group, self.stored.at.index);
+        let group = self.group;
+        let index = self.stored.at.index;
         if rng.chance(1, FORGET_CHANCE) {
             self.reader.forget_idle(index);
         }

@@ -52,7 +52,8 @@ impl World {
 
     /// Publishes the new version of `id` after its upgrade, until the list contains it.
     fn publish_version(&mut self, id: NodeId) {
-        let (now, is_due) = (self.env.now(), self.upgraded_at(id).is_some_and(|at| at <= self.env.now()));
+        let now = self.env.now();
+        let is_due = self.upgraded_at(id).is_some_and(|at| at <= self.env.now());
         let running = self.host(id).up();
         if !is_due || running.published_at.is_some_and(|at| now.since(at) < PUBLISH_PAUSE) {
             return;
@@ -156,8 +157,8 @@ impl World {
             return self.schedule_poll(id);
         }
         self.refresh_needs(id);
-        let (now, election_max) =
-            (self.env.now(), Duration::from_millis(self.env.scenario.settings.election_max_ms));
+        let now = self.env.now();
+        let election_max = Duration::from_millis(self.env.scenario.settings.election_max_ms);
         let [is_notified, is_lost] =
             [AccessRefusal::Removed, AccessRefusal::Lost].map(|why| self.is_refused(id, why));
         let host = self.host(id);

@@ -97,7 +97,9 @@ impl World {
     #[must_use]
     pub fn new(scenario: Scenario, keep_events: bool) -> World {
         let env = Environment::new(scenario, Trace::new(keep_events));
-        let (scenario, settings, noise) = (&env.scenario, &env.scenario.settings, env.timeline.noise());
+        let scenario = &env.scenario;
+        let settings = &env.scenario.settings;
+        let noise = env.timeline.noise();
         let mut world = World {
             hosts: (1..=scenario.hosts()).map(|id| Host::new(NodeId(id), &env)).collect(),
             network: Network::new(settings.network.clone(), noise),

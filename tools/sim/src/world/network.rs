@@ -155,7 +155,8 @@ impl<E> Network<E> {
     #[must_use]
     pub fn between_regions_us(&self, (from, to): Link) -> u64 {
         let region = |node: u64| self.settings.regions.get(node as usize - 1).copied().unwrap_or_default();
-        let (from, to) = (region(from), region(to));
+        let from = region(from);
+        let to = region(to);
         let once = from.abs_diff(to) * self.settings.region_us;
         if from > to { once + once / 2 } else { once }
     }

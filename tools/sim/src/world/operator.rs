@@ -61,7 +61,8 @@ impl World {
 
     /// The request for `wanted` at node `id`, which has `declared`. `None` if the keyspace is not there.
     fn request(&self, wanted: &KeyspaceChange, id: NodeId, declared: &Declarations) -> Option<Change> {
-        let (name, unix_s) = (wanted.keyspace.name(), self.hosts[&id].wall_clock.unix_s(self.env.now()));
+        let name = wanted.keyspace.name();
+        let unix_s = self.hosts[&id].wall_clock.unix_s(self.env.now());
         let hidden = |is_wanted: fn(KeyspaceState) -> bool| {
             let found =
                 declared.hidden().iter().find(|one| one.keyspace.name == name && is_wanted(one.state));

@@ -78,7 +78,8 @@ fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, shards: ShardSet) 
 }
 
 fn call(keyspace: Keyspace, body: Request) -> RedisCall {
-    let (seen, timeout) = (LogIndex(0), Some(PROBE_TIMEOUT));
+    let seen = LogIndex(0);
+    let timeout = Some(PROBE_TIMEOUT);
     RedisCall { keyspace, work: RedisWork::Execute(body), seen, max_staleness: None, timeout }
 }
 

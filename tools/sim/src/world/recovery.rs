@@ -67,7 +67,8 @@ impl World {
     }
 
     fn survey(&mut self) -> Reports {
-        let (mut earlier, mut reports) = (std::mem::take(&mut self.recovery.reports), Reports::new());
+        let mut earlier = std::mem::take(&mut self.recovery.reports);
+        let mut reports = Reports::new();
         for host in self.hosts.iter().filter(|host| !host.is_paused()) {
             let Some(running) = host.running.as_ref().filter(|running| !running.has_failed()) else {
                 continue;

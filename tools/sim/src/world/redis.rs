@@ -60,7 +60,8 @@ impl<'a> RedisFrontEnd<'a> {
         }
         let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
         let declared = running.catalog.declarations().iter().find(|one| one.id == id).expect("it serves");
-        let (shards, timeout) = (declared.shard_map(), timeout.unwrap_or(PROBE_TIMEOUT));
+        let shards = declared.shard_map();
+        let timeout = timeout.unwrap_or(PROBE_TIMEOUT);
         let client = Requests::client(request, &self.env.scenario);
         let updates = client.and_then(|client| self.sessions.token(client, keyspace, self.env));
         let routing = Arc::new(Routing::new(shards, timeout, node.0, None));
@@ -157,7 +158,9 @@ impl<'a> RedisFrontEnd<'a> {
 
     /// Passes an input to a router, carries out its effects, and keeps it unless it has ended.
     fn step(&mut self, request: RequestId, mut routed: Routed, input: router::Input) {
-        let (now, mut next, mut effects) = (self.env.now(), Some(input), Vec::new());
+        let now = self.env.now();
+        let mut next = Some(input);
+        let mut effects = Vec::new();
         let mut refused = VecDeque::new();
         while let Some(input) = next.take().or_else(|| refused.pop_front()) {
             routed.router.step(self.hosts[&routed.node].clock.local(now), input, &mut effects);
@@ -247,7 +250,9 @@ impl<'a> RedisFrontEnd<'a> {
 
     fn send(&mut self, request: RequestId, routed: &mut Routed, call: ShardCall) {
         let ShardCall { id, shard, body, range_end, deadline, seen, max_staleness } = call;
-        let (node, group, now) = (routed.node, routed.id.shard(shard), self.env.now());
+        let node = routed.node;
+        let group = routed.id.shard(shard);
+        let now = self.env.now();
         self.env.checks.on_routed(now, node, group);
         routed.connection.iter_mut().for_each(|connection| connection.on_request(routed.id, id, &body));
         let id = self.requests.routers.add_call(request, id);
@@ -289,7 +294,8 @@ impl<'a> RedisFrontEnd<'a> {
         request: RedisRequest,
         due: Time,
     ) {
-        let (now, is_paused) = (self.env.now(), self.hosts.is_paused(node));
+        let now = self.env.now();
+        let is_paused = self.hosts.is_paused(node);
         let oracle = self.env.checks.leaderless_shard(group).expect("every shard has one");
         let plain =
             if let ShardRequest::Session { request, .. } = &request.body { request } else { &request.body };

@@ -102,7 +102,8 @@ impl Backups {
 
     pub fn check(&mut self, env: &mut Environment) {
         env.timeline.schedule(CHECK_INTERVAL.as_nanos() as u64, Event::CheckBackup);
-        let (manifest, mut rng) = (self.manifest(), env.timeline.noise().of(Topic::Backup, 0, env.now().0));
+        let manifest = self.manifest();
+        let mut rng = env.timeline.noise().of(Topic::Backup, 0, env.now().0);
         let checked = self.check_progress(&manifest, env).and_then(|()| {
             manifest.keyspaces().try_for_each(|keyspace| {
                 let checked = self.check_keyspace(&manifest, &keyspace, env, &mut rng);
@@ -217,7 +218,8 @@ impl Log<'_> {
     ) -> BTreeMap<usize, Log<'a>> {
         let first =
             keyspace.shard_set().iter().map(|shard| (shard, (LogIndex(0), Dataset::new(DATABASES_MAX))));
-        let (mut left, mut logs): (FirstStates, _) = (first.collect(), BTreeMap::new());
+        let mut left: FirstStates = first.collect();
+        let mut logs = BTreeMap::new();
         while let Some((shard, first)) = left.pop_first() {
             let entries = env.applied.get(&keyspace.id.shard(shard)).map_or(&[][..], Vec::as_slice);
             logs.insert(shard, Log::of(entries, first, &mut left));
@@ -267,8 +269,8 @@ fn check_moment(
     shards: Vec<(usize, LogIndex, Restored)>,
     logs: &BTreeMap<usize, Log<'_>>,
 ) -> Result<(), String> {
-    let (cut, mut decided): (BTreeMap<usize, LogIndex>, _) =
-        (shards.iter().map(|(shard, index, _)| (*shard, *index)).collect(), BTreeSet::new());
+    let cut: BTreeMap<usize, LogIndex> = shards.iter().map(|(shard, index, _)| (*shard, *index)).collect();
+    let mut decided = BTreeSet::new();
     for (shard, upto, data) in shards {
         let log = &logs[&shard];
         if let Some((_, child)) =

@@ -174,7 +174,8 @@ impl Running {
     /// Sets the timers of the node and its state machines to their next deadlines.
     pub fn schedule_ticks(&mut self, clock: &HostClock, timeline: &mut Timeline) {
         // Timers are sometimes late. Then messages are handled before a tick that was due earlier.
-        let (now, mut rng) = (timeline.now(), timeline.decide(Topic::Tick, self.owner.node));
+        let now = timeline.now();
+        let mut rng = timeline.decide(Topic::Tick, self.owner.node);
         let late = if rng.below(LATE_TICK_CHANCE) == 0 { rng.below(LATE_TICK_MAX_NS) } else { 0 };
         let due = |deadline: Option<Time>, timer: &mut Timer| {
             let at = Time(clock.when(deadline?).max(now).0 + late);

@@ -82,7 +82,8 @@ impl Sessions {
     /// Checks that the responding node, which can be a different one than `node`, has everything that the client has
     /// seen before.
     pub fn check_responder(&self, session: Session, node: NodeId, hosts: &Hosts, env: &mut Environment) {
-        let ((client, group), seen) = (session, self.seen.get(&session).cloned().unwrap_or_default());
+        let (client, group) = session;
+        let seen = self.seen.get(&session).cloned().unwrap_or_default();
         // The other node may have crashed since it responded.
         let is_here = self.responder.is_none() || durability_seen(group, env) == Some(Durability::Disk);
         if env.members_change() || !is_here {

@@ -21,12 +21,15 @@ impl World {
 
     pub(super) fn tick_caches(&mut self, id: NodeId) {
         let is_any_paused = self.hosts.iter().any(Host::is_paused);
-        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        let host = &mut self.hosts[&id];
+        let env = &mut self.env;
         env.timeline.schedule_local(host.incarnation(), TICK_NS, Local::Caches);
-        let (local, running) = (host.clock.local(env.now()), host.up());
+        let local = host.clock.local(env.now());
+        let running = host.up();
         let Some(caches) = &mut running.caches else { return };
         // Members that never change are in no list.
-        let (listed, mut peers) = (&running.known.list().present, env.initial_members());
+        let listed = &running.known.list().present;
+        let mut peers = env.initial_members();
         if !listed.is_empty() {
             peers = listed.keys().copied().collect();
         }

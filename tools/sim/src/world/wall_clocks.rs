@@ -85,7 +85,9 @@ fn skew_ms(id: NodeId, env: &Environment) -> i64 {
 
 /// Whether the clock of `id` is among the wrong ones: up to a minority of the initial members.
 fn has_wrong_clock(id: NodeId, env: &Environment) -> bool {
-    let (nodes, mut rng) = (env.scenario.nodes, env.timeline.noise().of(Topic::WallClock, 0, 0));
-    let (first, count) = (rng.below(nodes), rng.below(nodes.div_ceil(2)));
+    let nodes = env.scenario.nodes;
+    let mut rng = env.timeline.noise().of(Topic::WallClock, 0, 0);
+    let first = rng.below(nodes);
+    let count = rng.below(nodes.div_ceil(2));
     id.0 <= nodes && (id.0 + nodes - 1 - first) % nodes < count
 }

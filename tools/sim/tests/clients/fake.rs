@@ -195,7 +195,8 @@ fn apply(kv: &mut Kv, now: Time, envelope: Envelope) -> (WriteResult, quorate_kv
     let envelope = Envelope { log_time_ns: now.0, ..envelope };
     let applied = kv.apply(index, Term(1), Some(&envelope)).expect("tables in memory never fail");
     let committed = kv.commit().expect("tables in memory never fail");
-    let (outcome, revision) = (applied.outcome, applied.revision);
+    let outcome = applied.outcome;
+    let revision = applied.revision;
     (WriteResult { outcome, revision, term: Term(1), index }, committed)
 }
 
@@ -317,7 +318,8 @@ impl World {
     }
 
     fn write_one(&mut self, envelope: &Envelope) -> WriteResult {
-        let (flaw, command) = (self.manners.flaw, &envelope.command);
+        let flaw = self.manners.flaw;
+        let command = &envelope.command;
         self.writes += u64::from(writes_register(command));
         let is_third = writes_register(command) && self.writes.is_multiple_of(3);
         let with = |command: Command| Envelope { command, ..envelope.clone() };

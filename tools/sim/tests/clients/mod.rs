@@ -34,8 +34,10 @@ fn random(seed: u64, count: u64, clients: u64) -> Vec<Operation> {
     let mut at_us = 0;
     let mut operation = |n: u64| {
         at_us += rng.below(2000);
-        let (client, node) = (1 + rng.below(clients), 1 + rng.below(NODES));
-        let (key, unique) = (rng.below(4), n + 1);
+        let client = 1 + rng.below(clients);
+        let node = 1 + rng.below(NODES);
+        let key = rng.below(4);
+        let unique = n + 1;
         let call = match rng.below(20) {
             0..=2 => ApiCall::Get { key },
             3..=5 => ApiCall::Put { key, value: unique },

@@ -36,7 +36,8 @@ fn every_workload_occurs_alone_and_with_others() {
         scenario.operations.iter().map(|operation| name(&operation.call)).collect()
     };
     for keyspace in [Keyspace::Default, Keyspace::Redis] {
-        let (redis, etcd_clients) = (Some(keyspace == Keyspace::Redis), Some(false));
+        let redis = Some(keyspace == Keyspace::Redis);
+        let etcd_clients = Some(false);
         let options = DrawOptions { redis, etcd_clients, leaderless: Some(false), ..DrawOptions::default() };
         let all: Vec<_> = (0..150).map(|seed| names(&draw(seed, &options))).collect();
         for workload in Workload::ALL.into_iter().filter(|workload| workload.is_understood(keyspace)) {
@@ -54,7 +55,9 @@ fn every_workload_occurs_alone_and_with_others() {
 
 #[test]
 fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
-    let (mut levels, mut right, mut from_memory) = (BTreeSet::new(), 0, 0);
+    let mut levels = BTreeSet::new();
+    let mut right = 0;
+    let mut from_memory = 0;
     for seed in 0..200 {
         let scenario =
             draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::default() });
@@ -94,7 +97,9 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
 fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
     let of_each_keyspace = |scenario: Scenario| Keyspace::ALL.map(|keyspace| (scenario.clone(), keyspace));
     for (scenario, keyspace) in scenarios().flat_map(of_each_keyspace) {
-        let (mut values, mut elements, mut leases) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut values = BTreeSet::new();
+        let mut elements = BTreeSet::new();
+        let mut leases = BTreeSet::new();
         for operation in scenario.operations.iter().filter(|of| scenario.keyspace_of(of.client) == keyspace) {
             let is_new = match &operation.call {
                 ApiCall::Put { value, .. } | ApiCall::PutFor { value, .. } => {
@@ -125,7 +130,9 @@ fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
 
 #[test]
 fn removed_members_never_return_and_at_least_one_stays() {
-    let (mut changing, mut removals, mut lost_disks) = (0, 0, 0);
+    let mut changing = 0;
+    let mut removals = 0;
+    let mut lost_disks = 0;
     for (scenario, plain) in (0..2_000).map(|seed| {
         let without = DrawOptions { new_members: Some(0), ..DrawOptions::default() };
         (draw(seed, &super::swarm()), draw(seed, &without))
@@ -158,7 +165,10 @@ fn removed_members_never_return_and_at_least_one_stays() {
 
 #[test]
 fn most_members_are_replaced_at_once_during_faults() {
-    let (mut gathered, mut all, mut in_step, mut parted) = (0, 0, 0, 0);
+    let mut gathered = 0;
+    let mut all = 0;
+    let mut in_step = 0;
+    let mut parted = 0;
     for seed in 0..300 {
         let options = DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::default() };
         let scenario = draw(seed, &DrawOptions { learners: Some(false), ..options.clone() });
@@ -169,9 +179,11 @@ fn most_members_are_replaced_at_once_during_faults() {
                 first.entry(member).or_insert(operation.at_us);
             }
         }
-        let (new_members, initial_members) = (2, first.len() as u64 - 2);
+        let new_members = 2;
+        let initial_members = first.len() as u64 - 2;
         assert!(first.contains_key(&scenario.hosts()) && initial_members >= scenario.nodes.div_ceil(2));
-        let (begins_us, ends_us) = (*first.values().min().unwrap(), *first.values().max().unwrap());
+        let begins_us = *first.values().min().unwrap();
+        let ends_us = *first.values().max().unwrap();
         assert!(ends_us - begins_us <= 1_000 * (initial_members + new_members), "{}", scenario.note);
         let near = |fault: &&Fault| (begins_us..begins_us + 500_000).contains(&fault.at_us);
         gathered += scenario.faults.iter().filter(near).count();
@@ -194,7 +206,9 @@ fn most_members_are_replaced_at_once_during_faults() {
 
 #[test]
 fn some_new_members_start_as_learners() {
-    let (mut promoted, mut removed, mut left) = (0, 0, 0);
+    let mut promoted = 0;
+    let mut removed = 0;
+    let mut left = 0;
     for seed in 0..1_000 {
         let options = DrawOptions { new_members: Some(2), ..DrawOptions::default() };
         let scenario = draw(seed, &options);
@@ -225,7 +239,9 @@ fn some_new_members_start_as_learners() {
 
 #[test]
 fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
-    let (mut numbering, mut with_few, mut all_of_them) = (0, 0, 0);
+    let mut numbering = 0;
+    let mut with_few = 0;
+    let mut all_of_them = 0;
     for seed in 0..1_000 {
         let scenario = draw(seed, &super::swarm());
         let mut plain = draw(seed, &DrawOptions { numbered: Some(false), ..DrawOptions::default() });

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
 fn every_class_of_faults_occurs_alone_and_some_runs_have_no_faults() {
-    let (mut met, mut alone, mut calm, mut most) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
+    let mut met = BTreeSet::new();
+    let mut alone = BTreeSet::new();
+    let mut calm = 0;
+    let mut most = 0;
     for scenario in scenarios() {
         let classes = classes(&scenario);
         most = most.max(classes.len());
@@ -26,7 +29,10 @@ fn every_class_of_faults_occurs_alone_and_some_runs_have_no_faults() {
 
 #[test]
 fn every_kind_of_fault_shape_and_target_occurs() {
-    let (mut kinds, mut leader, mut at_once, mut beyond) = (BTreeSet::new(), 0, 0, 0);
+    let mut kinds = BTreeSet::new();
+    let mut leader = 0;
+    let mut at_once = 0;
+    let mut beyond = 0;
     for scenario in scenarios() {
         let faulty_us = 1_000 * scenario.faulty_ms;
         for Fault { at_us, for_us, kind } in &scenario.faults {
@@ -53,7 +59,9 @@ fn every_kind_of_fault_shape_and_target_occurs() {
 
 #[test]
 fn only_disks_outside_the_core_are_damaged() {
-    let (mut harmed_runs, mut bare, mut whole) = (0, 0, 0);
+    let mut harmed_runs = 0;
+    let mut bare = 0;
+    let mut whole = 0;
     for seed in 0..2_000 {
         let scenario = draw(seed, &DrawOptions::default());
         let quorum = scenario.nodes / 2 + 1;
@@ -87,7 +95,8 @@ fn clocks_comply_with_lease_reads_and_never_go_below_zero() {
         let settings = &scenario.settings;
         assert_eq!(settings.clocks.len() as u64, scenario.hosts());
         assert!(settings.clocks.iter().all(|clock| (1_000..=100_000).contains(&clock.offset_ms)));
-        let (mut back_ms, mut drift_ppm) = (0, BTreeMap::new());
+        let mut back_ms = 0;
+        let mut drift_ppm = BTreeMap::new();
         for fault in &scenario.faults {
             match fault.kind {
                 FaultKind::ClockJump { by_ms, .. } => back_ms += (-by_ms).max(0),

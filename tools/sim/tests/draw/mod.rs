@@ -40,7 +40,8 @@ fn links(kind: &FaultKind) -> &[Link] {
 }
 
 fn config(scenario: &Scenario) -> Config {
-    let (settings, bounds) = (&scenario.settings, &scenario.settings.bounds);
+    let settings = &scenario.settings;
+    let bounds = &scenario.settings.bounds;
     Config {
         election_timeout_min: Duration::from_millis(settings.election_min_ms),
         election_timeout_max: Duration::from_millis(settings.election_max_ms),
@@ -73,7 +74,9 @@ fn seeds_determine_scenarios() {
 
 #[test]
 fn every_configuration_is_valid_and_fits_its_network_and_disk() {
-    let (mut sizes, mut checkpoints, mut leases) = (BTreeMap::new(), 0, 0);
+    let mut sizes = BTreeMap::new();
+    let mut checkpoints = 0;
+    let mut leases = 0;
     for scenario in scenarios() {
         let settings = &scenario.settings;
         assert_eq!(config(&scenario).validate(), Ok(()), "{}", scenario.note);
@@ -104,7 +107,8 @@ fn faults_and_operations_are_sorted_and_refer_to_existing_nodes() {
     let in_order =
         |times: Vec<u64>, faulty_us| times.is_sorted() && times.iter().all(|at_us| *at_us < faulty_us);
     for scenario in scenarios() {
-        let (nodes, faulty_us) = (1..=scenario.hosts(), 1_000 * scenario.faulty_ms);
+        let nodes = 1..=scenario.hosts();
+        let faulty_us = 1_000 * scenario.faulty_ms;
         assert!(in_order(scenario.faults.iter().map(|fault| fault.at_us).collect(), faulty_us));
         assert!(in_order(scenario.operations.iter().map(|operation| operation.at_us).collect(), faulty_us));
         assert!(scenario.operations.iter().all(|operation| nodes.contains(&operation.node)));
@@ -162,7 +166,8 @@ fn options_restrict_what_is_drawn() {
 #[test]
 fn restricting_faults_does_not_change_operations() {
     for seed in 0..50 {
-        let (all, none) = (draw(seed, &DrawOptions::default()), draw(seed, &only([])));
+        let all = draw(seed, &DrawOptions::default());
+        let none = draw(seed, &only([]));
         assert_eq!(all.operations, none.operations, "seed {seed}");
         assert_eq!(all.settings.bounds, none.settings.bounds, "seed {seed}");
     }

@@ -5,8 +5,9 @@ use super::*;
 /// A node that was elected at 1 s as the only member of its group. Its state machine has applied the same entries as
 /// the oracle.
 fn lead(oracle: &mut Oracle) -> (Node, Kv) {
-    let (mut node, mut kv, mut inputs) =
-        (node_in(ONE, 1, &[], (0, 0)), empty(), vec![Input::Tick { unix: None }]);
+    let mut node = node_in(ONE, 1, &[], (0, 0));
+    let mut kv = empty();
+    let mut inputs = vec![Input::Tick { unix: None }];
     start(oracle, ONE, &node);
     while let Some(input) = inputs.pop() {
         let mut out = Vec::new();

@@ -72,7 +72,8 @@ fn node(id: NodeId, terms: &[u64]) -> Node {
 /// The leader, node 3, sends entries after the log index and term in `previous`.
 fn append(node: &mut Node, term: u64, index: u64, previous: u64, terms: &[u64], commit: u64) {
     let entries = (index + 1..).zip(terms.iter().copied()).map(no_op).collect();
-    let (previous_index, previous_term) = (LogIndex(index), Term(previous));
+    let previous_index = LogIndex(index);
+    let previous_term = Term(previous);
     let body = Body::Append { previous_index, previous_term, entries, commit: LogIndex(commit) };
     let message = PeerMessage::Raft(Message { term: Term(term), body });
     let input = Input::Peer { from: NodeId(3), group: DEFAULT_GROUP, message, sent_at: Time(0) };

@@ -88,7 +88,8 @@ fn requests_must_end_while_their_node_is_running() {
 /// Opens a session, and lets node 1 apply writes in it: (number, acknowledged number, command).
 fn write_in_session(oracle: &mut Oracle, writes: &[(u64, u64, Command)]) {
     let within = |(sequence, acknowledged, command): &(u64, u64, Command)| {
-        let (sequence, acknowledged) = (*sequence, *acknowledged);
+        let sequence = *sequence;
+        let acknowledged = *acknowledged;
         let session = Some(SessionWrite { session: SessionId(1), sequence, acknowledged });
         Envelope { session, ..command.clone().into() }
     };
@@ -102,7 +103,8 @@ fn write_in_session(oracle: &mut Oracle, writes: &[(u64, u64, Command)]) {
 #[test]
 fn a_repeated_number_has_no_effect() {
     check(None, |oracle| {
-        let (first, second) = (put("k", "1"), put("k", "2"));
+        let first = put("k", "1");
+        let second = put("k", "2");
         // The last one fails, because its response was dropped.
         let order = [(1, 0), (2, 0), (1, 0), (3, 2), (1, 0)];
         let write = |(sequence, acknowledged): (u64, u64)| {

@@ -5,7 +5,9 @@ use super::*;
 /// Creates a watcher at node 1 for keys that begin with `a`. Returns its messages about four puts.
 fn watch(oracle: &mut Oracle) -> Vec<WatchMessage> {
     let spec = WatchSpec { range: KeyRange::prefix(b"a"), prev_kv: true, ..WatchSpec::default() };
-    let (mut kv, stream, mut out) = (empty(), StreamId(1), Vec::new());
+    let mut kv = empty();
+    let stream = StreamId(1);
+    let mut out = Vec::new();
     let mut hub = WatchHub::new(HubOptions::default(), Rng::new(1));
     hub.step(Time(0), &*kv.view(), HubInput::Open { stream }, &mut out).expect("memory");
     for request in [WatchRequest::Create(spec), WatchRequest::Progress] {

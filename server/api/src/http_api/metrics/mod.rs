@@ -298,7 +298,8 @@ fn durations(text: &mut MetricsText, server: &Server) {
 
 /// This member's view of the health of the others.
 fn health(text: &mut MetricsText, server: &Server) {
-    let (health, members) = (server.handle.member_health(), server.handle.members());
+    let health = server.handle.member_health();
+    let members = server.handle.members();
     let sample = |text: &mut MetricsText, name: &str, id: NodeId, value: f64| {
         let member = members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
         text.sample(name, &[("member", &id.to_string()), ("name", member)], value);

@@ -345,14 +345,16 @@ async fn only_root_sees_the_names_of_busy_keys() {
     };
     let mut load = tokio::task::JoinSet::new();
     for _ in 0..64 {
-        let (mut kv, root) = (kv.clone(), guarded.root.clone());
+        let mut kv = kv.clone();
+        let root = guarded.root.clone();
         let read = pb::RangeRequest { serializable: true, ..get("secret") };
         load.spawn(async move { while kv.range(by(&root, read.clone())).await.is_ok() {} });
     }
     let busiest = r#""busiest_key":{"#;
     for (path, sign) in [("/v1/status", busiest), ("/v1/statuses", busiest), ("/v1/health", "hot-key")] {
         loop {
-            let (of_root, of_ann) = (page(&guarded.root, path).await, page(&guarded.ann, path).await);
+            let of_root = page(&guarded.root, path).await;
+            let of_ann = page(&guarded.ann, path).await;
             assert!(!of_ann.contains("secret"), "{of_ann}");
             if of_root.contains("secret") && of_ann.contains(sign) {
                 break;

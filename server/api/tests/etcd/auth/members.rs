@@ -4,7 +4,8 @@ use super::super::cluster::Cluster;
 use super::*;
 
 fn revoke(key: &str, end: &str) -> pb::AuthRoleRevokePermissionRequest {
-    let (key, range_end) = (key.as_bytes().to_vec().into(), end.as_bytes().to_vec().into());
+    let key = key.as_bytes().to_vec().into();
+    let range_end = end.as_bytes().to_vec().into();
     pb::AuthRoleRevokePermissionRequest { role: "ab".into(), key, range_end }
 }
 
@@ -16,7 +17,8 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
     let front = serve_with(handle, options(TTL)).await;
     let mut client = auth(&front).await;
     guard(&mut client).await;
-    let (root, ann) = (log_in(&mut client, "root").await, log_in(&mut client, "ann").await);
+    let root = log_in(&mut client, "root").await;
+    let ann = log_in(&mut client, "ann").await;
     let mut members = Vec::new();
     for channel in cluster.channels().await {
         members.push(pb::kv_client::KvClient::new(channel));

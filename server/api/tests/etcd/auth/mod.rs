@@ -90,7 +90,8 @@ impl Guarded {
         let front = serve_with(node.handle().clone(), options(ttl)).await;
         let mut client = auth(&front).await;
         guard(&mut client).await;
-        let (root, ann) = (log_in(&mut client, "root").await, log_in(&mut client, "ann").await);
+        let root = log_in(&mut client, "root").await;
+        let ann = log_in(&mut client, "ann").await;
         Guarded { node, front, root, ann }
     }
 

@@ -127,7 +127,8 @@ async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
     let mut client = auth(&front).await;
     let mut headers =
         async |name| format!("Authorization: {}\r\nIdempotency-Key: k\r\n", log_in(&mut client, name).await);
-    let (root, ann) = (headers("root").await, headers("ann").await);
+    let root = headers("root").await;
+    let ann = headers("ann").await;
     let definition = r#"{"saga": {"name": "o"}, "step": [{"name": "a", "kind": "wait", "signal": true}]}"#;
     let secret = r#"{"card": "secret"}"#;
     assert_eq!(http(&front, "PUT /v1/sagas/definitions/o", &root, definition).await.0, 200);
@@ -172,7 +173,8 @@ async fn each_right_for_sagas_is_separate_and_belongs_to_a_definition() {
     let front = serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
     let mut client = auth(&front).await;
     let mut headers = async |name| format!("Authorization: {}\r\n", log_in(&mut client, name).await);
-    let (root, ann) = (headers("root").await, headers("ann").await);
+    let root = headers("root").await;
+    let ann = headers("ann").await;
     let definition =
         |name| format!("[saga]\nname = '{name}'\n[[step]]\nname = 'a'\nkind = 'wait'\nsignal = true");
     for name in ["own", "other"] {

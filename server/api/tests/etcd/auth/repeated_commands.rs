@@ -44,7 +44,8 @@ async fn begin_waiting(guarded: &Guarded, body: &str) -> tokio::net::TcpStream {
 #[tokio::test]
 async fn a_repetition_gets_the_first_response() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
-    let (ann, root) = (&guarded.ann, &guarded.root);
+    let ann = &guarded.ann;
+    let root = &guarded.root;
     let transaction = r#"{"compare": [], "success": [["INCR", "a"], ["INCR", "b"]]}"#;
     for (key, body, expect) in [
         ("one", r#"["INCR", "a"]"#, json!({ "result": 1 })),
@@ -63,7 +64,8 @@ async fn a_repetition_gets_the_first_response() {
     // Each user and each keyspace has its own keys.
     assert_eq!(run(&guarded, root, "one", r#"["INCR", "a"]"#).await.json()["result"], 4);
     for _ in 0..2 {
-        let (line, body) = ("POST /v1/keyspaces/carts/commands", r#"["INCRBY", "a", 7]"#);
+        let line = "POST /v1/keyspaces/carts/commands";
+        let body = r#"["INCRBY", "a", 7]"#;
         assert_eq!(send(guarded.front.address, line, &headers(root, "one"), body).await.json()["result"], 7);
     }
     let at_once = (0..20).map(|_| run(&guarded, ann, "at once", r#"["INCR", "a"]"#));
@@ -114,10 +116,12 @@ async fn a_client_that_gave_up_gets_the_response_later() {
 #[tokio::test]
 async fn a_request_whose_response_is_lost_does_not_run_again() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
-    let (ann, waiting) = (&guarded.ann, r#"["BLPOP", "a", 0]"#);
+    let ann = &guarded.ann;
+    let waiting = r#"["BLPOP", "a", 0]"#;
     let _socket = begin_waiting(&guarded, waiting).await;
     // This happens when a node dies, and its lease expires.
-    let (key, range_end) = ("idempotency/periods/".into(), "idempotency/periods0".into());
+    let key = "idempotency/periods/".into();
+    let range_end = "idempotency/periods0".into();
     let expire = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
     guarded.kv().await.delete_range(by(&guarded.root, expire)).await.unwrap();
     for _ in 0..2 {

@@ -19,7 +19,8 @@ async fn a_token_that_is_not_one_lets_nobody_in() {
 #[tokio::test]
 async fn a_token_runs_out_and_dies_with_its_password() {
     let guarded = Guarded::start().await;
-    let (mut kv, mut auth) = (guarded.kv().await, guarded.auth().await);
+    let mut kv = guarded.kv().await;
+    let mut auth = guarded.auth().await;
     auth.role_add(by(&guarded.root, pb::AuthRoleAddRequest { name: "new".into() })).await.unwrap();
     kv.range(by(&guarded.ann, get("a"))).await.unwrap();
     let change = pb::AuthUserChangePasswordRequest {

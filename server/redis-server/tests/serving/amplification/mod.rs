@@ -154,9 +154,12 @@ impl Search {
     /// Measures a request, and undoes it.
     fn measure(&mut self, request: impl FnOnce(&mut Dataset) -> Evaluated) -> (Reply, Cost) {
         let dataset = &mut self.dataset;
-        let (savepoint, hash, len_bytes) =
-            (dataset.savepoint(), dataset.state_hash(), dataset.memory_bytes());
-        let (reads, steps, mut evaluated) = (elements_read(), dataset.steps(), None);
+        let savepoint = dataset.savepoint();
+        let hash = dataset.state_hash();
+        let len_bytes = dataset.memory_bytes();
+        let reads = elements_read();
+        let steps = dataset.steps();
+        let mut evaluated = None;
         let allocated_bytes = allocation_counter::measure(|| evaluated = Some(request(dataset))).bytes_max;
         let removed_bytes = len_bytes.saturating_sub(dataset.memory_bytes());
         let cost = Cost {
@@ -256,7 +259,8 @@ fn no_command_exceeds_its_budget_without_a_leader() {
     let mut search = Search::new();
     let accepts = |command: &Command| quorate_crdt::refusal(command, "causal").is_none();
     let dot = |sequence| Dot { replica: ReplicaId { node: NodeId(1), incarnation: 1 }, sequence };
-    let (mut data, tables) = (MergedData::new(2, "causal"), quorate_table::MemoryTables::new());
+    let mut data = MergedData::new(2, "causal");
+    let tables = quorate_table::MemoryTables::new();
     data.evaluate(&tables, dot(1), NOW.0, 1, &Vec::from_iter(content().into_iter().filter(accepts))).unwrap();
     data.set_request_limit(LIMIT);
     for spec in commands() {
@@ -269,9 +273,11 @@ fn no_command_exceeds_its_budget_without_a_leader() {
             continue;
         };
         let repeats = if spec.is_read() { REPEATS } else { 2 };
-        let (mut copy, commands) = (None, vec![command.clone(); repeats]);
+        let mut copy = None;
+        let commands = vec![command.clone(); repeats];
         let data = if spec.is_read() { &mut data } else { copy.insert(data.clone()) };
-        let (len_bytes, update_bytes) = (data.dataset().memory_bytes(), repeats * update_len_bytes(&command));
+        let len_bytes = data.dataset().memory_bytes();
+        let update_bytes = repeats * update_len_bytes(&command);
         assert!(update_bytes < UPDATE_LEN_MAX_BYTES || spec.is_read());
         let allocated = allocation_counter::measure(|| {
             if data.transaction_refusal(NOW.0, 1, &commands).is_none() {
@@ -311,7 +317,8 @@ fn work_on_long_strings_is_charged() {
 
 #[test]
 fn no_command_of_the_server_has_a_much_longer_reply_than_request() {
-    let (server, mut args) = (Server::open(), Search::new().args);
+    let server = Server::open();
+    let mut args = Search::new().args;
     args.keys.0 = keys_of(&["text"]);
     let is_own = |name: &&str| quorate_redis_data::find(name.split('|').next().unwrap().as_bytes()).is_none();
     // These wait, or let other clients wait.
@@ -321,7 +328,8 @@ fn no_command_of_the_server_has_a_much_longer_reply_than_request() {
         let arguments = longest.into_iter().chain(last.into_iter().cycle().take(2_000));
         let mut request = Vec::new();
         Reply::Array(arguments.map(Reply::Bulk).collect()).write(Protocol::Resp2, &mut request);
-        let (mut stream, mut reply) = (TcpStream::connect(server.address).unwrap(), Vec::new());
+        let mut stream = TcpStream::connect(server.address).unwrap();
+        let mut reply = Vec::new();
         stream.write_all(&request).unwrap();
         stream.shutdown(Shutdown::Write).unwrap();
         stream.read_to_end(&mut reply).unwrap();

@@ -308,7 +308,8 @@ impl<L: RecordStore> Driver<L> {
 
     fn search_due(&mut self) {
         self.search.begin_search();
-        let (record_store, turns) = (self.sagas.record_store.clone(), self.turns());
+        let record_store = self.sagas.record_store.clone();
+        let turns = self.turns();
         self.tasks
             .spawn(async move { Event::Due(sweep::due(&*record_store, &turns).await.unwrap_or_default()) });
     }
@@ -353,7 +354,8 @@ impl<L: RecordStore> Driver<L> {
                     self.sagas.counters.calls.fetch_add(1, Ordering::Relaxed);
                     let caller = self.sagas.caller.clone();
                     self.tasks.spawn(async move {
-                        let (saga, number) = (call.saga.clone(), call.number);
+                        let saga = call.saga.clone();
+                        let number = call.number;
                         Event::Input(Input::Responded {
                             saga,
                             call: number,
@@ -486,14 +488,16 @@ impl<L: RecordStore> Driver<L> {
         }
         // Nothing else is in this task, so nothing delays it. After an error, the next round tries again.
         if !std::mem::replace(&mut self.is_renewing, true) {
-            let (record_store, lease) = (self.sagas.record_store.clone(), self.lease);
+            let record_store = self.sagas.record_store.clone();
+            let lease = self.lease;
             self.tasks.spawn(async move { Event::Renewed(record_store.renew(lease).await.unwrap_or(true)) });
         }
         if self.refreshing.is_none() {
             self.refresh(Vec::new());
         }
         if !std::mem::replace(&mut self.is_maintenance_running, true) {
-            let (record_store, is_sweep) = (self.sagas.record_store.clone(), self.search.begin_round());
+            let record_store = self.sagas.record_store.clone();
+            let is_sweep = self.search.begin_round();
             self.tasks.spawn(async move {
                 let entries = if is_sweep { sweep::driven(&*record_store).await.ok() } else { None };
                 Event::Maintained(entries, sweep::drivers(&*record_store).await)

@@ -57,7 +57,9 @@ fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
     {
         return None;
     }
-    let (step, kind, traceparent) = (field(SAGA_STEP), field("type").unwrap_or_default(), field(TRACEPARENT));
+    let step = field(SAGA_STEP);
+    let kind = field("type").unwrap_or_default();
+    let traceparent = field(TRACEPARENT);
     let payload =
         if is_entry { Json::of_message(field("payload").unwrap_or_default().as_bytes()) } else { value };
     Some((id, Delivery { reply: Reply { url: url.to_owned(), step, kind, payload }, traceparent }))

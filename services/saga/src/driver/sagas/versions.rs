@@ -96,7 +96,8 @@ impl<L: RecordStore> Sagas<L> {
             })
             .await?;
         }
-        let (used, mut deleted) = (self.used_versions(name).await?, Deleted::default());
+        let used = self.used_versions(name).await?;
+        let mut deleted = Deleted::default();
         for (version, Entry { key, .. }) in versions {
             if used.contains(&version) {
                 deleted.in_use.push(version);
@@ -122,7 +123,8 @@ impl<L: RecordStore> Sagas<L> {
             definition: &'a str,
             version: u32,
         }
-        let (mut used, mut after) = (BTreeSet::new(), String::new());
+        let mut used = BTreeSet::new();
+        let mut after = String::new();
         loop {
             let page = self.record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Linearizable).await?;
             let Some(last) = page.last() else { return Ok(used) };

@@ -52,7 +52,8 @@ pub fn compare(sent: &[Sent], merged: &Dataset) {
     let mut dataset = Dataset::new(DATABASES);
     let commands = order.iter().flat_map(|sent| &sent.commands);
     commands.for_each(|command| evaluate(&mut dataset, &fractional(command)));
-    let (mut expect, mut shown) = (contents(&dataset, i64::MIN), contents(merged, i64::MIN));
+    let mut expect = contents(&dataset, i64::MIN);
+    let mut shown = contents(merged, i64::MIN);
     for (at, one) in sent.iter().enumerate() {
         let is_concurrent = |other: &&Sent| !one.past.contains(other.dot) && !other.past.contains(one.dot);
         for other in sent[at + 1..].iter().filter(is_concurrent) {

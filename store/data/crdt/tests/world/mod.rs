@@ -113,7 +113,8 @@ impl World {
     pub fn new(seed: u64, trace: bool) -> World {
         let mut rng = Rng::new(seed);
         let replicas = (1..=3).map(|node| {
-            let (mut data, cache_max_bytes) = (empty(), [0, 0, 1_000, usize::MAX][rng.below(4) as usize]);
+            let mut data = empty();
+            let cache_max_bytes = [0, 0, 1_000, usize::MAX][rng.below(4) as usize];
             data.set_cache_limit(cache_max_bytes);
             Replica {
                 id: ReplicaId { node: NodeId(node), incarnation: 1 },
@@ -182,7 +183,8 @@ impl World {
         self.say(|| format!("{} at {now_ms}: {}", at + 1, described(&commands)));
         let seed = self.rng.next_u64();
         let replica = &mut self.replicas[at];
-        let (dot, no_rows) = (replica.next_dot(), MemoryTables::new());
+        let dot = replica.next_dot();
+        let no_rows = MemoryTables::new();
         let mut cached = replica.cached.take();
         let expect =
             cached.as_mut().map(|cached| cached.evaluate(&no_rows, dot, now_ms, seed, &commands).unwrap());
@@ -247,7 +249,8 @@ impl World {
     }
 
     fn hear(&mut self, at: usize, other: usize) {
-        let (seen, now_ms) = (self.replicas[other].seen.clone(), self.now_ms + self.replicas[other].ahead_ms);
+        let seen = self.replicas[other].seen.clone();
+        let now_ms = self.now_ms + self.replicas[other].ahead_ms;
         self.replicas[at].peer_status[other] = PeerStatus { seen, now_ms };
     }
 
@@ -373,7 +376,8 @@ impl World {
 
     /// A replica that merges all updates in random order, without causality, has the same data.
     fn compare_with_any_order(&mut self) {
-        let (mut data, no_rows) = (empty(), MemoryTables::new());
+        let mut data = empty();
+        let no_rows = MemoryTables::new();
         let mut order: Vec<usize> = (0..self.sent.len()).collect();
         while !order.is_empty() {
             let next = order.swap_remove(self.rng.below(order.len() as u64) as usize);

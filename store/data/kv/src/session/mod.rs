@@ -145,7 +145,8 @@ fn find(store: &Store, id: SessionId) -> Result<Option<Session>, TableError> {
 
 /// Deletes the responses of a session up to a number, and returns their size.
 fn drop_responses(store: &mut Store, id: SessionId, upto: u64) -> Result<u64, TableError> {
-    let (from, to) = (session_rows::response_key(id, 0), session_rows::response_key(id, upto));
+    let from = session_rows::response_key(id, 0);
+    let to = session_rows::response_key(id, upto);
     let keys = (Bound::Included(&from[..]), Bound::Included(&to[..]));
     let rows: Vec<_> =
         store.rows.read().range(row::SESSIONS, keys, Direction::Forward).collect::<Result<_, _>>()?;

@@ -112,7 +112,8 @@ impl IntervalTree {
 
     fn remove_below(&mut self, at: Option<NodeSlot>, span: &Span) -> Option<NodeSlot> {
         let slot = at.expect("only existing ranges are removed");
-        let (left, right) = (self.nodes[slot].left, self.nodes[slot].right);
+        let left = self.nodes[slot].left;
+        let right = self.nodes[slot].right;
         match span.cmp(&self.nodes[slot].span) {
             std::cmp::Ordering::Less => self.nodes[slot].left = self.remove_below(left, span),
             std::cmp::Ordering::Greater => self.nodes[slot].right = self.remove_below(right, span),
@@ -202,7 +203,8 @@ mod tests {
     fn finds_the_same_ranges_as_a_list() {
         for seed in 0..100 {
             let mut rng = Rng::new(seed);
-            let (mut tree, mut list) = (IntervalTree::new(rng.fork()), BTreeMap::new());
+            let mut tree = IntervalTree::new(rng.fork());
+            let mut list = BTreeMap::new();
             for group in 0..300 {
                 let span = random_span(&mut rng);
                 if list.remove(&span).is_some() {

@@ -12,10 +12,12 @@ const LEASE: LeaseId = LeaseId(1);
 
 /// A store with `keys` keys of 1 MiB, in one lease.
 fn filled(keys: usize) -> Kv {
-    let (mut kv, value) = (empty(), Bytes::from(vec![1; 1 << 20]));
+    let mut kv = empty();
+    let value = Bytes::from(vec![1; 1 << 20]);
     apply(&mut kv, Command::LeaseGrant { id: LEASE, ttl_s: 5 }).unwrap();
     for number in 0..keys {
-        let (key, value) = (bytes(&format!("k{number}")), value.clone());
+        let key = bytes(&format!("k{number}"));
+        let value = value.clone();
         apply(&mut kv, Command::Put(PutRequest { key, value, lease: Some(LEASE), ..PutRequest::default() }))
             .unwrap();
         kv.commit().unwrap();
@@ -31,7 +33,8 @@ fn put_and(operation: Operation, copies: usize) -> Command {
 #[test]
 fn a_transaction_that_repeats_too_much_changes_nothing() {
     let mut kv = filled(8);
-    let (all, before) = (span("k", "l"), kv.state_hash());
+    let all = span("k", "l");
+    let before = kv.state_hash();
     let exists =
         Compare { range: all.clone(), result: CompareResult::Greater, target: CompareTarget::Version(0) };
     let conditions = Operation::Txn(TxnRequest { compare: vec![exists; 63], ..TxnRequest::default() });
@@ -63,7 +66,8 @@ fn a_write_needs_no_more_than_was_measured_and_gets_no_more_than_was_reserved() 
     ];
     for command in commands {
         let mut kv = filled(2);
-        let (cost, before) = (kv.view().cost(&command, Cost::ANY).unwrap(), kv.state_hash());
+        let cost = kv.view().cost(&command, Cost::ANY).unwrap();
+        let before = kv.state_hash();
         let within = |budget| Envelope { budget: Some(budget), ..command.clone().into() };
         let half = Cost {
             response_len_bytes: cost.response_len_bytes / 2,
@@ -81,7 +85,8 @@ fn a_write_needs_no_more_than_was_measured_and_gets_no_more_than_was_reserved() 
 
 #[test]
 fn a_replica_that_nobody_waits_for_decides_the_same_without_a_response() {
-    let (mut awaited, mut other) = (filled(8), filled(8));
+    let mut awaited = filled(8);
+    let mut other = filled(8);
     let read = Operation::Range(range(span("k", "l")));
     for (command, expected) in [
         (put_and(read.clone(), 10), Err(Refusal::OverBudget)),
@@ -102,7 +107,8 @@ fn a_replica_that_nobody_waits_for_decides_the_same_without_a_response() {
 fn a_huge_lease_expires_in_batches_and_cannot_be_renewed_in_between() {
     let mut kv = filled(260);
     let expire = |kv: &mut Kv| {
-        let (leases, term) = (kv.view().due_leases(9 * SECOND_NS, 10), kv.applied().1.0);
+        let leases = kv.view().due_leases(9 * SECOND_NS, 10);
+        let term = kv.applied().1.0;
         apply_at(kv, 9 * SECOND_NS, Command::LeaseExpire { leases, term });
         kv.commit().unwrap().view.key_count()
     };

@@ -4,7 +4,9 @@ use super::*;
 use quorate_kv::{Copied, KeyValue};
 
 fn copied() -> Copied {
-    let (create_revision, mod_revision, lease) = (Revision(40), Revision(90), Some(LeaseId(7)));
+    let create_revision = Revision(40);
+    let mod_revision = Revision(90);
+    let lease = Some(LeaseId(7));
     let pair =
         KeyValue { key: bytes("a"), create_revision, mod_revision, version: 5, value: bytes("x"), lease };
     Copied {

@@ -20,7 +20,8 @@ fn of_three() -> Kv {
 
 #[test]
 fn the_list_is_part_of_the_hash_and_survives_a_restart() {
-    let (mut kv, mut other) = (of_three(), of_three());
+    let mut kv = of_three();
+    let mut other = of_three();
     assert_eq!(kv.state_hash(), other.state_hash());
     let remove = Command::Members(MemberCommand::Remove { id: NodeId(1) });
     let Ok(Outcome::Members(list)) = apply(&mut kv, remove.clone()) else { panic!("1 is a member") };

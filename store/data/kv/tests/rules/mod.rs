@@ -123,7 +123,8 @@ fn a_put_returns_the_old_pair_on_request() {
 fn rejected_puts() {
     let check = |request: PutRequest, expect: Refusal| {
         let mut kv = abc();
-        let (before, hash) = (kv.revision(), kv.state_hash());
+        let before = kv.revision();
+        let hash = kv.state_hash();
         assert_eq!(apply(&mut kv, Command::Put(request)), Err(expect));
         assert_eq!((kv.revision(), kv.state_hash()), (before, hash));
         assert_eq!(kv.commit().unwrap().events.len(), 3, "a rejected put has no event");

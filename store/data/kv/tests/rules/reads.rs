@@ -193,7 +193,8 @@ fn compaction_frees_the_values_that_its_own_revision_removed() {
     while kv.compact_slice(2).unwrap() {
         quorate_kv::verify(&kv.commit().unwrap().view).unwrap();
     }
-    let (view, mut events) = (kv.commit().unwrap().view, Vec::new());
+    let view = kv.commit().unwrap().view;
+    let mut events = Vec::new();
     assert!(view.len_bytes() < 1_000, "{}", view.len_bytes());
     view.events(Revision(7), 1, 1000, &mut events).unwrap();
     assert_eq!(events.len(), 5);

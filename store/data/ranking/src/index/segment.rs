@@ -163,7 +163,8 @@ impl Segment {
         each: &mut impl FnMut(Slot),
     ) -> usize {
         let home = self.home(from);
-        let (mut at, mut seen) = (home, 0);
+        let mut at = home;
+        let mut seen = 0;
         for _ in 0..self.buckets.len() {
             for (_, slot) in self.buckets[at].slots() {
                 let hash = hash_of(slot);

@@ -58,7 +58,8 @@ impl Ranking {
 
     /// Reads the paths through the tree to the current scores of these members, and to their next ones.
     fn prefetch_paths(&self, stage: &Stage, next: impl Fn(usize, Option<Score>) -> Option<Score>) {
-        let (mut keys, mut count) = ([0; BATCH_LEN * 2], 0);
+        let mut keys = [0; BATCH_LEN * 2];
+        let mut count = 0;
         for (at, slot) in stage.slots[..stage.len].iter().enumerate() {
             let old = slot.map(|slot| self.slab.score(slot));
             for score in [old, next(at, old)].into_iter().flatten() {
@@ -101,14 +102,16 @@ impl Ranking {
             let mut stage = self.stage(members.iter().copied());
             self.resolve(&mut stage, members);
             let none = (Item { key: 0, member: &[][..] }, Slot(0));
-            let (mut there, mut count) = ([none; BATCH_LEN], 0);
+            let mut there = [none; BATCH_LEN];
+            let mut count = 0;
             for (slot, member) in stage.slots.iter().zip(members) {
                 if let Some(slot) = *slot {
                     there[count] = (Item { key: self.slab.score(slot).key(), member }, slot);
                     count += 1;
                 }
             }
-            let (mut ranks, mut nodes) = ([0; BATCH_LEN], [0; BATCH_LEN]);
+            let mut ranks = [0; BATCH_LEN];
+            let mut nodes = [0; BATCH_LEN];
             self.tree.ranks(&self.slab, &there[..count], &mut ranks[..count], &mut nodes[..count]);
             let mut found = ranks.iter().copied();
             out.extend(stage.slots[..stage.len].iter().map(|slot| slot.and_then(|_| found.next())));

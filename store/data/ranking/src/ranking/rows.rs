@@ -151,7 +151,8 @@ impl Ranking {
             assert_eq!(self.rows.left, 0, "a generation begins when nothing before the last one is needed");
             self.clear_list();
             self.rows.left = self.len() - self.rows.changed.len();
-            (self.rows.generation, self.rows.next_chunk) = (generation, 0);
+            self.rows.generation = generation;
+            self.rows.next_chunk = 0;
         }
     }
 

@@ -190,7 +190,8 @@ fn share_or_split<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab
     });
     left.keys_mut().refine(slab);
     right.keys_mut().refine(slab);
-    let (count, first) = (right.count(), right.keys().first());
+    let count = right.count();
+    let first = right.keys().first();
     parent.set_count(child, parent.count(child) - count);
     let new = arena.add(right);
     parent.keys.insert(child + 1, slab.score(first).key(), first);
@@ -223,7 +224,8 @@ fn share<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, left: u
 
 /// Merges two neighbors if they have few members, or else distributes them evenly. Returns whether they were merged.
 fn merge_or_share<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, left: usize) -> bool {
-    let (keep, gone) = (parent.children[left], parent.children[left + 1]);
+    let keep = parent.children[left];
+    let gone = parent.children[left + 1];
     let after = *arena.get(gone);
     if arena.get(keep).keys().len() + after.keys().len() > MERGED_MAX {
         share(arena, parent, slab, left);

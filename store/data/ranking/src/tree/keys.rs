@@ -74,7 +74,8 @@ impl Scale {
         while (high >> coarser) - (low >> coarser) >= WIDE_SPAN {
             coarser += 1;
         }
-        let (low, high) = (low >> coarser, high >> coarser);
+        let low = low >> coarser;
+        let high = high >> coarser;
         let slack = u64::from(u32::MAX) - (high - low);
         Scale { shift: shift + coarser, base: low.saturating_sub(slack / 2) }
     }
@@ -221,7 +222,8 @@ impl Keys {
     }
 
     pub fn remove_range(&mut self, range: std::ops::Range<usize>) {
-        let (len, count) = (self.len(), range.len());
+        let len = self.len();
+        let count = range.len();
         self.digests.copy_within(range.end..len, range.start);
         self.slots.copy_within(range.end..len, range.start);
         self.digests[len - count..len].fill(UNUSED);
@@ -258,7 +260,8 @@ impl Keys {
         for at in 0..self.len() {
             self.digests[at] = self.converted(at, scale);
         }
-        (self.base, self.shift) = (scale.base, scale.shift);
+        self.base = scale.base;
+        self.shift = scale.shift;
     }
 
     /// Moves the members from `at` on into a new node.
@@ -277,7 +280,8 @@ impl Keys {
         assert!(self.len() + other.len() <= CAPACITY, "both nodes fit into one");
         let Some((mut low, mut high)) = other.ends() else { return };
         let shift = self.shift.max(other.shift);
-        (low, high) = (low >> (shift - other.shift), high >> (shift - other.shift));
+        low >>= shift - other.shift;
+        high >>= shift - other.shift;
         if let Some((first, last)) = self.ends() {
             low = low.min(first >> (shift - self.shift));
             high = high.max(last >> (shift - self.shift));
@@ -301,7 +305,8 @@ impl Keys {
         let key = |slot: u32| slab.score(Slot(slot)).key();
         let scale = Scale::spanning(0, key(self.slots[0]), key(self.slots[last]));
         if scale.shift < self.shift {
-            (self.base, self.shift) = (scale.base, scale.shift);
+            self.base = scale.base;
+            self.shift = scale.shift;
             for at in 0..self.len() {
                 self.digests[at] = ((key(self.slots[at]) >> scale.shift) - scale.base) as u32;
             }

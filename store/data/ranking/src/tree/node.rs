@@ -45,7 +45,8 @@ impl Inner {
         // Over the whole window, without a branch that depends on `children`. The sum is less than 2^32, like the
         // number of slots.
         let start = (window * WINDOW).min(CAPACITY - WINDOW);
-        let (low, high) = ((window * WINDOW) as u32, children as u32);
+        let low = (window * WINDOW) as u32;
+        let high = children as u32;
         let within = (start as u32..).zip(&self.counts[start..start + WINDOW]);
         let within = within.map(|(at, count)| if low <= at && at < high { *count } else { 0 });
         sums.chain(within).fold(0, u32::wrapping_add) as usize
@@ -54,7 +55,8 @@ impl Inner {
     /// The child that contains the member with this rank below this node, and the number of members before that child.
     #[inline]
     pub fn child_at(&self, rank: usize) -> (usize, usize) {
-        let (mut passed, mut window) = (0, 0);
+        let mut passed = 0;
+        let mut window = 0;
         while window + 1 < WINDOWS && rank >= passed + self.sums[window] as usize {
             passed += self.sums[window] as usize;
             window += 1;
@@ -189,7 +191,8 @@ impl Node for Inner {
         tail
     }
     fn append(&mut self, other: &Self) {
-        let (len, more) = (self.keys.len(), other.keys.len());
+        let len = self.keys.len();
+        let more = other.keys.len();
         self.children[len..len + more].copy_from_slice(&other.children[..more]);
         self.counts[len..len + more].copy_from_slice(&other.counts[..more]);
         self.keys.append(&other.keys);

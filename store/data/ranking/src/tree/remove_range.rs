@@ -29,10 +29,12 @@ impl Tree {
             leaf.remove_range(ranks);
             return;
         }
-        let (mut passed, mut whole) = (0, 0..0);
+        let mut passed = 0;
+        let mut whole = 0..0;
         for at in 0..self.inners.get(id).keys.len() {
             let inner = self.inners.get(id);
-            let (child, count) = (inner.children[at], inner.count(at));
+            let child = inner.children[at];
+            let count = inner.count(at);
             let part = ranks.start.max(passed)..ranks.end.min(passed + count);
             if part.len() == count {
                 whole = if whole.is_empty() { at..at + 1 } else { whole.start..at + 1 };
@@ -107,7 +109,8 @@ impl Tree {
             return;
         }
         let mut path = Path { leaf: self.root, steps: [(0, 0); HEIGHT_MAX], height: self.height };
-        let (mut nodes, mut last) = ((0, 0), None);
+        let mut nodes = (0, 0);
+        let mut last = None;
         assert_eq!(self.check_below(slab, &mut path, self.height, &mut nodes, &mut last), self.len);
         assert_eq!(nodes, (self.leaves.live(), self.inners.live()), "every node is reached");
         assert!(!self.leaves.is_sparse() && !self.inners.is_sparse(), "free nodes are few");

@@ -22,7 +22,8 @@ fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<Set<'a>>>, Fai
 fn common<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<impl Iterator<Item = Bytes> + use<'a>, Failure> {
     let mut sets = sets(view, keys)?.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
     sets.sort_by_key(|set| set.len());
-    let (budget, smallest) = (view.budget(), sets.first().copied());
+    let budget = view.budget();
+    let smallest = sets.first().copied();
     let is_in_all = move |member: &Bytes| {
         sets[1..].iter().all(|set| budget.may_search(*set, member) && set.contains(member))
     };
@@ -34,7 +35,8 @@ pub(crate) fn intersection(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>
 }
 
 pub(crate) fn union(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
-    let (budget, mut all) = (view.budget(), IndexSet::<_, FxBuildHasher>::default());
+    let budget = view.budget();
+    let mut all = IndexSet::<_, FxBuildHasher>::default();
     let members = sets(view, keys)?.into_iter().flatten().flat_map(Set::iter);
     for member in members.take_while(|member| budget.may_look_up(member)) {
         let copied_bytes = member.len().min(PACKED_LEN_MAX_BYTES);
@@ -46,7 +48,8 @@ pub(crate) fn union(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failu
 }
 
 pub(crate) fn difference(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
-    let (budget, sets) = (view.budget(), sets(view, keys)?);
+    let budget = view.budget();
+    let sets = sets(view, keys)?;
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Vec::new()) };
     let others: Vec<Set<'_>> = others.iter().flatten().copied().collect();
     let is_in_none =

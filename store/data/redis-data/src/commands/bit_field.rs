@@ -63,7 +63,8 @@ fn parse_type(text: &[u8]) -> Result<(bool, u32), Failure> {
 
 impl Field {
     pub(crate) fn parse_all(mut args: &[Bytes]) -> Result<Vec<Field>, Failure> {
-        let (mut fields, mut overflow) = (Vec::new(), Overflow::Wrap);
+        let mut fields = Vec::new();
+        let mut overflow = Overflow::Wrap;
         while let Some(name) = args.first() {
             let field = |kind: &Bytes, at: &Bytes| -> Result<Field, Failure> {
                 let (is_signed, width) = parse_type(kind)?;
@@ -76,7 +77,8 @@ impl Field {
                     args = rest;
                 }
                 [_, kind, at, number, rest @ ..] if is(name, "set") || is(name, "incrby") => {
-                    let (field, number) = (field(kind, at)?, integer(number)?);
+                    let field = field(kind, at)?;
+                    let number = integer(number)?;
                     let operation =
                         if is(name, "set") { Operation::Set(number) } else { Operation::IncrementBy(number) };
                     fields.push(Field { operation, ..field });

@@ -45,7 +45,8 @@ pub(crate) fn make_space(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Resul
 }
 
 pub(crate) fn setbit(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, at) = (edit.argument(1).clone(), offset(edit.argument(2), 0)?);
+    let key = edit.argument(1).clone();
+    let at = offset(edit.argument(2), 0)?;
     let is_on = match parse_integer(edit.argument(3)) {
         Some(0) => false,
         Some(1) => true,
@@ -73,7 +74,8 @@ fn range(len_bytes: usize, start: i64, end: i64, counts_bits: bool) -> Option<(u
     let bits = i64::try_from(len_bytes).unwrap_or(i64::MAX >> 3) << 3;
     let total = if counts_bits { bits } else { bits >> 3 };
     let position = |index: i64| if index < 0 { index.saturating_add(total).max(0) } else { index };
-    let (start, end) = (position(start), position(end).min(total - 1));
+    let start = position(start);
+    let end = position(end).min(total - 1);
     if start > end {
         return None;
     }
@@ -161,7 +163,8 @@ pub(crate) fn bitpos(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
     type Operation = fn(u8, u8) -> u8;
-    let (word, key) = (edit.argument(1), edit.argument(2).clone());
+    let word = edit.argument(1);
+    let key = edit.argument(2).clone();
     let operations: [(&str, Operation); 4] = [
         ("and", |one, other| one & other),
         ("or", |one, other| one | other),

@@ -17,7 +17,8 @@ const REPEATS_MAX: u64 = 1 << 20;
 
 /// Random positions below `len`: up to `count` different ones, or exactly `-count` with repetition if it is negative.
 pub(super) fn random_positions(view: &View<'_>, count: i64, len: usize) -> Result<Vec<usize>, Failure> {
-    let (wanted, mut rng) = (count.unsigned_abs(), view.rng());
+    let wanted = count.unsigned_abs();
+    let mut rng = view.rng();
     if count < 0 {
         if wanted > REPEATS_MAX {
             return Err(Failure::OUT_OF_RANGE);
@@ -70,7 +71,8 @@ pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
     let Some(hash) = view.hash(key)? else { return Ok(Reply::Array(Vec::new())) };
     let positions = random_positions(view, wanted, hash.len())?;
     view.budget().allocate_elements(usize::from(with_values) * positions.len())?;
-    let (drawn, budget) = (hash.pick(positions), view.budget());
+    let drawn = hash.pick(positions);
+    let budget = view.budget();
     if !with_values {
         return budget.share_all(drawn.map(|field| Some(field.name)));
     }

@@ -166,7 +166,9 @@ fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Item>, Failure> {
 /// The change that creates the whole value. `None` if it is a stream, which has only commands.
 fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     let key = key.clone();
-    let (mut elements, mut pairs, mut scores) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut elements = Vec::new();
+    let mut pairs = Vec::new();
+    let mut scores = BTreeMap::new();
     let Some((Item::Key(head), parts)) = items.split_first() else { return Err(BAD_DATA) };
     match head.kind {
         Kind::Stream => return Ok(None),
@@ -182,7 +184,9 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     for part in parts {
         match part {
             Item::Part(Part::String(value)) => {
-                let (value, encoding, expiry) = (value.clone(), StringEncoding::Auto, Expiry::Never);
+                let value = value.clone();
+                let encoding = StringEncoding::Auto;
+                let expiry = Expiry::Never;
                 return Ok(Some(Change::PutString { key, value, encoding, expiry }));
             }
             Item::Part(Part::Element(element)) => elements.push(element.clone()),
@@ -231,7 +235,8 @@ fn with_commands(edit: &Edit<'_>, whole: Option<Change>, items: &[Item]) -> Resu
     let mut dataset = Dataset::new(1);
     dataset.set_wall_clock_ahead(edit.dataset.ahead_ms());
     let mut effects = Vec::new();
-    let (dataset, arguments) = (&mut dataset, edit.arguments);
+    let dataset = &mut dataset;
+    let arguments = edit.arguments;
     let mut trial =
         Edit { dataset, database: 0, now: edit.now, seed: edit.seed, arguments, effects: &mut effects };
     if let Some(change) = whole {

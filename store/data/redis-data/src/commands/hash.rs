@@ -38,7 +38,8 @@ pub(super) fn put_fields(
 
 /// Writes the field after the key, and keeps its expiry.
 fn put_one(edit: &mut Edit<'_>, value: Bytes) {
-    let (key, field) = (edit.argument(1).clone(), edit.argument(2).clone());
+    let key = edit.argument(1).clone();
+    let field = edit.argument(2).clone();
     let may_expire = edit.view().keys().keys().field_deadlines().len() > 0;
     let hash = may_expire.then(|| edit.view().hash(&key).ok()?).flatten();
     let change = put_fields(key, vec![(field, value)], Expiry::Kept, hash);
@@ -92,7 +93,8 @@ fn all<T>(
     convert: impl Fn(Element<'_>, Element<'_>) -> Result<T, Failure>,
 ) -> Result<Vec<T>, Failure> {
     let hash = view.hash(view.argument(1))?;
-    let (elements, len) = (size_of::<T>() / size_of::<Reply>(), hash.map_or(0, Hash::len));
+    let elements = size_of::<T>() / size_of::<Reply>();
+    let len = hash.map_or(0, Hash::len);
     view.budget().allocate_elements(elements * len)?;
     let mut all = Vec::with_capacity(len);
     for (field, value) in hash.into_iter().flat_map(Hash::iter) {

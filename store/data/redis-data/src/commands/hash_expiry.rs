@@ -48,7 +48,8 @@ impl Time {
     }
 
     fn at_ms(self, view: &View<'_>, amount: &[u8]) -> Result<i64, Failure> {
-        let (amount, (unit_ms, start_ms)) = (integer(amount)?, self.scale_ms(view));
+        let amount = integer(amount)?;
+        let (unit_ms, start_ms) = self.scale_ms(view);
         if amount < 0 {
             return Err(Failure::fixed("ERR invalid expire time, must be >= 0"));
         }
@@ -146,7 +147,8 @@ fn change_each(
     refusal: impl Fn(Option<i64>) -> Option<i64>,
 ) -> CommandResult {
     let hash = edit.view().hash(edit.argument(1))?;
-    let (deletes, mut changed) = (at_ms.is_some_and(|at_ms| at_ms <= edit.now.0), BTreeSet::new());
+    let deletes = at_ms.is_some_and(|at_ms| at_ms <= edit.now.0);
+    let mut changed = BTreeSet::new();
     let mut change = |name| {
         let current_ms = match changed.contains(name) {
             true if deletes => return MISSING,
@@ -194,7 +196,8 @@ pub(crate) fn hpersist(edit: &mut Edit<'_>) -> CommandResult {
 
 /// `HTTL`, `HPTTL`, `HEXPIRETIME` and `HPEXPIRETIME`. Seconds are rounded up.
 pub(crate) fn httl(view: &View<'_>, time: Time) -> CommandResult {
-    let (hash, (unit_ms, start_ms)) = (view.hash(view.argument(1))?, time.scale_ms(view));
+    let hash = view.hash(view.argument(1))?;
+    let (unit_ms, start_ms) = time.scale_ms(view);
     let units = |at_ms: i64| at_ms.saturating_sub(start_ms).saturating_add(unit_ms - 1) / unit_ms;
     let reply = |name: &Bytes| {
         let field = hash.and_then(|hash| hash.field(name));
@@ -205,7 +208,8 @@ pub(crate) fn httl(view: &View<'_>, time: Time) -> CommandResult {
 
 /// The values of the fields, and the names of those that exist. If `deletes`, a field that occurs again is missing.
 fn read(view: &View<'_>, fields: &[Bytes], deletes: bool) -> Result<(Reply, Vec<Bytes>), Failure> {
-    let (hash, mut found) = (view.hash(view.argument(1))?, BTreeSet::new());
+    let hash = view.hash(view.argument(1))?;
+    let mut found = BTreeSet::new();
     let mut values = Vec::with_capacity(fields.len());
     for name in fields {
         let value = hash.and_then(|hash| hash.get(name)).filter(|_| found.insert(name) || !deletes);
@@ -222,7 +226,8 @@ pub(crate) fn hgetdel(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn hgetex(edit: &mut Edit<'_>) -> CommandResult {
-    let (view, mut expiry) = (edit.view(), None);
+    let view = edit.view();
+    let mut expiry = None;
     view.hash(edit.argument(1))?;
     let fields =
         fields_among_options(&edit.arguments[2..], 1, "ERR invalid number of fields", |arg, rest| {
@@ -238,8 +243,11 @@ pub(crate) fn hgetex(edit: &mut Edit<'_>) -> CommandResult {
 
 /// `HSETEX`. The conditions `NX` and `XX` on the key are those of Valkey.
 pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
-    let (view, key) = (edit.view(), edit.argument(1).clone());
-    let (mut expiry, mut fields_exist, mut key_exists) = (None, None, None);
+    let view = edit.view();
+    let key = edit.argument(1).clone();
+    let mut expiry = None;
+    let mut fields_exist = None;
+    let mut key_exists = None;
     let args = fields_among_options(&edit.arguments[2..], 2, "ERR invalid number of fields", |arg, rest| {
         let (condition, refusal) = match () {
             () if is(arg, "fnx") || is(arg, "fxx") => {
@@ -252,7 +260,8 @@ pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
         };
         condition.replace(is(arg, "xx") || is(arg, "fxx")).map_or(Ok(true), |_| Err(Failure::fixed(refusal)))
     })?;
-    let (hash, names) = (view.hash(&key)?, args.iter().step_by(2));
+    let hash = view.hash(&key)?;
+    let names = args.iter().step_by(2);
     let exists = |name: &Bytes| hash.is_some_and(|hash| hash.get(name).is_some());
     if key_exists.is_some_and(|wanted| wanted != hash.is_some())
         || fields_exist.is_some_and(|wanted| names.clone().any(|name| exists(name) != wanted))

@@ -146,7 +146,8 @@ impl Registers {
     fn sparse(&self) -> Option<Vec<u8>> {
         let mut body = Vec::new();
         for run in self.values.chunk_by(|one, next| one == next) {
-            let (value, mut left) = (run[0], run.len());
+            let value = run[0];
+            let mut left = run.len();
             if value > SPARSE_VALUE_MAX || body.len() + HEADER_LEN_BYTES > SPARSE_LEN_MAX_BYTES {
                 return None;
             }
@@ -184,7 +185,8 @@ fn tau(mut x: Double) -> Double {
     if x == 0.0 || x == 1.0 {
         return 0.0;
     }
-    let (mut factor, mut sum) = (1.0, 1.0 - x);
+    let mut factor = 1.0;
+    let mut sum = 1.0 - x;
     loop {
         x = x.sqrt();
         factor *= 0.5;
@@ -200,7 +202,8 @@ fn sigma(mut x: Double) -> Double {
     if x == 1.0 {
         return Double::INFINITY;
     }
-    let (mut factor, mut sum) = (1.0, x);
+    let mut factor = 1.0;
+    let mut sum = x;
     loop {
         x *= x;
         let next = sum + x * factor;
@@ -213,7 +216,8 @@ fn sigma(mut x: Double) -> Double {
 }
 
 fn put(edit: &mut Edit<'_>, registers: &Registers) {
-    let (key, value) = (edit.argument(1).clone(), registers.encode());
+    let key = edit.argument(1).clone();
+    let value = registers.encode();
     edit.make(Change::PutString { key, value, encoding: StringEncoding::Raw, expiry: Expiry::Kept });
 }
 

@@ -37,7 +37,8 @@ pub(crate) fn kind(view: &View<'_>) -> CommandResult {
 }
 
 pub(crate) fn rename(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, to) = (edit.argument(1), edit.argument(2));
+    let key = edit.argument(1);
+    let to = edit.argument(2);
     if !edit.view().exists(key) {
         return Err(Failure::NO_SUCH_KEY);
     }
@@ -49,7 +50,8 @@ pub(crate) fn rename(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn renamenx(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, to) = (edit.argument(1), edit.argument(2));
+    let key = edit.argument(1);
+    let to = edit.argument(2);
     if !edit.view().exists(key) {
         return Err(Failure::NO_SUCH_KEY);
     }
@@ -71,8 +73,10 @@ fn database(text: &Bytes, count: u16) -> Result<u16, Failure> {
 }
 
 pub(crate) fn copy(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, to) = (edit.argument(1), edit.argument(2));
-    let (mut to_database, mut replaces) = (edit.database, false);
+    let key = edit.argument(1);
+    let to = edit.argument(2);
+    let mut to_database = edit.database;
+    let mut replaces = false;
     let mut args = edit.arguments[3..].iter();
     while let Some(arg) = args.next() {
         if is(arg, "replace") {

@@ -49,7 +49,8 @@ pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
         let refused = Failure::fixed("ERR The specified keys must contain string values");
         view.text(key).map_err(|_| refused).map(|text| text.map(|text| text.to_bytes()).unwrap_or_default())
     };
-    let (a, b) = (text(view.argument(1))?, text(view.argument(2))?);
+    let a = text(view.argument(1))?;
+    let b = text(view.argument(2))?;
     let options = options(&view.arguments[3..])?;
     let cells = (a.len() + 1).saturating_mul(b.len() + 1);
     if cells > CELLS_MAX {
@@ -102,7 +103,9 @@ fn lens(a: &[u8], b: &[u8]) -> Vec<u32> {
 /// The subsequence, and its parts from last to first.
 fn walk_back(a: &[u8], b: &[u8], lens: &[u32], len: usize) -> (Vec<u8>, Vec<Match>) {
     let width = b.len() + 1;
-    let (mut row, mut column, mut left) = (a.len(), b.len(), len);
+    let mut row = a.len();
+    let mut column = b.len();
+    let mut left = len;
     let mut common = vec![0; len];
     let mut matches = Vec::new();
     let mut open: Option<Match> = None;
@@ -110,10 +113,12 @@ fn walk_back(a: &[u8], b: &[u8], lens: &[u32], len: usize) -> (Vec<u8>, Vec<Matc
         if a[row - 1] == b[column - 1] {
             left -= 1;
             common[left] = a[row - 1];
-            (row, column) = (row - 1, column - 1);
+            row -= 1;
+            column -= 1;
             match &mut open {
                 Some(found) if found.a.0 == row + 1 && found.b.0 == column + 1 => {
-                    (found.a.0, found.b.0) = (row, column);
+                    found.a.0 = row;
+                    found.b.0 = column;
                 }
                 _ => matches.extend(open.replace(Match { a: (row, row), b: (column, column) })),
             }

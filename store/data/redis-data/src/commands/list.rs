@@ -70,7 +70,8 @@ pub(crate) fn lset(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn lrange(view: &View<'_>) -> CommandResult {
-    let (start, end) = (integer(view.argument(2))?, integer(view.argument(3))?);
+    let start = integer(view.argument(2))?;
+    let end = integer(view.argument(3))?;
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let (start, len) = range(start, end, list.len());
     view.budget().spend(steps_to(start as i64, list.len()))?;
@@ -84,7 +85,8 @@ pub(crate) fn lrange(view: &View<'_>) -> CommandResult {
 }
 
 pub(crate) fn ltrim(edit: &mut Edit<'_>) -> CommandResult {
-    let (start, end) = (integer(edit.argument(2))?, integer(edit.argument(3))?);
+    let start = integer(edit.argument(2))?;
+    let end = integer(edit.argument(3))?;
     let key = edit.argument(1).clone();
     if let Some(len) = edit.view().list(&key)?.map(List::len) {
         let (start, len) = range(start, end, len);
@@ -95,7 +97,8 @@ pub(crate) fn ltrim(edit: &mut Edit<'_>) -> CommandResult {
 
 pub(crate) fn lrem(edit: &mut Edit<'_>) -> CommandResult {
     let count = negatable(edit.argument(2))?;
-    let (key, value) = (edit.argument(1).clone(), edit.argument(3));
+    let key = edit.argument(1).clone();
+    let value = edit.argument(3);
     let Some(list) = edit.view().list(&key)? else { return Ok(Reply::Integer(0)) };
     let limit =
         if count == 0 { usize::MAX } else { usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) };

@@ -53,7 +53,8 @@ fn end(arg: &Bytes, names: [&str; 2]) -> Result<End, Failure> {
 
 /// Moves an element from one end of the first list to an end of the second. `None` if the first list does not exist.
 fn shift(edit: &mut Edit<'_>, from: End, onto: End) -> Result<Option<Bytes>, Failure> {
-    let (key, to) = (edit.argument(1), edit.argument(2));
+    let key = edit.argument(1);
+    let to = edit.argument(2);
     let Some(list) = edit.view().list(key)? else { return Ok(None) };
     let len = list.len();
     edit.view().list(to)?;

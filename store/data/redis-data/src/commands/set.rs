@@ -21,7 +21,9 @@ pub(crate) fn srem(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn smove(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, to, member) = (edit.argument(1), edit.argument(2), edit.argument(3));
+    let key = edit.argument(1);
+    let to = edit.argument(2);
+    let member = edit.argument(3);
     if !edit.view().exists(key) {
         return Ok(Reply::Integer(0));
     }

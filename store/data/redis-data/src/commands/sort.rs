@@ -24,7 +24,8 @@ impl<'a> Pattern<'a> {
     /// `None` without a star.
     fn parse(text: &'a [u8]) -> Option<Pattern<'a>> {
         let star = text.iter().position(|byte| *byte == b'*')?;
-        let (before, after) = (&text[..star], &text[star + 1..]);
+        let before = &text[..star];
+        let after = &text[star + 1..];
         let arrow = after.windows(2).position(|part| part == b"->").filter(|at| at + 2 < after.len());
         Some(match arrow {
             Some(at) => Pattern { before, after: &after[..at], field: Some(&after[at + 2..]) },

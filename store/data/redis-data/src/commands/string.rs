@@ -118,12 +118,14 @@ fn set_options(arguments: &[Bytes]) -> Result<SetOptions<'_>, Failure> {
 }
 
 fn put(edit: &mut Edit<'_>, key: &Bytes, value: &Bytes, expiry: Expiry) {
-    let (key, value) = (key.clone(), value.clone());
+    let key = key.clone();
+    let value = value.clone();
     edit.make(Change::PutString { key, value, encoding: StringEncoding::Auto, expiry });
 }
 
 pub(crate) fn set(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, value) = (edit.argument(1), edit.argument(2));
+    let key = edit.argument(1);
+    let value = edit.argument(2);
     let options = set_options(&edit.arguments[3..])?;
     let expiry = options.expiry(edit, "set")?;
     let old = if options.gets { Some(edit.view().text(key)?.map(|text| text.to_bytes())) } else { None };
@@ -198,7 +200,8 @@ pub(crate) fn msetex(edit: &mut Edit<'_>) -> CommandResult {
     i32::try_from(count).map_err(|_| invalid)?;
     let parts = edit.arguments[2..].split_at_checked(2 * count);
     let (pairs, options) = parts.ok_or(Failure::fixed("ERR wrong number of key-value pairs"))?;
-    let (pairs, options) = (pairs.as_chunks::<2>().0, set_options(options)?);
+    let pairs = pairs.as_chunks::<2>().0;
+    let options = set_options(options)?;
     if options.gets || options.comparison.is_some() {
         return Err(Failure::SYNTAX);
     }

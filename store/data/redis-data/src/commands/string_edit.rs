@@ -11,7 +11,8 @@ use bytes::Bytes;
 use quorate_resp::{Reply, put_integer};
 
 pub(crate) fn append(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, bytes) = (edit.argument(1).clone(), edit.argument(2).clone());
+    let key = edit.argument(1).clone();
+    let bytes = edit.argument(2).clone();
     let len = edit.view().text(&key)?.map(|text| text.bytes().len());
     let old = len.unwrap_or(0);
     let end = edit.reserve_string(&key, old, old, bytes.len())?;
@@ -23,7 +24,8 @@ pub(crate) fn append(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn setrange(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, bytes) = (edit.argument(1).clone(), edit.argument(3).clone());
+    let key = edit.argument(1).clone();
+    let bytes = edit.argument(3).clone();
     let offset = integer(edit.argument(2))?;
     let offset = usize::try_from(offset).map_err(|_| Failure::fixed("ERR offset is out of range"))?;
     let len = edit.view().text(&key)?.map_or(0, |text| text.bytes().len());
@@ -36,14 +38,15 @@ pub(crate) fn setrange(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn getrange(view: &View<'_>) -> CommandResult {
-    let (start, end) = (integer(view.argument(2))?, integer(view.argument(3))?);
+    let start = integer(view.argument(2))?;
+    let end = integer(view.argument(3))?;
     let bytes = view.text(view.argument(1))?.map(|text| text.to_bytes()).unwrap_or_default();
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Bulk(Bytes::new()));
     }
     // Unlike in other commands, an end before the first byte means the first byte.
-    let (start, end) =
-        (resolve_index(start, bytes.len()).max(0) as usize, resolve_index(end, bytes.len()).max(0) as usize);
+    let start = resolve_index(start, bytes.len()).max(0) as usize;
+    let end = resolve_index(end, bytes.len()).max(0) as usize;
     let end = end.min(bytes.len().saturating_sub(1));
     let is_empty = start > end || bytes.is_empty();
     Ok(Reply::Bulk(if is_empty { Bytes::new() } else { bytes.slice(start..=end) }))

@@ -35,10 +35,13 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() > 6 {
         return Err(Failure::wrong_count("cl.throttle"));
     }
-    let (burst, count, period) = (number(edit, 2, 0)?, number(edit, 3, 1)?, number(edit, 4, 1)?);
+    let burst = number(edit, 2, 0)?;
+    let count = number(edit, 3, 1)?;
+    let period = number(edit, 4, 1)?;
     let quantity = if edit.count() == 6 { number(edit, 5, 0)? } else { 1 };
     let interval_ns = period * NS_PER_S / count;
-    let (limit, increment_ns) = (burst + 1, interval_ns.saturating_mul(quantity));
+    let limit = burst + 1;
+    let increment_ns = interval_ns.saturating_mul(quantity);
     let tolerance_ns = interval_ns.saturating_mul(limit);
     if interval_ns == 0 || tolerance_ns > LIMIT_MAX_NS {
         return Err(Failure::OUT_OF_RANGE);
@@ -56,7 +59,8 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     let due_ns = if is_refused { due_ns } else { due_ns + increment_ns };
     if due_ns != found_ns {
         let at_ms = i64::try_from((due_ns + NS_PER_MS - 1) / NS_PER_MS).unwrap_or(i64::MAX);
-        let (value, expiry) = (due_ns.to_string().into(), Expiry::At(at_ms));
+        let value = due_ns.to_string().into();
+        let expiry = Expiry::At(at_ms);
         edit.make(Change::PutString { key: key.clone(), value, encoding: StringEncoding::Auto, expiry });
     }
     let can_retry = is_refused && increment_ns <= tolerance_ns;

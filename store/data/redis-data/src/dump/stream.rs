@@ -19,7 +19,8 @@ fn put_id<W: Write>(writer: &mut Writer<W>, id: StreamId) -> io::Result<()> {
 
 /// Entries that are next to each other in memory. The names of the first one are written once.
 fn pack(entries: &[StreamEntry<'_>]) -> io::Result<Vec<u8>> {
-    let (first, mut pack) = (entries[0], Pack::new());
+    let first = entries[0];
+    let mut pack = Pack::new();
     let names: Vec<&[u8]> = first.pairs().map(|(name, _)| name).collect();
     // The count of deleted entries is 0.
     [entries.len() as i64, 0, names.len() as i64].into_iter().for_each(|number| pack.integer(number));

@@ -103,7 +103,9 @@ fn put(out: &mut Vec<u8>, bytes: &[u8], is_little: bool) {
 
 fn pack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     let text = arguments.text(lua, 1)?;
-    let (mut format, mut out, mut place) = (Format::new(&text), Vec::new(), 2);
+    let mut format = Format::new(&text);
+    let mut out = Vec::new();
+    let mut place = 2;
     while let Some((option, len)) = format.next()? {
         check_len(out.len())?;
         out.resize(out.len() + format.padding(out.len(), option, len), 0);
@@ -152,13 +154,15 @@ fn integer(bytes: &[u8], is_little: bool, is_signed: bool) -> Number {
 }
 
 fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
-    let (text, data) = (arguments.text(lua, 1)?, arguments.text(lua, 2)?);
+    let text = arguments.text(lua, 1)?;
+    let data = arguments.text(lua, 2)?;
     let start = arguments.number_or(lua, 3, 1.0)? as i64;
     let too_short = || arguments.wrong(2, "data string too short");
     let Some(mut position) = start.checked_sub(1).and_then(|start| usize::try_from(start).ok()) else {
         return Err(arguments.wrong(3, "offset must be 1 or greater"));
     };
-    let (mut format, mut values) = (Format::new(&text), Vec::new());
+    let mut format = Format::new(&text);
+    let mut values = Vec::new();
     while let Some((option, mut len)) = format.next()? {
         check_results(values.len())?;
         position = position.saturating_add(format.padding(position, option, len));
@@ -210,7 +214,8 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
 
 fn size(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     let text = arguments.text(lua, 1)?;
-    let (mut format, mut position) = (Format::new(&text), 0);
+    let mut format = Format::new(&text);
+    let mut position = 0;
     while let Some((option, len)) = format.next()? {
         position += format.padding(position, option, len);
         if option == b's' || (option == b'c' && len == 0) {

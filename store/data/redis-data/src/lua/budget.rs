@@ -148,7 +148,8 @@ impl Budget {
     /// instruction raises an error, so that no `pcall` can catch it for good.
     fn count(self: &Arc<Budget>, lua: &Lua, interval: u32) -> mlua::Result<()> {
         self.interval.store(interval, Ordering::Relaxed);
-        let (budget, is_whole) = (self.clone(), u64::from(interval) == CHECK_INTERVAL);
+        let budget = self.clone();
+        let is_whole = u64::from(interval) == CHECK_INTERVAL;
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(interval), move |lua, _| {
             if budget.spend(interval.into()).is_err() || (!is_whole && budget.check().is_err()) {
                 budget.count(lua, 1)?;

@@ -96,7 +96,8 @@ impl Interpreter {
         let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(false))?;
         let budget = Arc::new(Budget::new(supervisor));
         budget.limit(&lua)?;
-        let (globals, current) = (lua.globals(), Current::default());
+        let globals = lua.globals();
+        let current = Current::default();
         let protect = globals.raw_get("xpcall")?;
         let library = lua.create_table()?;
         library.raw_set("redis", redis_functions::table(&lua, &current)?)?;
@@ -115,8 +116,9 @@ impl Interpreter {
             registry.add_to(&lua, &libraries)?;
         }
         lua.set_memory_limit(MEMORY_MAX_LEN_BYTES)?;
-        let (locate, kept, used_len_bytes) =
-            (libraries.raw_get("locate")?, lua.create_table()?, AtomicUsize::new(0));
+        let locate = libraries.raw_get("locate")?;
+        let kept = lua.create_table()?;
+        let used_len_bytes = AtomicUsize::new(0);
         Ok(Interpreter {
             lua,
             globals,

@@ -119,7 +119,9 @@ fn put_number(out: &mut Vec<u8>, number: Number) {
 
 /// A table is an array if its keys are the numbers from 1 to their count.
 fn put_table(out: &mut Vec<u8>, table: &Table, depth: usize, budget: &Budget) -> Result<(), Raised> {
-    let (mut count, mut last, mut is_array) = (0usize, 0, true);
+    let mut count = 0usize;
+    let mut last = 0;
+    let mut is_array = true;
     for pair in table.pairs::<Value, Ignored>() {
         match pair?.0 {
             Value::Integer(place) if place > 0 => last = last.max(place as usize),
@@ -149,7 +151,8 @@ fn put_table(out: &mut Vec<u8>, table: &Table, depth: usize, budget: &Budget) ->
 /// Reads up to `limit` values, or all. With a limit, the position after them comes first, or -1 at the end.
 fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: Number) -> Results {
     let data = arguments.text(lua, 1)?;
-    let (offset, limit) = (offset as i64, limit.map(|limit| limit as i64));
+    let offset = offset as i64;
+    let limit = limit.map(|limit| limit as i64);
     let len = data.len();
     if offset < 0 || limit.is_some_and(|limit| limit < 0) {
         let text = format!("Invalid request to unpack with offset of {offset} and limit of {len}.");
@@ -160,7 +163,8 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: N
     };
     // A limit of 0 is none.
     let limit = limit.filter(|limit| *limit > 0);
-    let (mut reader, mut values) = (Reader { lua, rest, budget: arguments.budget }, Vec::new());
+    let mut reader = Reader { lua, rest, budget: arguments.budget };
+    let mut values = Vec::new();
     let mut read = || {
         while !reader.rest.is_empty() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
             check_results(values.len())?;

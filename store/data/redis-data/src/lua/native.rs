@@ -267,7 +267,8 @@ pub(crate) fn one(value: Value) -> Results {
 
 /// The texts among the arguments share one buffer, so that they are cheap to clone.
 fn copied(values: MultiValue, budget: &Budget) -> Result<Vec<Argument>, Raised> {
-    let (mut all, mut buffer) = (Vec::with_capacity(values.len()), BytesMut::with_capacity(BUFFER_LEN_BYTES));
+    let mut all = Vec::with_capacity(values.len());
+    let mut buffer = BytesMut::with_capacity(BUFFER_LEN_BYTES);
     let mut len = 0;
     for value in values {
         let Value::String(text) = value else {

@@ -121,7 +121,10 @@ fn register(lua: &Lua, arguments: &Arguments<'_>, functions: &mut Vec<Registered
 type NameTable = (Bytes, Function, Vec<&'static str>, Option<Bytes>);
 
 fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTable, Raised> {
-    let (mut name, mut run, mut flags, mut description) = (None, None, Vec::new(), None);
+    let mut name = None;
+    let mut run = None;
+    let mut flags = Vec::new();
+    let mut description = None;
     for pair in named.pairs::<Value, Value>() {
         let (key, value) = pair?;
         let key = match key {

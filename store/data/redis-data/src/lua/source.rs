@@ -43,7 +43,8 @@ pub(crate) fn check(text: &[u8]) -> Result<(), &'static str> {
     }
     // The interpreter's table has at least as many lists.
     let count = different.len().next_power_of_two();
-    let (place, mut lists) = (|token: &[u8]| hash(token) as usize % count, vec![0; count]);
+    let place = |token: &[u8]| hash(token) as usize % count;
+    let mut lists = vec![0; count];
     different.iter().for_each(|token| lists[place(token)] += 1);
     if (Tokens { rest: text }).map(|token| lists[place(token)]).sum::<usize>() > LOOKUP_STEPS_MAX {
         return Err("too many names and strings with equal hashes: pass the values as arguments");

@@ -67,8 +67,12 @@ fn read(text: &[u8]) -> Option<(Score, bool)> {
 }
 
 fn hexadecimal(is_negative: bool, text: &[u8]) -> Option<(Score, bool)> {
-    let (mut bits, mut kept, mut has_rest) = (0u128, 0, false);
-    let (mut exponent, mut has_digits, mut is_fraction) = (0i64, false, false);
+    let mut bits = 0u128;
+    let mut kept = 0;
+    let mut has_rest = false;
+    let mut exponent = 0i64;
+    let mut has_digits = false;
+    let mut is_fraction = false;
     let mut rest = text;
     while let Some((byte, behind)) = rest.split_first() {
         match char::from(*byte).to_digit(16) {
@@ -117,14 +121,17 @@ fn rounded(is_negative: bool, bits: u128, has_rest: bool, exponent: i64) -> Opti
         return Some((of_bits(0)?, false));
     }
     // Two bits more than any number has, so that half of the last one is always among them.
-    let (bits, exponent) = (bits << 56, exponent - 56);
+    let bits = bits << 56;
+    let exponent = exponent - 56;
     let top = exponent + 127 - i64::from(bits.leading_zeros());
     if top > HIGHEST_BIT {
         return Some((of_bits(Double::INFINITY.to_bits())?, true));
     }
     let lowest = (top - FRACTION_BITS).max(LOWEST_BIT);
     let shift = (lowest - exponent).min(127);
-    let (kept, lost, half) = (bits >> shift, bits & ((1 << shift) - 1), 1u128 << (shift - 1));
+    let kept = bits >> shift;
+    let lost = bits & ((1 << shift) - 1);
+    let half = 1u128 << (shift - 1);
     let is_up = lost > half || (lost == half && (has_rest || kept & 1 == 1));
     let kept = kept as u64 + u64::from(is_up);
     // The first bit is the exponent's lowest one, so that rounding up into the next power of two comes out right, and

@@ -88,12 +88,15 @@ impl Wide {
         // Below 2^64 * 10^17 < 2^121.
         let scaled = u128::from(mantissa) * TEN_TO_DECIMALS;
         let shift = exponent.unsigned_abs().min(127);
-        let (kept, lost, half) = (scaled >> shift, scaled & ((1 << shift) - 1), 1u128 << (shift - 1));
+        let kept = scaled >> shift;
+        let lost = scaled & ((1 << shift) - 1);
+        let half = 1u128 << (shift - 1);
         let kept = kept + u128::from(lost > half || (lost == half && kept & 1 == 1));
         if kept == 0 {
             return "0".to_owned();
         }
-        let (whole, fraction) = (kept / TEN_TO_DECIMALS, kept % TEN_TO_DECIMALS);
+        let whole = kept / TEN_TO_DECIMALS;
+        let fraction = kept % TEN_TO_DECIMALS;
         let text = format!("{}{whole}.{fraction:0DECIMALS$}", if self.0.is_negative() { "-" } else { "" });
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     }

@@ -77,7 +77,8 @@ impl Broker {
     /// Without subscribers. `incarnation` must differ after each start of the node.
     #[must_use]
     pub fn new(incarnation: u64) -> Broker {
-        let (topics, changes) = (Default::default(), Changes::default());
+        let topics = Default::default();
+        let changes = Changes::default();
         let (script_monitors, tracked_keys) = Default::default();
         Broker { topics, changes, exchange: Exchange::new(incarnation), script_monitors, tracked_keys }
     }
@@ -155,7 +156,8 @@ impl Broker {
     /// Delivers a message of this node's client. Returns the other nodes that must deliver it too, and how many times
     /// it is delivered in total.
     pub fn publish(&self, message: &Message) -> (BTreeSet<NodeId>, usize) {
-        let (mut nodes, mut count) = (BTreeSet::new(), 0);
+        let mut nodes = BTreeSet::new();
+        let mut count = 0;
         for (pattern, subscribers) in self.selecting(message) {
             subscribers.deliver(message, pattern);
             nodes.extend(self.reachable(subscribers).map(|(node, _)| node));
@@ -302,7 +304,9 @@ impl Broker {
                 if accepted.is_next {
                     news.counts.into_iter().for_each(|(topic, count)| self.set_count(from, &topic, count));
                 }
-                let (incarnation, round, until) = (news.incarnation, news.round, accepted.until);
+                let incarnation = news.incarnation;
+                let round = news.round;
+                let until = accepted.until;
                 out.push((from, PeerMessage::Received { incarnation, round, until }));
             }
         }

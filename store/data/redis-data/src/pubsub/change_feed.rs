@@ -244,7 +244,8 @@ impl ChangeFeed {
             return;
         }
         let progress = |group: &GroupId| (*group, Progress::new(*group, now));
-        let (shards, polled) = (self.replicas.keys().map(progress).collect(), BTreeMap::new());
+        let shards = self.replicas.keys().map(progress).collect();
+        let polled = BTreeMap::new();
         self.following = Some(Following { since: now, needed_at: now, sampled_at: now, shards, polled });
         self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|group| self.hear_own(group));
     }
@@ -361,7 +362,8 @@ impl ChangeFeed {
         self.polled_at.take_if(|at| now.since(*at) > LINGER);
         let has_clients = self.readers.has_clients();
         self.following.take_if(|following| !has_clients && now.since(following.needed_at) > LINGER);
-        let (is_active, replicas) = (self.is_active(), &mut self.replicas);
+        let is_active = self.is_active();
+        let replicas = &mut self.replicas;
         self.held.retain(|to, (poll, since)| {
             let is_due = now.since(*since) >= HOLD;
             out.extend(is_due.then(|| (*to, respond(poll, replicas))));
@@ -481,7 +483,9 @@ mod tests {
 
         fn deliver(&mut self, node: usize, messages: Outbox) {
             for (NodeId(to), message) in messages {
-                let (from, to, mut out) = (NodeId(node as u64), to as usize, Vec::new());
+                let from = NodeId(node as u64);
+                let to = to as usize;
+                let mut out = Vec::new();
                 if self.cut.is_some_and(|cut| cut == node || cut == to) {
                     continue;
                 }
@@ -557,7 +561,8 @@ mod tests {
 
     #[test]
     fn a_shard_is_followed_from_when_it_is_opened_until_it_is_closed() {
-        let (mut cluster, new) = (Cluster::new(), GroupId(2));
+        let mut cluster = Cluster::new();
+        let new = GroupId(2);
         cluster.nodes[0].on_loaded(GroupId(256), at(1, 1), false);
         cluster.nodes[0].on_closed(GroupId(256));
         assert_eq!(cluster.invalidated(), "", "it belongs to another keyspace");
@@ -588,7 +593,8 @@ mod tests {
     #[test]
     fn all_keys_are_invalidated_if_a_journal_is_too_short() {
         let invalidated = || {
-            let (mut cluster, key) = (Cluster::new(), "a".repeat(1_000_000));
+            let mut cluster = Cluster::new();
+            let key = "a".repeat(1_000_000);
             cluster.cut = Some(0);
             (6..46).for_each(|index| cluster.apply(&[1], at(1, index), &key));
             assert!(cluster.nodes[1].journals_len_bytes <= JOURNALS_LEN_MAX_BYTES);

@@ -74,7 +74,8 @@ impl Changes {
     /// The topics that changed after `number`, up to a total length, and the number of the last one. It is the number
     /// of the last change if none is left out.
     pub(crate) fn after(&self, number: u64, len_max_bytes: usize) -> (Vec<Topic>, u64) {
-        let (mut topics, mut len_bytes) = (Vec::new(), 0);
+        let mut topics = Vec::new();
+        let mut len_bytes = 0;
         for (at, topic) in self.by_number.range(number + 1..) {
             if len_bytes >= len_max_bytes {
                 return (topics, at - 1);

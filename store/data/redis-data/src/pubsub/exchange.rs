@@ -139,7 +139,8 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub(crate) fn new(incarnation: u64) -> Exchange {
         let (notifications, pause) = Default::default();
-        let (peers, inbound) = (BTreeMap::new(), BTreeMap::new());
+        let peers = BTreeMap::new();
+        let inbound = BTreeMap::new();
         Exchange { incarnation, round: 0, notifications, pause, paused_until: Time(0), peers, inbound }
     }
 
@@ -260,7 +261,8 @@ impl Exchange {
         out: &mut Vec<(NodeId, PeerMessage)>,
     ) {
         let left_ms = self.paused_until.since(now).as_millis() as u64;
-        let (notifications, mut pause) = (self.notifications, self.pause);
+        let notifications = self.notifications;
+        let mut pause = self.pause;
         pause.value.left_ms = left_ms;
         for (id, peer) in &mut self.peers {
             if let Some(since) = peer.silent_since {
@@ -278,7 +280,8 @@ impl Exchange {
             let after = changes.continue_after(peer.known);
             let (topics, until) = changes.after(after, CHANGES_LEN_MAX_BYTES);
             let counts = topics.into_iter().map(|topic| (topic.clone(), count(&topic))).collect();
-            let (incarnation, round) = (self.incarnation, self.round);
+            let incarnation = self.incarnation;
+            let round = self.round;
             let news = Subscribers { incarnation, round, after, until, notifications, pause, counts };
             out.push((*id, PeerMessage::Subscribers(news)));
             peer.in_flight = Some((round, now));

@@ -133,7 +133,8 @@ impl Readers {
 
     /// Informs all clients that all their keys have changed.
     pub(crate) fn invalidate_all(&mut self) {
-        (self.keys, self.len_bytes) = (BTreeMap::new(), 0);
+        self.keys = BTreeMap::new();
+        self.len_bytes = 0;
         self.inform(self.clients.keys().copied(), None);
     }
 

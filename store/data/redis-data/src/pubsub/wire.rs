@@ -85,12 +85,16 @@ impl PeerMessage {
                 PeerMessage::Published(Message { keyspace, kind, channel, payload })
             }
             SUBSCRIBERS => {
-                let (incarnation, round) = (reader.varint()?, reader.varint()?);
-                let (after, until, version) = (reader.varint()?, reader.varint()?, reader.varint()?);
+                let incarnation = reader.varint()?;
+                let round = reader.varint()?;
+                let after = reader.varint()?;
+                let until = reader.varint()?;
+                let version = reader.varint()?;
                 let bits = u16::try_from(reader.varint()?);
                 let bits = bits.map_err(|_| DecodeError::Invalid { field: "notifications" })?;
                 let notifications = Setting { version, value: Notifications::from_bits(bits) };
-                let (version, value) = (reader.varint()?, reader.varint()?);
+                let version = reader.varint()?;
+                let value = reader.varint()?;
                 let pause =
                     Setting { version, value: Pause { left_ms: value >> 1, only_writes: value & 1 == 1 } };
                 let count = reader.varint()?;

@@ -46,8 +46,9 @@ impl FieldExpiries {
                 Ok(self.add(input.string()?, input.string()?, at_ms))
             }
             Layout::Valkey => {
-                let (name, value, at_ms) =
-                    (input.string()?, input.string()?, i64::from_le_bytes(input.array()?));
+                let name = input.string()?;
+                let value = input.string()?;
+                let at_ms = i64::from_le_bytes(input.array()?);
                 Ok(self.add(name, value, Some(at_ms).filter(|at_ms| *at_ms != -1)))
             }
         }

@@ -104,7 +104,8 @@ impl<R: Read> Input<R> {
             Length::Packed(1) => Ok(digits(i16::from_le_bytes(self.array()?).into())),
             Length::Packed(2) => Ok(digits(i32::from_le_bytes(self.array()?).into())),
             Length::Packed(3) => {
-                let (packed, length) = (self.length()?, self.length()?);
+                let packed = self.length()?;
+                let length = self.length()?;
                 self.admit(length)?;
                 let packed = self.bytes(packed)?;
                 let length = usize::try_from(length).ok().filter(|len| *len as u64 <= TEXT_LEN_MAX_BYTES);

@@ -42,7 +42,8 @@ impl Pack {
     }
 
     pub fn string(&mut self, text: &[u8]) {
-        let (start, len) = (self.bytes.len(), text.len());
+        let start = self.bytes.len();
+        let len = text.len();
         match len {
             0..SHORT_LEN_BYTES => self.bytes.push(0x80 | len as u8),
             SHORT_LEN_BYTES..MIDDLE_LEN_BYTES => self.bytes.extend([0xe0 | (len >> 8) as u8, len as u8]),

@@ -54,7 +54,8 @@ fn content(dumped: &[u8]) -> Result<(&[u8], Format), ReadError> {
 /// [`ReadError`] if its checksum is wrong, a newer Redis wrote it, or it contains anything else.
 pub fn functions(dumped: &[u8], len_max_bytes: usize) -> Result<Vec<Bytes>, ReadError> {
     let (content, _) = content(dumped)?;
-    let (mut input, mut libraries) = (Input::with_limit(content, len_max_bytes), Vec::new());
+    let mut input = Input::with_limit(content, len_max_bytes);
+    let mut libraries = Vec::new();
     loop {
         match input.u8() {
             Ok(record::FUNCTION) => libraries.push(input.string()?),
@@ -205,16 +206,18 @@ impl<R: Read> Reader<R> {
         self.hash_layout = None;
         let (kind, is_counted) = match packing {
             value::VALKEY_EXPIRING_HASH if self.format == Format::Valkey => {
-                (self.key, self.hash_layout) = (name.clone(), Some(Layout::Valkey));
+                self.key = name.clone();
+                self.hash_layout = Some(Layout::Valkey);
                 (Kind::Hash, true)
             }
             value::FIRST_UNSHARED.. if self.format == Format::Valkey => {
                 return Err(self.input.damaged(UNKNOWN_TYPE));
             }
             value::EXPIRING_HASH | value::EXPIRING_HASH_LISTPACK => {
-                let (first_ms, is_large) =
-                    (i64::from_le_bytes(self.input.array()?), packing == value::EXPIRING_HASH);
-                (self.key, self.hash_layout) = (name.clone(), is_large.then_some(Layout::Redis { first_ms }));
+                let first_ms = i64::from_le_bytes(self.input.array()?);
+                let is_large = packing == value::EXPIRING_HASH;
+                self.key = name.clone();
+                self.hash_layout = is_large.then_some(Layout::Redis { first_ms });
                 (Kind::Hash, is_large)
             }
             value::TEXT => (Kind::String, false),
@@ -228,7 +231,8 @@ impl<R: Read> Reader<R> {
             value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK => (Kind::SortedSet, false),
             value::STREAM | value::STREAM_2 | value::STREAM_3 | value::STREAM_4 | value::STREAM_5 => {
                 // The lists of entries, and everything else.
-                (self.left, self.packing) = (self.input.length()?.saturating_add(1), packing);
+                self.left = self.input.length()?.saturating_add(1);
+                self.packing = packing;
                 self.key = name.clone();
                 return Ok(Kind::Stream);
             }
@@ -267,7 +271,8 @@ impl<R: Read> Reader<R> {
             value::LIST | value::SET => Part::Element(input.string()?),
             value::HASH => Part::Field(input.string()?, input.string()?),
             value::SORTED_SET => {
-                let (member, score) = (input.string()?, Double::from_le_bytes(input.array()?));
+                let member = input.string()?;
+                let score = Double::from_le_bytes(input.array()?);
                 Part::Scored(member, self.number(score)?)
             }
             value::SORTED_SET_IN_DIGITS => {

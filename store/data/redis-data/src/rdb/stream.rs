@@ -63,8 +63,9 @@ fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<
     elements.next()?;
     let mut commands = Vec::new();
     while let Some(flags) = elements.next() {
-        let (flags, more_ms, more) =
-            (integer(flags)?, integer(elements.next()?)?, integer(elements.next()?)?);
+        let flags = integer(flags)?;
+        let more_ms = integer(elements.next()?)?;
+        let more = integer(elements.next()?)?;
         let id = shown((ms.wrapping_add(more_ms), number.wrapping_add(more)));
         let mut args = vec![arg("XADD"), key.clone(), id];
         if flags & SHARES_NAMES != 0 {
@@ -86,8 +87,10 @@ fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<
 
 /// Reads what follows the entries, as commands.
 pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<Vec<Args>, ReadError> {
-    let (len, last) = (input.length()?, length_pair(input)?);
-    let (mut last_deleted, mut added) = ((0, 0), len);
+    let len = input.length()?;
+    let last = length_pair(input)?;
+    let mut last_deleted = (0, 0);
+    let mut added = len;
     if packing >= value::STREAM_2 {
         length_pair(input)?;
         (last_deleted, added) = (length_pair(input)?, input.length()?);
@@ -142,7 +145,8 @@ fn group<R: Read>(
     key: &Bytes,
     commands: &mut Vec<Args>,
 ) -> Result<(), ReadError> {
-    let (name, last) = (input.string()?, length_pair(input)?);
+    let name = input.string()?;
+    let last = length_pair(input)?;
     let mut create = vec![arg("XGROUP"), arg("CREATE"), key.clone(), name.clone(), shown(last)];
     if packing >= value::STREAM_2 {
         // -1 if it is not known.

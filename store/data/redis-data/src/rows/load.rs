@@ -167,7 +167,8 @@ impl Loading {
 
     /// Everything was read.
     fn end(mut self, head: &Head) -> Result<Vec<Keys>, TableError> {
-        let (generation, are_old) = (head.pages.generation(), head.pages.needs_older());
+        let generation = head.pages.generation();
+        let are_old = head.pages.needs_older();
         for (incarnation, owner) in &self.owners {
             let is_empty = match *owner {
                 Owner::Database(_) => false,

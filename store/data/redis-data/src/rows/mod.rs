@@ -89,7 +89,8 @@ pub(crate) fn stage(
     batch: &mut Batch,
 ) -> bool {
     let granted = pages.begin(sizes);
-    let (mut capacity, generation) = (granted, pages.generation());
+    let mut capacity = granted;
+    let generation = pages.generation();
     databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut capacity));
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {

@@ -48,9 +48,12 @@ pub(crate) fn sweep(
     sizes: Sizes,
     tables: &dyn Read,
 ) -> Result<(), TableError> {
-    let (generation, spare_bytes) = (pages.generation(), sizes.spare_bytes);
+    let generation = pages.generation();
+    let spare_bytes = sizes.spare_bytes;
     let mut sweep = Sweep { databases, generation, spare_bytes, capacity: PARTS_MAX, collections: None };
-    let (mut unread, mut free, mut is_blocked) = (READ_LEN_BYTES.min(spare_bytes / SPARE_SHARE), 0, false);
+    let mut unread = READ_LEN_BYTES.min(spare_bytes / SPARE_SHARE);
+    let mut free = 0;
+    let mut is_blocked = false;
     for (table, number) in pages.to_sweep(sizes) {
         let damaged =
             |what: &dyn std::fmt::Display| corrupt("a page", format_args!("number {number}: {what}"));
@@ -74,7 +77,8 @@ pub(crate) fn sweep(
 impl Sweep<'_> {
     fn page(&mut self, rows: &[Row]) -> Swept {
         // The key of the parts that follow, and the collection of the last part.
-        let (mut key, mut seen) = (None, None);
+        let mut key = None;
+        let mut seen = None;
         for row in rows {
             match row.kind {
                 Kind::KeyGone | Kind::PartGone => {}

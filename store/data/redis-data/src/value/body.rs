@@ -107,7 +107,8 @@ pub(crate) struct Opened<'a> {
 
 impl Body {
     pub(crate) fn packed(name: &[u8], expires_at_ms: Option<i64>, form: Form, content: &[u8]) -> Body {
-        let (expiry, name_len) = (expires_at_ms.map(i64::to_le_bytes), Varint::len_of(name));
+        let expiry = expires_at_ms.map(i64::to_le_bytes);
+        let name_len = Varint::len_of(name);
         let first = [form as u8 | if expiry.is_some() { EXPIRES } else { 0 }];
         let expiry = expiry.as_ref().map_or(&[][..], |bytes| bytes);
         Body(Layout::Packed([&first, expiry, &name_len, name, content].concat().into()))
@@ -126,7 +127,8 @@ impl Body {
                 return Opened { name, expires_at_ms: *expires_at_ms, content: Content::Large(value) };
             }
         };
-        let (first, rest) = (bytes[0], &bytes[1..]);
+        let first = bytes[0];
+        let rest = &bytes[1..];
         let (expires_at_ms, rest) = match rest.split_first_chunk().filter(|_| first & EXPIRES != 0) {
             Some((at_ms, rest)) => (Some(i64::from_le_bytes(*at_ms)), rest),
             None => (None, rest),
@@ -164,7 +166,8 @@ impl Body {
         match &mut self.0 {
             Layout::Large(large) => large.expires_at_ms = at_ms,
             Layout::Packed(bytes) => {
-                let (form, old) = (bytes[0] & !EXPIRES, 0..1 + old_ms.map_or(0, |_| size_of::<i64>()));
+                let form = bytes[0] & !EXPIRES;
+                let old = 0..1 + old_ms.map_or(0, |_| size_of::<i64>());
                 match at_ms {
                     Some(at_ms) => splice(bytes, old, &[&[form | EXPIRES], &at_ms.to_le_bytes()]),
                     None => splice(bytes, old, &[&[form]]),

@@ -64,7 +64,8 @@ impl Chunk {
 
     /// Pushes an element. Returns its share of the digest.
     pub(super) fn push(&mut self, end: End, element: &[u8]) -> ElementDigest {
-        let (at, digest) = (if end == End::Left { 0 } else { self.len_bytes() }, ElementDigest::of(element));
+        let at = if end == End::Left { 0 } else { self.len_bytes() };
+        let digest = ElementDigest::of(element);
         self.sequence.push(end, digest);
         self.put(at..at, element);
         self.len += 1;

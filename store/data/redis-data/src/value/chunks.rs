@@ -115,7 +115,9 @@ impl Chunks {
         let Numbered { chunk, is_changed, .. } = &mut self.all[at];
         self.len_bytes -= chunk.len_bytes();
         self.sequence.push(end, chunk.push(end, element));
-        (self.len, self.len_bytes, *is_changed) = (self.len + 1, self.len_bytes + chunk.len_bytes(), true);
+        self.len += 1;
+        self.len_bytes += chunk.len_bytes();
+        *is_changed = true;
     }
 
     /// Removes up to `count` elements. `each` gets them, the outermost first.
@@ -129,7 +131,9 @@ impl Chunks {
                 each(element);
             });
             self.len_bytes += chunk.len_bytes();
-            (self.len, count, *is_changed) = (self.len - taken, count - taken, true);
+            self.len -= taken;
+            count -= taken;
+            *is_changed = true;
             if chunk.len() == 0 {
                 self.drop_empty(at);
             }
@@ -150,7 +154,8 @@ impl Chunks {
         let Numbered { chunk, is_changed, .. } = &mut self.all[at];
         self.len_bytes -= chunk.len_bytes();
         let old = chunk.replace(offset, element);
-        (self.len_bytes, *is_changed) = (self.len_bytes + chunk.len_bytes(), true);
+        self.len_bytes += chunk.len_bytes();
+        *is_changed = true;
         self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(element));
         self.split(at);
         old
@@ -158,7 +163,8 @@ impl Chunks {
 
     /// Inserts elements at their final positions, in ascending order.
     pub(crate) fn insert(&mut self, elements: impl IntoIterator<Item = (usize, Bytes)>) {
-        let (mut at, mut start) = (0, 0);
+        let mut at = 0;
+        let mut start = 0;
         for (index, element) in elements {
             if self.all.is_empty() {
                 self.all.push_back(Numbered::new(FIRST, Chunk::default()));
@@ -214,7 +220,9 @@ impl Chunks {
         let start = FIRST - self.all.len() as u64 / 2 * STEP;
         for (numbered, number) in self.all.iter_mut().zip((start..).step_by(STEP as usize)) {
             self.gone.extend(numbered.is_stored.then_some(numbered.number));
-            (numbered.number, numbered.is_changed, numbered.is_stored) = (number, true, false);
+            numbered.number = number;
+            numbered.is_changed = true;
+            numbered.is_stored = false;
         }
     }
 
@@ -222,7 +230,8 @@ impl Chunks {
     pub(crate) fn remove(&mut self, indices: &[usize]) -> Vec<(usize, Bytes)> {
         let mut gone = Vec::with_capacity(indices.len());
         let mut next = indices.iter().copied().peekable();
-        let (mut at, mut start) = (0, 0);
+        let mut at = 0;
+        let mut start = 0;
         while let (Some(index), Some(numbered)) = (next.peek(), self.all.get_mut(at)) {
             let end = start + numbered.chunk.len();
             if *index < end {
@@ -265,7 +274,9 @@ impl Parts for Chunks {
         self.incarnation = incarnation;
         self.gone.clear();
         for one in &mut self.all {
-            (one.is_changed, one.is_stored, one.is_left) = (true, false, false);
+            one.is_changed = true;
+            one.is_stored = false;
+            one.is_left = false;
         }
     }
 
@@ -280,7 +291,8 @@ impl Parts for Chunks {
                 return;
             }
             *capacity = capacity.saturating_sub(one.chunk.len() + super::weight(one.chunk.len_bytes()));
-            (one.is_changed, one.is_left) = (true, false);
+            one.is_changed = true;
+            one.is_left = false;
         }
     }
 
@@ -289,7 +301,9 @@ impl Parts for Chunks {
         self.gone.drain(..).for_each(|number| row(&number.to_be_bytes(), None));
         for one in self.all.iter_mut().filter(|one| one.is_changed) {
             row(&one.number.to_be_bytes(), Some(one.chunk.entries()));
-            (one.is_changed, one.is_stored, one.is_left) = (false, true, false);
+            one.is_changed = false;
+            one.is_stored = true;
+            one.is_left = false;
         }
     }
 
@@ -316,7 +330,9 @@ impl Parts for Chunks {
     fn end_load(&mut self, generation: u64, are_old: bool) -> Result<(), DecodeError> {
         self.generation = generation;
         for one in &mut self.all {
-            (one.is_changed, one.is_stored, one.is_left) = (false, true, are_old);
+            one.is_changed = false;
+            one.is_stored = true;
+            one.is_left = are_old;
         }
         self.put_together();
         Ok(())
@@ -407,7 +423,8 @@ mod tests {
 
     #[test]
     fn a_gap_that_is_used_up_is_made_again() {
-        let (mut chunks, mut rows) = (Chunks::new(Incarnation(0)), std::collections::BTreeMap::new());
+        let mut chunks = Chunks::new(Incarnation(0));
+        let mut rows = std::collections::BTreeMap::new();
         (0..500).for_each(|number| chunks.push(End::Right, &Bytes::from(number.to_string())));
         let mut model: Vec<Bytes> = chunks.from(0).map(Bytes::copy_from_slice).collect();
         for number in 0..4000 {

@@ -45,7 +45,8 @@ fn minus(one: u64, other: u64) -> u64 {
 }
 
 const fn power(base: u64, mut exponent: u64) -> u64 {
-    let (mut square, mut result) = (base, 1);
+    let mut square = base;
+    let mut result = 1;
     while exponent > 0 {
         if exponent & 1 == 1 {
             result = times(result, square);

@@ -24,7 +24,8 @@ pub(super) const LOOSE_MAX: usize = 64;
 
 /// The first field for which `is_it` holds, with its bytes. Else the number of fields.
 fn locate(content: &[u8], is_it: impl Fn(Field<'_>) -> bool) -> Result<(Range<usize>, Field<'_>), usize> {
-    let (mut fields, mut count) = (Fields(content), 0usize);
+    let mut fields = Fields(content);
+    let mut count = 0usize;
     loop {
         let start = content.len() - fields.0.len();
         let field = fields.next().ok_or(count)?;
@@ -225,7 +226,8 @@ pub(crate) fn put(editor: &mut Editor<'_>, name: &[u8], value: &[u8], expiry: Ex
             Err(count) => count + 1,
         };
         if count <= if is_loose { LOOSE_MAX } else { ORDERED_MAX } && longest <= PACKED_LEN_MAX_BYTES {
-            let (is_new, end) = (found.is_err(), content.len());
+            let is_new = found.is_err();
+            let end = content.len();
             let (range, old_ms) = found.map_or((end..end, None), |(range, old)| (range, old.expires_at_ms));
             let field = Field::new(name, value, expiry.after(old_ms));
             let form = Form::of_hash(is_loose, form.is_expiring_hash() || field.expires_at_ms.is_some());

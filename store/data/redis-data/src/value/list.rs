@@ -181,7 +181,8 @@ pub(crate) fn pop(editor: &mut Editor<'_>, end: End, count: usize) {
         return splice(editor, start..start.saturating_add(count), None);
     }
     let (chunks, recorder) = chunks(editor);
-    let (mut gone, is_recorded) = (Vec::new(), recorder.is_recorded());
+    let mut gone = Vec::new();
+    let is_recorded = recorder.is_recorded();
     chunks.pop(end, count, |element| {
         if is_recorded {
             gone.put_bytes(element);

@@ -63,10 +63,12 @@ pub(super) struct Varint {
 impl Varint {
     #[inline]
     pub(super) fn of(mut number: u64) -> Varint {
-        let (mut bytes, mut len) = ([0; 10], 0);
+        let mut bytes = [0; 10];
+        let mut len = 0;
         while number >= 0x80 {
             bytes[len] = number as u8 | 0x80;
-            (number, len) = (number >> 7, len + 1);
+            number >>= 7;
+            len += 1;
         }
         bytes[len] = number as u8;
         Varint { bytes, len: len + 1 }
@@ -82,7 +84,9 @@ impl Varint {
     #[inline]
     pub(super) fn take(input: &mut &[u8]) -> Option<u64> {
         let (&first, mut rest) = input.split_first()?;
-        let (mut number, mut byte, mut shift) = (u64::from(first & 0x7f), first, 0);
+        let mut number = u64::from(first & 0x7f);
+        let mut byte = first;
+        let mut shift = 0;
         while byte >= 0x80 {
             byte = *rest.split_off_first()?;
             shift += 7;
@@ -139,7 +143,8 @@ impl<'a> Entries<'a> {
 
     /// The bytes of the entry that equals `element`, or else the number of entries.
     pub(super) fn locate(mut self, element: &[u8]) -> Result<Range<usize>, usize> {
-        let (len_bytes, mut count) = (self.0.len(), 0usize);
+        let len_bytes = self.0.len();
+        let mut count = 0usize;
         loop {
             let start = len_bytes - self.0.len();
             if is_same(self.next().ok_or(count)?, element) {
@@ -171,7 +176,8 @@ pub(super) fn are_distinct<'a>(names: impl Iterator<Item = &'a [u8]>) -> bool {
 
 /// Replaces a range of `bytes` with the concatenation of `parts`, and keeps no spare capacity.
 pub(super) fn splice(bytes: &mut Box<[u8]>, range: Range<usize>, parts: &[&[u8]]) {
-    let (old_len, added) = (bytes.len(), parts.iter().map(|part| part.len()).sum::<usize>());
+    let old_len = bytes.len();
+    let added = parts.iter().map(|part| part.len()).sum::<usize>();
     if added != range.len() {
         let mut edited = std::mem::take(bytes).into_vec();
         let len = old_len - range.len() + added;

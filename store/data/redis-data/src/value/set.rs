@@ -62,7 +62,8 @@ impl<'a> Integers<'a> {
 
     /// The position of `integer`, or where it belongs.
     fn search(self, integer: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = usize::midpoint(low, high);
             if self.at(middle) < integer { low = middle + 1 } else { high = middle }
@@ -238,7 +239,8 @@ fn add_packed(editor: &mut Editor<'_>, member: &[u8]) -> Option<bool> {
     if end > 0 && width(integer) <= integers.width {
         editor.splice(form, integers.offsets(at..at), &[&integer.to_le_bytes()[..integers.width]]);
     } else {
-        let (width, old) = (width(integer), integers.iter());
+        let width = width(integer);
+        let old = integers.iter();
         let all = old.clone().take(at).chain([integer]).chain(old.skip(at));
         let bytes: Vec<u8> = all.flat_map(|one| one.to_le_bytes().into_iter().take(width)).collect();
         editor.splice(form, 0..end, &[&[width as u8], &bytes]);

@@ -107,7 +107,8 @@ pub(crate) fn body(name: &[u8], expires_at_ms: Option<i64>, bytes: &[u8], encodi
 /// Writes `bytes` at `offset`. Zeros fill a gap.
 pub(crate) fn overwrite(editor: &mut Editor<'_>, offset: usize, bytes: &[u8]) {
     if let Some((_, content)) = editor.packed() {
-        let (len, end) = (content.len(), offset + bytes.len());
+        let len = content.len();
+        let end = offset + bytes.len();
         if end <= PACKED_LEN_MAX_BYTES {
             let gap = &[0; PACKED_LEN_MAX_BYTES][..offset.saturating_sub(len)];
             return editor.splice(Form::RawString, offset.min(len)..end.min(len), &[gap, bytes]);

@@ -165,13 +165,15 @@ impl Table {
 
     fn count_in(&mut self, item: &Item) {
         let (digest, bytes) = item.shares();
-        (self.digest, self.items_bytes) = (self.digest.wrapping_add(digest), self.items_bytes + bytes);
+        self.digest = self.digest.wrapping_add(digest);
+        self.items_bytes += bytes;
         self.expiries.extend(item.expiry());
     }
 
     fn count_out(&mut self, item: &Item) {
         let (digest, bytes) = item.shares();
-        (self.digest, self.items_bytes) = (self.digest.wrapping_sub(digest), self.items_bytes - bytes);
+        self.digest = self.digest.wrapping_sub(digest);
+        self.items_bytes -= bytes;
         item.expiry().map(|expiry| self.expiries.remove(&expiry));
     }
 

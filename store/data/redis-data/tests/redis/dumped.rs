@@ -41,7 +41,8 @@ fn evaluate(dataset: &mut Dataset, args: &[Bytes]) -> Reply {
     let now = UnixMs(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
     let command = Command::parse(args.to_vec(), 0).unwrap();
     let Outcome::Reply(reply) = dataset.evaluate(now, 1, &command).outcome else { panic!("nothing blocks") };
-    let (mut bytes, mut parser) = (Vec::new(), ReplyParser::new(ReplyLimits::default()));
+    let mut bytes = Vec::new();
+    let mut parser = ReplyParser::new(ReplyLimits::default());
     reply.write(Protocol::Resp2, &mut bytes);
     parser.feed(&bytes);
     parser.next_reply().unwrap().unwrap()
@@ -63,7 +64,8 @@ fn fill(redis: &mut Connection, seed: u64) {
 
 /// Returns how many values were compared.
 pub fn check(server: &Server, seeds: u64) -> usize {
-    let (mut redis, mut compared) = (server.connect(Protocol::Resp2), 0);
+    let mut redis = server.connect(Protocol::Resp2);
+    let mut compared = 0;
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     for seed in 0..seeds {
         fill(&mut redis, seed);

@@ -123,7 +123,8 @@ fn dumped_values_are_those_of_redis() {
 #[test]
 fn transactions_are_stopped_as_by_redis() {
     let Some(server) = server() else { return };
-    let (mut watcher, mut other) = (server.connect(Protocol::Resp2), server.connect(Protocol::Resp2));
+    let mut watcher = server.connect(Protocol::Resp2);
+    let mut other = server.connect(Protocol::Resp2);
     for case in include_str!("../watch.txt").lines().filter(|line| !line.starts_with('#')) {
         let [before, between, verdict] = case.split('|').collect::<Vec<_>>()[..] else { panic!("{case}") };
         let mut run = |lines: &str| {

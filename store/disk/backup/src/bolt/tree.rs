@@ -146,7 +146,8 @@ impl Tree {
         page: u64,
         pages: &mut Pages<W>,
     ) -> io::Result<()> {
-        let (mut key, mut page) = (key.to_vec(), page);
+        let mut key = key.to_vec();
+        let mut page = page;
         loop {
             if level == self.branches.len() {
                 self.branches.push(PageBuilder::default());

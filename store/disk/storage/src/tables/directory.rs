@@ -65,7 +65,8 @@ impl Directory {
 
     /// Opens the files in the list, and removes all others. New files get about `file_len_bytes`.
     pub(super) fn open(dir: &Path, file_len_bytes: u64, caches: &Caches) -> Result<Directory, TableError> {
-        let (path, caches) = (dir.join(LIST), caches.for_directory());
+        let path = dir.join(LIST);
+        let caches = caches.for_directory();
         let list =
             Bytes::from(read_file(&RealDisk, &path).map_err(disk_error)?.ok_or_else(|| missing(&path))?);
         let mut failure = TableError::Corrupt { detail: format!("{} is damaged", path.display()).into() };
@@ -106,9 +107,11 @@ impl Directory {
         compression: CompressionType,
         change: impl FnOnce(&mut Files, WriteFile<'_, TableFile>) -> Result<bool, TableError>,
     ) -> Result<bool, TableError> {
-        let (mut files, first) = (self.files.clone(), self.next_number);
+        let mut files = self.files.clone();
+        let first = self.next_number;
         let changed = change(&mut files, &mut |records: &[Record]| {
-            let (number, path) = (self.next_number, file_path(&self.path, self.next_number));
+            let number = self.next_number;
+            let path = file_path(&self.path, self.next_number);
             self.next_number += 1;
             TableFile::write(&path, number, records, compression)?;
             TableFile::open(&path, &self.caches)

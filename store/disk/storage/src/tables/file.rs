@@ -88,7 +88,8 @@ impl TableFile {
     pub(super) fn open(path: &Path, caches: &Caches) -> Result<TableFile, TableError> {
         let open = |blocks: &Arc<Cache>| {
             // Each block has a checksum. That of the whole file is not used.
-            let (checksum, files) = (Checksum::from_raw(0), Some(caches.files.clone()));
+            let checksum = Checksum::from_raw(0);
+            let files = Some(caches.files.clone());
             Table::recover(PathBuf::from(path), checksum, 0, caches.id, blocks.clone(), files, true, true)
         };
         let table = open(&caches.blocks).and_then(|table| {
@@ -151,7 +152,8 @@ impl SortedFile for TableFile {
     fn scan(&self, from: Bound<&[u8]>) -> Records {
         let records = if is_empty((from, Bound::Included(self.keys().0))) {
             // Only a range can start in the middle, and it uses the cache that its file was opened with.
-            let (path, blocks) = (self.table.path.to_path_buf(), self.no_blocks.clone());
+            let path = self.table.path.to_path_buf();
+            let blocks = self.no_blocks.clone();
             let uncached = Table::recover(path, Checksum::from_raw(0), 0, 0, blocks, None, false, true);
             uncached.map(|table| self.records(table.range((from.map(Slice::from), Bound::Unbounded))))
         } else {
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_merge_caches_no_blocks() {
-        let (dir, caches) = (tempfile::tempdir().unwrap(), Caches::new(1 << 20, 16));
+        let dir = tempfile::tempdir().unwrap();
+        let caches = Caches::new(1 << 20, 16);
         let path = dir.path().join("1.sst");
         let records: Vec<Record> = (1000..9000).map(|key| (key.to_string().into(), None)).collect();
         TableFile::write(&path, 1, &records, CompressionType::None).unwrap();

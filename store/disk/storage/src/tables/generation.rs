@@ -56,7 +56,8 @@ impl Generation {
 
     /// How many bytes a cleanup may write now. A small one is always allowed: it frees more than it writes.
     pub(super) fn spare_len_bytes(&self) -> u64 {
-        let (free, buffer) = (FreeSpace::of(&self.dir, None), self.options.memtable_bytes);
+        let free = FreeSpace::of(&self.dir, None);
+        let buffer = self.options.memtable_bytes;
         free.map_or(u64::MAX, |free| {
             free.len_bytes.saturating_sub(RESERVED_BUFFERS * buffer).max(buffer / 16)
         })

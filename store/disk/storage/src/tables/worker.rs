@@ -47,7 +47,8 @@ impl Worker {
         path: PathBuf,
         options: &TableOptions,
     ) -> Worker {
-        let (reserve_bytes, flushed_at) = (options.reserve_bytes, Instant::now());
+        let reserve_bytes = options.reserve_bytes;
+        let flushed_at = Instant::now();
         Worker {
             store,
             directory,
@@ -62,7 +63,8 @@ impl Worker {
 
     /// Works until it is parked, or until [`Store::stop`] or an error.
     pub(super) fn run(self) {
-        let (store, mut worker) = (self.store.clone(), self);
+        let store = self.store.clone();
+        let mut worker = self;
         loop {
             match worker.work() {
                 Ok(true) => {}

@@ -126,7 +126,8 @@ impl SegmentHeader {
         if found == 0 || u32_at(block, 12) != crc32c::crc32c(&block[16..SEGMENT_HEADER_BYTES]) {
             return Err(HeaderError::Damaged);
         }
-        let (cluster, node) = (ClusterId(u64_at(block, 16)), NodeId(u64_at(block, 24)));
+        let cluster = ClusterId(u64_at(block, 16));
+        let node = NodeId(u64_at(block, 24));
         Ok(SegmentHeader { cluster, node, sequence: u64_at(block, 32), first_batch: u64_at(block, 40) })
     }
 }
@@ -270,7 +271,8 @@ pub(super) fn records(batch: &Bytes) -> Result<Vec<(GroupId, Record, Range<usize
 }
 
 pub(super) fn record(reader: &mut Reader) -> Result<(GroupId, Record), DecodeError> {
-    let (kind, group) = (reader.u8()?, reader.read()?);
+    let kind = reader.u8()?;
+    let group = reader.read()?;
     let record = match kind {
         HARD_STATE => Record::HardState(reader.read()?),
         RESET => Record::Reset(reader.read()?),

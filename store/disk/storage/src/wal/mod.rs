@@ -141,7 +141,8 @@ impl Wal {
         };
         let replayed = recovery::replay(disk.as_ref(), dir, &options, &sequences)?;
         let active = Segment::open(disk.as_ref(), dir, newest)?;
-        let (len_bytes, next_batch) = (active.len_bytes, replayed.next_batch.number);
+        let len_bytes = active.len_bytes;
+        let next_batch = replayed.next_batch.number;
         if let Some(missing) = noted.missing_in(Extent { sequence: newest, len_bytes, next_batch }) {
             coverage_points::DAMAGE_REFUSED.reach();
             return Err(corrupt(segment::path(dir, newest), replayed.end, missing));
@@ -495,7 +496,8 @@ impl Wal {
     /// remains, which is still true.
     fn note_extent(&mut self) -> Result<bool, DiskError> {
         segment::sync(self.active.file.as_ref())?;
-        let (sequence, len_bytes) = (self.active.sequence, self.active.len_bytes);
+        let sequence = self.active.sequence;
+        let len_bytes = self.active.len_bytes;
         let extent = Extent { sequence, len_bytes, next_batch: self.next_batch.number };
         if extent != self.noted {
             match extent.write(self.disk.as_ref(), &self.dir) {

@@ -113,9 +113,11 @@ impl Index {
         for (group, record, position) in format::records(batch)? {
             match record {
                 Record::Entries(entries) => {
-                    let (first, records) = (entries[0].index, self.groups.entry(group).or_default());
+                    let first = entries[0].index;
+                    let records = self.groups.entry(group).or_default();
                     records.truncate(records.partition_point(|earlier| earlier.first < first));
-                    let (offset, len_bytes) = (offset + position.start as u64, position.len());
+                    let offset = offset + position.start as u64;
+                    let len_bytes = position.len();
                     records.push(Indexed {
                         first,
                         offset,
@@ -193,7 +195,8 @@ impl WalReader {
         };
         let path = segment::path(&self.dir, sequence);
         let file = self.disk.open(&path)?;
-        let (mut found, mut len_bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut len_bytes = 0;
         for (at, record) in
             records.iter().enumerate().skip(start).take_while(|(_, record)| record.first <= last)
         {

@@ -200,7 +200,8 @@ impl Logs {
                 log.raise_floor(meta);
             }
             Record::Entries(entries) => {
-                let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
+                let first = entries[0].index;
+                let last = entries[entries.len() - 1].index;
                 self.usage.on_entries(group, first, last);
                 log.append(first, entries);
             }

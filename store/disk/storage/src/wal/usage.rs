@@ -26,7 +26,8 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn starting_at(oldest: u64) -> Self {
-        let (segments, lens_bytes) = (VecDeque::from([Last::new()]), VecDeque::from([0]));
+        let segments = VecDeque::from([Last::new()]);
+        let lens_bytes = VecDeque::from([0]);
         Usage { oldest, segments, lens_bytes, retired: Last::new(), batch: Last::new() }
     }
 
@@ -150,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_segment_goes_when_all_its_entries_are_below_the_floors() {
-        let (a, b) = (GroupId(1), GroupId(2));
+        let a = GroupId(1);
+        let b = GroupId(2);
         let mut usage = Usage::starting_at(7);
         usage.on_entries(a, LogIndex(1), LogIndex(10));
         usage.on_entries(b, LogIndex(1), LogIndex(4));

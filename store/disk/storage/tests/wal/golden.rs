@@ -40,7 +40,8 @@ fn hard_state(term: u64, vote: Option<u64>) -> Option<HardState> {
 fn write_log(disk: &FaultyDisk) -> Groups {
     let (mut wal, _) =
         Wal::open(Arc::new(disk.clone()), Path::new(LOG_DIR), options()).expect("an empty disk");
-    let (orders, users) = (GroupId(1), GroupId(300));
+    let orders = GroupId(1);
+    let users = GroupId(300);
     let joint = Configuration::new(vec![NodeId(1), NodeId(2)], vec![NodeId(3)], vec![NodeId(0xa)]);
     let kept = entry(2, 3, Payload::Command(Bytes::from_static(b"put a 1")));
     let entries = vec![

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 /// All entries of `group` from `first` on that the log can still read.
 fn read_all(wal: &Wal, group: GroupId, mut first: LogIndex, max_bytes: usize) -> Vec<Entry> {
-    let (mut reader, mut all) = (wal.reader(), Vec::new());
+    let mut reader = wal.reader();
+    let mut all = Vec::new();
     while let Some(location) = wal.locate(group, first, wal.last_index(group)) {
         let entries = reader.read(location, max_bytes).expect("the disk works");
         let Some(last) = entries.last() else { break };
@@ -22,14 +23,16 @@ fn read_all(wal: &Wal, group: GroupId, mut first: LogIndex, max_bytes: usize) ->
 #[test]
 fn retained_entries_are_the_last_written_ones_also_after_a_restart() {
     for seed in 0..30 {
-        let (disk, mut rng) = (FaultyDisk::new(seed), Rng::new(seed));
+        let disk = FaultyDisk::new(seed);
+        let mut rng = Rng::new(seed);
         let (mut wal, _) = script::open(&disk).expect("a new log");
         let steps = script::draw(&mut rng, &Groups::new(), 300);
         let mut expect: BTreeMap<GroupId, Vec<Entry>> = BTreeMap::new();
         for step in &steps {
             let Step::Append(group, write) = step else { continue };
             wal.retain(*group, Retention::unknown());
-            let (entries, first) = (expect.entry(*group).or_default(), write.entries.first());
+            let entries = expect.entry(*group).or_default();
+            let first = write.entries.first();
             entries
                 .retain(|entry| write.reset.is_none() && first.is_none_or(|first| entry.index < first.index));
             entries.extend(write.entries.iter().cloned());

@@ -55,7 +55,8 @@ pub fn apply(groups: &mut Groups, step: &Step) {
             let Some(group) = groups.get_mut(id) else { return };
             let given_up = group.entries.iter().filter(|entry| entry.index <= *upto).count();
             for Entry { term, index, payload } in group.entries.drain(..given_up) {
-                (group.snapshot.term, group.snapshot.index) = (term, index);
+                group.snapshot.term = term;
+                group.snapshot.index = index;
                 if let Payload::Configuration(configuration) = payload {
                     group.snapshot.configuration = configuration;
                 }
@@ -153,7 +154,8 @@ pub struct Run {
 
 /// Runs a script on a log that holds `groups`, up to the first failure.
 pub fn run(mut wal: Wal, groups: &Groups, script: &[Step]) -> Run {
-    let (mut acknowledged, mut written) = (groups.clone(), groups.clone());
+    let mut acknowledged = groups.clone();
+    let mut written = groups.clone();
     for step in script {
         let done = match step {
             Step::Append(group, write) => wal.append(*group, write).map(|()| false),

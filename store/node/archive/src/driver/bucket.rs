@@ -163,8 +163,9 @@ impl Bucket {
             // Only the user of the nodes may read a new directory. If this fails, so does the next step.
             let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.url);
         }
-        let (id, is_encrypted, proof) =
-            (self.seal.id, self.seal.secret.is_some(), self.seal.close(CLAIM, &[]).into());
+        let id = self.seal.id;
+        let is_encrypted = self.seal.secret.is_some();
+        let proof = self.seal.close(CLAIM, &[]).into();
         let object =
             UNSEALED.close(CLAIM, &Claim { cluster: cluster.to_owned(), id, is_encrypted, proof }.encoded());
         let put = async {
@@ -259,8 +260,8 @@ impl Bucket {
 
     /// `content` must include the last result of [`Bucket::read_manifests`], because it replaces abandoned manifests.
     pub async fn write_manifest(&self, node: NodeId, slot: u64, content: Bytes) -> Result<(), BucketError> {
-        let (name, abandoned) =
-            (format!("{MANIFESTS}/{node}-{slot:016x}"), std::mem::take(&mut *self.abandoned.hold()));
+        let name = format!("{MANIFESTS}/{node}-{slot:016x}");
+        let abandoned = std::mem::take(&mut *self.abandoned.hold());
         self.check_claim().await?;
         self.put(&name, content).await?;
         for other in abandoned.iter().filter(|other| **other != name) {
@@ -283,7 +284,8 @@ impl Bucket {
 
     /// The merged manifests of all nodes, and the names of manifests and claims that are damaged or missing.
     pub async fn read_manifests(&self) -> Result<(Manifest, Vec<String>), BucketError> {
-        let (mut merged, mut damaged) = (Manifest::default(), Vec::new());
+        let mut merged = Manifest::default();
+        let mut damaged = Vec::new();
         let names = self.manifest_names().await?;
         let read = |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
         let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
@@ -310,7 +312,8 @@ impl Bucket {
 
     /// Deletes the objects in the folder of `before` that sort before it.
     pub async fn delete(&self, before: &str) -> Result<(), BucketError> {
-        let (folder, end) = (self.path(before.rsplit_once('/').unwrap_or_default().0), self.path(before));
+        let folder = self.path(before.rsplit_once('/').unwrap_or_default().0);
+        let end = self.path(before);
         let names = self.store.list(Some(&folder)).map_ok(|object| object.location);
         let deleted =
             self.store.delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());

@@ -172,9 +172,11 @@ mod tests {
 
     #[test]
     fn members_exchange_samples_only_while_the_history_is_read() {
-        let (here, there) = (History::default(), History::default());
+        let here = History::default();
+        let there = History::default();
         (10..13).for_each(|unix_s| there.record(&sample(unix_s)));
-        let (members, polled_at) = ([NodeId(2)], Time::from_millis(1));
+        let members = [NodeId(2)];
+        let polled_at = Time::from_millis(1);
         assert!(here.requests(polled_at, &members).is_empty());
         here.on_response(NodeId(2), &there.response(0));
         assert!(times(&here, polled_at, 2).is_empty(), "nobody had read the history");

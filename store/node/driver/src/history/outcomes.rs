@@ -75,7 +75,8 @@ fn range_of(took: Duration) -> usize {
 
 /// The longest latency in a range, in microseconds.
 fn end_us(range: usize) -> u64 {
-    let (power, part) = (range as u32 / RANGES_PER_POWER, u64::from(range as u32 % RANGES_PER_POWER));
+    let power = range as u32 / RANGES_PER_POWER;
+    let part = u64::from(range as u32 % RANGES_PER_POWER);
     if power == 0 { part } else { ((RANGES_PER_POWER as u64 + part + 1) << (power - 1)) - 1 }
 }
 

@@ -226,7 +226,8 @@ impl Keyspace {
         }
         let deadline = self.deadline(RequestOptions { timeout, ..RequestOptions::default() });
         let (waiting, completion) = self.node.shared.waiters.register();
-        let (group, sequence) = (self.shard().group.id, waiting.sequence);
+        let group = self.shard().group.id;
+        let sequence = waiting.sequence;
         self.send(Event::Input(Input::Wait { group, sequence, written, copies, deadline }))?;
         match self.wait(completion, deadline).await? {
             Completion::Redis(RedisResponse { body: ShardResponse::Replies(replies), .. }) => {

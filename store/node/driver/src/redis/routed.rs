@@ -53,8 +53,8 @@ impl<'a> Routed<'a> {
         quorum: Quorum,
         unblocked: Option<oneshot::Receiver<()>>,
     ) -> Self {
-        let (router, (effects, pending, unsent)) =
-            (Router::new(keyspace.hosted.routing.clone(), session), Default::default());
+        let router = Router::new(keyspace.hosted.routing.clone(), session);
+        let (effects, pending, unsent) = Default::default();
         Routed { keyspace, state: Some(RouterState { router, quorum, unblocked, effects, pending, unsent }) }
     }
 
@@ -68,7 +68,8 @@ impl<'a> Routed<'a> {
 
     /// Passes an input that arrived at `now`. Returns the next effect that is for the caller.
     pub async fn run(&mut self, mut now: Time, mut input: Input) -> Effect {
-        let (keyspace, state) = (self.keyspace, self.state());
+        let keyspace = self.keyspace;
+        let state = self.state();
         loop {
             if let Some(effect) = state.step(keyspace, now, input) {
                 return effect;
@@ -88,7 +89,8 @@ impl Drop for Routed<'_> {
         // Without a runtime, the program is ending, and nobody can wait for a response.
         let runtime = (!state.router.is_idle()).then(Handle::try_current).and_then(Result::ok);
         let Some(runtime) = runtime else { return state.forget_pending(self.keyspace) };
-        let (keyspace, mut state) = (self.keyspace.clone(), self.state.take().expect("it was there"));
+        let keyspace = self.keyspace.clone();
+        let mut state = self.state.take().expect("it was there");
         runtime.spawn(async move {
             while !state.router.is_idle() {
                 let input = state.next_input(&keyspace).await;
@@ -172,7 +174,8 @@ impl Keyspace {
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body {
             self.count_load(number, commands.len(), |at| commands[at].keys().next());
         }
-        let (group, has_leader) = (shard.group.id, shard.group.has_leader);
+        let group = shard.group.id;
+        let has_leader = shard.group.has_leader;
         if !has_leader && self.node.peer_directory.bootstrapping.is_pending() {
             // Another member may know that this one has lost its data.
             return Err(RequestFailure::NoLeader);
@@ -208,7 +211,8 @@ impl Keyspace {
 
     /// Cancels a blocking command. It gets a response nevertheless.
     fn cancel(&self, pending: &Pending) {
-        let (shard, origin) = (&self.hosted.shards[pending.shard], Origin::Here(pending.sequence));
+        let shard = &self.hosted.shards[pending.shard];
+        let origin = Origin::Here(pending.sequence);
         // The cancellation takes the same way as the request, so that it does not overtake it. The group may have the
         // request by now even if it was sent to the machine. If not, it informs the machine.
         let via_group = pending.via_group || shard.group.is_reloading();

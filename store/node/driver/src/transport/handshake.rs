@@ -612,8 +612,8 @@ mod tests {
         let secret = PeerSecret::generate().expect("random");
         let check = async |cluster: u64, directory: u64, expect: Option<Refused>| {
             let (mut one, mut other) = tokio::io::duplex(1024);
-            let (hello, proof) =
-                (Hello { cluster: ClusterId(cluster), ..hello() }, || Some(secret.begin(b"")));
+            let hello = Hello { cluster: ClusterId(cluster), ..hello() };
+            let proof = || Some(secret.begin(b""));
             let (response, accepted) = tokio::join!(
                 register(&mut one, &hello, DirectoryId(directory), proof()),
                 accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof())
@@ -657,7 +657,8 @@ mod tests {
         // An attacker forwards every byte and records those of the dialer.
         let mut recorded = Vec::new();
         let listen = async {
-            let (mut up, mut down) = ([0; 1], [0; 1]);
+            let mut up = [0; 1];
+            let mut down = [0; 1];
             loop {
                 tokio::select! {
                     read = wire.read_exact(&mut up) => {

@@ -76,10 +76,13 @@ pub async fn read_connections<F>(mut connections: mpsc::Receiver<PlainConnection
 where
     F: AsyncFn(NodeId, GroupId, PeerMessage, Time) + 'static,
 {
-    let (accepted, permits) = (Rc::new(accepted), Rc::new(Semaphore::new(CONNECTIONS_MAX)));
+    let accepted = Rc::new(accepted);
+    let permits = Rc::new(Semaphore::new(CONNECTIONS_MAX));
     let warned_at = Rc::new(Cell::new(None));
     while let Some((stream, hello)) = connections.recv().await {
-        let (accepted, permits, warned_at) = (accepted.clone(), permits.clone(), warned_at.clone());
+        let accepted = accepted.clone();
+        let permits = permits.clone();
+        let warned_at = warned_at.clone();
         tokio::task::spawn_local(async move {
             let from = hello.from;
             let read = async { listen(TcpStream::from_std(stream)?, &accepted, hello, &permits).await };
@@ -105,7 +108,9 @@ where
     let mut listener = Listener::new(listener);
     loop {
         let (stream, address) = listener.next().await;
-        let (accepted, handshakes, permits) = (accepted.clone(), handshakes.clone(), permits.clone());
+        let accepted = accepted.clone();
+        let handshakes = handshakes.clone();
+        let permits = permits.clone();
         let warned_at = warned_at.clone();
         tokio::task::spawn_local(async move {
             if let Err(error) = serve(stream, &accepted, &handshakes, &permits).await
@@ -343,7 +348,9 @@ where
         let mut long = None;
         if frame::begins_long(&buffer) {
             let Some(read) = read_long(stream, buffer, traffic.clone()).await? else { return Ok(()) };
-            (stream, buffer, long) = (read.stream, read.buffer, Some(read.body));
+            stream = read.stream;
+            buffer = read.buffer;
+            long = Some(read.body);
         }
         while let Some(body) = long.take().map_or_else(|| frame::take(&mut buffer), |body| Ok(Some(body)))? {
             if let Some(bootstrap_id) = frame::bootstrap_id(&body) {
@@ -356,7 +363,8 @@ where
                     accepted.on_envelope(hello.from, envelope).await;
                 }
                 received => {
-                    let (from, lane) = (hello.from, received.1.lane());
+                    let from = hello.from;
+                    let lane = received.1.lane();
                     accepted
                         .on_message(Origin { from, neighbor: from, lane, access }, &traffic, received)
                         .await;
@@ -405,7 +413,8 @@ impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
         traffic: &PeerTraffic,
         received: (GroupId, PeerMessage, Sent),
     ) {
-        let (Origin { from, neighbor, lane, access }, (group, message, sent)) = (origin, received);
+        let Origin { from, neighbor, lane, access } = origin;
+        let (group, message, sent) = received;
         let node = &self.default_keyspace.node;
         let now = node.clock.now();
         if lane == Lane::Urgent {

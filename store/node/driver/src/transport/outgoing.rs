@@ -134,7 +134,9 @@ impl Outgoing {
         traffic: Arc<PeerTraffic>,
         clock: Clock,
     ) -> Self {
-        let (queue, wake, runtime) = (Mutex::default(), Notify::new(), Handle::current());
+        let queue = Mutex::default();
+        let wake = Notify::new();
+        let runtime = Handle::current();
         let shared = Arc::new(Shared { queue, wake, runtime, traffic, clock });
         let connecting = keep_connected(addresses.clone(), hello, security, shared.clone(), peer_directory);
         let task = tokio::task::spawn_local(connecting);
@@ -294,7 +296,8 @@ async fn keep_connected(
                 *shared.queue.hold() = Queue::default();
                 tracing::info!(peer = %hello.to, address, lane = hello.lane, %error, "lost the connection to a peer");
                 // The next attempt starts with the address that worked.
-                (attempt, began_at) = (at, Instant::now());
+                attempt = at;
+                began_at = Instant::now();
             }
             // Another member now has this address. The next address may be right.
             Err(HandshakeError::Refused(Refused::Receiver)) if !attempt.is_multiple_of(addresses.len()) => {
@@ -378,7 +381,8 @@ async fn write_queued(shared: &Shared, connection: &Arc<Link>, peer_directory: &
 
 /// Writes a frame on another thread. Returns its size.
 async fn write_long(frame: JoinHandle<Vec<u8>>, connection: Arc<Link>) -> io::Result<usize> {
-    let (frame, runtime) = (frame.await?, Handle::current());
+    let frame = frame.await?;
+    let runtime = Handle::current();
     let write = move || runtime.block_on(write_all(&connection, &frame)).map(|()| frame.len());
     tokio::task::spawn_blocking(write).await?
 }
@@ -445,7 +449,8 @@ mod tests {
         };
         let peer_directory = Arc::new(PeerDirectory::new(NodeId(1), &[], true));
         let run = async {
-            let (traffic, clock) = (Arc::default(), Clock::start());
+            let traffic = Arc::default();
+            let clock = Clock::start();
             let lane =
                 Outgoing::start(addresses, hello, PeerSecurity::default(), peer_directory, traffic, clock);
             tokio::time::timeout(TIMEOUT, peer(listener)).await.expect("the lane connects");

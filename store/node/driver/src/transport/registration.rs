@@ -36,7 +36,8 @@ pub async fn register_with_all(
             continue;
         };
         let hello = Hello { to: id, ..hello.clone() };
-        let (security, peer_directory) = (security.clone(), peer_directory.clone());
+        let security = security.clone();
+        let peer_directory = peer_directory.clone();
         tasks.spawn_local(async move {
             register_with(&member, &hello, directory, &security, &peer_directory).await
         });

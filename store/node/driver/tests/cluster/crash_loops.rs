@@ -76,7 +76,8 @@ async fn works(nodes: &[Running], key: &'static str, keys: usize) {
 
 /// Sends the poison through the first node, and restarts nodes that die until one names the entry. Returns the report.
 async fn crash(configs: &[NodeConfig], nodes: &mut Vec<Running>) -> (String, EntryId) {
-    let (first, mut report) = (keyspace(&nodes[0]), None);
+    let first = keyspace(&nodes[0]);
+    let mut report = None;
     let sending = tokio::spawn(async move {
         // Only one entry may contain it.
         while write(&first, POISON).await.is_err_and(|failure| !failure.may_be_done()) {

@@ -20,12 +20,14 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 type Cut = watch::Sender<Vec<(NodeId, NodeId)>>;
 
 async fn behind_proxies(configs: &mut [NodeConfig]) -> Cut {
-    let (cut, secret) = (Cut::default(), PeerSecret::generate().expect("random"));
+    let cut = Cut::default();
+    let secret = PeerSecret::generate().expect("random");
     for (at, config) in configs.iter_mut().enumerate() {
         let hidden = format!("127.0.0.1:{}", quorate_processes::free_port().expect("a free port"));
         let public = config.listen_peer.replace(hidden.clone()).expect("it has peers");
         config.peer_secret = Some(secret.clone());
-        let (proxy, cut) = (TcpListener::bind(public).await.expect("it is free"), cut.clone());
+        let proxy = TcpListener::bind(public).await.expect("it is free");
+        let cut = cut.clone();
         let to = config.members[at].id;
         tokio::spawn(async move {
             while let Ok((near, _)) = proxy.accept().await {
@@ -39,7 +41,8 @@ async fn behind_proxies(configs: &mut [NodeConfig]) -> Cut {
 async fn carry(mut near: TcpStream, to: NodeId, address: String, cut: Cut) -> io::Result<()> {
     let mut head = [0; DIALER_LEN_BYTES];
     near.read_exact(&mut head).await?;
-    let (link, mut cut) = ((dialer(&head), to), cut.subscribe());
+    let link = (dialer(&head), to);
+    let mut cut = cut.subscribe();
     if !cut.borrow().contains(&link) {
         let mut far = TcpStream::connect(address).await?;
         far.write_all(&head).await?;
@@ -102,7 +105,8 @@ async fn a_node_without_a_majority_refuses_what_needs_one() {
     let mut configs = configs(dir.path(), 2);
     let cut = behind_proxies(&mut configs).await;
     let nodes: Vec<_> = configs.iter().map(|config| start(config).expect("starts")).collect();
-    let (node, [me, other]) = (&nodes[0], [0, 1].map(|at| nodes[at].handle().node_id()));
+    let node = &nodes[0];
+    let [me, other] = [0, 1].map(|at| nodes[at].handle().node_id());
     until("a write", async || put(node, "before", 1).await.is_ok()).await;
     until("a report", async || node.handle().links().contains_key(&other)).await;
 

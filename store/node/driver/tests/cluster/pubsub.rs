@@ -33,7 +33,8 @@ async fn subscribe(node: &Running, topics: &[(Kind, &'static str)]) -> Receiver<
 }
 
 fn publish(node: &Running, channel: &'static str, payload: &str) -> usize {
-    let (channel, payload) = (Bytes::from_static(channel.as_bytes()), Bytes::from(payload.to_owned()));
+    let channel = Bytes::from_static(channel.as_bytes());
+    let payload = Bytes::from(payload.to_owned());
     node.handle().pubsub().publish(&Message {
         keyspace: Default::default(),
         kind: Kind::Channel,

@@ -23,7 +23,8 @@ async fn until(what: &str, is_true: impl AsyncFn() -> bool) {
 /// Repeats a command until it has this reply.
 async fn expect(node: &Running, line: &str, reply: Reply) {
     let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
-    let (command, expected) = (Command::parse(args, 0).expect("a command"), [reply]);
+    let command = Command::parse(args, 0).expect("a command");
+    let expected = [reply];
     let players = crate::served(node, "players");
     until(line, async || {
         let response =
@@ -36,7 +37,8 @@ async fn expect(node: &Running, line: &str, reply: Reply) {
 
 /// Takes the next step. Returns whether none is left.
 async fn recover(node: &Handle, recovery: &Recovery) -> bool {
-    let (default, reports) = (node.default_keyspace(), node.recovery_reports(false).await);
+    let default = node.default_keyspace();
+    let reports = node.recovery_reports(false).await;
     let reports = reports.into_iter().map(|(id, report)| (id, report.groups)).collect();
     let plan = recovery.plan(default.local_view().members(), &reports).unwrap_or_default();
     if let Some(command) = plan.command {
@@ -75,8 +77,8 @@ async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
     expect(&nodes[0], "FLUSHALL", Reply::OK).await;
     let lost = nodes.drain(2..).map(|node| node.handle().node_id()).collect();
     nodes.push(start(&configs[4]).expect("starts again"));
-    let (handle, recovery) =
-        (nodes[0].handle(), Recovery { lost, allows_empty: false, index_gap: INDEX_GAP });
+    let handle = nodes[0].handle();
+    let recovery = Recovery { lost, allows_empty: false, index_gap: INDEX_GAP };
     until("all shards work", async || recover(handle, &recovery).await).await;
     for node in &nodes {
         let players = crate::served(node, "players");

@@ -108,7 +108,8 @@ async fn transfers_between_shards_keep_the_sum_while_leaders_go() {
     let mut nodes: Vec<Option<Running>> =
         configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
     until_done(nodes[0].as_ref().expect("it runs"), "MSET a 0 b 0 c 0 d 0").await;
-    let (mut done, mut reads) = (0, 0);
+    let mut done = 0;
+    let mut reads = 0;
     for n in 0..90 {
         if n % 30 == 10 {
             drop(nodes[n / 30].take());
@@ -252,8 +253,10 @@ async fn a_cross_shard_command_does_not_starve_beside_busy_writers() {
 async fn scripts_and_functions_belong_to_all_shards() {
     let dir = tempfile::tempdir().expect("a directory");
     let nodes = start_sharded(dir.path()).await;
-    let (number, script) = (Reply::Integer, "return(redis.call('INCR',KEYS[1]))");
-    let (name, unknown) = (script_name(script.as_bytes()), script_name(b"unknown"));
+    let number = Reply::Integer;
+    let script = "return(redis.call('INCR',KEYS[1]))";
+    let name = script_name(script.as_bytes());
+    let unknown = script_name(b"unknown");
     let multi = async |lines: &[&str]| {
         let request = Request::Transaction {
             watched: Vec::new(),
@@ -311,7 +314,8 @@ async fn after_watch(node: &Running, keys: &[&'static str], lines: &[&str]) -> (
         watched
     };
     loop {
-        let (watched, commands) = (watch().await, lines.iter().copied().map(command).collect());
+        let watched = watch().await;
+        let commands = lines.iter().copied().map(command).collect();
         let transaction = Request::Transaction { watched: watched.clone(), commands };
         let Response::Replies(mut replies) = execute(node, transaction.clone()).await else {
             panic!("no replies")
@@ -341,7 +345,8 @@ async fn start_sharded(dir: &Path) -> Vec<Running> {
 async fn scripts_use_keys_of_other_shards_without_declaring_them() {
     let dir = tempfile::tempdir().expect("a directory");
     let nodes = start_sharded(dir.path()).await;
-    let (number, text) = (Reply::Integer, Reply::text);
+    let number = Reply::Integer;
+    let text = Reply::text;
     let add = "EVAL redis.call('INCR',KEYS[1])redis.pcall('INCR','b')return(redis.call('INCR','c')) 1 a";
     for node in &nodes {
         until_done(node, "MSET a 1 b 2 c 3 d 4").await;
@@ -376,7 +381,9 @@ async fn a_flush_deletes_the_keys_of_all_shards_at_one_moment() {
     let nodes = start_sharded(dir.path()).await;
     let mut complete = 0;
     for flush in ["FLUSHALL", "FLUSHDB ASYNC"].into_iter().cycle().take(60) {
-        let (flush, set, count) = ([flush], ["MSET a 1 b 2 c 3 d 4"], ["EXISTS a b c d"]);
+        let flush = [flush];
+        let set = ["MSET a 1 b 2 c 3 d 4"];
+        let count = ["EXISTS a b c d"];
         let (flushed, written, during) = tokio::join!(
             send_request(&nodes[0], &flush),
             send_request(&nodes[1], &set),
@@ -391,7 +398,8 @@ async fn a_flush_deletes_the_keys_of_all_shards_at_one_moment() {
     assert!(complete > 30, "all three requests succeed in most rounds: {complete} of 60");
     let replies =
         send_request(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"]).await;
-    let (number, refusal) = (Reply::Integer, Reply::error("ERR syntax error"));
+    let number = Reply::Integer;
+    let refusal = Reply::error("ERR syntax error");
     assert_eq!(replies, Ok(vec![Reply::OK, refusal, number(1), Reply::OK, number(0)]));
 }
 
@@ -403,7 +411,8 @@ async fn count_while_leaders_go(declarations: &Declarations) {
     }
     let mut nodes: Vec<Option<Running>> =
         configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
-    let (mut done, mut unknown) = (0, 0);
+    let mut done = 0;
+    let mut unknown = 0;
     for round in 0..3 {
         for n in 0..60 {
             if n == 30 {

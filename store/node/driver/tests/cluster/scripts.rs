@@ -65,7 +65,8 @@ async fn a_rate_limiter_stays_exact_during_a_failover() {
         responses.extend(requests.join_all().await);
     }
     let count = |response| responses.iter().filter(|other| **other == response).count();
-    let (admitted, unknown) = (count(Some(true)), count(None));
+    let admitted = count(Some(true));
+    let unknown = count(None);
     assert!((admitted..=admitted + unknown).contains(&LIMIT), "{admitted} admitted, {unknown} unknown");
     assert!(admitted > REQUESTS[0], "the new leader admits requests: {admitted} admitted, {unknown} unknown");
 }

@@ -55,7 +55,8 @@ async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
 /// Repeats a command until it gets a reply.
 async fn call(node: &Running, args: &[&'static str]) -> Reply {
     let command = Command::parse(args.iter().copied().map(Bytes::from).collect(), 0).expect("a command");
-    let (keyspace, mut reply) = (crate::served(node, "data"), None);
+    let keyspace = crate::served(node, "data");
+    let mut reply = None;
     until("a reply", async || {
         let response =
             keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default());
@@ -73,7 +74,8 @@ async fn call(node: &Running, args: &[&'static str]) -> Reply {
 async fn check_informed(nodes: &[Running]) {
     let mut clients = Vec::new();
     for node in nodes {
-        let (client, pubsub) = (Arc::new(Client::default()), node.handle().pubsub());
+        let client = Arc::new(Client::default());
+        let pubsub = node.handle().pubsub();
         let keyspace = node.handle().selected(0).expect("a keyspace has database 0").id();
         let topic = Topic { keyspace, kind: Kind::Channel, name: "__keyevent@0__:set".into() };
         pubsub.subscribe(&(client.clone() as Arc<dyn Subscriber>), &[topic]).await;

@@ -42,7 +42,8 @@ impl EntryId {
 
     fn parse(text: &str) -> Option<EntryId> {
         let parts: Vec<&str> = text.split(':').collect();
-        let (group, number) = (GroupId(parts.first()?.parse().ok()?), parts.last()?.parse().ok()?);
+        let group = GroupId(parts.first()?.parse().ok()?);
+        let number = parts.last()?.parse().ok()?;
         match parts[..] {
             [_, term, _] => {
                 Some(EntryId::Raft { group, term: Term(term.parse().ok()?), index: LogIndex(number) })

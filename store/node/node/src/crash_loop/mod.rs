@@ -141,7 +141,8 @@ impl EntryGuard {
     /// Counts an entry, and returns whether it is watched.
     pub(crate) fn count(&mut self) -> bool {
         let is_watched = self.is_watching();
-        (self.unwatched, self.left) = (self.unwatched.saturating_sub(1), self.left.saturating_sub(1));
+        self.unwatched = self.unwatched.saturating_sub(1);
+        self.left = self.left.saturating_sub(1);
         is_watched
     }
 }

@@ -65,7 +65,8 @@ impl Keyspace {
 
 /// Whether the keyspace can have the limit that it declares.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
-    let (name, level) = (keyspace.name.clone(), keyspace.level);
+    let name = keyspace.name.clone();
+    let level = keyspace.level;
     let is_cache = keyspace.eviction.is_some() || keyspace.maxmemory.is_some();
     if is_cache && keyspace.data != Data::Redis {
         Err(DeclarationError::CacheWithoutRedis { name })

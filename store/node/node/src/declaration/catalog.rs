@@ -83,7 +83,8 @@ impl Declarations {
     /// settings. Also returns the names in `file` that contradict the backup, and are ignored.
     #[must_use]
     pub fn seed(&self, file: &Declarations, first_candidate: NodeId) -> (CatalogChange, Vec<String>) {
-        let (mut all, mut ignored) = (self.clone(), Vec::new());
+        let mut all = self.clone();
+        let mut ignored = Vec::new();
         let mut declared: Vec<&Keyspace> = file.iter().collect();
         declared.sort_by_key(|keyspace| keyspace.id);
         for keyspace in declared {

@@ -123,7 +123,8 @@ impl Change {
             Change::Purge { id } => vec![planner.purge(*id)?],
             Change::Swap { name, other } => planner.swap(name, other)?.into(),
         };
-        let (id, version) = (entries[0].0, list.catalog.version);
+        let id = entries[0].0;
+        let version = list.catalog.version;
         let is_news = entries.iter().any(|(id, entry)| list.catalog.keyspaces.get(id) != Some(entry));
         let keyspaces = entries.into_iter().collect();
         Ok(PlannedChange {
@@ -253,7 +254,8 @@ impl Planner<'_> {
     }
 
     fn split(&self, name: &str, at: u8) -> Result<Entry, ChangeRefusal> {
-        let (was, name) = (self.serving(name)?, name.to_owned());
+        let was = self.serving(name)?;
+        let name = name.to_owned();
         if was.level != Level::Linearizable || was.data != Data::Redis {
             return Err(ChangeRefusal::NotSplittable { name });
         } else if !was.may_split() {
@@ -290,7 +292,8 @@ impl Planner<'_> {
     }
 
     fn swap(&self, name: &str, other: &str) -> Result<[Entry; 2], ChangeRefusal> {
-        let (old, new) = (self.removable(name)?, self.removable(other)?);
+        let old = self.removable(name)?;
+        let new = self.removable(other)?;
         if old.data != new.data || old.id == new.id {
             return Err(ChangeRefusal::Unlike { name: name.to_owned(), other: other.to_owned() });
         } else if new.has_numbers() {

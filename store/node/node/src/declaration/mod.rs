@@ -190,7 +190,8 @@ impl Keyspace {
     /// A linearizable keyspace with durability on disk.
     #[must_use]
     pub fn plain(name: &str, data: Data) -> Keyspace {
-        let (level, durability) = (Level::Linearizable, Durability::default());
+        let level = Level::Linearizable;
+        let durability = Durability::default();
         Keyspace {
             id: if name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { GroupId(0) },
             name: name.to_owned(),
@@ -661,7 +662,8 @@ mod tests {
 
     #[test]
     fn ids_do_not_depend_on_the_order_of_the_file() {
-        let (a, b) = (one("a", "linearizable"), one("b", "linearizable"));
+        let a = one("a", "linearizable");
+        let b = one("b", "linearizable");
         let ab = Declarations::parse(&(a.clone() + &b)).unwrap();
         let ba = Declarations::parse(&(b + &a)).unwrap();
         assert_eq!(ab, ba);

@@ -90,7 +90,8 @@ impl Keyspace {
 
 /// Checks that the keyspace can be sharded as declared.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
-    let (name, level) = (keyspace.name.clone(), keyspace.level);
+    let name = keyspace.name.clone();
+    let level = keyspace.level;
     if keyspace
         .split_bytes
         .is_some_and(|size| !keyspace.may_split() || size.0 < quorate_membership::Usage::LEN_MIN_BYTES)
@@ -184,7 +185,8 @@ mod tests {
             let declared = Declarations::parse(&players("linearizable", &format!("replicas = {replicas}\n")));
             declared.map(|declared| declared.get("players").unwrap().clone())
         };
-        let (three, five) = (placed(3).unwrap(), placed(5).unwrap());
+        let three = placed(3).unwrap();
+        let five = placed(5).unwrap();
         assert!(three.shards().len() == 1 && five.replacing(&three).is_ok());
         assert!(placed(2).unwrap_err().to_string().contains("use 3 or more"));
         check(&(one("orders", "linearizable") + "replicas = 3\n"), "need `data = \"redis\"`");

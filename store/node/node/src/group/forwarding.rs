@@ -294,7 +294,8 @@ impl Forwarding {
                 _ => {
                     // After a handover, the former leader still responds.
                     let sent = self.forwarder.get_mut(number).expect("it was there a moment ago");
-                    (sent.is_untraceable, sent.until) = (true, sent.until.min(context.now + LATE_RESPONSE));
+                    sent.is_untraceable = true;
+                    sent.until = sent.until.min(context.now + LATE_RESPONSE);
                 }
             }
         }
@@ -415,7 +416,8 @@ mod tests {
 
     #[test]
     fn a_cancellation_can_overtake_its_request() {
-        let (me, other) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
         let context =
             Context { now: Time::from_millis(1), me, group: GroupId(1), term: Term(1), leader: Some(me) };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
@@ -459,7 +461,9 @@ mod tests {
     /// not know that it was replaced.
     #[test]
     fn a_forwarded_read_needs_a_new_proof() {
-        let (me, other, now) = (NodeId(1), NodeId(2), Time::from_millis(1));
+        let me = NodeId(1);
+        let other = NodeId(2);
+        let now = Time::from_millis(1);
         let context = Context { now, me, group: GroupId(1), term: Term(1), leader: Some(me) };
         let request = ForwardedRequest {
             range_end: None,
@@ -467,7 +471,8 @@ mod tests {
             timeout_ms: 3_000,
             seen: LogIndex(0),
         };
-        let (forward, quorum) = (ForwardId { incarnation: 1, number: 1 }, Quorum::default());
+        let forward = ForwardId { incarnation: 1, number: 1 };
+        let quorum = Quorum::default();
         let batch = RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
         let mut effects = Vec::new();
         Forwarding::new(1, SoleLeader::default()).on_requests(context, other, now, batch, &mut effects);
@@ -493,8 +498,10 @@ mod tests {
                 term: Term(term),
                 leader: Some(NodeId(term + 1)),
             };
-            let (mut forwarding, mut out) = (Forwarding::new(1, SoleLeader::default()), Vec::new());
-            let (origin, deadline) = (Origin::Here(1), Time::from_millis(5_000));
+            let mut forwarding = Forwarding::new(1, SoleLeader::default());
+            let mut out = Vec::new();
+            let origin = Origin::Here(1);
+            let deadline = Time::from_millis(5_000);
             let request = RedisRequest {
                 range_end: None,
                 origin,
@@ -529,7 +536,9 @@ mod tests {
 
     #[test]
     fn a_former_leader_returns_requests_that_it_has_not_accepted() {
-        let (me, other, mut forwarding) = (NodeId(1), NodeId(2), Forwarding::new(1, SoleLeader::default()));
+        let me = NodeId(1);
+        let other = NodeId(2);
+        let mut forwarding = Forwarding::new(1, SoleLeader::default());
         let mut is_returned = |now_term, term, number| {
             let leader = Some(if now_term == 2 { me } else { other });
             let context = Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
@@ -539,8 +548,9 @@ mod tests {
                 timeout_ms: 9,
                 seen: LogIndex(0),
             };
-            let (forward, quorum, mut out) =
-                (ForwardId { incarnation: 1, number }, Quorum::default(), Vec::new());
+            let forward = ForwardId { incarnation: 1, number };
+            let quorum = Quorum::default();
+            let mut out = Vec::new();
             let batch =
                 RequestBatch { term: Term(term), forward, first: number, quorum, requests: vec![request] };
             forwarding.on_requests(context, other, Time(0), batch, &mut out);
@@ -561,7 +571,8 @@ mod tests {
             term: Term(term),
             leader: Some(NodeId(term + 1)),
         };
-        let (mut forwarding, mut out) = (Forwarding::new(1, SoleLeader::default()), Vec::new());
+        let mut forwarding = Forwarding::new(1, SoleLeader::default());
+        let mut out = Vec::new();
         let request =
             |client| RedisRequest::new(Origin::Here(client), command(&["INCR", "a"]), Time(u64::MAX));
         forwarding.forward(context(0, 1), vec![request(1)], &mut out);
@@ -579,7 +590,8 @@ mod tests {
 
     #[test]
     fn nothing_is_taken_for_clients_of_a_member_that_does_not_respond() {
-        let (me, other) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
         let context =
             Context { now: Time::from_millis(1), me, group: GroupId(1), term: Term(1), leader: Some(me) };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
@@ -590,7 +602,8 @@ mod tests {
                 timeout_ms: 3_000,
                 seen: LogIndex(0),
             };
-            let (forward, quorum) = (ForwardId { incarnation: 1, number }, Quorum::default());
+            let forward = ForwardId { incarnation: 1, number };
+            let quorum = Quorum::default();
             let batch =
                 RequestBatch { term: Term(1), forward, first: number, quorum, requests: vec![request] };
             forwarding.on_requests(context, other, Time(0), batch, &mut Vec::new());
@@ -610,7 +623,8 @@ mod tests {
     #[test]
     fn a_script_gets_more_time_only_while_its_leader_runs_it() {
         let check = |confirmed_ms: &[u64], other_leads_at_ms: Option<u64>, ends_at_ms: u64| {
-            let (mut forwarding, mut out) = (Forwarding::new(1, SoleLeader::default()), Vec::new());
+            let mut forwarding = Forwarding::new(1, SoleLeader::default());
+            let mut out = Vec::new();
             let request = RedisRequest {
                 range_end: None,
                 origin: Origin::Here(1),
@@ -658,7 +672,8 @@ mod tests {
     #[test]
     fn the_log_decides_what_becomes_of_requests_to_a_lost_leader() {
         let check = |(unknown_upto, since): (u64, u64), expect: [Option<RequestFailure>; 2]| {
-            let (me, mut out) = (NodeId(1), Vec::new());
+            let me = NodeId(1);
+            let mut out = Vec::new();
             let context = |now_ms, term, leader| Context {
                 now: Time::from_millis(now_ms),
                 me,

@@ -176,7 +176,8 @@ mod tests {
             let id = ProposalId { origin: OTHER, sequence: 1 };
             let proposals = vec![Proposal { id, command: command(OTHER, 1) }];
             let body = Body::Forward { forward: ForwardId { incarnation: 1, number: 1 }, proposals };
-            let (last, term) = (group.raft().last_index(), group.raft().term());
+            let last = group.raft().last_index();
+            let term = group.raft().term();
             receive_after(held_up, &mut group, term, body);
             assert_eq!(group.raft().last_index() > last, is_taken, "{held_up:?}");
         }
@@ -190,7 +191,8 @@ mod tests {
             number += 1;
             let proposals = vec![Proposal { id: ProposalId { origin: OTHER, sequence: 1 }, command }];
             let body = Body::Forward { forward: ForwardId { incarnation: 1, number }, proposals };
-            let (last, term) = (group.raft().last_index(), group.raft().term());
+            let last = group.raft().last_index();
+            let term = group.raft().term();
             let (ignored, _) = receive(&mut group, term, body);
             assert_eq!(ignored, (!is_taken).then_some(InvalidMessage::Command));
             assert_eq!(group.raft().last_index() > last, is_taken);

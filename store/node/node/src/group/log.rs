@@ -46,7 +46,8 @@ impl Group {
 
     /// Informs the log if its first entries are no longer needed, or if other members need other ones.
     pub(crate) fn compact_log(&mut self, out: &mut Vec<Effect>) {
-        let (upto, retention) = (self.raft.droppable_index().max(self.compacted.0), self.raft.retention());
+        let upto = self.raft.droppable_index().max(self.compacted.0);
+        let retention = self.raft.retention();
         if upto > self.compacted.0 || *retention != self.compacted.1 {
             self.compacted = (upto, retention.clone());
             out.push(Effect::CompactLog { group: self.id, upto, retention: retention.clone() });

@@ -16,8 +16,8 @@ impl Group {
             .iter_mut()
             .for_each(|forwarding| forwarding.nearby.set_members(list, self.id, self.me));
         if let Some(InitialVoters { first_candidate, voters, .. }) = list.groups.get(&self.id) {
-            let (members, campaigns) =
-                (Configuration::of_voters(voters.clone()), *first_candidate == self.me);
+            let members = Configuration::of_voters(voters.clone());
+            let campaigns = *first_candidate == self.me;
             self.raft_step(now, raft::Input::InitialMembers { members, campaigns }, out);
         }
         if let Some(preferred) = &mut self.preferred_leader {

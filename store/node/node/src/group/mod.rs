@@ -85,7 +85,8 @@ impl Group {
     /// Continues from the restored state of `raft`.
     #[must_use]
     pub fn new(id: GroupId, raft: Raft) -> Self {
-        let (me, compacted) = (raft.id(), (raft.droppable_index(), raft.retention().clone()));
+        let me = raft.id();
+        let compacted = (raft.droppable_index(), raft.retention().clone());
         Group {
             id,
             me,
@@ -123,7 +124,8 @@ impl Group {
     /// The state of the group for operators.
     #[must_use]
     pub fn status(&self) -> ShardStatus {
-        let (members, (term, leader)) = (self.members(), self.leader());
+        let members = self.members();
+        let (term, leader) = self.leader();
         ShardStatus {
             group: self.id,
             role: Some(self.raft.role()),
@@ -421,7 +423,8 @@ impl Group {
         let verdict = self.checkpoints.record_own(index, hash);
         self.on_comparison(verdict, out);
         if self.raft.role() == Role::Leader {
-            let (group, me) = (self.id, self.me);
+            let group = self.id;
+            let me = self.me;
             let message = PeerMessage::Checkpoint { index, hash, version: ClusterVersion::SUPPORTED };
             let others = self.raft.configuration().members().filter(|to| *to != me);
             out.extend(others.map(|to| Effect::Send { to, group, message: message.clone() }));

@@ -72,8 +72,8 @@ impl NearbyReads {
         out: &mut Vec<Effect>,
     ) {
         let timeout = RESPONSE_TIMEOUT.min(request.deadline.since(now) / 2);
-        let (max_staleness, read) =
-            (request.max_staleness.unwrap_or_default(), Box::new(forwarded(&request, timeout)));
+        let max_staleness = request.max_staleness.unwrap_or_default();
+        let read = Box::new(forwarded(&request, timeout));
         send(group, to, RedisMessage::StaleRead { number, max_staleness, read }, out);
         self.sent.insert(number, SentRead { request, to, until: now + timeout });
     }

@@ -108,7 +108,8 @@ impl Group {
     /// The newest known term, and its leader. The term of a core that is not a member says nothing about the group.
     #[must_use]
     pub fn leader(&self) -> (Term, Option<NodeId>) {
-        let (term, leader) = (self.raft.term(), self.raft.leader());
+        let term = self.raft.term();
+        let leader = self.raft.leader();
         let is_newer = |hint: &LeaderHint| leader.is_none() || hint.term > term;
         match self.non_members.hint.as_ref().filter(|hint| !self.is_voter(self.me) && is_newer(hint)) {
             Some(hint) => (hint.term, Some(hint.leader)),
@@ -152,7 +153,8 @@ impl Group {
             let target = Configuration::new(voters, Vec::new(), target.learners().to_vec());
             return raft::Input::ChangeMembers { target };
         }
-        let (voters, next) = (present.voters().to_vec(), target.members().collect());
+        let voters = present.voters().to_vec();
+        let next = target.members().collect();
         raft::Input::ChangeMembers { target: Configuration::new(voters, Vec::new(), next) }
     }
 
@@ -172,7 +174,8 @@ impl Group {
         let leads = self.raft.role() == Role::Leader;
         self.non_members.announce_at = leads.then(|| now + INTERVAL);
         if leads {
-            let (term, members) = (self.raft.term(), self.raft.configuration().clone());
+            let term = self.raft.term();
+            let members = self.raft.configuration().clone();
             self.non_members.announced = members.clone();
             let message = RedisMessage::Leads { term, members };
             self.non_members().into_iter().for_each(|to| send(self.id, to, message.clone(), out));
@@ -261,7 +264,11 @@ mod tests {
 
     #[test]
     fn a_node_deletes_its_replica_when_it_has_applied_its_removal() {
-        let (me, leader, id, index, term) = (NodeId(1), NodeId(2), GroupId(1), LogIndex(1), Term(1));
+        let me = NodeId(1);
+        let leader = NodeId(2);
+        let id = GroupId(1);
+        let index = LogIndex(1);
+        let term = Term(1);
         let configuration = Configuration::of_voters(vec![me, leader]);
         let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
         let raft = Raft::new(Config::new(me), Restored { snapshot, ..Restored::default() }, Time(0), 1);

@@ -141,13 +141,15 @@ mod tests {
     use std::time::Duration;
 
     fn until(sequence: u64, deadline: u64) -> ReadRequest {
-        let (deadline, max_staleness) = (Time(deadline), Duration::ZERO);
+        let deadline = Time(deadline);
+        let max_staleness = Duration::ZERO;
         ReadRequest { sequence, deadline, require_leader: false, max_staleness }
     }
 
     #[test]
     fn a_batch_ends_or_waits_again() {
-        let (mut reads, now) = (Reads::default(), Time(1));
+        let mut reads = Reads::default();
+        let now = Time(1);
         assert!(reads.insert(until(1, 9)) && reads.insert(until(2, 9)));
         let first = reads.next_batch(now).expect("two wait");
         assert!(reads.insert(until(3, 9)));

@@ -9,7 +9,8 @@ use quorate_types::{LogIndex, Time, bug};
 
 impl Group {
     pub(super) fn report(&self) -> GroupReport {
-        let (raft, last_index) = (&self.raft, self.raft.last_index());
+        let raft = &self.raft;
+        let last_index = self.raft.last_index();
         GroupReport {
             term: raft.term().max(self.leader().0),
             last: (raft.term_at(last_index).unwrap_or_default(), last_index),
@@ -26,7 +27,8 @@ impl Group {
     }
 
     pub(super) fn on_recover(&mut self, now: Time, order: Order, out: &mut Vec<Effect>) {
-        let (own, (term, index)) = (self.report(), order.start);
+        let own = self.report();
+        let (term, index) = order.start;
         let mut is_valid = own.is_stranded && own.last == order.last && own.term < term && own.last.1 < index;
         bug!(LateRecoveryOrder, is_valid = true);
         let Some(forwarding) = self.forwarding.as_mut().filter(|_| is_valid && order.node == self.me) else {

@@ -190,7 +190,8 @@ impl Group {
 
     /// Checks forwarded requests. To be called at `check_at`, and when another leader is known.
     pub(crate) fn check_forwarded(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let (context, is_cut_off) = (self.forwarding_context(now), self.is_cut_off());
+        let context = self.forwarding_context(now);
+        let is_cut_off = self.is_cut_off();
         let Some(forwarding) = &mut self.forwarding else { return };
         if context.leader.is_some() && forwarding.known_leader != context.leader {
             forwarding.known_leader = context.leader;

@@ -44,7 +44,8 @@ pub fn restore(
     stored: SnapshotMeta,
 ) -> Result<(Restored, Option<LogWrite>), TablesBehindLog> {
     let RecoveredLog { mut hard_state, snapshot, entries, commit } = log;
-    let (mut applied, applied_term) = (stored.index, stored.term);
+    let mut applied = stored.index;
+    let applied_term = stored.term;
     if applied < snapshot.index {
         return Err(TablesBehindLog { applied, start: snapshot.index });
     }

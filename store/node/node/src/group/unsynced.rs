@@ -121,7 +121,8 @@ mod tests {
             write.entries[0].payload = payload;
             write
         };
-        let (members, step) = (Payload::Configuration(Configuration::default()), Bytes::from_static(&[4]));
+        let members = Payload::Configuration(Configuration::default());
+        let step = Bytes::from_static(&[4]);
         for awaited in [vote, with(members), with(Payload::NoOp), with(Payload::Command(step))] {
             let mut unsynced = Unsynced::default();
             assert!(unsynced.acknowledges(Time(0), WriteId(1), &entries(1), false));

@@ -99,7 +99,8 @@ impl Detours {
     ) -> Vec<(NodeId, PeerMessage)> {
         self.bootstrap_id = bootstrap_id;
         self.peers.retain(|id, _| routes.contains_key(id));
-        let (from, mut repeated) = (self.me, Vec::new());
+        let from = self.me;
+        let mut repeated = Vec::new();
         for (&to, route) in routes {
             let peer = self.peers.entry(to).or_default();
             peer.release_old(now);
@@ -111,7 +112,8 @@ impl Detours {
                 peer.kept().filter(|(kept, _)| now.since(kept.at) < KEPT_FOR)
             {
                 coverage_points::REPEATED_ON_NEW_ROUTE.reach();
-                let (lane, body) = (Lane::Bulk, Bytes::copy_from_slice(body));
+                let lane = Lane::Bulk;
+                let body = Bytes::copy_from_slice(body);
                 let envelope = Envelope { from, to, bootstrap_id, incarnation, lane, is_pubsub: false, body };
                 repeated.push((route.via.unwrap_or(to), PeerMessage::Envelope(envelope)));
             }
@@ -195,7 +197,8 @@ mod tests {
 
     #[test]
     fn requests_and_responses_are_repeated_when_the_route_changes() {
-        let (mut detours, at) = (Detours::new(NodeId(1)), Time::from_millis);
+        let mut detours = Detours::new(NodeId(1));
+        let at = Time::from_millis;
         route(&mut detours, 0, None, None);
         detours.keep(at(0), PEER, &request(), b"any process may have it", true);
         route(&mut detours, 0, None, Some(7));

@@ -166,7 +166,8 @@ impl LinkMonitor {
     pub fn on_report(&mut self, from: NodeId, report: Report) {
         if let Some(link) = self.links.get_mut(&from) {
             link.route.incarnation = Some(report.incarnation);
-            (link.report, link.heard_at) = (Some(report), self.running);
+            link.report = Some(report);
+            link.heard_at = self.running;
         }
     }
 
@@ -198,8 +199,10 @@ impl LinkMonitor {
         if now < self.report_at && state == self.reported {
             return Vec::new();
         }
-        (self.report_at, self.reported) = (now + REPORT_INTERVAL, state);
-        let (incarnation, [unheard, broken]) = (self.incarnation, &self.reported);
+        self.report_at = now + REPORT_INTERVAL;
+        self.reported = state;
+        let incarnation = self.incarnation;
+        let [unheard, broken] = &self.reported;
         let report =
             |id| Report { incarnation, hears_receiver: !unheard.contains(id), broken: broken.clone() };
         peers.keys().map(|id| (*id, report(id))).collect()
@@ -277,7 +280,8 @@ mod tests {
 
         /// Returns how often a route has changed.
         fn run(&mut self, for_ms: u64) -> usize {
-            let (count, mut changes) = (self.nodes.len() as u64, 0);
+            let count = self.nodes.len() as u64;
+            let mut changes = 0;
             for _ in 0..for_ms / 100 {
                 self.now_ms += 100;
                 for from in (1..=count).filter(|id| !self.paused.contains(id)) {

@@ -100,10 +100,13 @@ mod tests {
     /// first `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last
     /// run.
     fn run(mode: AutoCompaction, (starts, seconds): (u64, u64), writes: u64) -> (i64, usize) {
-        let (engine, mut result) = (MemoryEngine::new(), (0, 0));
+        let engine = MemoryEngine::new();
+        let mut result = (0, 0);
         for start in 0..starts {
             let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
-            let (mut compactor, start_ns, mut proposed) = (Compactor::new(mode), kv.log_time_ns(), 0);
+            let mut compactor = Compactor::new(mode);
+            let start_ns = kv.log_time_ns();
+            let mut proposed = 0;
             for second in 0..seconds {
                 let now = Time::from_millis(1_000 * (second + 1));
                 let log_time_ns = start_ns + now.0;

@@ -41,7 +41,8 @@ impl Expiry {
         self.postponed.retain(|_, since| now.since(*since) < POSTPONED_FOR);
         let mut due = view.due_leases(log_time_ns, MAX_EXPIRED_PER_ENTRY + self.postponed.len());
         due.retain(|(id, _)| !self.postponed.contains_key(id));
-        let (mut selected, mut left_len_bytes) = (Vec::new(), limit_len_bytes);
+        let mut selected = Vec::new();
+        let mut left_len_bytes = limit_len_bytes;
         for (id, renewal) in due.into_iter().take(MAX_EXPIRED_PER_ENTRY) {
             match deleted_len_bytes(view, &Command::LeaseRevoke { id }, limit_len_bytes)? {
                 Some(len_bytes) if len_bytes > left_len_bytes => break,
@@ -70,14 +71,17 @@ mod tests {
     fn leases_expire_as_far_as_the_disk_has_space() {
         let mut kv = Kv::open(Box::new(MemoryTables::new())).unwrap();
         for (id, len_bytes) in [(1, 5_000), (2, 600), (3, 300), (4, 600)] {
-            let (key, value, lease) = (id.to_string().into(), vec![0; len_bytes].into(), Some(LeaseId(id)));
+            let key = id.to_string().into();
+            let value = vec![0; len_bytes].into();
+            let lease = Some(LeaseId(id));
             let put = Command::Put(PutRequest { key, value, lease, ..PutRequest::default() });
             for command in [Command::LeaseGrant { id: LeaseId(id), ttl_s: 5 }, put] {
                 let (index, term) = kv.applied();
                 kv.apply(index.next(), term, Some(&command.into())).unwrap().outcome.unwrap();
             }
         }
-        let (view, mut expiry) = (kv.commit().unwrap().view, Expiry::default());
+        let view = kv.commit().unwrap().view;
+        let mut expiry = Expiry::default();
         let mut check = |now, spare_bytes, expect: &[i64], reports| {
             let mut out = Vec::new();
             let selected = expiry.select(now, u64::MAX, &view, spare_bytes, &mut out).unwrap();

@@ -225,7 +225,8 @@ impl KeysMachine {
         entries: &mut impl Iterator<Item = Entry>,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
-        let (group, mut responses) = (self.group, Vec::new());
+        let group = self.group;
+        let mut responses = Vec::new();
         let mut checkpoints = Vec::new();
         for entry in entries {
             let index = entry.index;

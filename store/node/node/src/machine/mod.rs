@@ -86,7 +86,8 @@ impl Machine {
                 assert_eq!(at, (chunk.meta.index, chunk.meta.term), "a snapshot contains its position");
             }
         }
-        let (index, sequence) = (chunk.meta.index, chunk.sequence);
+        let index = chunk.meta.index;
+        let sequence = chunk.sequence;
         out.push(MachineEffect::ToNode(Input::SnapshotStored { group, index, sequence }));
         Ok(())
     }

@@ -32,7 +32,8 @@ impl Outgoing {
     /// Reads the chunk `sequence`, if it exists. Only reads this chunk if it is the next one.
     fn walk_to(&mut self, sequence: u64, chunk_len_bytes: usize) -> Result<(), TableError> {
         if sequence + 1 < self.next_sequence {
-            (self.cursor, self.next_sequence) = (Some(SnapshotCursor::default()), 0);
+            self.cursor = Some(SnapshotCursor::default());
+            self.next_sequence = 0;
         }
         while self.next_sequence <= sequence
             && let Some(cursor) = &self.cursor

@@ -63,7 +63,9 @@ impl RedisRequest {
     /// A request of a client without a session.
     #[must_use]
     pub fn new(origin: Origin, body: ShardRequest, deadline: Time) -> RedisRequest {
-        let (seen, max_staleness, is_repeated) = (LogIndex(0), None, false);
+        let seen = LogIndex(0);
+        let max_staleness = None;
+        let is_repeated = false;
         RedisRequest { origin, body, range_end: None, deadline, seen, max_staleness, is_repeated }
     }
 

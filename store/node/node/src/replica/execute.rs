@@ -59,7 +59,8 @@ impl Replica {
             return self.forwarding.forward(now, requests, out);
         }
         let is_ready = self.core.has_data() && !self.is_paused();
-        let (mut reads, mut others) = (BTreeMap::<usize, Vec<QuorumRequest>>::new(), Vec::new());
+        let mut reads = BTreeMap::<usize, Vec<QuorumRequest>>::new();
+        let mut others = Vec::new();
         for (request, quorum) in requests {
             let read_quorum = quorum.reads.map_or(self.protocol.read_quorum, usize::from);
             let must_query = read_quorum > 1 && is_ready && admit::has_read(&request.body);
@@ -137,7 +138,8 @@ impl Replica {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let (origin, deadline) = (request.origin, request.deadline);
+        let origin = request.origin;
+        let deadline = request.deadline;
         let write_quorum =
             quorum.writes.map(|writes| usize::from(writes).min(self.core.replicas().next.len()));
         if !request.body.is_read() && !self.core.accepts_writes(write_quorum) {
@@ -228,7 +230,8 @@ impl Replica {
     ) -> Result<(Vec<Reply>, Option<u64>), TableError> {
         let Dot { replica, sequence } = self.core.next_dot();
         let dot = Dot { replica, sequence: sequence + batch.updates.len() as u64 };
-        let (unix_ms, seed) = (self.wall_clock.unix_ms(now), self.seeds.next_u64());
+        let unix_ms = self.wall_clock.unix_ms(now);
+        let seed = self.seeds.next_u64();
         let Evaluated { replies, update } =
             self.data.evaluate_some(self.rows.tables(), dot, unix_ms, seed, commands, max_bytes)?;
         let written = update.map(|Update { time, body }| {

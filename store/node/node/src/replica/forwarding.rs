@@ -345,7 +345,8 @@ mod tests {
     fn queued(client: u64, args: &[&'static str]) -> QuorumRequest {
         let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
         let body = ShardRequest::Commands(vec![Command::parse(args, 0).expect("a command")]);
-        let (origin, deadline) = (Origin::Here(client), START + Duration::from_secs(5));
+        let origin = Origin::Here(client);
+        let deadline = START + Duration::from_secs(5);
         (RedisRequest::new(origin, body, deadline), Quorum::default())
     }
 
@@ -373,7 +374,8 @@ mod tests {
 
     #[test]
     fn suspected_nodes_are_used_last() {
-        let (mut forwarding, mut out) = (forwarding(false), Vec::new());
+        let mut forwarding = forwarding(false);
+        let mut out = Vec::new();
         for (suspected, expect) in [(&[][..], 2), (&[2, 3], 4), (&[], 4), (&[4], 2), (&[2, 3, 4], 2)] {
             suspect(&mut forwarding, suspected);
             out.clear();
@@ -404,7 +406,8 @@ mod tests {
     #[test]
     fn a_slow_read_is_sent_to_a_second_replica_and_has_one_response() {
         for (has_quorum_reads, receivers) in [(true, 2), (false, 1)] {
-            let (mut forwarding, mut out) = (forwarding(has_quorum_reads), Vec::new());
+            let mut forwarding = forwarding(has_quorum_reads);
+            let mut out = Vec::new();
             forwarding.forward(START, [queued(1, &["GET", "a"])], &mut out);
             forwarding.forward(START, [queued(2, &["INCR", "a"])], &mut out);
             forwarding.sweep(START + HEDGE_DELAY, &mut out);
@@ -423,7 +426,8 @@ mod tests {
     #[test]
     fn a_write_is_not_sent_to_the_other_side_of_a_partition() {
         for (suspected, attempts) in [(&[][..], 3), (&[4], 2), (&[3, 4], 1)] {
-            let (mut forwarding, mut out) = (forwarding(false), Vec::new());
+            let mut forwarding = forwarding(false);
+            let mut out = Vec::new();
             suspect(&mut forwarding, suspected);
             forwarding.forward(START, [queued(1, &["SET", "a", "1"])], &mut out);
             for _ in 0..attempts {
@@ -440,7 +444,8 @@ mod tests {
     /// The sender may have ended the write with an unknown outcome.
     #[test]
     fn a_delayed_request_is_refused() {
-        let (sender, mut out) = (NodeId(1), Vec::new());
+        let sender = NodeId(1);
+        let mut out = Vec::new();
         forwarding(false).forward(START, [queued(1, &["SET", "a", "old"])], &mut out);
         let Some(Effect::Send { message: PeerMessage::Redis(RedisMessage::Requests(batch)), .. }) = out.pop()
         else {
@@ -461,7 +466,8 @@ mod tests {
 
     #[test]
     fn a_write_does_not_wait_for_a_dead_node() {
-        let (mut forwarding, mut out) = (forwarding(false), Vec::new());
+        let mut forwarding = forwarding(false);
+        let mut out = Vec::new();
         forwarding.forward(START, [queued(1, &["INCR", "a"])], &mut out);
         forwarding.sweep(START + RESPONSE_TIMEOUT, &mut out);
         assert_eq!(out.len(), 1, "it may be slow");

@@ -225,7 +225,8 @@ impl Replica {
     /// How the data is used, as part of a [`RedisStatus`].
     #[must_use]
     pub fn redis_status(&self) -> RedisStatus {
-        let (lookups, memory_bytes) = (self.data.lookups(), self.data.memory_bytes());
+        let lookups = self.data.lookups();
+        let memory_bytes = self.data.memory_bytes();
         RedisStatus { lookups, memory_bytes, ..RedisStatus::default() }
     }
 
@@ -341,7 +342,8 @@ impl Replica {
 
     /// Passes an input to the core, and updates the data. Effects that need both to match are deferred.
     fn feed(&mut self, now: Time, input: leaderless::Input, out: &mut Vec<Effect>) {
-        let (group, mut effects) = (self.id, std::mem::take(&mut self.scratch));
+        let group = self.id;
+        let mut effects = std::mem::take(&mut self.scratch);
         self.core.step(now, input, &mut effects);
         let mut merged = Ok(());
         for effect in effects.drain(..) {
@@ -361,7 +363,8 @@ impl Replica {
                 leaderless::Effect::Deliver { updates } => {
                     for update in updates {
                         let decoded = self.decoded.remove(&update.dot);
-                        let (data, tables) = (&mut self.data, self.rows.tables());
+                        let data = &mut self.data;
+                        let tables = self.rows.tables();
                         merged = merged
                             .and_then(|()| merging::merge(data, tables, &mut self.guard, &update, decoded));
                     }
@@ -426,7 +429,8 @@ impl Replica {
     /// outdated one replaces its data.
     fn on_rows(&mut self, now: Time, rows: Rows, out: &mut Vec<Effect>) {
         let is_outdated = self.core.is_outdated();
-        let (is_new, version) = (!self.core.has_data() && !is_outdated, rows.version.clone());
+        let is_new = !self.core.has_data() && !is_outdated;
+        let version = rows.version.clone();
         if is_new && rows.sequence == 0 && self.data.registers() > 0 {
             // Another source stopped before it had sent everything. Its rows may be deleted by now.
             self.data = self.data.emptied();

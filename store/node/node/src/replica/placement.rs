@@ -35,7 +35,8 @@ impl Replica {
         if self.rows.is_emptying() {
             return;
         }
-        let (known, me) = (self.core.replicas(), self.core.replica().node);
+        let known = self.core.replicas();
+        let me = self.core.replica().node;
         let has_left =
             known.is_known() && replicas.epoch > known.epoch && replicas.since(me) != known.since(me);
         let is_restored = !known.is_known() && self.core.version().get(super::RESTORED_DOT.replica).is_some();
@@ -64,7 +65,8 @@ impl Replica {
         coverage_points::SHARD_LEFT.reach();
         self.responses.fail_all(out);
         let requests = self.requests.take_all();
-        let (last, position) = (self.core.replica(), self.core.position());
+        let last = self.core.replica();
+        let position = self.core.position();
         let replicas = Replicas { epoch, ..Replicas::default() };
         let recovered = Recovered { position, replicas, ..Recovered::without_data(Some(last)) };
         let clock = self.data.clock().last();

@@ -167,7 +167,8 @@ impl RowStore {
     /// The shared log has grown. Its segments stay until the rows of their entries are durable.
     pub fn hurry(&mut self, now: Time) {
         if self.write_at.is_some() && !self.is_emptying() {
-            (self.is_hurried, self.write_at) = (true, Some(now));
+            self.is_hurried = true;
+            self.write_at = Some(now);
         }
     }
 
@@ -200,12 +201,14 @@ impl RowStore {
             self.write_at = (self.committed > persisted).then_some(later).or(check_again);
             return Ok(None);
         }
-        (self.persisted, self.write_at) = ((self.committed, now), check_again);
+        self.persisted = (self.committed, now);
+        self.write_at = check_again;
         Ok(Some(self.persist()))
     }
 
     fn persist(&mut self) -> LogIndex {
-        (self.is_persisting, self.is_hurried) = (true, false);
+        self.is_persisting = true;
+        self.is_hurried = false;
         self.merge.iter_mut().for_each(|merge| merge.is_persisting = true);
         self.committed
     }
@@ -228,7 +231,8 @@ impl RowStore {
         data.stage(&mut batch);
         write_stored(&mut *self.tables, batch, &stored).inspect_err(|error| self.stop(error.clone()))?;
         data.release();
-        (self.committed, self.write_at) = (stored.position, None);
+        self.committed = stored.position;
+        self.write_at = None;
         Ok(())
     }
 
@@ -271,12 +275,14 @@ impl RowStore {
             if self.is_merging() {
                 return Ok(None);
             }
-            let (snapshot, version) = (self.snapshot(data, core)?, core.version().clone());
+            let snapshot = self.snapshot(data, core)?;
+            let version = core.version().clone();
             let chunk = rows_since(&*snapshot, &fetch.version, None)?;
             let is_last = chunk.next.is_none();
             let newest =
                 Rows { request: fetch.request, sequence: 0, state, version, data: chunk.rows, is_last };
-            let (request, seen) = (fetch.request, fetch.version.clone());
+            let request = fetch.request;
+            let seen = fetch.version.clone();
             self.outgoing
                 .insert(to, Outgoing { request, snapshot, seen, newest, next: chunk.next, read_at: now });
         }
@@ -291,7 +297,8 @@ impl RowStore {
         {
             let chunk = rows_since(&*outgoing.snapshot, &outgoing.seen, Some(&from))?;
             outgoing.newest.sequence += 1;
-            (outgoing.newest.data, outgoing.newest.is_last) = (chunk.rows, chunk.next.is_none());
+            outgoing.newest.data = chunk.rows;
+            outgoing.newest.is_last = chunk.next.is_none();
             outgoing.next = chunk.next;
         }
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
@@ -314,10 +321,14 @@ impl RowStore {
 
     /// Other nodes store the data now. The replica continues without data, in the state `from`.
     pub fn begin_emptying(&mut self, now: Time, clock: u64, from: &Recovered) {
-        let (version, replicas, stable) = (from.version.clone(), from.replicas.clone(), from.stable.clone());
+        let version = from.version.clone();
+        let replicas = from.replicas.clone();
+        let stable = from.stable.clone();
         let stored = Stored { position: from.position, clock, version, replicas, stable, is_emptying: true };
-        (self.emptying, self.write_at) = (Some(stored), Some(now));
-        (self.merge, self.incoming) = (None, Vec::new());
+        self.emptying = Some(stored);
+        self.write_at = Some(now);
+        self.merge = None;
+        self.incoming = Vec::new();
         self.outgoing.clear();
     }
 
@@ -332,12 +343,15 @@ impl RowStore {
         // After a restart, the remaining rows must not be used as data.
         write_stored(&mut *self.tables, Batch::new(), &stored)?;
         if !delete_rows(&mut *self.tables)? {
-            (self.emptying, self.write_at) = (Some(stored), Some(now + DELETE_PAUSE));
+            self.emptying = Some(stored);
+            self.write_at = Some(now + DELETE_PAUSE);
             return Ok(None);
         }
         stored.is_emptying = false;
         write_stored(&mut *self.tables, Batch::new(), &stored)?;
-        (self.committed, self.persisted, self.write_at) = (stored.position, (stored.position, now), None);
+        self.committed = stored.position;
+        self.persisted = (stored.position, now);
+        self.write_at = None;
         Ok(Some(self.persist()))
     }
 
@@ -368,7 +382,8 @@ pub(crate) fn write_restored(
     data: &mut MergedData,
     last: Dot,
 ) -> Result<(), TableError> {
-    let (mut batch, mut stored) = (Batch::new(), Stored { clock: data.clock().last(), ..Stored::default() });
+    let mut batch = Batch::new();
+    let mut stored = Stored { clock: data.clock().last(), ..Stored::default() };
     stored.version.raise(last.replica, last.sequence);
     data.stage(&mut batch);
     write_stored(tables, batch, &stored)?;
@@ -400,7 +415,8 @@ fn delete_rows(tables: &mut dyn Tables) -> Result<bool, TableError> {
 
 impl Stored {
     pub fn read(tables: &(impl Read + ?Sized)) -> Result<Stored, TableError> {
-        let (row, stable) = (tables.get(STORED, STORED_KEY)?, tables.get(STORED, STABLE_KEY)?);
+        let row = tables.get(STORED, STORED_KEY)?;
+        let stable = tables.get(STORED, STABLE_KEY)?;
         let stored = row.map_or(Ok(Stored::default()), |row| Stored::decode(row, stable));
         stored.map_err(|error| TableError::Corrupt {
             detail: format!("cannot read the state of the rows: {error}").into(),
@@ -419,8 +435,10 @@ impl Stored {
 
     fn decode(row: Bytes, stable: Option<Bytes>) -> Result<Stored, DecodeError> {
         let mut reader = codec::Reader::new(row);
-        let (position, clock, version, replicas) =
-            (reader.read()?, reader.read()?, reader.read()?, reader.read()?);
+        let position = reader.read()?;
+        let clock = reader.read()?;
+        let version = reader.read()?;
+        let replicas = reader.read()?;
         let is_emptying = reader.remaining() > 0 && reader.bool()?;
         reader.finish()?;
         let stable = stable.map(decode_whole).transpose()?;

@@ -65,7 +65,8 @@ impl Led {
     /// Returns what the list should have instead of `recorded`.
     pub fn observe(&mut self, now: Time, shard: &Observation, recorded: Usage) -> Usage {
         self.add(now, &shard.load);
-        let (is_young, mut usage) = (CORRECTION.contains(&now.since(self.since)), recorded);
+        let is_young = CORRECTION.contains(&now.since(self.since));
+        let mut usage = recorded;
         let [size, was] = [shard.len_bytes, recorded.len_bytes].map(|size| size.max(Usage::LEN_MIN_BYTES));
         let has_changed = size.abs_diff(was) > was / SIZE_STEPS;
         let has_shrunk = lasts(&mut self.declines[0], now, has_changed && size < was);
@@ -73,7 +74,8 @@ impl Led {
             usage.len_bytes = size;
         }
         if let Some((busy, _)) = self.last {
-            let (busy, was) = (if busy < LOAD_MIN_PERMILLE { 0 } else { busy }, recorded.busy_permille);
+            let busy = if busy < LOAD_MIN_PERMILLE { 0 } else { busy };
+            let was = recorded.busy_permille;
             let has_changed = busy == 0 || busy.abs_diff(was) >= LOAD_MIN_PERMILLE.max(was / LOAD_STEPS);
             if lasts(&mut self.declines[1], now, has_changed && busy < was) || has_changed && busy > was {
                 usage.busy_permille = busy;
@@ -100,7 +102,8 @@ impl Led {
         more.samples.iter().for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);
         if now.since(*begun_at) >= PERIOD {
             let permille = load.busy.as_millis() * 1000 / now.since(*begun_at).as_millis();
-            (self.last, *begun_at) = (Some((permille.min(1000) as u16, std::mem::take(load))), now);
+            self.last = Some((permille.min(1000) as u16, std::mem::take(load)));
+            *begun_at = now;
         }
     }
 }

@@ -70,8 +70,10 @@ impl ShardPolicy {
 
     /// `shards` are in the order of their groups.
     pub fn step(&mut self, now: Time, cluster: &Surroundings<'_>, shards: &[Observation]) -> Vec<Proposal> {
-        let (list, mut before) = (cluster.list, std::mem::take(&mut self.led));
-        let (mut news, mut proposals) = (BTreeMap::new(), Vec::new());
+        let list = cluster.list;
+        let mut before = std::mem::take(&mut self.led);
+        let mut news = BTreeMap::new();
+        let mut proposals = Vec::new();
         let declared: BTreeMap<GroupId, &Keyspace> =
             cluster.declarations.iter().map(|one| (one.id, one)).collect();
         for shards in shards.chunk_by(|one, other| one.group.keyspace() == other.group.keyspace()) {
@@ -80,7 +82,8 @@ impl ShardPolicy {
                 continue;
             };
             let is_reported = entry.groups(id).any(|group| list.usage.contains_key(&group));
-            let (halves, mut due) = (entry.pending_split(id).map(<[GroupId; 2]>::from), Vec::new());
+            let halves = entry.pending_split(id).map(<[GroupId; 2]>::from);
+            let mut due = Vec::new();
             for shard in
                 shards.iter().filter(|shard| !halves.is_some_and(|halves| halves.contains(&shard.group)))
             {

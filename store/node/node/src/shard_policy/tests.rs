@@ -70,7 +70,9 @@ impl World {
     }
 
     fn step(&mut self, me: NodeId) -> usize {
-        let (list, silent, is_disk_low) = (&self.list.clone(), self.silent.clone(), self.is_disk_low);
+        let list = &self.list.clone();
+        let silent = self.silent.clone();
+        let is_disk_low = self.is_disk_low;
         let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == me);
         let led: Vec<_> = led.map(|group| self.observe(*group)).collect();
         let declarations = &Declarations::of_catalog(&list.catalog).unwrap();
@@ -110,7 +112,8 @@ fn splits_and_moves_wait_while_they_could_harm() {
         assert_eq!(world.shards().len(), 1);
     }
     let empty = world.list.voters().find(|id| world.list.shards_placed_on(*id).count() == 0).unwrap();
-    (world.is_disk_low, world.silent) = (false, [empty].into());
+    world.is_disk_low = false;
+    world.silent = [empty].into();
     world.run(1);
     assert_eq!(world.list.usage.values().map(|half| half.len_bytes >> 20).collect::<Vec<_>>(), [768; 2]);
     assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (0, 0));
@@ -160,7 +163,8 @@ fn leaders_spread_although_short_commands_execute_for_little_time() {
 #[test]
 fn an_even_load_that_swings_moves_nothing() {
     for ms in [2, 10, 30, 200] {
-        let (mut world, mut rng) = (settled(), Rng::new(ms));
+        let mut world = settled();
+        let mut rng = Rng::new(ms);
         let mut run = |minutes| {
             for _ in 0..minutes {
                 world.buckets.iter_mut().step_by(16).for_each(|bucket| bucket.1 = ms + rng.below(ms / 2 + 1));

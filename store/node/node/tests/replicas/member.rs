@@ -150,14 +150,18 @@ impl Member {
 
     /// Copies the disk as it is now.
     pub fn copy_disk(&mut self, is_clean: bool) {
-        let (tables, log, floor) = (self.tables.copy(), self.log.clone(), self.floor);
+        let tables = self.tables.copy();
+        let log = self.log.clone();
+        let floor = self.floor;
         self.copied = Some(Copied { tables, log, floor, is_clean });
     }
 
     /// Replaces the disk by its last copy, and starts the node. Returns whether there was one.
     pub fn revert(&mut self, now: Time, rng: &mut Rng) -> bool {
         let Some(Copied { tables, log, floor, is_clean }) = self.copied.take() else { return false };
-        (self.tables, self.log, self.floor) = (tables, log, floor);
+        self.tables = tables;
+        self.log = log;
+        self.floor = floor;
         self.open(is_clean, now, rng);
         true
     }
@@ -169,7 +173,8 @@ impl Member {
         let tables = self.tables.open(SPACE).expect("memory");
         let stored = Replica::secure_rows(&*tables).expect("readable");
         if stored > self.last() {
-            (self.floor, self.log) = (stored, Vec::new());
+            self.floor = stored;
+            self.log = Vec::new();
         }
         drop(tables);
         self.starts += 1;

@@ -103,7 +103,8 @@ impl World {
     }
 
     fn step(&mut self, node: NodeId, input: Input) {
-        let (now, mut effects) = (self.now, Vec::new());
+        let now = self.now;
+        let mut effects = Vec::new();
         self.member(node).replica.step(now, input, &mut effects);
         for effect in effects {
             match self.member(node).keep(effect) {
@@ -239,7 +240,8 @@ impl World {
 
     /// Replaces a node's disk by an old copy. That takes longer than messages travel, and than other disks need.
     fn revert(&mut self, node: NodeId) {
-        let (now, mut rng) = (self.now, self.rng.fork());
+        let now = self.now;
+        let mut rng = self.rng.fork();
         if !self.member(node).revert(now, &mut rng) {
             return;
         }
@@ -263,7 +265,8 @@ impl World {
         let synced: Vec<NodeId> = self.nodes().into_iter().filter(is_synced).collect();
         let mut added = std::mem::take(&mut self.added);
         added.retain(|element| synced.iter().any(|other| self.has(*other, *element)));
-        (self.added, self.counted) = (added, 0);
+        self.added = added;
+        self.counted = 0;
     }
 
     fn command(&mut self, node: NodeId) {
@@ -285,7 +288,8 @@ impl World {
     }
 
     fn restart(&mut self, node: NodeId, crashed: bool) {
-        let (now, mut rng) = (self.now, self.rng.fork());
+        let now = self.now;
+        let mut rng = self.rng.fork();
         self.member(node).restart(crashed, now, &mut rng);
         self.learn(node);
         self.tick(node);
@@ -378,7 +382,8 @@ impl World {
         if let Some(lost) = self.added.iter().find(|element| !self.has(node, **element)) {
             panic!("element {lost} was acknowledged and is lost");
         }
-        let (counted, requested) = (self.counted, self.increments);
+        let counted = self.counted;
+        let requested = self.increments;
         let count = self.count(node);
         assert!(
             (counted..=requested).contains(&count),

@@ -29,13 +29,14 @@ fn list(opened: &Opened) -> Arc<Members> {
 fn execute(opened: &mut Opened, command: MemberCommand) -> CatalogUpdate {
     let index = opened.groups[0].machine.stored().at.index.next();
     let payload = Payload::Command(Envelope::by_node(Command::Members(command)).encode());
-    let (entries, hard_state) =
-        (vec![Entry { term: Term(1), index, payload }], HardState { term: Term(1), vote: None });
+    let entries = vec![Entry { term: Term(1), index, payload }];
+    let hard_state = HardState { term: Term(1), vote: None };
     let write = LogWrite { hard_state: Some(hard_state), entries: entries.clone(), reset: None };
     opened.log.append(DEFAULT_GROUP, &write).unwrap();
     opened.log.sync().unwrap();
     opened.groups[0].machine.step(NOW, MachineInput::Apply { entries }, &mut Vec::new()).unwrap();
-    let (list, tables) = (list(opened), opened.groups[0].machine.persist_handle());
+    let list = list(opened);
+    let tables = opened.groups[0].machine.persist_handle();
     opened.catalog.follow(&list, &*tables, || NOW, || 3).unwrap().unwrap()
 }
 

@@ -157,8 +157,9 @@ impl Leaderboard {
         mut replies: Vec<Reply>,
     ) -> Result<Next, Reply> {
         coverage_points::LEADERBOARD_MERGED.reach();
-        let (now, histograms, name) =
-            (context.now, &context.routing.histograms, &self.command.arguments()[1]);
+        let now = context.now;
+        let histograms = &context.routing.histograms;
+        let name = &self.command.arguments()[1];
         Ok(Next::Done(match query {
             Query::Unused if replies.iter().all(|found| count(found) == 0) => return Ok(self.create()),
             Query::Unused => Reply::error(
@@ -194,7 +195,8 @@ impl Leaderboard {
                 let Standing { ahead, players } = Standing::sum(&standings(replies));
                 let behind_percent =
                     players.saturating_sub(ahead + 1) as Double * 100.0 / players.max(1) as Double;
-                let (rank, players) = (Reply::count(ahead + 1), Reply::count(players));
+                let rank = Reply::count(ahead + 1);
+                let players = Reply::count(players);
                 Reply::Array(vec![rank, Reply::Double(score), players, Reply::Double(behind_percent)])
             }
             Query::Ahead => {
@@ -294,7 +296,8 @@ impl Leaderboard {
     }
 
     fn first_top(&self) -> Result<Top, Reply> {
-        let (wanted, mut options) = (rows_wanted(&self.command.arguments()[2])?, self.options().to_vec());
+        let wanted = rows_wanted(&self.command.arguments()[2])?;
+        let mut options = self.options().to_vec();
         let from =
             take_option(&mut options, b"from").map_or(Some(1), |rank| number(&rank)).filter(|rank| *rank > 0);
         let from = from.ok_or_else(|| Reply::error("ERR FROM must be a rank, starting with 1"))?;
@@ -373,8 +376,10 @@ fn standings(replies: Vec<Reply>) -> Vec<Standing> {
 
 /// Merges the replies of the shards to `LB.INFO`.
 fn info(replies: Vec<Reply>) -> Reply {
-    let (shards, players) = (replies.len(), Reply::text("players"));
-    let (mut all, mut info) = (0, Vec::new());
+    let shards = replies.len();
+    let players = Reply::text("players");
+    let mut all = 0;
+    let mut info = Vec::new();
     for reply in replies {
         let Reply::Map(pairs) = reply else { continue };
         all += pairs.iter().find(|(name, _)| *name == players).map_or(0, |(_, number)| count(number));

@@ -49,7 +49,8 @@ impl Page {
         let all = sizes.iter().sum::<usize>().max(1);
         let around = |rank: usize, size: usize| {
             let rank = rank.min(all);
-            let (share, margin) = (rank.saturating_mul(size) / all, margin(rank.min(all - rank)));
+            let share = rank.saturating_mul(size) / all;
+            let margin = margin(rank.min(all - rank));
             share.saturating_sub(margin)..share + margin
         };
         sizes.iter().map(|size| around(start, *size).start..around(end, *size).end.min(end)).collect()
@@ -60,9 +61,11 @@ impl Page {
     /// # Errors
     /// The reply, if they cannot grow any more.
     pub fn select(&mut self, replies: Vec<Reply>) -> Result<Option<Vec<Row>>, Reply> {
-        let (windows, shards) = (self.windows(), replies.into_iter().map(rows::read).collect::<Vec<_>>());
+        let windows = self.windows();
+        let shards = replies.into_iter().map(rows::read).collect::<Vec<_>>();
         // The players next to which a shard may have others that it has not returned.
-        let (mut firsts, mut lasts) = (BTreeSet::<Bytes>::new(), BTreeSet::<Bytes>::new());
+        let mut firsts = BTreeSet::<Bytes>::new();
+        let mut lasts = BTreeSet::<Bytes>::new();
         let mut is_beyond_shard = false;
         for (window, rows) in windows.iter().zip(&shards) {
             firsts.extend(rows.first().filter(|_| window.start > 0).map(|row| row.player.clone()));

@@ -45,7 +45,8 @@ fn ranks(first: i64, last: i64) -> Range<usize> {
 
 pub(super) fn begin(leaderboard: &Leaderboard) -> Next {
     let command = &leaderboard.command;
-    let (name, rest) = (command.spec().name, &command.arguments()[2..]);
+    let name = command.spec().name;
+    let rest = &command.arguments()[2..];
     let to_owner = |query, rest: &[Bytes]| {
         Next::Send(Query::Set(query), vec![leaderboard.command_for(leaderboard.own_shard(), name, rest)])
     };
@@ -124,7 +125,8 @@ pub(super) fn on_replies(
 
 /// The page for a range, in shards with these numbers of players.
 fn page(command: &Command, sizes: Vec<usize>) -> Result<Page, Reply> {
-    let (all, [first, last]) = (sizes.iter().sum::<usize>(), indexes(command));
+    let all = sizes.iter().sum::<usize>();
+    let [first, last] = indexes(command);
     let rank = |index: i64| if index < 0 { index.saturating_add_unsigned(all as u64) } else { index };
     // -1 is the last player, even if others are added meanwhile.
     let ranks = ranks(rank(first), if last == -1 { i64::MAX } else { rank(last) });

@@ -24,7 +24,8 @@ impl Pair {
 
     fn run(&mut self, lines: &str) -> Reply {
         let routing = Routing::new(SHARDED, Duration::from_secs(5), 1, None);
-        let (mut router, mut effects) = (Router::new(Arc::new(routing), Session::default()), Vec::new());
+        let mut router = Router::new(Arc::new(routing), Session::default());
+        let mut effects = Vec::new();
         router.step(Time(1), Input::Execute(Request::Commands(commands(lines))), &mut effects);
         let mut evaluate = |command: &Command| match self.0.evaluate(UnixMs(1), 1, command).outcome {
             Outcome::Reply(reply) => reply,

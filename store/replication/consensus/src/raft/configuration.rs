@@ -29,7 +29,9 @@ impl Configuration {
             ids.dedup();
             ids
         };
-        let (voters, outgoing, mut learners) = (sorted(voters), sorted(outgoing), sorted(learners));
+        let voters = sorted(voters);
+        let outgoing = sorted(outgoing);
+        let mut learners = sorted(learners);
         learners.retain(|id| !voters.contains(id) && !outgoing.contains(id));
         Configuration { voters, outgoing, learners }
     }

@@ -247,8 +247,9 @@ mod tests {
     #[test]
     fn large_writes_may_take_longer_and_each_starts_after_the_previous_one() {
         let timeout = Duration::from_millis(600);
-        let (mut log, mut disk, mut out) =
-            (Log::new(SnapshotMeta::default()), Disk::new(LogIndex(0)), Vec::new());
+        let mut log = Log::new(SnapshotMeta::default());
+        let mut disk = Disk::new(LogIndex(0));
+        let mut out = Vec::new();
         for len_bytes in [32 << 20, 8 << 20] {
             let index = log.last_index().next();
             let payload = Payload::Command(vec![0; len_bytes].into());

@@ -95,7 +95,8 @@ impl Election {
 
 impl Raft {
     pub(super) fn restart_election_timer(&mut self) {
-        let (min, max) = (self.config.election_timeout_min, self.config.election_timeout_max);
+        let min = self.config.election_timeout_min;
+        let max = self.config.election_timeout_max;
         let nanos = self.rng.between(min.as_nanos() as u64, max.as_nanos() as u64) * self.election.backoff();
         self.election.deadline = Time(self.now.0.saturating_add(nanos));
     }

@@ -150,7 +150,8 @@ impl Log {
         );
         let start = (from.0 - self.first_index().0) as usize;
         let available = (to.0 + 1).saturating_sub(from.0) as usize;
-        let (mut count, mut len_bytes) = (0, 0);
+        let mut count = 0;
+        let mut len_bytes = 0;
         for entry in self.entries.range(start..start + available.min(budget.entries)) {
             if count > 0 && len_bytes + entry.len_bytes() > budget.len_bytes {
                 break;
@@ -241,11 +242,14 @@ impl Log {
 
     /// Checks the invariants of this file. O(entries).
     pub(super) fn check_invariants(&self) {
-        let (mut index, mut term, mut configurations) = (self.snapshot.index, self.snapshot.term, 0);
+        let mut index = self.snapshot.index;
+        let mut term = self.snapshot.term;
+        let mut configurations = 0;
         for entry in &self.entries {
             assert_eq!(entry.index, index.next(), "entries are contiguous");
             assert!(entry.term >= term, "terms never decrease along the log");
-            (index, term) = (entry.index, entry.term);
+            index = entry.index;
+            term = entry.term;
             configurations += usize::from(matches!(entry.payload, Payload::Configuration(_)));
         }
         assert_eq!(configurations, self.configurations.len(), "each configuration in the log is listed");
@@ -326,7 +330,8 @@ mod tests {
             index: LogIndex(13),
             payload: Payload::Configuration(members.clone()),
         });
-        let (none, most) = (Budget { len_bytes: 0, entries: 0 }, Budget { len_bytes: 1_000, entries: 9 });
+        let none = Budget { len_bytes: 0, entries: 0 };
+        let most = Budget { len_bytes: 1_000, entries: 9 };
         log.compact(LogIndex(12), none, LogIndex(11), most);
         log.check_invariants();
         assert_eq!(

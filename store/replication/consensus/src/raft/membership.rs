@@ -66,7 +66,8 @@ impl Raft {
 
     /// Handles [`super::Input::InformRemoved`].
     pub(super) fn inform_former_member(&mut self, id: NodeId, out: &mut Vec<Effect>) {
-        let (next, now) = (self.log.last_index().next(), self.now);
+        let next = self.log.last_index().next();
+        let now = self.now;
         bug!(FormerMemberIgnored, return);
         if self.log.configuration().contains(id) {
             return;
@@ -79,8 +80,10 @@ impl Raft {
 
     /// Stops sending the log to former members that know of their removal or do not respond.
     pub(super) fn forget_former_members(&mut self) {
-        let (configuration, changed_at) = (self.log.configuration(), self.log.configuration_index());
-        let (now, timeout) = (self.now, 2 * self.config.election_timeout_max);
+        let configuration = self.log.configuration();
+        let changed_at = self.log.configuration_index();
+        let now = self.now;
+        let timeout = 2 * self.config.election_timeout_max;
         if changed_at > self.commit {
             return;
         }
@@ -167,7 +170,8 @@ impl Raft {
 
     /// Appends `next`, which is in force from now on.
     fn append_configuration(&mut self, next: Configuration, out: &mut Vec<Effect>) {
-        let (now, after) = (self.now, self.log.last_index().next());
+        let now = self.now;
+        let after = self.log.last_index().next();
         let leadership = self.leadership.as_mut().expect("only a leader changes members");
         for id in next.members().filter(|id| *id != self.config.id) {
             leadership.add_follower(id, after, now);

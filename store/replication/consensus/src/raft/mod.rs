@@ -167,7 +167,8 @@ impl Raft {
     /// On a bug in this member, or if the driver or another member violates the protocol.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         self.now = self.now.max(now);
-        let (term, commit) = (self.hard_state.term, self.commit);
+        let term = self.hard_state.term;
+        let commit = self.commit;
         match input {
             Input::Message { from, message } => self.on_message(from, message, out),
             Input::Propose { proposals } => self.on_propose(proposals, out),

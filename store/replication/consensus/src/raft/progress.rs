@@ -250,7 +250,8 @@ impl Progress {
             }
         }
         if is_news {
-            (self.waiting_since, self.progressed_at) = (now, now);
+            self.waiting_since = now;
+            self.progressed_at = now;
         }
     }
 

@@ -176,7 +176,8 @@ impl Raft {
         if !leadership.knows_commit(self.commit) {
             return false;
         }
-        let (own, now) = (self.config.id, self.now);
+        let own = self.config.id;
+        let now = self.now;
         let Some(start) = leadership.lease_start(own, self.log.configuration(), now) else { return false };
         // One clock may be fast and the other one slow.
         let trusted_ppm = 1_000_000 - 2 * u64::from(drift_ppm);

@@ -68,7 +68,8 @@ impl Raft {
 
     pub(super) fn replicate_to_all(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let (term, commit) = (self.hard_state.term, self.commit);
+        let term = self.hard_state.term;
+        let commit = self.commit;
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         for (to, progress) in leadership.followers_mut() {
             sender.replicate(to, progress, out);
@@ -78,13 +79,15 @@ impl Raft {
     pub(super) fn replicate_to(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
         let Some(progress) = leadership.progress_mut(to) else { return };
-        let (term, commit) = (self.hard_state.term, self.commit);
+        let term = self.hard_state.term;
+        let commit = self.commit;
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         sender.replicate(to, progress, out);
     }
 
     pub(super) fn on_append_accepted(&mut self, from: NodeId, matched: LogIndex, out: &mut Vec<Effect>) {
-        let (now, is_in_memory) = (self.now, matched.next() >= self.log.first_index());
+        let now = self.now;
+        let is_in_memory = matched.next() >= self.log.first_index();
         let is_continued = self.continues_after(matched);
         let Some(progress) = self.progress_mut(from) else { return };
         progress.on_contact(now);
@@ -147,7 +150,8 @@ impl Raft {
     /// Moves the commit index as far as the disks of a quorum allow.
     pub(super) fn advance_commit(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &self.leadership else { return };
-        let (own, durable) = (self.config.id, self.disk.durable());
+        let own = self.config.id;
+        let durable = self.disk.durable();
         let matched = |id: NodeId| {
             if id == own {
                 durable
@@ -233,7 +237,8 @@ impl Raft {
 
     fn repeat_unanswered(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let (term, commit) = (self.hard_state.term, self.commit);
+        let term = self.hard_state.term;
+        let commit = self.commit;
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         for (to, progress) in leadership.followers_mut() {
             let is_overdue = progress.is_overdue(self.now, self.config.heartbeat_interval);
@@ -349,7 +354,8 @@ impl Sender<'_> {
         entries: Vec<Entry>,
         out: &mut Vec<Effect>,
     ) -> LogIndex {
-        let (previous_index, commit) = (progress.next().previous(), self.commit);
+        let previous_index = progress.next().previous();
+        let commit = self.commit;
         let last = LogIndex(previous_index.0 + entries.len() as u64);
         progress.on_sent(last, entries.iter().map(Entry::len_bytes).sum(), self.now);
         progress.on_commit_sent(commit.min(last));

@@ -32,7 +32,8 @@ impl Sender<'_> {
         // All groups of a node catch up at the same time, and share one connection.
         let window_bytes = (self.config.max_inflight_bytes / self.config.log_tail_groups).max(1);
         if progress.begin_read(window_bytes) {
-            let (first, last) = (progress.next(), self.log.snapshot().index);
+            let first = progress.next();
+            let last = self.log.snapshot().index;
             out.push(Effect::ReadLog {
                 to,
                 first,
@@ -86,7 +87,8 @@ impl Raft {
         let Some(leadership) = self.leadership.as_mut().filter(|_| self.config.reads_log_from_disk) else {
             return;
         };
-        let (now, retry) = (self.now, self.config.snapshot_retry);
+        let now = self.now;
+        let retry = self.config.snapshot_retry;
         let appended_bytes = leadership.on_retention_updated(now + retry);
         let mut needs = Vec::new();
         for (member, progress) in leadership.followers_mut() {
@@ -134,7 +136,8 @@ impl Raft {
         if !progress.end_read(first) {
             return;
         }
-        let (term, commit) = (self.hard_state.term, self.commit);
+        let term = self.hard_state.term;
+        let commit = self.commit;
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         let is_valid = |(entry, index): (&Entry, u64)| {
             entry.index == LogIndex(index) && self.log.compacted_term_at(entry.index) == Some(entry.term)

@@ -54,7 +54,8 @@ impl Sender<'_> {
             let body = Body::SnapshotChunk { meta, sequence, data, last };
             out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
         } else {
-            let (index, sequence) = (snapshot.index(), snapshot.sequence());
+            let index = snapshot.index();
+            let sequence = snapshot.sequence();
             out.push(Effect::ReadSnapshot { to, index, sequence });
         }
     }
@@ -77,7 +78,8 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         assert!(!meta.configuration.voters().is_empty(), "a snapshot contains the members");
-        let (now, is_continued) = (self.now, self.continues_after(meta.index));
+        let now = self.now;
+        let is_continued = self.continues_after(meta.index);
         let Some(progress) = self.progress_mut(to) else { return };
         let Some(snapshot) = progress.snapshot().filter(|snapshot| snapshot.wants(&meta, sequence)) else {
             return;

@@ -100,7 +100,8 @@ impl Codec for Message {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (kind, term) = (input.u8()?, input.read()?);
+        let kind = input.u8()?;
+        let term = input.read()?;
         let body = Body::decode_as(kind, input)?;
         if let Body::Append { previous_index, previous_term, entries, .. } = &body
             && !are_next(*previous_index, *previous_term, entries, term)
@@ -116,7 +117,8 @@ impl Codec for Message {
 fn are_next(mut last_index: LogIndex, mut last_term: Term, entries: &[Entry], term: Term) -> bool {
     entries.iter().all(|entry| {
         let is_next = entry.index == last_index.next() && entry.term >= last_term && entry.term <= term;
-        (last_index, last_term) = (entry.index, entry.term);
+        last_index = entry.index;
+        last_term = entry.term;
         is_next
     })
 }
@@ -127,7 +129,9 @@ impl Codec for Entry {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (kind, term, index) = (input.u8()?, input.read()?, input.read()?);
+        let kind = input.u8()?;
+        let term = input.read()?;
+        let index = input.read()?;
         if !is_index(&index) {
             return Err(DecodeError::Invalid { field: "index" });
         }
@@ -169,7 +173,8 @@ impl Codec for Rejection {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (kind, leader) = (input.u8()?, or_zero::decode(input)?);
+        let kind = input.u8()?;
+        let leader = or_zero::decode(input)?;
         Ok(match kind {
             1 => Rejection::NotLeader { leader },
             2 => Rejection::Overloaded,

@@ -35,7 +35,8 @@ pub struct Disk {
 impl Disk {
     fn write(&mut self, log: &LogWrite) {
         if let Some(meta) = &log.reset {
-            (self.snapshot, self.entries) = (meta.clone(), Vec::new());
+            self.snapshot = meta.clone();
+            self.entries = Vec::new();
         }
         self.hard_state = log.hard_state.unwrap_or(self.hard_state);
         if let Some(first) = log.entries.first() {
@@ -305,7 +306,8 @@ impl Cluster {
 
     pub fn restart(&mut self, id: NodeId) {
         self.seed += 1;
-        let (now, seed) = (self.now, self.seed);
+        let now = self.now;
+        let seed = self.seed;
         let member = self.member(id);
         member.applied = member.table.clone();
         let restored = Restored {

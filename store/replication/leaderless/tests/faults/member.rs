@@ -99,7 +99,9 @@ impl Member {
     pub fn copy_disk(&mut self, is_clean: bool) {
         let synced = self.log.synced.0.saturating_sub(self.log.start.0) as usize;
         let records = &self.log.records[..if is_clean { self.log.records.len() } else { synced }];
-        let (stored, start, records) = (self.stored.clone(), self.log.start, records.to_vec());
+        let stored = self.stored.clone();
+        let start = self.log.start;
+        let records = records.to_vec();
         self.copied = Some(Copied { stored, start, records, is_clean });
     }
 
@@ -151,7 +153,9 @@ impl Member {
         }
         let synced = LogIndex(position.0 + self.log.records.len() as u64);
         member.log = Log { start: position, records: self.log.records, synced, unsynced: VecDeque::new() };
-        (member.stored, member.copied, member.next_state) = (self.stored, self.copied, seed);
+        member.stored = self.stored;
+        member.copied = self.copied;
+        member.next_state = seed;
         member
     }
 
@@ -190,8 +194,10 @@ impl Member {
     pub fn store(&mut self, merged: &VersionVector) {
         let mut version = self.core.version().clone();
         version.merge(merged);
-        let (state, position) = (self.state.clone(), self.core.position());
-        let (stable, replicas) = (self.core.stable().clone(), self.core.replicas().clone());
+        let state = self.state.clone();
+        let position = self.core.position();
+        let stable = self.core.stable().clone();
+        let replicas = self.core.replicas().clone();
         self.stored = Stored { state, version, stable, position, replicas, last_time: self.clock.last() };
     }
 
@@ -200,11 +206,13 @@ impl Member {
         let (to, Fetch { request, sequence, .. }) = self.to_read.pop_front()?;
         if sequence == 0 {
             self.next_state = self.next_state.wrapping_add(1);
-            let (state, version) = (self.state.clone(), self.core.version().clone());
+            let state = self.state.clone();
+            let version = self.core.version().clone();
             self.sending.insert(to, (request, self.next_state, state, version));
         }
         let (_, number, state, version) = self.sending.get(&to).filter(|(known, ..)| *known == request)?;
-        let (version, data) = (version.clone(), state.encode(sequence, CHUNKS));
+        let version = version.clone();
+        let data = state.encode(sequence, CHUNKS);
         Some((to, Rows { request, sequence, state: *number, version, data, is_last: sequence + 1 == CHUNKS }))
     }
 
@@ -215,7 +223,8 @@ impl Member {
         if rows.sequence == 0 {
             self.put_aside.clear();
         }
-        let (version, is_last) = (rows.version.clone(), rows.is_last);
+        let version = rows.version.clone();
+        let is_last = rows.is_last;
         self.put_aside.push(rows);
         if is_last {
             let chunks: Vec<_> =

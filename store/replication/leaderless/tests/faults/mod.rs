@@ -67,7 +67,8 @@ fn act(world: &mut World, action: Action) {
     let node = pick(&mut world.rng);
     match action {
         Action::Write => {
-            let (key, removes) = (world.rng.next_u64(), world.rng.chance(1, 3));
+            let key = world.rng.next_u64();
+            let removes = world.rng.chance(1, 3);
             world.write(node, key, removes);
         }
         Action::Deliver | Action::Repeat | Action::DeliverLink if world.network.is_empty() => {}
@@ -179,7 +180,8 @@ fn replicas_keep_causality_under_faults_and_converge_once_healed() {
     let seeds = std::env::var("LEADERLESS_SEEDS")
         .map_or(DEFAULT_SEEDS, |n| n.parse().expect("LEADERLESS_SEEDS is a number"));
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
-    let (mut total, mut reached) = (Counts::default(), BTreeSet::new());
+    let mut total = Counts::default();
+    let mut reached = BTreeSet::new();
     std::thread::scope(|scope| {
         let shares: Vec<_> =
             (0..threads).map(|first| scope.spawn(move || run_all(first, seeds, threads))).collect();

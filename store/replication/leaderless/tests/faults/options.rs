@@ -105,8 +105,8 @@ impl Options {
         });
         let loss = [0, 0, 5, 30, 75][rng.below(5) as usize];
         let actions = [20, 40, 80, 120][rng.below(4) as usize];
-        let (replicas, sizes) =
-            (count as usize, if rng.chance(1, 2) { (count, count) } else { (1, count + 1) });
+        let replicas = count as usize;
+        let sizes = if rng.chance(1, 2) { (count, count) } else { (1, count + 1) };
         Options { config, replicas, sizes, clocks_ahead_ms, loss, actions, reverts, weights }
     }
 

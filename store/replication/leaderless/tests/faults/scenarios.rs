@@ -16,7 +16,8 @@ pub const KEY: u64 = 0;
 /// Three replicas on five nodes, without random faults. Each write is on two disks, and each read queries two replicas.
 pub fn world(change: fn(&mut Config)) -> World {
     let mut config = Config::new(A);
-    (config.read_quorum, config.is_strict) = (2, true);
+    config.read_quorum = 2;
+    config.is_strict = true;
     change(&mut config);
     let mut world = World::new(Options::without_faults(config, 5), Rng::new(1));
     everybody(&mut world, 3);
@@ -247,7 +248,8 @@ pub fn a_tombstone_in_memory_is_not_stable() {
         world.run_quietly(&BTreeSet::from([A, B]), 1);
         world.tick(C);
         for node in [A, B] {
-            let (to, from) = (take(&mut world, node, C), take(&mut world, C, node));
+            let to = take(&mut world, node, C);
+            let from = take(&mut world, C, node);
             deliver(&mut world, to);
             deliver(&mut world, from);
         }

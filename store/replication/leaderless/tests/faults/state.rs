@@ -33,7 +33,8 @@ impl Registers {
     pub fn apply(&mut self, update: &Update) {
         let mut reader = Reader::new(update.body.clone());
         let mut number = || reader.varint().expect("these tests write bodies of two numbers");
-        let (key, value) = (number(), number());
+        let key = number();
+        let value = number();
         let at = Timestamp { time: update.time, replica: update.dot.replica };
         self.put(key, Entry { at, dot: update.dot, value: (value > 0).then_some(value) });
     }
@@ -93,7 +94,8 @@ impl Registers {
 }
 
 fn read_row(reader: &mut Reader) -> Result<(u64, Entry), DecodeError> {
-    let (key, at) = (reader.varint()?, Timestamp::decode(reader)?);
+    let key = reader.varint()?;
+    let at = Timestamp::decode(reader)?;
     let dot = Dot { replica: at.replica, sequence: reader.varint()? };
     let value = reader.varint()?;
     Ok((key, Entry { at, dot, value: (value > 0).then_some(value) }))

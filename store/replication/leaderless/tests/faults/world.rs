@@ -238,7 +238,8 @@ impl World {
         self.next_value += 1;
         let unix_ms = self.unix_ms(node);
         let member = self.member(node);
-        let (dot, causes) = (member.core.next_dot(), member.core.version().clone());
+        let dot = member.core.next_dot();
+        let causes = member.core.version().clone();
         let time = member.clock.next(unix_ms);
         let body = body(key % KEYS, value);
         let update = Update { dot, time, dependencies: VersionVector::new(), body: body.clone() };
@@ -312,7 +313,8 @@ impl World {
     /// Restarts `node`. After a crash, only `survivors` of the writes in progress are in the log.
     pub fn restart(&mut self, node: NodeId, survivors: Option<usize>) {
         let config = Config { node, ..self.options.config.clone() };
-        let (now, (min_incarnation, seed)) = (self.now, self.next_start());
+        let now = self.now;
+        let (min_incarnation, seed) = self.next_start();
         let mut member = self.members.remove(&node).expect("members never leave");
         if survivors.is_none() && self.rng.chance(1, 2) {
             member.copy_disk(true);
@@ -415,7 +417,8 @@ impl World {
     pub fn learn(&mut self, node: NodeId, epoch: Epoch) {
         let set = self.sets[epoch.0 as usize].clone();
         if let Some(member) = self.members.get(&node) {
-            let (replica, known) = (member.core.replica(), member.core.replicas().clone());
+            let replica = member.core.replica();
+            let known = member.core.replicas().clone();
             if known.is_known() && epoch <= known.epoch {
                 return;
             }
@@ -504,7 +507,8 @@ impl World {
             }
         }
         for (node, member) in &self.members {
-            let (version, tombstones) = (member.core.version(), member.state.tombstones());
+            let version = member.core.version();
+            let tombstones = member.state.tombstones();
             assert!(
                 is_done(self),
                 "healed replicas do not agree: {node} has {version}, {tombstones} tombstones"

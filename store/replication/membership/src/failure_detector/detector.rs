@@ -210,7 +210,8 @@ impl Detector {
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
         while let Some(probe) = self.indirect.front().filter(|probe| now >= probe.nack_at) {
-            let (requester, request) = (probe.requester, probe.request);
+            let requester = probe.requester;
+            let request = probe.request;
             self.indirect.pop_front();
             self.send(requester, Kind::Nack, request, out);
         }
@@ -270,7 +271,8 @@ impl Detector {
 
     fn probe_indirectly(&mut self, out: &mut Vec<Effect>) {
         let Some(probe) = &mut self.probe else { return };
-        let (target, number) = (probe.target, probe.number);
+        let target = probe.target;
+        let number = probe.number;
         let everybody =
             Round::new(self.members.ids().len(), &mut self.rng).map(|index| self.members.ids()[index]);
         let can_help = |id: &NodeId| {

@@ -18,7 +18,8 @@ impl Round {
             return Round::default();
         }
         let mut below_len = || rng.below(len as u64) as usize;
-        let (next, first_stride) = (below_len(), below_len() + 1);
+        let next = below_len();
+        let first_stride = below_len() + 1;
         // Ends at the latest with a multiple of `len` plus 1.
         let stride = (first_stride..).find(|stride| greatest_common_divisor(*stride, len) == 1).unwrap_or(1);
         Round { len, remaining: len, next, stride }

@@ -36,8 +36,10 @@ impl Codec for Message {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let (kind, number) = (input.u8()?, input.read()?);
-        let (kind, updates) = (Kind::decode_as(kind, input)?, input.read::<Vec<_>>()?);
+        let kind = input.u8()?;
+        let number = input.read()?;
+        let kind = Kind::decode_as(kind, input)?;
+        let updates = input.read::<Vec<_>>()?;
         if updates.len() > MAX_UPDATES {
             return Err(DecodeError::Invalid { field: "number of updates" });
         }

@@ -134,7 +134,8 @@ fn outcome<M: Member>(loss_per_mille: u64, slow: usize, seed: u64) -> Outcome {
     let false_deaths = world.changes.iter().filter(is_false).count();
     let sent_bytes = world.nodes.iter().map(|node| node.sent_bytes).sum();
 
-    let (last, stopped_at) = (MEMBERS - 1, world.now);
+    let last = MEMBERS - 1;
+    let stopped_at = world.now;
     world.nodes[last].member = None;
     world.run(Duration::from_secs(60));
     let mut found = BTreeMap::new();

@@ -174,7 +174,8 @@ impl<M: Member> World<M> {
     }
 
     fn handle(&mut self, at: usize, event: Event) {
-        let (now, node) = (self.now, &mut self.nodes[at]);
+        let now = self.now;
+        let node = &mut self.nodes[at];
         let is_tick = matches!(event, Event::Tick);
         let Some(member) = &mut node.member else { return };
         if is_tick && node.tick_at != now {

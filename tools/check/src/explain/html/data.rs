@@ -218,7 +218,9 @@ impl Explained {
     }
 
     fn order(name: String, text: &str, orders: Vec<Drawn>) -> Explained {
-        let (text, ops, names) = (text.to_owned(), Vec::new(), Vec::new());
+        let text = text.to_owned();
+        let ops = Vec::new();
+        let names = Vec::new();
         Explained { name, text, ops, names, orders, edges: Vec::new(), blocked: Vec::new() }
     }
 }
@@ -320,7 +322,8 @@ impl Bar {
 impl Band {
     fn of(fault: &Fault) -> Band {
         let lines = (fault.lines.call, fault.lines.ret);
-        let (from, until) = (fault.from.0, rank(fault.until));
+        let from = fault.from.0;
+        let until = rank(fault.until);
         Band { f: truncate(fault.f.to_string()), value: shown(&fault.value), from, until, lines }
     }
 }

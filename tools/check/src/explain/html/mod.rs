@@ -25,7 +25,8 @@ pub fn html(history: &History, report: &Report, title: &str) -> String {
     statistics(&mut out, history, report);
     levels(&mut out, report, &page);
     if page.ops.len() < history.ops.len() {
-        let (drawn, all) = (page.ops.len(), history.ops.len());
+        let drawn = page.ops.len();
+        let all = history.ops.len();
         let _ = writeln!(
             out,
             "<p class=\"note\">This page shows {drawn} of {all} operations: those that the violations name, and the ones around \
@@ -41,7 +42,8 @@ pub fn html(history: &History, report: &Report, title: &str) -> String {
     out.push_str(BODY_TOP);
     out.push_str("<noscript>\n");
     for view in &page.views {
-        let (name, text) = (escape_html(&view.name), escape_html(&view.text));
+        let name = escape_html(&view.name);
+        let text = escape_html(&view.text);
         let _ = writeln!(out, "<section class=\"card\"><h2>{name}</h2><pre>{text}</pre></section>");
     }
     out.push_str("</noscript>\n</main>\n");
@@ -79,7 +81,8 @@ const BODY_TOP: &str = r#"</header>
 "#;
 
 fn statistics(out: &mut String, history: &History, report: &Report) {
-    let (ops, processes) = (history.ops.len(), history.processes.len());
+    let ops = history.ops.len();
+    let processes = history.processes.len();
     let model = escape_html(report.model);
     let _ = write!(out, "<p class=\"facts\"><b>{model}</b> · {ops} operations · {processes} processes");
     for (name, figure) in &report.statistics {

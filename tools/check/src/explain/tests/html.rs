@@ -121,7 +121,8 @@ fn a_long_history_is_reduced_to_the_neighborhood_of_the_violation() {
     let count = MAX_DRAWN + 50;
     for at in 0..count {
         let process = at.to_string();
-        let (key, input) = (Value::Nil, Value::Nil);
+        let key = Value::Nil;
+        let input = Value::Nil;
         let call = Invoke {
             process: &process,
             session: None,

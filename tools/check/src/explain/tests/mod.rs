@@ -31,7 +31,8 @@ pub fn history(text: &str) -> History {
     moments.sort_by_key(|(time, is_return, _)| (*time, *is_return));
     for (time, is_return, words) in moments {
         let op = parsed(&words[2..]);
-        let (at, line) = (Stamp::At(time), time as u32);
+        let at = Stamp::At(time);
+        let line = time as u32;
         let time = Some(time * 1_000_000);
         if is_return {
             let is_failed = words[1].ends_with('!');
@@ -39,7 +40,9 @@ pub fn history(text: &str) -> History {
             let output = if is_failed { Value::Nil } else { op.output };
             builder.ret(words[0], Return { outcome, output, at, line, time }).unwrap();
         } else {
-            let (f, key, input) = (op.f.into(), op.key, op.input);
+            let f = op.f.into();
+            let key = op.key;
+            let input = op.input;
             let call = Invoke { process: words[0], session: None, node: None, f, key, input, at, line, time };
             builder.call(call).unwrap();
         }
@@ -78,7 +81,8 @@ fn parsed(words: &[&str]) -> Parsed {
 }
 
 fn mop(word: &str, is_seen: bool) -> Value {
-    let (f, key) = (&word[..1], Value::Keyword(word[1..2].into()));
+    let f = &word[..1];
+    let key = Value::Keyword(word[1..2].into());
     let (f, value) = match f {
         "a" => ("append", number(&word[2..])),
         "w" => ("w", number(&word[2..])),

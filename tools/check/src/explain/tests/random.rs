@@ -14,7 +14,8 @@ const SEEDS: u64 = 150;
 fn ops(rng: &mut Rng) -> String {
     let count = rng.between(3, 5);
     let op = |at: u64, rng: &mut Rng| {
-        let (from, value) = (rng.below(8), rng.between(1, 2));
+        let from = rng.below(8);
+        let value = rng.between(1, 2);
         let until = if rng.chance(1, 5) { "?".to_owned() } else { (from + rng.between(1, 5)).to_string() };
         let what = match rng.below(5) {
             0 => format!("c{value}{}", 3 - value),
@@ -159,7 +160,8 @@ fn closed_parts_of_correct_histories_are_correct() {
 
 /// A few operations of three sessions on two registers, with unique values.
 fn once_written(rng: &mut Rng) -> String {
-    let (mut times, mut next) = ([0_u64; 3], 0);
+    let mut times = [0_u64; 3];
+    let mut next = 0;
     let count = rng.between(3, 6);
     let op = |_| {
         let session = rng.below(3) as usize;

@@ -40,7 +40,8 @@ fn linearizations_are_verified() {
     assert_eq!(flawed(check(&[2, 0, 3, 5])), Flaw::Illegal(OpId(5)));
     assert_eq!(flawed(check(&[2, 1, 0, 3, 4, 5])), Flaw::Failed(OpId(1)));
     assert_eq!(flawed(check(&[2, 0, 3, 4, 5, 9])), Flaw::NoSuchOp(OpId(9)));
-    let (first, second) = (OpId(3), OpId(2));
+    let first = OpId(3);
+    let second = OpId(2);
     let flaw = flawed(check(&[3, 2, 0, 4, 5]));
     assert_eq!(flaw, Flaw::OutOfOrder { first, second, relation: RealTime });
 }
@@ -60,7 +61,8 @@ fn objects_are_verified_separately_only_for_linearizability() {
 fn sequential_orders_respect_sessions_but_not_real_time() {
     let text = "0 1-2 w1; 1 3-4 r; 1 5-6 r1";
     assert_eq!(objects(text, Level::Sequential, &order(&[1, 0, 2])), Check::Confirmed);
-    let (first, second) = (OpId(2), OpId(1));
+    let first = OpId(2);
+    let second = OpId(1);
     let flaw = flawed(objects(text, Level::Sequential, &order(&[0, 2, 1])));
     assert_eq!(flaw, Flaw::OutOfOrder { first, second, relation: Session });
     let flaw = flawed(objects(text, Level::Linearizable, &order(&[1, 0, 2])));
@@ -127,7 +129,9 @@ fn edges_between_operations_are_verified() {
         (1, (1, 2, Session), Level::Sequential),
     ];
     for (at, edge, level) in wrong {
-        let (from, to, relation) = (OpId(edge.0), OpId(edge.1), edge.2);
+        let from = OpId(edge.0);
+        let to = OpId(edge.1);
+        let relation = edge.2;
         assert_eq!(flawed(objects(text, level, &with(at, edge))), Flaw::NoSuchEdge { from, to, relation });
     }
     let timed = with(0, (0, 1, RealTime));
@@ -257,7 +261,8 @@ fn edges_between_transactions_are_verified() {
     let wrong = [(1, 2, WriteRead), (1, 2, Session), (1, 2, RealTime), (1, 2, WriteWrite)];
     for (from, to, relation) in wrong {
         let verdict = cycle(&[(from, to, relation), (2, 1, ReadWrite)]);
-        let (from, to) = (OpId(from), OpId(to));
+        let from = OpId(from);
+        let to = OpId(to);
         let flaw = flawed(txns(skew, Level::StrictSerializable, &verdict));
         assert_eq!(flaw, Flaw::NoSuchEdge { from, to, relation });
     }
@@ -325,7 +330,8 @@ fn implied_results_are_verified_through_their_levels() {
     report.levels[2].1 = implied(Level::Linearizable);
     assert_eq!(all(&report)[2], Check::Flawed(Flaw::NoSuchVerdict(Level::Linearizable)));
     report.levels[1].1 = implied(Level::Causal);
-    let (level, by) = (Level::Sequential, Level::Causal);
+    let level = Level::Sequential;
+    let by = Level::Causal;
     assert_eq!(all(&report)[1], Check::Flawed(Flaw::NotImplied { level, by }));
 }
 
@@ -370,7 +376,8 @@ fn session_guarantees_are_verified() {
     assert_eq!(check(Level::MonotonicReads, &[1, 0]), Check::Confirmed);
     assert_eq!(flawed(check(Level::MonotonicReads, &[0, 1])), Flaw::Illegal(OpId(3)));
     assert_eq!(check(Level::MonotonicWrites, &[0, 1]), Check::Confirmed);
-    let (first, second) = (OpId(1), OpId(0));
+    let first = OpId(1);
+    let second = OpId(0);
     let flaw = Flaw::OutOfOrder { first, second, relation: Session };
     assert_eq!(flawed(check(Level::MonotonicWrites, &[1, 0])), flaw);
     assert_eq!(flawed(check(Level::MonotonicReads, &[1])), Flaw::Missing(OpId(0)));
@@ -379,7 +386,8 @@ fn session_guarantees_are_verified() {
     assert_eq!(flawed(objects(text, Level::MonotonicReads, &one)), Flaw::Missing(OpId(0)));
     let own = "0 1-2 w1; 0 3-4 w2; 0 5-6 r1";
     let backward = views(&[(0, &[1, 0])]);
-    let (first, second) = (OpId(1), OpId(0));
+    let first = OpId(1);
+    let second = OpId(0);
     let flaw = Flaw::OutOfOrder { first, second, relation: Session };
     assert_eq!(flawed(objects(own, Level::ReadYourWrites, &backward)), flaw);
     assert_eq!(objects(own, Level::ReadYourWrites, &direct_violation(&[0, 1, 2])), Check::Confirmed);
@@ -387,7 +395,8 @@ fn session_guarantees_are_verified() {
     assert_eq!(objects("0 1-2 w1; 0 3-4 w2; 0 5-6 r2", Level::ReadYourWrites, &right), Check::Confirmed);
     let follow = "0 1-2 x:w1; 1 3-4 x:r1; 1 5-6 x:w2";
     let wrong = views(&[(0, &[2, 0]), (1, &[2, 0])]);
-    let (first, second) = (OpId(2), OpId(0));
+    let first = OpId(2);
+    let second = OpId(0);
     let flaw = Flaw::OutOfOrder { first, second, relation: WriteRead };
     assert_eq!(flawed(objects(follow, Level::WritesFollowReads, &wrong)), flaw);
     let right = views(&[(0, &[0, 2]), (1, &[0, 2])]);

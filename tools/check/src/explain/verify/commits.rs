@@ -48,7 +48,8 @@ type Span = (usize, usize);
 
 impl<'t> Commits<'t> {
     pub fn new(level: Level, txns: &'t [Txn<'t>]) -> Self {
-        let (keys, sessions) = (FxHashMap::default(), FxHashMap::default());
+        let keys = FxHashMap::default();
+        let sessions = FxHashMap::default();
         Commits {
             level,
             txns,
@@ -86,7 +87,8 @@ impl<'t> Commits<'t> {
         let before = self.sessions.get(&txn.op.session).filter(|_| is_by_session(self.level));
         if let Some((first, call, count)) = before {
             if txn.op.call < *call {
-                let (first, second) = (*first, txn.id);
+                let first = *first;
+                let second = txn.id;
                 return Err(Flaw::OutOfOrder { first, second, relation: Relation::Session });
             }
             lowest = *count;
@@ -190,9 +192,12 @@ impl Appendable for Commits<'_> {
 
 /// The intersection of two ascending lists.
 fn both(first: &[Span], second: &[Span]) -> Vec<Span> {
-    let (mut a, mut b, mut shared) = (0, 0, Vec::new());
+    let mut a = 0;
+    let mut b = 0;
+    let mut shared = Vec::new();
     while let (Some(x), Some(y)) = (first.get(a), second.get(b)) {
-        let (from, until) = (x.0.max(y.0), x.1.min(y.1));
+        let from = x.0.max(y.0);
+        let until = x.1.min(y.1);
         if from <= until {
             shared.push((from, until));
         }

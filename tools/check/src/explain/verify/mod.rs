@@ -167,8 +167,8 @@ fn report(report: &Report, confirm: &dyn Fn(Level, &Verdict) -> Check) -> Vec<(L
             let Some(at) = report.levels.iter().position(|(other, _)| *other == level) else {
                 return Check::Flawed(Flaw::NoSuchVerdict(level));
             };
-            let (same, first) =
-                (&report.levels[at].1, report.levels.iter().find(|(other, _)| *other == start));
+            let same = &report.levels[at].1;
+            let first = report.levels.iter().find(|(other, _)| *other == start);
             if first.is_some_and(|(_, first)| first.kind() != same.kind()) {
                 return Check::Flawed(Flaw::NoSuchVerdict(level));
             }

@@ -99,9 +99,12 @@ impl<'h> Objects<'h> {
 
     /// Verifies an edge with the history. Returns false if this is not possible.
     fn edge(&self, level: Level, edge: &Edge) -> Result<bool, NotConfirmed> {
-        let (from, to, relation) = (edge.from, edge.to, edge.relation);
+        let from = edge.from;
+        let to = edge.to;
+        let relation = edge.relation;
         let no_such_edge = || Err(Flaw::NoSuchEdge { from, to, relation }.into());
-        let (first, second) = (self.0.item(from)?, self.0.item(to)?);
+        let first = self.0.item(from)?;
+        let second = self.0.item(to)?;
         let has = match relation {
             Relation::Session => first.session == second.session && first.until < second.from,
             Relation::RealTime if self.0.history.order != Order::RealTime => {
@@ -117,7 +120,8 @@ impl<'h> Objects<'h> {
 
     /// Whether `reader` read a value that only `writer` wrote. `None` if it read no value of `writer`.
     fn is_read_from(&self, writer: &Item, reader: &Item) -> Option<bool> {
-        let (mut wrote, mut saw) = (Vec::new(), Vec::new());
+        let mut wrote = Vec::new();
+        let mut saw = Vec::new();
         let is_known = self.0.model.accesses(writer.call, writer.certain, &mut wrote)
             & self.0.model.accesses(reader.call, reader.certain, &mut saw);
         if !is_known {

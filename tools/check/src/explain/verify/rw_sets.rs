@@ -153,7 +153,8 @@ impl ReadWriteSets {
 
 /// The reads and writes of an operation, if all are known and its writes do not depend on the state.
 fn sure_accesses(operations: &Operations<'_>, item: &Item) -> Option<Vec<Access>> {
-    let (mut accesses, mut blind) = (Vec::new(), Vec::new());
+    let mut accesses = Vec::new();
+    let mut blind = Vec::new();
     let is_known = operations.model.accesses(item.call, item.certain, &mut accesses)
         && operations.model.accesses(item.call, false, &mut blind);
     let is_write = |access: &&Access| matches!(access, Access::Write { .. } | Access::Add { .. });

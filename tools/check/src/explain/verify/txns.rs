@@ -147,7 +147,8 @@ impl<'h> Txns<'h> {
 
     /// Verifies an edge with the history. Returns false if this is not possible.
     fn edge(&self, level: Level, edge: &Edge, budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
-        let (from, to) = (self.txn(edge.from)?, self.txn(edge.to)?);
+        let from = self.txn(edge.from)?;
+        let to = self.txn(edge.to)?;
         let shown = match edge.relation {
             Relation::Session => Some(from.op.session == to.op.session && from.op.ret < to.op.call),
             Relation::RealTime => Some(self.history.precedes(from.id, to.id)),
@@ -253,7 +254,8 @@ impl<'h> Txns<'h> {
         budget: &Budget<'_>,
     ) -> Result<bool, NotConfirmed> {
         let readers = self.readers.get(key).map_or(&[][..], Vec::as_slice);
-        let (mut reached, mut next) = (vec![value], 0);
+        let mut reached = vec![value];
+        let mut next = 0;
         while let Some(value) = reached.get(next).copied() {
             next += 1;
             budget.step(readers.len() as u64 + 1)?;

@@ -64,7 +64,9 @@ impl<'t> Visible<'t> {
                 }
             }
         }
-        let (keys, causes, last) = (FxHashMap::default(), Vec::new(), FxHashMap::default());
+        let keys = FxHashMap::default();
+        let causes = Vec::new();
+        let last = FxHashMap::default();
         Ok(Visible { level, txns, is_list, count: 0, keys, causes, last })
     }
 

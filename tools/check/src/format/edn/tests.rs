@@ -21,7 +21,8 @@ fn parse(text: &str) -> Result<Value, String> {
 fn check(text: &str, expect: Value) {
     assert_eq!(parse(text), Ok(expect), "{text}");
     // Skipping consumes as many bytes as reading.
-    let (mut keywords, again) = (Keywords::default(), format!("{text} 7"));
+    let mut keywords = Keywords::default();
+    let again = format!("{text} 7");
     let mut scanner = Scanner::new(again.as_bytes(), true, &mut keywords);
     scanner.skip().unwrap();
     assert_eq!(scanner.value().unwrap(), Value::Int(7), "{text}");

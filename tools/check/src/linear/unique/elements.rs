@@ -118,7 +118,8 @@ fn ranks(
             *rank = 2 * level as u32;
         }
         ranks[read.event as usize] = 2 * read.values.len() as u32 + 1;
-        (before, last) = (read.values, Some(read));
+        before = read.values;
+        last = Some(read);
     }
     Ok(Ok(ranks))
 }

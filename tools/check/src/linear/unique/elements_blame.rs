@@ -89,7 +89,8 @@ impl<'e> ViolationBuilder<'e> {
 
     /// `later` has a higher rank and returned before `earlier` was called.
     pub fn backward(&self, earlier: u32, later: u32, ranks: &[u32]) -> Box<Violation> {
-        let (first, last) = (self.at(earlier), self.at(later));
+        let first = self.at(earlier);
+        let last = self.at(later);
         let time = by_time(last, first);
         match (first.action, last.action) {
             (Action::Add(_), Action::Saw(_)) => {

@@ -73,7 +73,8 @@ fn take_all(values: &[Stored], budget: &Budget<'_>) -> Result<Result<Vec<u32>, [
     // The number of its two orders in which a value has no predecessor left.
     let mut free = vec![0_u8; values.len()];
     let mut positions = [[0_usize; 2]; 2];
-    let (mut ready, mut order) = (Vec::new(), Vec::with_capacity(values.len()));
+    let mut ready = Vec::new();
+    let mut order = Vec::with_capacity(values.len());
     while order.len() < values.len() {
         budget.step(1)?;
         let mut earliest = [0_u32; 2];
@@ -107,7 +108,8 @@ fn take_all(values: &[Stored], budget: &Budget<'_>) -> Result<Result<Vec<u32>, [
 /// The earliest times. Operations with equal times keep the order of their values.
 fn schedule(values: &[Stored], order: &[u32], events: &[Event]) -> Vec<OpId> {
     let mut steps: Vec<(u64, u32)> = Vec::with_capacity(2 * order.len());
-    let (mut last_insert, mut last_remove) = (0_u32, 0_u32);
+    let mut last_insert = 0_u32;
+    let mut last_remove = 0_u32;
     for (position, value) in order.iter().enumerate() {
         let value = &values[*value as usize];
         let key = |at: u32, kind: u64| (u64::from(at) << 32) | (2 * position as u64 + kind);

@@ -117,7 +117,8 @@ impl Runs {
                     continue;
                 }
             };
-            let (begin, end) = (self.points[low], self.points[high]);
+            let begin = self.points[low];
+            let end = self.points[high];
             self.enter(begin);
             let first = self.values.partition_point(|value| value.insert_until < begin);
             let last = self.values.partition_point(|value| value.insert_until < end);

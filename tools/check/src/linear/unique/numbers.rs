@@ -16,9 +16,13 @@ pub(super) enum Numbers {
 impl Numbers {
     /// An empty map for these numbers only.
     pub fn of(numbers: impl Iterator<Item = u32> + Clone) -> Self {
-        let (mut least, mut most, mut count) = (u32::MAX, 0, 0_usize);
+        let mut least = u32::MAX;
+        let mut most = 0;
+        let mut count = 0_usize;
         for number in numbers {
-            (least, most, count) = (least.min(number), most.max(number), count + 1);
+            least = least.min(number);
+            most = most.max(number);
+            count += 1;
         }
         if count == 0 {
             return Numbers::Apart(FxHashMap::default());

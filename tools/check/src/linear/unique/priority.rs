@@ -82,7 +82,8 @@ impl Spans {
                 break;
             }
             self.0.remove(&before);
-            (low, high) = (low.min(before), high.max(end));
+            low = low.min(before);
+            high = high.max(end);
         }
         self.0.insert(low, high);
     }

@@ -68,7 +68,8 @@ fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>> {
         _ => None,
     };
     let mut numbers = Numbers::of(events.iter().filter_map(inserted));
-    let (mut values, mut empties) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut empties = Vec::new();
     for (at, event) in events.iter().enumerate() {
         let Action::Insert { value, priority } = event.action else { continue };
         if numbers.put(value, values.len() as u32) != NOTHING {
@@ -110,7 +111,8 @@ fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>> {
 }
 
 fn remove(stored: &mut Stored, at: u32, events: &[Event]) -> Option<Box<Violation>> {
-    let (insert, remove) = (&events[stored.insert as usize], &events[at as usize]);
+    let insert = &events[stored.insert as usize];
+    let remove = &events[at as usize];
     if let Some(before) = events.get(stored.remove as usize) {
         let reason = "Two operations removed the same value, which was inserted once.";
         return Some(violation("duplicate dequeue", [insert, before, remove], reason, Refutation::Direct));
@@ -121,6 +123,8 @@ fn remove(stored: &mut Stored, at: u32, events: &[Event]) -> Option<Box<Violatio
         let reason = "It had removed a value before the insertion of that value was called.";
         return Some(violation("dequeue from the future", [insert, remove], reason, cycle));
     }
-    (stored.remove, stored.remove_from, stored.remove_until) = (at, remove.from, remove.until);
+    stored.remove = at;
+    stored.remove_from = remove.from;
+    stored.remove_until = remove.until;
     None
 }

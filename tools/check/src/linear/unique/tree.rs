@@ -18,8 +18,10 @@ impl Covers {
 
     /// Adds `by` to the cells `low..high`.
     pub fn add(&mut self, low: usize, high: usize, by: i32) {
-        let (mut left, mut right) = (low + self.width, high + self.width);
-        let (first, last) = (left, right - 1);
+        let mut left = low + self.width;
+        let mut right = high + self.width;
+        let first = left;
+        let last = right - 1;
         while left < right {
             if left & 1 == 1 {
                 self.add_whole(left, by);
@@ -29,7 +31,8 @@ impl Covers {
                 right -= 1;
                 self.add_whole(right, by);
             }
-            (left, right) = (left / 2, right / 2);
+            left /= 2;
+            right /= 2;
         }
         for leaf in [first, last] {
             let mut node = leaf / 2;
@@ -59,7 +62,8 @@ impl Covers {
             if size == 1 {
                 return start;
             }
-            let (half, above) = (size / 2, above + self.added[node]);
+            let half = size / 2;
+            let above = above + self.added[node];
             open.push((2 * node + 1, start + half, half, above));
             open.push((2 * node, start, half, above));
         }
@@ -90,7 +94,8 @@ impl Greatest {
 
     /// The maximum in the cells `low..high`.
     pub fn of(&self, low: usize, high: usize) -> (u32, u32) {
-        let (mut left, mut right) = (low + self.width, high + self.width);
+        let mut left = low + self.width;
+        let mut right = high + self.width;
         let mut best = (0, 0);
         while left < right {
             if left & 1 == 1 {
@@ -101,7 +106,8 @@ impl Greatest {
                 right -= 1;
                 best = best.max(self.nodes[right]);
             }
-            (left, right) = (left / 2, right / 2);
+            left /= 2;
+            right /= 2;
         }
         best
     }

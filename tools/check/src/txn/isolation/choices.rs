@@ -141,7 +141,8 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
     /// Describes the progress.
     pub fn progress(&self) -> String {
         let certain = self.guesses.first().copied().unwrap_or(self.trail.len());
-        let (pairs, learned) = (self.pairs.len(), self.clauses.len());
+        let pairs = self.pairs.len();
+        let learned = self.clauses.len();
         format!("the order of {certain} of {pairs} pairs of writers is certain, {learned} dead ends")
     }
 
@@ -247,7 +248,9 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
 
     fn add_edges(&mut self, literal: Literal) -> Result<Option<Vec<Link>>, Exhausted> {
         let (earlier, later) = self.meaning(literal);
-        let (polygraph, live, mut found) = (self.polygraph, &mut self.live, Ok(None));
+        let polygraph = self.polygraph;
+        let live = &mut self.live;
+        let mut found = Ok(None);
         polygraph.each_of_choice(earlier, later, &mut |from, to, _| {
             if matches!(found, Ok(None)) {
                 found = live.insert(from, to, literal);

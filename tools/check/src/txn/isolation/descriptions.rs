@@ -88,7 +88,8 @@ impl Describer<'_> {
         let seen = reads
             .map(|at| list_seen(txns, self.history, at))
             .find(|seen| missed.iter().all(|value| !seen.contains(value)))?;
-        let (reader, writer) = (self.name(reader), self.name(writer));
+        let reader = self.name(reader);
+        let writer = self.name(writer);
         Some(format!(
             "{reader} read {}={}, which misses {} by {writer}",
             self.key(key),

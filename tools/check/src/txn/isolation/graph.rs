@@ -98,7 +98,8 @@ pub fn component(
         }
         path.push((*root, found, 0));
         while let Some((node, number, next)) = path.last_mut() {
-            let (node, number) = (*node, *number);
+            let node = *node;
+            let number = *number;
             if *next == 0 {
                 low[node as usize] = number;
                 found = number + 1;

@@ -44,7 +44,8 @@ impl<'a> Included<'a> {
             let txn = &txns.txns[writer.0 as usize];
             present[writer.0 as usize] |= txn.outcome == Outcome::Info;
         }
-        let (mut before, mut number) = (vec![NONE; count], vec![0; count]);
+        let mut before = vec![NONE; count];
+        let mut number = vec![0; count];
         let mut last = vec![NONE; txns.session_count as usize];
         for txn in 0..count as u32 {
             if present[txn as usize] {

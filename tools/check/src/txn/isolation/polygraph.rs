@@ -220,7 +220,8 @@ impl<'a> Polygraph<'a> {
     /// Whether an order of the nodes contradicts `earlier` being directly before `later`.
     pub fn clash(&self, earlier: u32, later: u32, position: &[u32]) -> bool {
         let at = |node: u32| position[node as usize];
-        let (tail, head) = (self.segments.tail(earlier), self.segments.head(later));
+        let tail = self.segments.tail(earlier);
+        let head = self.segments.head(later);
         let follows = at(self.shape.commit(self.segments.writer(tail))) < at(self.shape.begin(head));
         let missed = at(self.shape.commit(head));
         let mut readers = self.segments.readers(tail).iter();

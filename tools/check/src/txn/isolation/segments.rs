@@ -103,7 +103,8 @@ impl Segments {
         let mut keys = vec![0];
         let mut readings: Vec<(u32, u32)> = Vec::with_capacity(reads);
         let mut ordered = Vec::new();
-        let (mut slots, mut sources) = (Notes::new(included.len()), Notes::new(included.len()));
+        let mut slots = Notes::new(included.len());
+        let mut sources = Notes::new(included.len());
         for (number, known) in included.versions.iter().enumerate() {
             budget.step(1 + (known.reads.len() + known.chain.len() + known.loose.len()) as u64)?;
             let number = number as u32;
@@ -226,7 +227,8 @@ impl Key {
         for (reader, slot) in &self.reads {
             match sources.get(number, *reader) {
                 Some(other) if other != *slot => {
-                    let (first, second) = (other.min(*slot), other.max(*slot));
+                    let first = other.min(*slot);
+                    let second = other.max(*slot);
                     let [first, second] = [first, second].map(|slot| self.writers[slot as usize]);
                     return Err(Contradiction::TwoVersions { key: number, reader: *reader, first, second });
                 }

@@ -135,7 +135,8 @@ impl Problem<'_> {
     /// Searches with the given assumptions. `None` if the step limit was reached.
     fn solve(&self, attempt: Attempt<'_>, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
         let mut held = budget.hold(0)?;
-        let (included, history) = (self.included, self.history);
+        let included = self.included;
+        let history = self.history;
         let describer = Describer { included, history };
         let Attempt { sessions, moments, .. } = attempt;
         let polygraph = Polygraph::new(self.shape, included, self.segments, sessions, moments, &mut held)?;

@@ -107,7 +107,8 @@ pub fn read_committed(
         sources.sort_unstable();
         spans.set(reader, sources.iter().map(|source| source.0));
         for pair in sources.windows(2) {
-            let ((key, _, earlier), (next_key, _, later)) = (pair[0], pair[1]);
+            let (key, _, earlier) = pair[0];
+            let (next_key, _, later) = pair[1];
             if key == next_key && earlier != later && earlier != INITIAL {
                 forced.push(Forced { earlier, later, reader, key });
             }

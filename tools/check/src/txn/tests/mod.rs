@@ -38,13 +38,16 @@ pub fn lines(text: &str) -> Vec<Line> {
         .map(|(at, line)| {
             let (head, mops) = line.split_once(':').unwrap();
             let at = at as i64;
-            let (from, until, outcome) = (at, 1000 + at, Outcome::Ok);
+            let from = at;
+            let until = 1000 + at;
+            let outcome = Outcome::Ok;
             let mut line = Line { process: format!("#{at}"), from, until, outcome, mops: Vec::new() };
             for word in head.split_whitespace() {
                 match (word, word.strip_prefix('@')) {
                     (_, Some(times)) => {
                         let (from, until) = times.split_once('-').unwrap();
-                        (line.from, line.until) = (from.parse().unwrap(), until.parse().unwrap());
+                        line.from = from.parse().unwrap();
+                        line.until = until.parse().unwrap();
                     }
                     ("ok", _) => {}
                     ("fail", _) => line.outcome = Outcome::Fail,
@@ -78,7 +81,8 @@ pub fn history(lines: &[Line], order: Order) -> History {
                 Value::list([Value::Keyword(word.into()), key.as_str().into(), value])
             }))
         };
-        let (stamp, number) = (Stamp::At(time), number as u32 + 1);
+        let stamp = Stamp::At(time);
+        let number = number as u32 + 1;
         if is_return {
             let output = if line.outcome == Outcome::Ok { mops(true) } else { Value::Nil };
             let ret = Return { outcome: line.outcome, output, at: stamp, line: number, time: None };

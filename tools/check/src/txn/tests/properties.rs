@@ -90,7 +90,8 @@ fn with_bug(lines: &mut Vec<Line>, bug: &str) {
     let moment = lines[lines.len() / 2].from;
     for (at, mut line) in super::lines(bug).into_iter().enumerate() {
         line.process = format!("bug {at}");
-        (line.from, line.until) = (moment, moment + 50);
+        line.from = moment;
+        line.until = moment + 50;
         lines.push(line);
     }
 }

@@ -13,14 +13,16 @@ pub fn mutate(history: &mut History, rng: &mut Rng) -> Vec<OpId> {
     }
     let id = candidates[rng.index(candidates.len())];
     let others = candidates.iter().copied().filter(|other| {
-        let (a, b) = (history.op(id), history.op(*other));
+        let a = history.op(id);
+        let b = history.op(*other);
         a.f == b.f && a.key == b.key && a.output != b.output && fits(a, b)
     });
     let others: Vec<OpId> = others.collect();
     if others.is_empty() || rng.percent(50) {
         // Some functions return either a boolean or another value. Then another call's value replaces the boolean.
         let is_truth = |op: &Op| matches!(op.output, Value::Bool(_));
-        let (op, mut alike) = (history.op(id), candidates.iter().map(|other| history.op(*other)));
+        let op = history.op(id);
+        let mut alike = candidates.iter().map(|other| history.op(*other));
         let donor = alike.find(|other| is_truth(op) && other.f == op.f && !is_truth(other));
         let spoiled = donor.map_or_else(|| spoil(&op.output, rng), |donor| donor.output.clone());
         let op = &mut history.ops[id.at()];

@@ -103,7 +103,8 @@ impl Object for FencedLocks {
         match request.f {
             "acquire" if lock.owner.is_some() => Value::Bool(false),
             "acquire" => {
-                (lock.owner, lock.given) = (Some(process), lock.given + 3);
+                lock.owner = Some(process);
+                lock.given += 3;
                 if received {
                     self.known.insert((process, request.key), lock.given);
                 }

@@ -286,12 +286,14 @@ impl<'a> Simulation<'a> {
 
     /// Adds the transactions of a fault, on two new keys.
     fn inject(&mut self, fault: Fault, number: u32) {
-        let (a, b) = (self.next_key, self.next_key + 1);
+        let a = self.next_key;
+        let b = self.next_key + 1;
         self.next_key += 2;
         let name = |client: &str| format!("fault {number} {client}");
         let [one, two, three, four] = ["a", "b", "c", "d"].map(name);
         // The third field lists, for each read, the values written so far to its key.
-        let (r, w) = (|key| (key, None), |key, value| (key, Some(value)));
+        let r = |key| (key, None);
+        let w = |key, value| (key, Some(value));
         match fault {
             Fault::LostUpdate => self.run_concurrently(&[
                 (&one, &[r(a), w(a, 1)], &[&[]], Outcome::Ok),

@@ -11,7 +11,8 @@ const COPY: &str = "local value = redis.call('GET', KEYS[1]) redis.call('SET', A
 /// Commands and their replies. No other call has this `number`.
 pub(super) fn with_replies(number: u64, knows: &ClientMemory) -> (Vec<Command>, Vec<Reply>) {
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| format!("own/{name}/{number}"));
-    let (text, integer) = (Reply::text, Reply::Integer);
+    let text = Reply::text;
+    let integer = Reply::Integer;
     let texts = |all: &[&'static str]| Reply::Array(all.iter().copied().map(text).collect());
     let all = match number % 3 {
         0 => vec![

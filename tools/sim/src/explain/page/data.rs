@@ -134,7 +134,8 @@ fn row(
     kinds: &mut Vec<&'static str>,
 ) -> Value {
     let node = |id: &quorate_types::NodeId| lane_of[&Actor::Node(*id)];
-    let (at, lane) = (number(event.at.0), lane_of[&event.actor]);
+    let at = number(event.at.0);
+    let lane = lane_of[&event.actor];
     match &event.what {
         EventKind::Sent { message, to, kind, term, description } => {
             let kind = kinds.iter().position(|known| known == kind).unwrap_or_else(|| {

@@ -43,7 +43,8 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
     let class = if story.violation.is_some() { "broken" } else { "held" };
     let _ = writeln!(out, "<header>\n<h1 class=\"{class}\">{title}</h1>");
     if let Some(violation) = story.violation {
-        let (description, at) = (escape_html(&violation.description), violation.at);
+        let description = escape_html(&violation.description);
+        let at = violation.at;
         let _ = writeln!(out, "<p class=\"description\">{description} <span class=\"at\">at {at}</span></p>");
     }
     let command = escape_html(story.command);

@@ -80,9 +80,11 @@ impl OpenRequest {
         };
         if self.is_local {
             // The node may have executed the request itself, or forwarded it after it stopped storing the data.
-            (self.earlier, self.shown) = (Acknowledged::new(), VersionVector::new());
+            self.earlier = Acknowledged::new();
+            self.shown = VersionVector::new();
         } else {
-            (self.executor, self.written) = (Some(executor), updates.newest(executor, seen.0));
+            self.executor = Some(executor);
+            self.written = updates.newest(executor, seen.0);
         }
     }
 }
@@ -96,7 +98,8 @@ fn commands(body: &ShardRequest) -> &[Command] {
 
 impl Requests {
     pub(super) fn new(declared: Declared<Terms>, nodes: usize) -> Self {
-        let (open, acknowledged) = (BTreeMap::new(), Acknowledged::new());
+        let open = BTreeMap::new();
+        let acknowledged = Acknowledged::new();
         Requests {
             declared,
             nodes,
@@ -183,7 +186,8 @@ impl Requests {
     }
 
     pub(super) fn on_stepped(&mut self, node: NodeId, replica: &Replica) -> Check {
-        let (version, replicas) = (replica.core().version(), replica.core().replicas());
+        let version = replica.core().version();
+        let replicas = replica.core().replicas();
         if replicas.is_known() {
             self.fewest = self.fewest.min(replicas.current.len()).min(replicas.next.len());
         }
@@ -237,7 +241,8 @@ impl Requests {
         updates: &Updates,
         keeping: &[NodeId],
     ) -> Check {
-        let (node, terms) = (open.executor.unwrap_or(open.node), self.terms(open.declaration));
+        let node = open.executor.unwrap_or(open.node);
+        let terms = self.terms(open.declaration);
         if let Err(failure) = response {
             let must_respond = terms.is_available && !open.is_hindered;
             if must_respond && now.since(open.at) > TIMEOUT {

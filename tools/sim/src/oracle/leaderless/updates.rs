@@ -104,7 +104,8 @@ impl Updates {
     }
 
     pub(super) fn on_started(&mut self, node: NodeId, replica: &Replica) -> Check {
-        let (version, me) = (replica.core().version(), replica.core().replica());
+        let version = replica.core().version();
+        let me = replica.core().replica();
         let held = self.nodes.entry(node).or_default();
         if !version.includes(&held.stored) {
             let description =
@@ -185,7 +186,8 @@ impl Updates {
 
     fn on_record(&mut self, node: NodeId, record: Record) -> Check {
         let Record::Update(update) = record else { return Ok(()) };
-        let (dot, held) = (update.dot, self.nodes.entry(node).or_default());
+        let dot = update.dot;
+        let held = self.nodes.entry(node).or_default();
         match self.made.get(&dot) {
             Some(made) if made.update != update => {
                 let description =
@@ -236,7 +238,8 @@ impl Updates {
 
     fn check_merged(&self, node: NodeId, replica: &Replica) -> Check {
         let version = replica.core().version();
-        let (mut merged, no_rows) = (MergedData::new(DATABASES_MAX, self.level), MemoryTables::new());
+        let mut merged = MergedData::new(DATABASES_MAX, self.level);
+        let no_rows = MemoryTables::new();
         for (dot, KnownUpdate { update, .. }) in self.made.iter().filter(|(dot, _)| version.contains(**dot)) {
             if merged.merge(&no_rows, *dot, update.time, &update.body).is_err() {
                 return broken(Invariant::Convergence, format!("Update {dot} cannot be decoded."));
@@ -282,7 +285,8 @@ impl Updates {
     pub(super) fn on_reverted(&mut self, node: NodeId) {
         let held = self.nodes.entry(node).or_default();
         (held.copied, held.stored, held.logged) = Default::default();
-        (held.left_at, held.rows) = (LogIndex(0), None);
+        held.left_at = LogIndex(0);
+        held.rows = None;
     }
 
     /// The tables of a node are deleted while it is down. The node must detect this if its log refers to the lost data.
@@ -297,7 +301,8 @@ impl Updates {
         let Some((first, other)) = replicas.first() else { return Ok(()) };
         for (node, replica) in replicas {
             replica.check_invariants();
-            let (ours, theirs) = (replica.core().version(), other.core().version());
+            let ours = replica.core().version();
+            let theirs = other.core().version();
             if !(ours.includes(theirs) && theirs.includes(ours)) {
                 let description =
                     format!("At the end, node {first} has the updates {theirs}, and node {node} has {ours}.");

@@ -41,7 +41,8 @@ impl<C: Core> World<'_, C> {
         match (&planned.kind, node) {
             (FaultKind::Clog { links }, _) => self.network.clog(links),
             (FaultKind::Degrade { loss_per_mille, duplicate_per_mille, slow_us }, _) => {
-                let (loss_per_mille, duplicate_per_mille) = (*loss_per_mille, *duplicate_per_mille);
+                let loss_per_mille = *loss_per_mille;
+                let duplicate_per_mille = *duplicate_per_mille;
                 let by = Degraded { loss_per_mille, duplicate_per_mille, slow_us: *slow_us };
                 self.network.degrade(fault, by);
             }

@@ -60,7 +60,10 @@ impl<C: Core> Host<C> {
         self.core = None;
         self.held = None;
         self.requested.clear();
-        (self.tick_at, self.crash_after, self.applied, self.role) = (None, None, 0, None);
+        self.tick_at = None;
+        self.crash_after = None;
+        self.applied = 0;
+        self.role = None;
         self.disk.stop(power, rng);
     }
 }

@@ -22,7 +22,8 @@ impl<C: Core> World<'_, C> {
         let summary = C::describe(&message, Summary::new(self.trace.keeps()));
         self.counts.message_bytes += summary.len_bytes as u64;
         let term = self.host(from).core.as_ref().map_or(0, Core::leadership);
-        let (kind, description) = (summary.kind, summary.into_text());
+        let kind = summary.kind;
+        let description = summary.into_text();
         self.happened(
             Actor::Node(from),
             EventKind::Sent { message: number, to, kind, term: Term(term), description },

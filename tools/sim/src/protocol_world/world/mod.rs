@@ -289,7 +289,8 @@ impl<'a, C: Core> World<'a, C> {
         host.incarnation += 1;
         self.connections.restart(id);
         let host = self.host(id);
-        let (incarnation, local) = (host.incarnation, host.clock.local(now));
+        let incarnation = host.incarnation;
+        let local = host.clock.local(now);
         let records = host.disk.records();
         let description = format!("{} records on its disk", records.len());
         let seed = self.noise.of(Topic::Start, id.0, incarnation).next_u64();
@@ -376,7 +377,8 @@ impl<'a, C: Core> World<'a, C> {
         if !self.host(id).disk.begin_sync() {
             return;
         }
-        let (incarnation, steps) = (self.host(id).incarnation, self.counts.steps);
+        let incarnation = self.host(id).incarnation;
+        let steps = self.counts.steps;
         let usual_us = self.scenario.settings.disk.sync_max_us;
         let slow_us: u64 = self.host(id).disk.slow_us.values().sum();
         let us = slow_us + self.noise.of(Topic::LogBatch, id.0, steps).below(usual_us + 1);
@@ -388,7 +390,8 @@ impl<'a, C: Core> World<'a, C> {
         let lies = self.lies(id);
         let host = &mut self.hosts[id.0 as usize - 1];
         let core = host.core.as_ref().expect("the member has just handled an input");
-        let (role, number) = (core.role(), core.leadership());
+        let role = core.role();
+        let number = core.leadership();
         if host.role.replace((role, number)) == Some((role, number)) {
             return;
         }
@@ -415,7 +418,8 @@ impl<'a, C: Core> World<'a, C> {
         }
         let host = self.host(id);
         host.applied += 1;
-        let (position, leads) = (host.applied, host.led().is_some());
+        let position = host.applied;
+        let leads = host.led().is_some();
         let term = Term(host.role.map_or(0, |(_, number)| number));
         self.happened(Actor::Node(id), EventKind::Applied { index: LogIndex(position), term });
         let operations = &self.scenario.operations;
@@ -451,7 +455,8 @@ impl<'a, C: Core> World<'a, C> {
         let applied = |id: NodeId| self.hosts[id.0 as usize - 1].applied;
         let behind = self.core_ids().find(|id| applied(*id) < self.agreed.len());
         behind.map_or_else(String::new, |id| {
-            let (applied, len) = (applied(id), self.agreed.len());
+            let applied = applied(id);
+            let len = self.agreed.len();
             format!("after healing, node {id} stays at {} {applied} of {len}", self.words.position)
         })
     }

@@ -87,7 +87,8 @@ impl<C: Core> World<'_, C> {
         );
         if !is_true {
             let senders: Vec<String> = ended.senders.iter().map(|id| format!("node {id}")).collect();
-            let (command, senders) = (name(Some(command)), senders.join(" and "));
+            let command = name(Some(command));
+            let senders = senders.join(" and ");
             let description = format!("the client of {command} accepts a false result, which {senders} sent");
             return self.fail((Invariant::TrueResponses, description));
         }

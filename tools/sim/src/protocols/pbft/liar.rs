@@ -72,7 +72,8 @@ impl fmt::Display for Lie {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Lie::Equivocation { to, number, value, honest } => {
-                let (value, honest) = (name(value), name(honest));
+                let value = name(value);
+                let honest = name(honest);
                 write!(f, "proposes {value} to node {to} instead of {honest}, at sequence number {number}")
             }
             Lie::UncheckedVote { to, view, number } => {
@@ -162,7 +163,8 @@ impl Pbft {
             }
             // Everybody else should change the view.
             Message::Status { .. } if self.rng.chance(1, HIDING_ONE_OF) => {
-                let (view, stable) = (self.view + 1, self.stable.clone());
+                let view = self.view + 1;
+                let stable = self.stable.clone();
                 out.push(Effect::Lie(Lie::FalseViewChange { to, view }));
                 Message::ViewChange(self.signer.sign(ViewChange { view, stable, prepared: Vec::new() }))
             }

@@ -373,7 +373,8 @@ impl Pbft {
     fn committed(&self, number: Position) -> Option<Value> {
         let slot = self.slots.get(&number)?;
         let proof = slot.prepared.as_ref().filter(|proof| proof.proposal.said.view == self.view)?;
-        let (proposal, ignores_digest) = (proof.proposal.said, self.config.has(Bug::DigestUncompared));
+        let proposal = proof.proposal.said;
+        let ignores_digest = self.config.has(Bug::DigestUncompared);
         let agrees =
             |vote: &&Vote| **vote == proposal.vote() || (ignores_digest && vote.view == proposal.view);
         (slot.commits.values().filter(agrees).count() >= self.quorum()).then_some(proposal.value)
@@ -402,7 +403,8 @@ impl Pbft {
                 self.waiting.remove(&command);
             }
             if value.is_some() && self.timeout.is_some_and(|(_, awaited)| awaited == value) {
-                (self.failures, self.timeout) = (0, None);
+                self.failures = 0;
+                self.timeout = None;
             }
             let records = if is_stored { Vec::new() } else { vec![Record::Executed(value)] };
             self.note_executed(number, records, out);

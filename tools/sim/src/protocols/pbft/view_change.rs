@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 impl Pbft {
     /// Stops taking part in the current view, and votes for this one.
     pub(super) fn change_view(&mut self, view: u64, out: &mut Effects<Self>) {
-        (self.view, self.has_started, self.timeout) = (view, false, None);
+        self.view = view;
+        self.has_started = false;
+        self.timeout = None;
         let prepared = self.slots.values().filter_map(|slot| slot.prepared.clone()).collect();
         let change = self.signer.sign(ViewChange { view, stable: self.stable.clone(), prepared });
         self.write_and_send(Record::View(view, false), &Message::ViewChange(change), out);
@@ -119,7 +121,9 @@ impl Pbft {
     }
 
     fn enter_view(&mut self, start: NewView, out: &mut Effects<Self>) {
-        (self.view, self.has_started, self.timeout) = (start.view, true, None);
+        self.view = start.view;
+        self.has_started = true;
+        self.timeout = None;
         if self.config.has(Bug::PreparedForgotten) {
             self.slots.values_mut().for_each(|slot| slot.prepared = None);
         }
@@ -157,7 +161,8 @@ impl Pbft {
     /// Whether a quorum has prepared the proposal.
     fn is_proof(&self, Certificate { proposal, prepares }: &Certificate) -> bool {
         let primary = self.primary(proposal.said.view);
-        let (expected, ignores_digest) = (proposal.said.vote(), self.config.has(Bug::DigestUncompared));
+        let expected = proposal.said.vote();
+        let ignores_digest = self.config.has(Bug::DigestUncompared);
         let counts = |vote: &&Signed<Vote>| {
             (vote.by != primary || self.config.has(Bug::PrimaryCountsTwice))
                 && (vote.said == expected || (ignores_digest && vote.said.view == expected.view))

@@ -140,7 +140,8 @@ impl Zab {
     /// Phase 3. Members that were sent the history also get all later proposals, even if they have not stored it yet.
     pub(super) fn propose(&mut self, command: Command, out: &mut Effects<Self>) {
         let Some(leadership) = &self.leadership else { return };
-        let (epoch, last) = (leadership.epoch, self.last());
+        let epoch = leadership.epoch;
+        let last = self.last();
         let counter = if last.epoch == epoch { last.counter + 1 } else { 1 };
         let zxid = Zxid { epoch, counter };
         let forgets_joiners = self.config.has(Bug::CommitToJoiner);

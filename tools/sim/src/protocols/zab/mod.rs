@@ -202,7 +202,8 @@ impl Zab {
     // Phase 0: election.
 
     fn elect(&mut self, out: &mut Effects<Self>) {
-        (self.leader, self.leadership) = (None, None);
+        self.leader = None;
+        self.leadership = None;
         self.votes.clear();
         self.next_beat = self.now + self.config.heartbeat;
         self.vote(self.config.id, out);
@@ -228,7 +229,8 @@ impl Zab {
     /// Votes for the member with the newest history among those that respond. Once in a heartbeat, so that there is
     /// time to hear of better candidates.
     fn count_votes(&mut self, out: &mut Effects<Self>) {
-        let (now, timeout) = (self.now, self.config.timeout_min);
+        let now = self.now;
+        let timeout = self.config.timeout_min;
         self.votes.retain(|_, (_, _, at)| now.since(*at) < timeout);
         let candidates = self.votes.values().map(|(candidate, _, _)| *candidate);
         let best = candidates.fold(self.candidate(), Candidate::max).id;
@@ -241,7 +243,8 @@ impl Zab {
 
     /// Follows a member in a new epoch, or leads.
     fn follow(&mut self, leader: NodeId, out: &mut Effects<Self>) {
-        (self.leader, self.is_synchronized) = (Some(leader), false);
+        self.leader = Some(leader);
+        self.is_synchronized = false;
         self.timeout = self.now + 2 * self.config.timeout(&mut self.rng);
         if leader == self.config.id {
             self.leadership = Some(Leadership::new(self.now));
@@ -279,7 +282,8 @@ impl Zab {
         }
         let promised = epoch > self.accepted_epoch;
         self.accepted_epoch = epoch;
-        let (current_epoch, history) = (self.current_epoch, self.history.clone());
+        let current_epoch = self.current_epoch;
+        let history = self.history.clone();
         let message = Message::AcceptEpoch { epoch, promised, current_epoch, history };
         out.push(Effect::Write { records: vec![Record::AcceptedEpoch(epoch)], then: vec![(from, message)] });
     }
@@ -287,7 +291,9 @@ impl Zab {
     /// Replaces the history: first the history on disk, then the epoch that names it, then the response.
     fn adopt(&mut self, epoch: u64, history: Vec<Proposal>, out: &mut Effects<Self>) {
         let Some(leader) = self.leader else { return };
-        (self.current_epoch, self.history, self.is_synchronized) = (epoch, history, true);
+        self.current_epoch = epoch;
+        self.history = history;
+        self.is_synchronized = true;
         let mut records = vec![Record::History(self.history.clone()), Record::CurrentEpoch(epoch)];
         if self.config.has(Bug::EpochBeforeHistory) {
             records.reverse();

@@ -7,7 +7,8 @@ use quorate_node::declaration::{Durability, Level};
 
 /// A scenario with every kind of fault and call.
 fn full() -> Scenario {
-    let (all, lost) = (Target::Leader, Target::Node(2));
+    let all = Target::Leader;
+    let lost = Target::Node(2);
     let kinds = [
         FaultKind::Partition { shape: Shape::MajoritiesRing, links: vec![(1, 2), (2, 1)] },
         FaultKind::Isolate { target: Target::Node(2), direction: Direction::Out },

@@ -99,7 +99,9 @@ impl WatchHub {
 /// The number of `events` in the next run. A run has at least one complete revision, starts at `next`, has no gaps, and
 /// fits into a message. `None` if the first revision is not `next`.
 fn run_len(events: &[Event], next: Revision) -> Option<usize> {
-    let (mut len, mut len_bytes, mut expected) = (0, 0, next);
+    let mut len = 0;
+    let mut len_bytes = 0;
+    let mut expected = next;
     for revision in events.chunk_by(|a, b| a.revision() == b.revision()).take(MESSAGE_REVISIONS_MAX) {
         if revision[0].revision() != expected || len_bytes >= MESSAGE_EVENTS_LEN_BYTES {
             break;

@@ -39,7 +39,8 @@ impl WatchHub {
             timer.quiet_since = self.now;
         }
         let limit = if watcher.fragment { self.options.fragment_len_bytes } else { usize::MAX };
-        let (stream_slot, id) = (watcher.stream, watcher.id);
+        let stream_slot = watcher.stream;
+        let id = watcher.id;
         assert!(self.streams[stream_slot].window.is_open(), "events are sent only if the window is open");
         while events.len_bytes() > limit && events.len() > 1 {
             coverage_points::WATCH_FRAGMENT.reach();

@@ -76,7 +76,8 @@ impl History for Log {
         if from < self.compacted {
             return Err(HistoryError::Compacted { at: self.compacted });
         }
-        let (mut next, mut len_bytes) = (from.max(Revision(2)), 0);
+        let mut next = from.max(Revision(2));
+        let mut len_bytes = 0;
         for events in self.since(from).iter().take(max_revisions) {
             if len_bytes > max_len_bytes {
                 break;

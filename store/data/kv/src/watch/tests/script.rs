@@ -184,7 +184,8 @@ fn rendered_event(event: EventRef<'_>) -> String {
         0..10 => String::from_utf8_lossy(bytes).into_owned(),
         len => format!("*{len}"),
     };
-    let (revision, key) = (event.kv.mod_revision, text(&event.kv.key));
+    let revision = event.kv.mod_revision;
+    let key = text(&event.kv.key);
     let before = event.prev_kv.map_or(String::new(), |prev| format!("[{}]", text(&prev.value)));
     match event.kind {
         EventKind::Put => format!("{revision}{key}={}{before}", text(&event.kv.value)),

@@ -42,7 +42,8 @@ fn part(value: Number, max: Number, steps: u32) -> u64 {
 
 /// The bounds of a part.
 fn bounds(part: u64, max: Number, steps: u32) -> Range<Number> {
-    let (count, span) = ((1u64 << steps) as Number, max + max);
+    let count = (1u64 << steps) as Number;
+    let span = max + max;
     -max + part as Number / count * span..-max + (part + 1) as Number / count * span
 }
 
@@ -86,7 +87,8 @@ impl Position {
             return self.north_distance(other);
         }
         let north = half(self.latitude, other.latitude);
-        let (own, theirs) = (self.latitude.to_radians().cos(), other.latitude.to_radians().cos());
+        let own = self.latitude.to_radians().cos();
+        let theirs = other.latitude.to_radians().cos();
         2.0 * EARTH_RADIUS * (north * north + own * theirs * east * east).sqrt().asin()
     }
 
@@ -122,7 +124,8 @@ impl Shape {
         match self {
             Shape::Circle { radius } => (radius, radius, radius),
             Shape::Box { width, height } => {
-                let (east, north) = (width / 2.0, height / 2.0);
+                let east = width / 2.0;
+                let north = height / 2.0;
                 (east, north, (east * east + north * north).sqrt())
             }
         }

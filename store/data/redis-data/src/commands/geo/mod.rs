@@ -24,8 +24,8 @@ fn number(text: &[u8], failure: Failure) -> Result<Number, Failure> {
 }
 
 fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position, Failure> {
-    let (longitude, latitude) =
-        (number(longitude, Failure::NOT_FLOAT)?, number(latitude, Failure::NOT_FLOAT)?);
+    let longitude = number(longitude, Failure::NOT_FLOAT)?;
+    let latitude = number(latitude, Failure::NOT_FLOAT)?;
     let position = Position { longitude, latitude };
     if position.is_valid() {
         Ok(position)
@@ -71,7 +71,8 @@ pub(crate) fn geoadd(edit: &mut Edit<'_>) -> CommandResult {
         arguments.push(member.clone());
     }
     let Edit { database, now, seed, .. } = *edit;
-    let (dataset, effects) = (&mut *edit.dataset, &mut *edit.effects);
+    let dataset = &mut *edit.dataset;
+    let effects = &mut *edit.effects;
     sorted_set::zadd(&mut Edit { dataset, database, now, seed, arguments: &arguments, effects })
 }
 

@@ -90,7 +90,8 @@ impl<'a> Query<'a> {
 
     fn options(&mut self, mut args: &'a [Bytes], form: Form) -> Result<(), Failure> {
         let is_search = matches!(form, Form::Search { .. });
-        let (mut is_at_member, mut is_at_position) = (false, false);
+        let mut is_at_member = false;
+        let mut is_at_position = false;
         while let Some(name) = args.first() {
             let is_box = matches!(self.shape, Some(Shape::Box { .. }));
             let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
@@ -105,7 +106,8 @@ impl<'a> Query<'a> {
                     if form == (Form::Radius { may_store: true })
                         && (is(name, "store") || is(name, "storedist")) =>
                 {
-                    (self.store, self.stores_distance) = (Some(key), is(name, "storedist"));
+                    self.store = Some(key);
+                    self.stores_distance = is(name, "storedist");
                     rest
                 }
                 [_, member, rest @ ..] if is_search && !is_at_position && is(name, "frommember") => {
@@ -215,8 +217,8 @@ impl<'a> Query<'a> {
     }
 
     fn reply(&self, budget: &RequestBudget) -> CommandResult {
-        let (found, has_parts) =
-            (self.found(budget)?, self.has_distance || self.has_hash || self.has_position);
+        let found = self.found(budget)?;
+        let has_parts = self.has_distance || self.has_hash || self.has_position;
         if has_parts {
             budget.allocate_elements(6 * found.len())?;
             budget.spend(PRINT_STEPS * found.len())?;
@@ -250,7 +252,8 @@ impl<'a> Query<'a> {
 
 /// Parses `GEOSEARCH` with its source at `at`.
 fn search<'a>(view: &View<'a>, at: usize, stores: bool) -> Result<Query<'a>, Failure> {
-    let (mut query, form) = (Query::new(view.sorted_set(view.argument(at))?), Form::Search { stores });
+    let mut query = Query::new(view.sorted_set(view.argument(at))?);
+    let form = Form::Search { stores };
     query.options(&view.arguments[at + 1..], form)?;
     query.check(view.argument(0), form)?;
     Ok(query)
@@ -258,7 +261,8 @@ fn search<'a>(view: &View<'a>, at: usize, stores: bool) -> Result<Query<'a>, Fai
 
 /// Parses `GEORADIUS`, or `GEORADIUSBYMEMBER`.
 fn radius<'a>(view: &View<'a>, by_member: bool, may_store: bool) -> Result<Query<'a>, Failure> {
-    let (mut query, form) = (Query::new(view.sorted_set(view.argument(1))?), Form::Radius { may_store });
+    let mut query = Query::new(view.sorted_set(view.argument(1))?);
+    let form = Form::Radius { may_store };
     let rest = if by_member {
         query.around_member(view.argument(2))?;
         3

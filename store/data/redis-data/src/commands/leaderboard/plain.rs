@@ -40,7 +40,8 @@ pub(crate) fn evaluate(
         _ => {
             let arguments = on_season(&edit.view(), spec)?;
             let Edit { database, now, seed, .. } = *edit;
-            let (dataset, effects) = (&mut *edit.dataset, &mut *edit.effects);
+            let dataset = &mut *edit.dataset;
+            let effects = &mut *edit.effects;
             write(&mut Edit { dataset, database, now, seed, arguments: &arguments, effects })
         }
     }

@@ -109,7 +109,8 @@ pub(crate) fn ahead(view: &View<'_>) -> CommandResult {
 pub(crate) fn estimate(view: &View<'_>) -> CommandResult {
     let score = score(view.argument(2))?;
     let standing = open(view, 3)?;
-    let (rank, players) = (standing.better(score) + 1, standing.players());
+    let rank = standing.better(score) + 1;
+    let players = standing.players();
     Ok(Reply::Array([rank, 0, players, 0].map(Reply::count).to_vec()))
 }
 
@@ -132,7 +133,8 @@ pub(crate) fn steps(view: &View<'_>) -> CommandResult {
 /// `LB.INFO`: the rules, and the season.
 pub(crate) fn info(view: &View<'_>) -> CommandResult {
     let standing = open(view, 2)?;
-    let (rules, season) = (&standing.rules, standing.season);
+    let rules = &standing.rules;
+    let season = standing.season;
     let text = |text: String| Reply::Bulk(text.into());
     Ok(Reply::Map(vec![
         (Reply::text("merge"), Reply::text(rules.merge.name())),

@@ -102,7 +102,9 @@ impl Ties {
 impl Rules {
     /// Parses options with their values.
     pub(super) fn parse<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Result<Rules, Failure> {
-        let (merge, ties, period) = (Merge::Last, Ties::Member, Period::Ever);
+        let merge = Merge::Last;
+        let ties = Ties::Member;
+        let period = Period::Ever;
         let mut rules =
             Rules { merge, best: ScoreOrder::Highest, ties, period, keep: KEEP_DEFAULT, shards: None };
         let mut best = None;
@@ -165,7 +167,9 @@ impl Rules {
 /// The format that [`Rules::parse`] reads, without default options.
 impl Display for Rules {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (merge, best, ties) = (self.merge.name(), self.best.name(), self.ties.name());
+        let merge = self.merge.name();
+        let best = self.best.name();
+        let ties = self.ties.name();
         write!(f, "MERGE {merge} BEST {best} TIES {ties}")?;
         if self.period != Period::Ever {
             write!(f, " SEASON {} KEEP {}", self.period.text(), self.keep)?;

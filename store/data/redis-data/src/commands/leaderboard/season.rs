@@ -102,7 +102,8 @@ impl Season {
             return Ok("all".to_owned());
         }
         let start = OffsetDateTime::from_unix_timestamp(self.starts_s).map_err(|_| TOO_FAR)?;
-        let (date, time) = (start.date(), start.time());
+        let date = start.date();
+        let time = start.time();
         let day = format!("{:04}-{:02}-{:02}", date.year(), u8::from(date.month()), date.day());
         Ok(match time.as_hms() {
             (0, 0, 0) => day,

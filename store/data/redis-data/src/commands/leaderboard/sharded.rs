@@ -29,7 +29,8 @@ impl Spread {
     pub fn of(reply: &Reply, name: &Bytes) -> Option<Spread> {
         let Reply::Error(text) = reply else { return None };
         let mut args = text.strip_prefix(CODE)?.split(|byte| [b' ', b':'].contains(byte));
-        let (order, count) = (args.next()?, u16::try_from(parse_integer(args.next()?)?).ok()?);
+        let order = args.next()?;
+        let count = u16::try_from(parse_integer(args.next()?)?).ok()?;
         Some(Spread::new(name, count, order == LOWEST.as_bytes()))
     }
 
@@ -48,8 +49,8 @@ impl Spread {
 
 /// The reply for the key that has only the rules.
 pub(super) fn refusal(rules: &Rules) -> Failure {
-    let (order, count) =
-        (if rules.best == ScoreOrder::Lowest { LOWEST } else { HIGHEST }, rules.shards.unwrap_or(1));
+    let order = if rules.best == ScoreOrder::Lowest { LOWEST } else { HIGHEST };
+    let count = rules.shards.unwrap_or(1);
     let text = "the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read with LB commands, \
                 ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts";
     Failure::made([CODE, format!("{order} {count}: {text}").as_bytes()].concat())

@@ -179,7 +179,8 @@ impl<'a> Standing<'a> {
     /// The same as [`Standing::rows`], with a cache for frequent requests.
     pub(super) fn top(&self, skipped: usize, count: usize) -> CommandResult {
         let Some(scores) = self.scores else { return Ok(Reply::Array(Vec::new())) };
-        let (start, end) = (skipped.min(scores.len()), skipped.saturating_add(count).min(scores.len()));
+        let start = skipped.min(scores.len());
+        let end = skipped.saturating_add(count).min(scores.len());
         let from_end = self.rules.best == ScoreOrder::Highest;
         let reply_format = REPLY_FORMATS[usize::from(self.rules.ties == Ties::Time)];
         let ranks = if from_end { scores.len() - end..scores.len() - start } else { start..end };
@@ -191,7 +192,8 @@ impl<'a> Standing<'a> {
     /// Up to `count` players after the first `skipped`: rank, player and score of each.
     pub(super) fn rows(&self, skipped: usize, count: usize) -> Result<Vec<Reply>, Failure> {
         let Some(scores) = self.scores else { return Ok(Vec::new()) };
-        let (skipped, len) = (skipped.min(scores.len()), scores.len());
+        let skipped = skipped.min(scores.len());
+        let len = scores.len();
         let count = count.min(len - skipped);
         self.budget.spend(4 * LOOKUP_STEPS)?;
         self.budget.allocate_elements(3 * count)?;

@@ -129,7 +129,8 @@ pub(crate) fn rem(edit: &mut Edit<'_>) -> CommandResult {
     let standing = Standing::open(&view, edit.argument(1), 0)?;
     let players = &edit.arguments[2..];
     let stored = players.iter().filter_map(|player| standing.stored(player));
-    let (key, members) = (standing.key.clone(), stored.map(|stored| stored.into_owned().into()).collect());
+    let key = standing.key.clone();
+    let members = stored.map(|stored| stored.into_owned().into()).collect();
     let times = (standing.rules.ties == Ties::Time).then(|| times_key(&key));
     let count = edit.make(Change::RemoveScores { key, members }).count;
     if let Some(key) = times {
@@ -207,7 +208,8 @@ fn changes(
     standing: &Standing<'_>,
     turns: &ScoreChanges<'_>,
 ) -> Result<Vec<Change>, Failure> {
-    let (key, rules) = (standing.key.clone(), &standing.rules);
+    let key = standing.key.clone();
+    let rules = &standing.rules;
     let mut changes = Vec::new();
     if turns.is_empty() {
         return Ok(changes);

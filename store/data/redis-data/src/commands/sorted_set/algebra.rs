@@ -128,7 +128,8 @@ impl<'a> Combination<'a> {
         let (keys, mut rest) = arguments[1..].split_at(number);
         let sources = keys.iter().map(|key| Ok((Source::of(view, key)?, whole(1))));
         let sources = sources.collect::<Result<Vec<_>, Failure>>()?;
-        let (budget, limit) = (view.budget(), usize::MAX);
+        let budget = view.budget();
+        let limit = usize::MAX;
         let mut found = Combination { budget, sources, aggregate: Aggregate::Sum, with_scores: false, limit };
         let takes_weights = operation != Operation::Diff && usage != Variant::Count;
         while let [arg, behind @ ..] = rest {

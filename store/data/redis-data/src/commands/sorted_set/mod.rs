@@ -41,7 +41,8 @@ fn copied<M: Deref<Target = [u8]>, I: Iterator<Item = (M, Score)>>(
 ) -> Result<impl Iterator<Item = (Bytes, Score)> + use<M, I>, Failure> {
     let (least, _) = members.size_hint();
     budget.allocate(least * MEMBER_LEN_BYTES)?;
-    let (mut all, mut ends) = (Vec::with_capacity(least * LIKELY_LEN_BYTES), Vec::with_capacity(least));
+    let mut all = Vec::with_capacity(least * LIKELY_LEN_BYTES);
+    let mut ends = Vec::with_capacity(least);
     for (member, score) in members {
         if member.len() > LIKELY_LEN_BYTES || ends.len() >= least {
             budget.allocate(member.len() + if ends.len() < least { 0 } else { MEMBER_LEN_BYTES })?;
@@ -49,7 +50,8 @@ fn copied<M: Deref<Target = [u8]>, I: Iterator<Item = (M, Score)>>(
         all.extend_from_slice(&member);
         ends.push((all.len(), score));
     }
-    let (all, mut start) = (Bytes::from(all), 0);
+    let all = Bytes::from(all);
+    let mut start = 0;
     Ok(ends.into_iter().map(move |(end, score)| (all.slice(std::mem::replace(&mut start, end)..end), score)))
 }
 
@@ -68,7 +70,8 @@ pub(crate) fn store(edit: &mut Edit<'_>, key: &Bytes, scores: Vec<(Bytes, Score)
         return Err(FULL);
     }
     edit.reserve_elements(scores.iter().map(|(member, _)| member))?;
-    let (key, count) = (key.clone(), scores.len());
+    let key = key.clone();
+    let count = scores.len();
     edit.make(if count == 0 { Change::Delete { key } } else { Change::PutSortedSet { key, scores } });
     Ok(count)
 }
@@ -82,7 +85,8 @@ fn remove(edit: &mut Edit<'_>, key: &Bytes, ranks: Range<usize>) -> Result<(), F
     };
     // Removing is always allowed.
     edit.budget().note_steps((LOOKUP_STEPS * ranks.len()) as u64);
-    let (key, first) = (key.clone(), member(ranks.start));
+    let key = key.clone();
+    let first = member(ranks.start);
     edit.make(if ranks.len() == 1 {
         Change::RemoveScores { key, members: vec![first.0] }
     } else {

@@ -69,7 +69,8 @@ impl<'a> Ends<'a> {
             Ends::Ranks(start, end) => resolve_range(start, end, set.len()),
             Ends::Scores(low, high) => {
                 let rank = |edge: Edge| set.count_below(edge.score, edge.is_behind);
-                let (start, end) = (rank(low), rank(high));
+                let start = rank(low);
+                let end = rank(high);
                 let steps = if from_end { set.len() - end } else { start };
                 (steps.saturating_add(skipped), end.saturating_sub(start).saturating_sub(skipped))
             }
@@ -107,8 +108,11 @@ struct ImpliedOptions {
 
 impl<'a> RangeArgs<'a> {
     fn parse(arguments: &'a [Bytes], given: ImpliedOptions) -> Result<RangeArgs<'a>, Failure> {
-        let (mut by, mut from_end, mut with_scores) = (given.by, given.from_end, false);
-        let (mut offset, mut limit) = (0, -1);
+        let mut by = given.by;
+        let mut from_end = given.from_end;
+        let mut with_scores = false;
+        let mut offset = 0;
+        let mut limit = -1;
         let mut at = 2;
         while let Some(arg) = arguments.get(at) {
             match () {
@@ -124,7 +128,8 @@ impl<'a> RangeArgs<'a> {
             }
             at += 1;
         }
-        let (by, from_end) = (by.unwrap_or(RangeKind::Rank), from_end.unwrap_or(false));
+        let by = by.unwrap_or(RangeKind::Rank);
+        let from_end = from_end.unwrap_or(false);
         if limit != -1 && by == RangeKind::Rank {
             return Err(Failure::fixed(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -135,7 +140,8 @@ impl<'a> RangeArgs<'a> {
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
-        let (first, second) = (&arguments[0], &arguments[1]);
+        let first = &arguments[0];
+        let second = &arguments[1];
         let is_turned = from_end && by != RangeKind::Rank;
         let (low, high) = if is_turned { (second, first) } else { (first, second) };
         Ok(RangeArgs {
@@ -151,8 +157,10 @@ impl<'a> RangeArgs<'a> {
     /// The same as ranks from the end that is read first; `None` if they depend on the other end or on scores.
     fn query(&self) -> Option<RankQuery> {
         let Ends::Ranks(start, end) = self.ends else { return None };
-        let (skipped, last) = (usize::try_from(start).ok()?, usize::try_from(end).ok()?);
-        let (count, reply_format) = (last.checked_sub(skipped)?.checked_add(1)?, u8::from(self.with_scores));
+        let skipped = usize::try_from(start).ok()?;
+        let last = usize::try_from(end).ok()?;
+        let count = last.checked_sub(skipped)?.checked_add(1)?;
+        let reply_format = u8::from(self.with_scores);
         Some(RankQuery { skipped, count, from_end: self.from_end, reply_format })
     }
 
@@ -195,7 +203,8 @@ pub(crate) fn count(view: &View<'_>, by: RangeKind) -> CommandResult {
 }
 
 pub(crate) fn remove(edit: &mut Edit<'_>, by: RangeKind) -> CommandResult {
-    let (key, ends) = (edit.argument(1), Ends::parse(by, edit.argument(2), edit.argument(3))?);
+    let key = edit.argument(1);
+    let ends = Ends::parse(by, edit.argument(2), edit.argument(3))?;
     let ranks = ends.all(edit.view().sorted_set(key)?);
     super::remove(edit, key, ranks.clone())?;
     Ok(Reply::count(ranks.len()))

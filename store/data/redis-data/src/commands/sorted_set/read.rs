@@ -33,7 +33,8 @@ pub(crate) fn rank(view: &View<'_>, is_reversed: bool) -> CommandResult {
         [_] => return Err(Failure::SYNTAX),
         _ => return Err(Failure::wrong_count(if is_reversed { "zrevrank" } else { "zrank" })),
     };
-    let (set, member) = (view.sorted_set(view.argument(1))?, view.argument(2));
+    let set = view.sorted_set(view.argument(1))?;
+    let member = view.argument(2);
     let Some((set, rank)) = set.and_then(|set| Some((set, set.rank(member)?))) else {
         return Ok(if with_score { Reply::NullArray } else { Reply::Null });
     };

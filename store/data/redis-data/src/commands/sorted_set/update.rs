@@ -118,7 +118,8 @@ fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)])
         return Err(FULL);
     }
     let mut latest: IndexMap<&Bytes, Score, FxBuildHasher> = IndexMap::default();
-    let (mut added, mut updated) = (0, 0);
+    let mut added = 0;
+    let mut updated = 0;
     for ((member, given), before) in given.iter().zip(before) {
         let current = latest.get(member).copied().or(before);
         let Some(next) = options.next(current, *given)?.filter(|next| Some(*next) != current) else {

@@ -41,7 +41,8 @@ fn positive(text: &Bytes, option: &str) -> Result<u64, Failure> {
 impl<'a> Options<'a> {
     fn parse(arguments: &'a [Bytes], adds: bool) -> Result<Options<'a>, Failure> {
         let mut options = Options::default();
-        let (mut at, mut limit) = (2, None);
+        let mut at = 2;
+        let mut limit = None;
         while let Some(arg) = arguments.get(at) {
             let more = &arguments[at + 1..];
             match more {
@@ -247,7 +248,8 @@ pub(crate) fn xlen(view: &View<'_>) -> CommandResult {
 /// Sets a stream's counters.
 pub(crate) fn xsetid(edit: &mut Edit<'_>) -> CommandResult {
     let last = id(edit.argument(2), 0)?;
-    let (mut added, mut last_deleted) = (None, StreamId::MIN);
+    let mut added = None;
+    let mut last_deleted = StreamId::MIN;
     let mut args = edit.arguments[3..].iter();
     while let Some(arg) = args.next() {
         let value = args.next().ok_or(Failure::SYNTAX)?;

@@ -67,7 +67,8 @@ fn apply(
         change_group(edit, &key, &group, GroupChange::Acknowledge { ids: gone });
     }
     if !entries.is_empty() {
-        let (now_ms, position) = (edit.now.0, position.unwrap_or(old));
+        let now_ms = edit.now.0;
+        let position = position.unwrap_or(old);
         change_group(
             edit,
             &key,
@@ -140,7 +141,8 @@ impl Options {
 }
 
 fn found<'a>(edit: &'a Edit<'_>) -> Result<(&'a Stream, &'a StreamGroup), Failure> {
-    let (key, name) = (edit.argument(1), edit.argument(2));
+    let key = edit.argument(1);
+    let name = edit.argument(2);
     let stream = edit.view().stream(key)?;
     let group = stream.and_then(|stream| Some((stream, stream.group(name)?)));
     group.ok_or_else(|| no_group(key, name))
@@ -194,7 +196,8 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
 pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
     let least_ms = idle_ms(edit.argument(4), "XAUTOCLAIM")?;
     let first = start(edit.argument(5))?;
-    let (mut count, mut only_ids) = (COUNT_DEFAULT, false);
+    let mut count = COUNT_DEFAULT;
+    let mut only_ids = false;
     let mut args = edit.arguments[6..].iter();
     while let Some(arg) = args.next() {
         if is(arg, "justid") {
@@ -208,7 +211,8 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
         }
     }
     let (stream, group) = found(edit)?;
-    let (now_ms, old) = (edit.now.0, group.position());
+    let now_ms = edit.now.0;
+    let old = group.position();
     let mut claims = Claims::new(edit.budget(), stream, only_ids);
     let mut pending = group.pending_from(first);
     let mut seen = 0;

@@ -73,7 +73,8 @@ impl References {
 
 /// Parses `[KEEPREF | DELREF | ACKED] IDS count id…`, in any order.
 fn options(mut args: &[Bytes]) -> Result<(References, &[Bytes]), Failure> {
-    let (mut references, mut ids) = (None, None);
+    let mut references = None;
+    let mut ids = None;
     while let [arg, rest @ ..] = args {
         args = match (References::parse(arg), rest) {
             (Some(parsed), _) if references.is_none() => {
@@ -104,14 +105,18 @@ pub(crate) fn xackdel(edit: &mut Edit<'_>) -> CommandResult {
 
 /// Deletes entries. With a group, only those that are pending in it, which it acknowledges.
 fn delete(edit: &mut Edit<'_>, group: Option<&Bytes>) -> CommandResult {
-    let (key, view) = (edit.argument(1), edit.view());
+    let key = edit.argument(1);
+    let view = edit.view();
     let stream = view.stream(key)?;
     let (references, texts) = options(&edit.arguments[2 + usize::from(group.is_some())..])?;
     let Some(stream) = stream.filter(|stream| group.is_none_or(|name| stream.group(name).is_some())) else {
         return Ok(Reply::Array(vec![Reply::Integer(UNKNOWN); texts.len()]));
     };
-    let (all, known) = (ids(texts)?, group.and_then(|name| stream.group(name)));
-    let (mut seen, mut deleted, mut replies) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let all = ids(texts)?;
+    let known = group.and_then(|name| stream.group(name));
+    let mut seen = BTreeSet::new();
+    let mut deleted = Vec::new();
+    let mut replies = Vec::new();
     for id in all.iter().copied() {
         view.budget().spend(FIND_STEPS)?;
         let is_first = seen.insert(id);
@@ -156,7 +161,8 @@ pub(super) fn trim(
         references.keep(view.budget(), stream, id, None).map(|is_kept| !is_kept)
     })?;
     let Some(&upto) = ids.last() else { return Ok(0) };
-    let (count, counters) = (ids.len(), stream.counters());
+    let count = ids.len();
+    let counters = stream.counters();
     let are_first = stream.iter_from(StreamId::MIN).nth(count - 1).is_some_and(|entry| entry.id == upto);
     if are_first {
         references.release(edit, key, &ids)?;

@@ -37,7 +37,8 @@ pub(super) fn subcommand(
     arguments: &[Bytes],
     all: &[(&'static str, usize, usize)],
 ) -> Result<&'static str, Failure> {
-    let (container, arg) = (&arguments[0], &arguments[1]);
+    let container = &arguments[0];
+    let arg = &arguments[1];
     let container = String::from_utf8_lossy(container).to_lowercase();
     let Some((name, least, most)) = all.iter().find(|(name, ..)| is(arg, name)) else {
         let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
@@ -98,7 +99,8 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     } else {
         Options { creates_stream: false, read: None }
     };
-    let (key, group) = (edit.argument(2).clone(), edit.argument(3).clone());
+    let key = edit.argument(2).clone();
+    let group = edit.argument(3).clone();
     let view = edit.view();
     let stream = view.stream(&key)?;
     if stream.is_none() && !options.creates_stream {
@@ -126,7 +128,8 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
             Ok(Reply::flag(is_there))
         }
         "createconsumer" => {
-            let (consumer, known) = (edit.argument(4), known.expect("the group was found"));
+            let consumer = edit.argument(4);
+            let known = known.expect("the group was found");
             let is_new = known.consumer(consumer).is_none();
             if is_new {
                 see(edit, &key, &group, consumer)?;
@@ -148,7 +151,9 @@ pub(super) fn see(edit: &mut Edit<'_>, key: &Bytes, name: &Bytes, consumer: &Byt
     let now_ms = edit.now.0;
     let Some(group) = edit.view().stream(key)?.and_then(|stream| stream.group(name)) else { return Ok(()) };
     if group.consumer(consumer).is_none_or(|known| now_ms.saturating_sub(known.seen_ms) >= SEEN_INTERVAL_MS) {
-        let (consumer, position, entries) = (consumer.clone(), group.position(), Vec::new());
+        let consumer = consumer.clone();
+        let position = group.position();
+        let entries = Vec::new();
         let change = GroupChange::Deliver { consumer, now_ms, is_active: false, position, entries };
         change_group(edit, key, name, change);
     }

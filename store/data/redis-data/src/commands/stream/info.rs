@@ -85,7 +85,8 @@ fn about_group(stream: &Stream, (name, group): (&Bytes, &StreamGroup)) -> Reply 
 
 /// The fields that both forms of `XINFO STREAM` show first.
 fn head(stream: &Stream) -> Vec<(Reply, Reply)> {
-    let (counters, blocks) = (stream.counters(), stream.blocks().len());
+    let counters = stream.counters();
+    let blocks = stream.blocks().len();
     let Reply::Map(fields) = map([
         ("length", Reply::count(stream.len())),
         // Entries are in blocks, but there is no tree above them.
@@ -128,7 +129,8 @@ fn all_of_group(
     group: &StreamGroup,
     count: usize,
 ) -> CommandResult {
-    let (pending, consumers) = (group.pending_len(), group.consumers().len());
+    let pending = group.pending_len();
+    let consumers = group.consumers().len();
     let shown = pending.min(count.saturating_mul(1 + consumers));
     view.budget()
         .allocate_elements(GROUP_ELEMENTS + CONSUMER_ELEMENTS * (consumers + shown) + pending / 4)?;

@@ -10,7 +10,8 @@ use crate::value::{GroupChange, PendingEntry, StreamGroup, StreamId};
 use quorate_resp::Reply;
 
 pub(crate) fn xack(edit: &mut Edit<'_>) -> CommandResult {
-    let (key, group) = (edit.argument(1).clone(), edit.argument(2).clone());
+    let key = edit.argument(1).clone();
+    let group = edit.argument(2).clone();
     if edit.view().stream(&key)?.and_then(|stream| stream.group(&group)).is_none() {
         return Ok(Reply::Integer(0));
     }
@@ -38,7 +39,8 @@ pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
     }
     let mut range = None;
     if view.count() > 3 {
-        let (mut at, mut idle_ms) = (3, 0);
+        let mut at = 3;
+        let mut idle_ms = 0;
         if is(view.argument(3), "idle") {
             idle_ms = integer(view.argument(4))?;
             at = 5;
@@ -47,10 +49,12 @@ pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
             return Err(Failure::SYNTAX);
         }
         let count = usize::try_from(integer(view.argument(at + 2))?).unwrap_or(0);
-        let (first, last) = (start(view.argument(at))?, end(view.argument(at + 1))?);
+        let first = start(view.argument(at))?;
+        let last = end(view.argument(at + 1))?;
         range = Some((idle_ms, first, last, count, view.arguments.get(at + 3)));
     }
-    let (key, name) = (view.argument(1), view.argument(2));
+    let key = view.argument(1);
+    let name = view.argument(2);
     let group = view.stream(key)?.and_then(|stream| stream.group(name));
     let group = group.ok_or_else(|| no_group(key, name))?;
     let Some((idle_ms, first, last, count, consumer)) = range else {

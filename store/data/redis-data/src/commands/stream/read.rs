@@ -13,7 +13,8 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 
 fn range(view: &View<'_>, from: usize, to: usize) -> Result<Option<(StreamId, StreamId, usize)>, Failure> {
-    let (first, last) = (start(view.argument(from))?, end(view.argument(to))?);
+    let first = start(view.argument(from))?;
+    let last = end(view.argument(to))?;
     let mut count = None;
     let mut options = view.arguments[4..].iter();
     while let Some(arg) = options.next() {
@@ -146,7 +147,8 @@ fn read_new(
     let view = edit.view();
     let Some(stream) = view.stream(key)? else { return Ok(None) };
     let Some(old) = stream.group(group).map(StreamGroup::position) else { return Ok(None) };
-    let (mut ids, mut replies) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut replies = Vec::new();
     let entries = old.last.next().into_iter().flat_map(|first| stream.iter_from(first));
     for entry in entries.take(arguments.count.unwrap_or(usize::MAX)) {
         charge_delivery(view.budget(), consumer)?;
@@ -156,7 +158,8 @@ fn read_new(
     if ids.is_empty() {
         return see(edit, key, group, consumer).map(|()| None);
     }
-    let (now_ms, position) = (edit.now.0, stream.advance(old, ids.iter().copied()));
+    let now_ms = edit.now.0;
+    let position = stream.advance(old, ids.iter().copied());
     let pending = if arguments.acknowledges { Vec::new() } else { ids };
     let entries = pending.into_iter().map(|id| (id, now_ms, 1)).collect();
     change_group(
@@ -183,11 +186,13 @@ fn read_pending(
     after: StreamId,
     count: Option<usize>,
 ) -> CommandResult {
-    let (view, now_ms) = (edit.view(), edit.now.0);
+    let view = edit.view();
+    let now_ms = edit.now.0;
     let stream = view.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let known = stream.group(group).ok_or(Failure::NO_SUCH_KEY)?;
     let pending = after.next().into_iter().flat_map(|first| pending_from(view.budget(), known, first));
-    let (mut entries, mut replies) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut replies = Vec::new();
     for entry in pending.filter(|entry| entry.consumer == *consumer).take(count.unwrap_or(usize::MAX)) {
         charge_delivery(view.budget(), consumer)?;
         if let Some(there) = stream.get(entry.id) {
@@ -198,7 +203,8 @@ fn read_pending(
         }
     }
     view.budget().check()?;
-    let (consumer, position) = (consumer.clone(), known.position());
+    let consumer = consumer.clone();
+    let position = known.position();
     change_group(
         edit,
         key,
@@ -223,7 +229,8 @@ pub(crate) fn return_new(edit: &mut Edit<'_>, key: &Bytes, ids: &[Bytes]) -> Res
     let is_theirs = |id: &StreamId| {
         group.pending(*id).is_some_and(|entry| entry.consumer == *consumer && entry.deliveries == 1)
     };
-    let (mut position, is_last) = (group.position(), Some(&group.position().last) == ids.last());
+    let mut position = group.position();
+    let is_last = Some(&group.position().last) == ids.last();
     if is_last && (arguments.acknowledges || ids.iter().all(is_theirs)) {
         let before = first.previous().and_then(|end| stream.iter_back_from(end).next());
         position.last = before.map_or(StreamId::MIN, |entry| entry.id);
@@ -237,7 +244,8 @@ pub(crate) fn return_new(edit: &mut Edit<'_>, key: &Bytes, ids: &[Bytes]) -> Res
     if entries.is_empty() {
         return Ok(false);
     }
-    let (consumer, now_ms) = (consumer.clone(), edit.now.0);
+    let consumer = consumer.clone();
+    let now_ms = edit.now.0;
     change_group(
         edit,
         key,

@@ -40,7 +40,10 @@ fn only_for_groups(option: &str) -> Failure {
 impl<'a> ReadArguments<'a> {
     pub(crate) fn parse(arguments: &'a [Bytes]) -> Result<ReadArguments<'a>, Failure> {
         let is_group = is(&arguments[0], "xreadgroup");
-        let (mut block, mut count, mut group, mut acknowledges) = (None, None, None, false);
+        let mut block = None;
+        let mut count = None;
+        let mut group = None;
+        let mut acknowledges = false;
         let mut at = 1;
         while let Some(arg) = arguments.get(at) {
             match &arguments[at + 1..] {

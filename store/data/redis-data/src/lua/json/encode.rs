@@ -151,7 +151,8 @@ impl Writer<'_> {
 
     /// The largest index of an array. `None` if the table is an object.
     fn array_len(&self, table: &Table) -> Result<Option<usize>, Raised> {
-        let (mut len, mut count) = (0, 0);
+        let mut len = 0;
+        let mut count = 0;
         for pair in table.pairs::<Value, Ignored>() {
             match pair?.0 {
                 Value::Integer(place) if place > 0 => len = len.max(place as usize),

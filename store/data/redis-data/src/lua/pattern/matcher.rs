@@ -78,7 +78,8 @@ impl<'a> Pattern<'a> {
     pub(super) fn new(text: &'a [u8], can_be_anchored: bool, budget: &'a Budget) -> Pattern<'a> {
         let text = text.split(|byte| *byte == 0).next().unwrap_or(text);
         let anchored = text.strip_prefix(b"^").filter(|_| can_be_anchored);
-        let (items, is_anchored) = (anchored.unwrap_or(text), anchored.is_some());
+        let items = anchored.unwrap_or(text);
+        let is_anchored = anchored.is_some();
         Pattern { items, is_anchored, budget, touched: Cell::new(0) }
     }
 
@@ -223,7 +224,8 @@ impl Attempt<'_> {
                 }
                 (b'%', b'b') => {
                     let Some(end) = self.balanced(at, item + 2)? else { return Ok(None) };
-                    (at, item) = (end, item + 4);
+                    at = end;
+                    item += 4;
                 }
                 (b'%', b'f') => {
                     let Some(end) = self.frontier(at, item + 2)? else { return Ok(None) };
@@ -231,7 +233,8 @@ impl Attempt<'_> {
                 }
                 (b'%', b'0'..=b'9') => {
                     let Some(end) = self.repeated(at, next)? else { return Ok(None) };
-                    (at, item) = (end, item + 2);
+                    at = end;
+                    item += 2;
                 }
                 _ => {
                     let end = pattern.class_end(item)?;

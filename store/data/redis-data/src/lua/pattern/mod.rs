@@ -60,7 +60,8 @@ fn searcher(lua: &Lua) -> mlua::Result<mlua::Function> {
     let budget = Budget::of(lua);
     lua.create_function(
         move |lua, (text, pattern, start, can_be_anchored): (LuaString, LuaString, usize, bool)| {
-            let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+            let text = text.as_bytes();
+            let pattern = pattern.as_bytes();
             budget.spend_bytes(pattern.len())?;
             let found = Pattern::new(&pattern, can_be_anchored, &budget).search(&text, start - 1);
             let results =
@@ -72,13 +73,15 @@ fn searcher(lua: &Lua) -> mlua::Result<mlua::Function> {
 
 /// The start of a search. A negative one counts from the end.
 fn start_of(start: Number, len: usize) -> usize {
-    let (start, len) = (start as i64, len as i64);
+    let start = start as i64;
+    let len = len as i64;
     let start = if start < 0 { (len + start).max(0) } else { (start - 1).max(0) };
     start.min(len) as usize
 }
 
 fn find(lua: &Lua, arguments: &Arguments<'_>, wants_ends: bool) -> Results {
-    let (text, pattern) = (arguments.text(lua, 1)?, arguments.text(lua, 2)?);
+    let text = arguments.text(lua, 1)?;
+    let pattern = arguments.text(lua, 2)?;
     let start = start_of(arguments.number_or(lua, 3, 1.0)?, text.len());
     let is_plain = match arguments.all.get(3) {
         None | Some(Argument::Other(Value::Nil | Value::Boolean(false))) => {
@@ -136,10 +139,14 @@ fn capture(lua: &Lua, text: &[u8], found: &Found, index: usize) -> Result<Value,
 
 /// `string.gsub` with a text. Returns the result and the number of matches.
 fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> Results {
-    let (text, pattern, by) = (arguments.text(lua, 1)?, arguments.text(lua, 2)?, arguments.text(lua, 3)?);
+    let text = arguments.text(lua, 1)?;
+    let pattern = arguments.text(lua, 2)?;
+    let by = arguments.text(lua, 3)?;
     let max = arguments.number_or(lua, 4, (text.len() + 1) as Number)? as i64;
     let pattern = Pattern::new(&pattern, true, arguments.budget);
-    let (mut out, mut at, mut count) = (Vec::new(), 0, 0);
+    let mut out = Vec::new();
+    let mut at = 0;
+    let mut count = 0;
     while count < max {
         let Some(found) = pattern.search(&text, at)? else { break };
         count += 1;
@@ -185,7 +192,8 @@ fn put_replacement(out: &mut Vec<u8>, text: &[u8], found: &Found, by: &[u8]) -> 
 
 /// `string.rep`.
 fn repeat(lua: &Lua, arguments: &Arguments<'_>) -> Results {
-    let (text, count) = (arguments.text(lua, 1)?, arguments.number(lua, 2)?);
+    let text = arguments.text(lua, 1)?;
+    let count = arguments.number(lua, 2)?;
     let count = count.max(0.0) as usize;
     let len = text.len().saturating_mul(count);
     check_len(len)?;

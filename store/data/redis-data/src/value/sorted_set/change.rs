@@ -98,7 +98,8 @@ impl Ranked {
             Before::Score(member, score) => drop(self.put(&member, score)),
             Before::Members(members) => drop(self.put_all(&members)),
             Before::All(ranking, digest) => {
-                (self.ranking, self.digest) = (*ranking, digest);
+                self.ranking = *ranking;
+                self.digest = digest;
                 self.top.forget();
             }
         }
@@ -177,7 +178,8 @@ pub(crate) fn put_all(editor: &mut Editor<'_>, scores: &[(Bytes, Score)]) -> Vec
         let Some((member, score)) = scores.get(old.len()) else { return old };
         old.push(put(editor, member, *score));
     }
-    let ((ranked, recorder), rest) = (ranked(editor), &scores[old.len()..]);
+    let (ranked, recorder) = ranked(editor);
+    let rest = &scores[old.len()..];
     let rest_old = ranked.put_all(rest);
     rest.iter().zip(&rest_old).for_each(|((member, score), old)| note(recorder, member, *old, *score));
     old.extend(rest_old);

@@ -65,7 +65,8 @@ impl SortedSet<'_> {
                 run(packed, |member| low.precedes(member), |member| !high.precedes(member), skipped)
             }
             Members::Ranked(ranked) => {
-                let (start, end) = (low.rank(&ranked.ranking), high.rank(&ranked.ranking));
+                let start = low.rank(&ranked.ranking);
+                let end = high.rank(&ranked.ranking);
                 let steps = if from_end { self.len() - end } else { start };
                 (steps.saturating_add(skipped), end.saturating_sub(start).saturating_sub(skipped))
             }

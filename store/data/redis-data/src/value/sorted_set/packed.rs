@@ -87,7 +87,8 @@ impl<'a> Packed<'a> {
 
     /// The bytes and the score of the first entry for which `is_it` holds, or else the number of entries.
     fn locate(mut self, is_it: impl Fn(&[u8], Score) -> bool) -> Result<(Range<usize>, Score), usize> {
-        let (len_bytes, mut count) = (self.0.len(), 0usize);
+        let len_bytes = self.0.len();
+        let mut count = 0usize;
         loop {
             let start = len_bytes - self.0.len();
             let (member, score) = self.next().ok_or(count)?;
@@ -110,7 +111,8 @@ pub(super) fn insert(editor: &mut Editor<'_>, member: &[u8], score: Score) {
     let next = Packed(content).locate(|one, ones| (ones, one) > (score, member));
     let at = next.map_or(content.len(), |(range, _)| range.start);
     // Redis stores whole numbers as integers, too. So a zero has no sign.
-    let (whole, bits) = (score.get() as i64, score.get().to_le_bytes());
+    let whole = score.get() as i64;
+    let bits = score.get().to_le_bytes();
     let is_whole = whole as Double == score.get() && whole.unsigned_abs() <= WHOLE_MAX;
     let head = Varint::of(if is_whole { ((whole << 1 ^ whole >> 63) as u64) << 1 } else { BITS.into() });
     let bits = if is_whole { &[][..] } else { &bits };

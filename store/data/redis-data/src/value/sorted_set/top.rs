@@ -103,7 +103,8 @@ mod tests {
     /// Most changes are below the top, some are in it, and a copy has no cached reply.
     #[test]
     fn a_cached_reply_equals_a_new_one() {
-        let (mut kept, none) = (0, Score::new(0.0).expect("a number"));
+        let mut kept = 0;
+        let none = Score::new(0.0).expect("a number");
         for seed in 0..20 {
             let mut rng = Rng::new(seed);
             let members = 400;

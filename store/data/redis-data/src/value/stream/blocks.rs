@@ -46,7 +46,8 @@ impl RowState {
 
     /// The row must be written.
     pub fn touch(&mut self) {
-        (self.is_changed, self.is_left) = (true, false);
+        self.is_changed = true;
+        self.is_left = false;
     }
 
     /// This is a copy without a row.

@@ -51,7 +51,8 @@ pub struct StreamEntry<'a> {
 impl<'a> StreamEntry<'a> {
     /// The fields with their values.
     pub fn pairs(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let (mut names, mut rest) = (self.names.map(<[Bytes]>::iter), self.rest);
+        let mut names = self.names.map(<[Bytes]>::iter);
+        let mut rest = self.rest;
         std::iter::from_fn(move || {
             let name = match &mut names {
                 Some(names) => &names.next()?[..],
@@ -161,13 +162,16 @@ impl Entries {
         self.bytes.put_bytes(&entry);
         let number_delta = id.number.wrapping_sub(self.first.number);
         self.packed_len_bytes += packed_len::of_entry(ms, number_delta, pairs, shares);
-        (self.last, self.len) = (id, self.len + 1);
+        self.last = id;
+        self.len += 1;
     }
 
     /// Undoes an addition to a block of this size.
     pub fn take_back(&mut self, size: Size) {
         self.bytes.truncate(size.len_bytes);
-        (self.last, self.packed_len_bytes, self.len) = (size.last, size.packed_len_bytes, self.len - 1);
+        self.last = size.last;
+        self.packed_len_bytes = size.packed_len_bytes;
+        self.len -= 1;
     }
 
     /// The entries with the positions of their bytes.
@@ -182,7 +186,9 @@ impl Entries {
 
     fn parse<'a>(&'a self, mut rest: &'a [u8]) -> Option<StreamEntry<'a>> {
         note_read();
-        let (ms, number, count) = (take_number(&mut rest)?, take_number(&mut rest)?, take_number(&mut rest)?);
+        let ms = take_number(&mut rest)?;
+        let number = take_number(&mut rest)?;
+        let count = take_number(&mut rest)?;
         let number = if ms == 0 { self.first.number.checked_add(number)? } else { number };
         let id = StreamId { ms: self.first.ms.checked_add(ms)?, number };
         Some(StreamEntry { id, names: (count == 0).then_some(&self.names), rest })
@@ -200,14 +206,16 @@ impl Entries {
                 (Some(range.map_or(at.start, |range| range.start)..at.end), count + 1)
             });
         let range = range?;
-        (self.len, self.removed) = (self.len - count, self.removed + count);
+        self.len -= count;
+        self.removed += count;
         Some(Drained { offset: range.start, bytes: self.bytes.drain(range).collect(), count })
     }
 
     /// Undoes a removal.
     pub fn put_back(&mut self, Drained { offset, bytes, count }: Drained) {
         self.bytes.splice(offset..offset, bytes);
-        (self.len, self.removed) = (self.len + count, self.removed - count);
+        self.len += count;
+        self.removed -= count;
     }
 }
 
@@ -243,7 +251,8 @@ impl Block for Entries {
             bytes.put_bytes(&input.bytes()?);
         }
         let mut entries = Entries { first, last, names, bytes, len: 0, removed, packed_len_bytes };
-        let (mut rest, mut before) = (&entries.bytes[..], None);
+        let mut rest = &entries.bytes[..];
+        let mut before = None;
         let mut len = 0;
         while !rest.is_empty() {
             let entry = take_bytes(&mut rest).and_then(|entry| entries.parse(entry));

@@ -210,7 +210,8 @@ impl Stream {
             None => self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs))),
         }
         let Totals { counters, len, len_bytes, digest } = &mut self.totals;
-        (counters.last, counters.added) = (id, counters.added + 1);
+        counters.last = id;
+        counters.added += 1;
         *len += 1;
         *len_bytes += pairs.iter().map(Bytes::len).sum::<usize>();
         *digest = digest.wrapping_add(entries::digest(id, pairs));

@@ -14,7 +14,8 @@ impl Stream {
 
     /// How many entries were added up to `id`, if this is known. `first` is the id of the first entry.
     fn count_up_to(&self, first: StreamId, id: StreamId) -> Option<u64> {
-        let (counters, len) = (self.counters(), self.len() as u64);
+        let counters = self.counters();
+        let len = self.len() as u64;
         if counters.added == 0 {
             return Some(0);
         }

@@ -23,7 +23,9 @@ impl Stream {
     /// The last entry to remove; `None` if all entries stay. The result is the same as in Redis, where entries are in
     /// the same blocks.
     pub(crate) fn trim_end(&self, trim: &Trim) -> Option<StreamId> {
-        let (mut left, mut removed, mut upto) = (self.len() as u64, 0, None);
+        let mut left = self.len() as u64;
+        let mut removed = 0;
+        let mut upto = None;
         for block in self.entries.iter() {
             let len = u64::from(block.len);
             if matches!(trim.to, TrimTo::Len(max) if left <= max)
@@ -36,7 +38,9 @@ impl Stream {
                 TrimTo::Id(first) => block.last < first,
             };
             if goes {
-                (left, removed, upto) = (left - len, removed + len, Some(block.last));
+                left -= len;
+                removed += len;
+                upto = Some(block.last);
                 continue;
             }
             if trim.whole_blocks.is_none() {
@@ -62,7 +66,8 @@ impl Stream {
     ) -> Result<Vec<StreamId>, E> {
         let mut ids = Vec::new();
         for block in self.entries.iter() {
-            let (len, removed) = (u64::from(block.len), ids.len() as u64);
+            let len = u64::from(block.len);
+            let removed = ids.len() as u64;
             if trim.whole_blocks.is_some_and(|max| max > 0 && removed + len > max) {
                 break;
             }

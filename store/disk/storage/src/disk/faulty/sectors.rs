@@ -94,7 +94,8 @@ impl SectorFile {
     /// Whether a write of these bytes replaces only a part of an unreadable sector, and so would have to read it first.
     pub(super) fn must_read_broken(&self, offset: usize, end: usize) -> bool {
         !self.broken.is_empty() && offset < end && {
-            let (first, last) = (offset / SECTOR_BYTES, (end - 1) / SECTOR_BYTES);
+            let first = offset / SECTOR_BYTES;
+            let last = (end - 1) / SECTOR_BYTES;
             let whole_end = ((last + 1) * SECTOR_BYTES).min(self.visible.len());
             let cut = |sector: usize| self.broken.contains(&sector) && !self.is_dirty(sector);
             (offset > first * SECTOR_BYTES && cut(first)) || (end < whole_end && cut(last))
@@ -106,7 +107,8 @@ impl SectorFile {
             return;
         }
         let end = offset + bytes.len();
-        let (first_sector, end_sector) = (offset / SECTOR_BYTES, end.div_ceil(SECTOR_BYTES));
+        let first_sector = offset / SECTOR_BYTES;
+        let end_sector = end.div_ceil(SECTOR_BYTES);
         let len = self.visible.len();
         let kept = (first_sector * SECTOR_BYTES).min(len)..(end_sector * SECTOR_BYTES).min(len);
         let replaced_from = self.replaced.len();
@@ -162,7 +164,8 @@ impl SectorFile {
     }
 
     pub(super) fn lose_power(&mut self, survivors: Survivors, rng: &mut Rng) {
-        let (synced_len, seen_len) = (self.durable_len, self.visible.len());
+        let synced_len = self.durable_len;
+        let seen_len = self.visible.len();
         let len = match survivors {
             Survivors::Nothing => synced_len,
             Survivors::Everything => seen_len,
@@ -199,7 +202,8 @@ impl SectorFile {
     /// # Panics
     /// If there is no such byte.
     pub(super) fn flip_bit(&mut self, offset: usize, bit: u8) {
-        let (sector, byte) = (offset / SECTOR_BYTES, offset % SECTOR_BYTES);
+        let sector = offset / SECTOR_BYTES;
+        let byte = offset % SECTOR_BYTES;
         self.visible[offset] ^= 1 << bit;
         for version in self.stuck.get_mut(&sector).into_iter().flat_map(|stuck| &mut stuck.versions) {
             version[byte] ^= 1 << bit;

@@ -132,7 +132,8 @@ fn a_flipped_bit_is_flipped_on_the_disk_and_in_memory() {
         disk.flip_bit(Path::new(FILE), 3, 2);
         assert_eq!(content(&disk)[3], flipped);
         disk.power_cycle(survivors);
-        let (whole, found) = (content(&disk)[2], content(&disk)[3]);
+        let whole = content(&disk)[2];
+        let found = content(&disk)[3];
         assert_eq!(found, whole ^ 4);
     }
 }

@@ -107,7 +107,8 @@ pub(crate) fn encode(
 
 /// Decodes everything before the effects.
 fn head(reader: &mut Reader) -> Result<(EntryKind, RedisEntry), DecodeError> {
-    let (kind, at) = (reader.read()?, UnixMs(reader.signed()?));
+    let kind = reader.read()?;
+    let at = UnixMs(reader.signed()?);
     let sequence = EntrySequence { epoch: reader.varint()?, number: reader.varint()? };
     Ok((kind, RedisEntry { at, sequence, stamp: reader.read()?, effects: Vec::new() }))
 }

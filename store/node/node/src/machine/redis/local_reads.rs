@@ -43,7 +43,8 @@ impl LocalReads {
     pub(crate) fn declare(&mut self, keyspace: &Keyspace) {
         quorate_types::bug!(OldLevelKept, return);
         let LocalReads { level, max_staleness, .. } = LocalReads::new(keyspace);
-        (self.level, self.max_staleness) = (level, max_staleness);
+        self.level = level;
+        self.max_staleness = max_staleness;
     }
 
     /// The maximum staleness of a read that requests this one; `None` without a limit.
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_read_can_request_another_bound() {
-        let (at, ms) = (Time::from_millis, |ms| Some(Duration::from_millis(ms)));
+        let at = Time::from_millis;
+        let ms = |ms| Some(Duration::from_millis(ms));
         let check = |more: &str, requested, expect_until: u64| {
             let mut reads = reads(more);
             assert!(!reads.are_allowed(at(1), requested) && reads.need_proof(at(1), requested), "{more}");

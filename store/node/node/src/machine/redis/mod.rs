@@ -106,7 +106,8 @@ impl RedisMachine {
         options: RedisOptions,
     ) -> Result<RedisMachine, TableError> {
         let space = TableSpace::new(Arc::new(engine.clone()), String::new());
-        let (tables, group) = (space.open()?, options.group);
+        let tables = space.open()?;
+        let group = options.group;
         let position = Position::read(&*tables)?;
         let stored = position.at.clone();
         let replica = SpeculativeReplica::open(&*tables, position, options)?;
@@ -255,7 +256,9 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Option<EntryKind> {
         let mut last = entries.peek().map(|entry| (entry.index, entry.term))?;
-        let (group, mut checkpoints, mut stop) = (self.group, Vec::new(), None);
+        let group = self.group;
+        let mut checkpoints = Vec::new();
+        let mut stop = None;
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
@@ -364,7 +367,9 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(LogIndex, Term), MachineFailure> {
         // This replica may never apply the ends of these backups.
-        (self.tables, self.backups, self.clock_term) = (tables, Backups::default(), None);
+        self.tables = tables;
+        self.backups = Backups::default();
+        self.clock_term = None;
         let position = Position::read(&*self.tables)?;
         let at = position.at.clone();
         self.replica.reload(now, &*self.tables, dataset, position, out)?;

@@ -30,7 +30,8 @@ const KEPT_LEN_MAX_BYTES: usize = 4 << 20;
 
 /// The effect with the responses to forwarded requests. `database` is that of the libraries.
 pub(super) fn effect(database: u16, responses: &[(RedisRequest, ShardResponse)]) -> Effect {
-    let (mut key, mut encoded) = (vec![START], Vec::new());
+    let mut key = vec![START];
+    let mut encoded = Vec::new();
     for (request, response) in responses {
         let Origin::Member(member, number) = request.origin else { continue };
         if request.body.can_repeat() {
@@ -119,7 +120,9 @@ impl KeptResponses {
     fn read(&mut self, key: &Bytes) -> Result<(), DecodeError> {
         let mut input = Reader::new(key.slice(1..));
         while input.remaining() > 0 {
-            let (member, number, response) = (NodeId(input.varint()?), input.varint()?, input.bytes()?);
+            let member = NodeId(input.varint()?);
+            let number = input.varint()?;
+            let response = input.bytes()?;
             if member == self.me || self.keeps_all {
                 self.len_bytes += response.len();
                 // A copy, because it would keep the whole entry in memory.
@@ -202,7 +205,8 @@ mod tests {
 
     #[test]
     fn a_member_finds_the_responses_to_its_own_writes() {
-        let (me, other) = (NodeId(2), NodeId(3));
+        let me = NodeId(2);
+        let other = NodeId(3);
         let incr: &[&'static [u8]] = &[b"INCR", b"a"];
         let long = Reply::Bulk(vec![b'x'; 20_000].into());
         let responses = [
@@ -228,7 +232,8 @@ mod tests {
     /// of the previous term.
     #[test]
     fn a_member_that_has_applied_a_whole_term_knows_the_outcomes_of_all() {
-        let (me, other) = (NodeId(2), NodeId(3));
+        let me = NodeId(2);
+        let other = NodeId(3);
         let mut kept = KeptResponses::new(me, true);
         let mut check = |miss: bool, term: u64, since: u64| {
             let response = responded(Origin::Member(other, 10 * term), &[b"INCR", b"a"], Reply::OK);

@@ -45,7 +45,8 @@ impl RedisMachine {
         self.tables.persist_handle().persist()?;
         // As after any snapshot, the replica must not believe that it has seen all entries.
         self.replica.reload(now, &*self.tables, None, Position::read(&*self.tables)?, out)?;
-        (self.configuration, self.stored) = (configuration, at);
+        self.configuration = configuration;
+        self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));
         out.push(MachineEffect::ToNode(Input::SnapshotStored { group: self.group, index, sequence: 0 }));
         Ok(())

@@ -115,7 +115,8 @@ impl ReplicatedClock {
 
     /// The replicated time when this node stopped, plus what has passed on its wall clock since.
     fn since_stop(&self, now: Time) -> Option<UnixMs> {
-        let (stopped, unix) = (self.stopped?, self.unix(now)?);
+        let stopped = self.stopped?;
+        let unix = self.unix(now)?;
         let passed_ms = unix.0.saturating_sub(stopped.unix.0).saturating_sub(INEXACT_MS);
         Some(UnixMs(stopped.at.0.saturating_add(passed_ms)))
     }
@@ -133,7 +134,8 @@ impl ReplicatedClock {
         if is_other_leader || self.first_term.is_some_and(|first| term >= first) {
             self.stopped = None;
         }
-        (self.anchor, self.term) = ((at, Some(now)), term);
+        self.anchor = (at, Some(now));
+        self.term = term;
     }
 
     /// This node is the leader and has applied all earlier entries. From now on, only its monotonic clock is used.

@@ -92,7 +92,8 @@ impl Rows {
         let mut batch = Batch::new();
         let has_work = dataset.stage(&mut batch, spare_bytes);
         let interval = if self.effects < EFFECTS_MAX / 16 { CLEANUP_INTERVAL } else { INTERVAL };
-        (self.effects, self.due_at) = (0, has_work.then_some(now + interval));
+        self.effects = 0;
+        self.due_at = has_work.then_some(now + interval);
         batch.put(TABLE, Bytes::from_static(POSITION), position.encode());
         batch
     }
@@ -161,9 +162,11 @@ impl Position {
 
     fn decode(row: Bytes) -> Result<Position, DecodeError> {
         let mut row = Reader::new(row);
-        let (index, term) = (LogIndex(row.varint()?), Term(row.varint()?));
+        let index = LogIndex(row.varint()?);
+        let term = Term(row.varint()?);
         let last = EntrySequence { epoch: row.varint()?, number: row.varint()? };
-        let (at, unix) = (UnixMs(row.signed()?), UnixMs(row.signed()?));
+        let at = UnixMs(row.signed()?);
+        let unix = UnixMs(row.signed()?);
         let moment = Moment { at, unix, term: row.read()?, node: row.read()? };
         let (causes, splits) = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();

@@ -86,7 +86,8 @@ impl RedisMachine {
         bug!(ChildWithOldMembers, members = self.stored.configuration.clone());
         let half = self.replica.split_off(now, at, members, out);
         let (stored, rows) = self.replica.stage_half(now, self.configuration.clone());
-        let (child, mut offers) = (self.group.keyspace().shard(at.into()), self.offers.0.hold());
+        let child = self.group.keyspace().shard(at.into());
+        let mut offers = self.offers.0.hold();
         if self.engine.split(rows, at, half.shared_pages, half.rows)? {
             offers.insert(child, Offer { dataset: half.dataset, has_led: self.replica.leads() });
             out.push(MachineEffect::ToNode(Input::FromMachine { group: child, message: ToGroup::Offered }));

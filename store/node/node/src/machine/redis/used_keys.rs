@@ -66,7 +66,8 @@ impl UsedKeys {
             Command::parse(args, keys[0].0).expect("TOUCH takes any number of keys")
         };
         let commands = all.chunk_by(|one, next| one.0 == next.0).map(touch).collect();
-        let (origin, deadline) = (Origin::Here(NO_WAITER), now + INTERVAL);
+        let origin = Origin::Here(NO_WAITER);
+        let deadline = now + INTERVAL;
         Some(RedisRequest {
             range_end: None,
             origin,
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn each_key_is_reported_once() {
-        let (mut used, now) = (UsedKeys::default(), Time::from_millis(5));
+        let mut used = UsedKeys::default();
+        let now = Time::from_millis(5);
         for (database, key) in [(1, b"b"), (0, b"a"), (1, b"b"), (1, b"a")] {
             used.note(now, &get(database, key));
         }
@@ -108,7 +110,8 @@ mod tests {
 
     #[test]
     fn many_keys_do_not_wait() {
-        let (mut used, now) = (UsedKeys::default(), Time::from_millis(5));
+        let mut used = UsedKeys::default();
+        let now = Time::from_millis(5);
         (0..KEYS_MAX).for_each(|number| used.note(now, &get(0, number.to_string().as_bytes())));
         assert!(used.take_due(now).is_some());
     }

@@ -35,7 +35,8 @@ impl OutgoingSnapshot {
 
     /// Keeps a chunk that is being sent.
     pub(in crate::raft) fn keep(&mut self, meta: SnapshotMeta, data: Bytes, last: bool) {
-        (self.meta, self.chunk) = (Some(meta), Some((data, last)));
+        self.meta = Some(meta);
+        self.chunk = Some((data, last));
     }
 
     /// The chunk that was sent last, with its number, if it is unacknowledged.

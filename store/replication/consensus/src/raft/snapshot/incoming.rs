@@ -79,7 +79,8 @@ impl IncomingSnapshot {
         if incoming.is_storing {
             return Received::Repeated;
         }
-        (incoming.is_storing, incoming.is_installing) = (true, last);
+        incoming.is_storing = true;
+        incoming.is_installing = last;
         Received::Store
     }
 
@@ -92,7 +93,8 @@ impl IncomingSnapshot {
         if incoming.is_installing {
             return self.0.take().map(|incoming| Stored::Complete(incoming.meta));
         }
-        (incoming.is_storing, incoming.next) = (false, sequence + 1);
+        incoming.is_storing = false;
+        incoming.next = sequence + 1;
         Some(Stored::Wanted(incoming.next))
     }
 }
@@ -113,8 +115,10 @@ mod tests {
     /// Sends a snapshot over a network that loses half of all messages. Returns the stored chunks.
     fn transfer(seed: u64) -> Vec<u64> {
         let mut rng = Rng::new(seed);
-        let (mut sender, mut receiver) = (OutgoingSnapshot::default(), IncomingSnapshot::default());
-        let (mut stored, mut is_storing) = (Vec::new(), false);
+        let mut sender = OutgoingSnapshot::default();
+        let mut receiver = IncomingSnapshot::default();
+        let mut stored = Vec::new();
+        let mut is_storing = false;
         loop {
             let sequence = sender.sequence();
             if sender.wants(&meta(9), sequence) {

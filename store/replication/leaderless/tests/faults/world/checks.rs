@@ -46,7 +46,8 @@ impl World {
         if !self.has_reverted {
             self.check_sessions(node);
         }
-        let (visible, expected) = (member.state.visible(), merged.visible());
+        let visible = member.state.visible();
+        let expected = merged.visible();
         assert_eq!(visible, expected, "{node} does not show what {version} comes to");
     }
 }

@@ -36,7 +36,8 @@ impl Register<'_> {
     /// `later` returned before `earlier` was called, but comes after `earlier` in their chain.
     pub(super) fn backward(&self, earlier: u32, later: u32) -> Box<Violation> {
         let path = self.path(earlier, later);
-        let (first, last) = (self.at(earlier), self.at(later));
+        let first = self.at(earlier);
+        let last = self.at(later);
         let mut edges = vec![by_time(last, first)];
         edges.extend(path.windows(2).map(|pair| self.step(pair[0], pair[1])));
         let writers = self.writers(self.cluster_of(earlier), self.cluster_of(later));
@@ -65,7 +66,8 @@ impl Register<'_> {
 
     /// The edge from an event of a chain to the next one.
     fn step(&self, from: u32, to: u32) -> Edge {
-        let (first, next) = (self.at(from), self.at(to));
+        let first = self.at(from);
+        let next = self.at(to);
         match first.action {
             Action::Read(_) => {
                 edge(first, next, Relation::ReadWrite, "the other replaced the value that it read")
@@ -116,7 +118,8 @@ impl Register<'_> {
         }
         let events = [a, b].into_iter().flat_map(|chain| self.between(chain)).map(|event| self.at(event));
         // `a` has a forward zone, so its latest call is a real one. The initial chain would come first.
-        let (first, last) = (self.at(b.first), self.at(a.last));
+        let first = self.at(b.first);
+        let last = self.at(a.last);
         let why = "nothing comes between the operations of a chain, and one of the other chain had been called after one of \
                    this had returned";
         let edges = Refutation::Cycle(vec![by_time(first, last), edge(last, first, Relation::Derived, why)]);
@@ -159,9 +162,12 @@ impl Register<'_> {
 
     /// A read of the old value started after the new value was observed.
     fn inversion(&self, old: &Chain, new: &Chain) -> Box<Violation> {
-        let ((old_first, new_last), (shown, reader)) = (self.apart(old, new), self.apart(new, old));
+        let (old_first, new_last) = self.apart(old, new);
+        let (shown, reader) = self.apart(new, old);
         let [old_writer, new_writer] = [old, new].map(|chain| self.clusters[chain.head as usize].writer);
-        let (read, show, write) = (self.at(reader), self.at(shown), self.at(new_writer));
+        let read = self.at(reader);
+        let show = self.at(shown);
+        let write = self.at(new_writer);
         let mut edges = vec![by_time(show, read)];
         let why = if old_writer == NONE {
             "it read the initial value, which the other replaced"

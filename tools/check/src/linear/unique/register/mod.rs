@@ -180,7 +180,8 @@ impl Register<'_> {
 
     /// Two compare-and-sets replaced the same value.
     fn lost_update(&self, number: u32, a: u32, b: u32) -> Box<Violation> {
-        let (a, b) = (self.at(a), self.at(b));
+        let a = self.at(a);
+        let b = self.at(b);
         let writer = self.events.get(self.clusters[number as usize].writer as usize);
         let overwrites =
             |from, to| edge(from, to, Relation::ReadWrite, "it saw the value that the other replaced");
@@ -239,7 +240,8 @@ impl Register<'_> {
                 number = cluster.next;
             }
             if head == FIRST {
-                (chain.f, chain.first) = (0, NONE);
+                chain.f = 0;
+                chain.first = NONE;
             }
             if !self.is_unseen(head) {
                 chains.push(chain);
@@ -253,10 +255,12 @@ impl Register<'_> {
 
     fn extend(&self, chain: &mut Chain, first: u32, last: u32) {
         if self.at(first).until <= chain.f {
-            (chain.f, chain.first) = (self.at(first).until, first);
+            chain.f = self.at(first).until;
+            chain.first = first;
         }
         if self.at(last).from > chain.s {
-            (chain.s, chain.last) = (self.at(last).from, last);
+            chain.s = self.at(last).from;
+            chain.last = last;
         }
     }
 

@@ -46,7 +46,8 @@ impl Small {
             let process = format!("{}", step.process);
             let line = called.len() as u32 + 1;
             if called.contains(&at) {
-                let (outcome, output) = (step.outcome, Value::Nil);
+                let outcome = step.outcome;
+                let output = Value::Nil;
                 builder.ret(&process, Return { outcome, output, at: Stamp::Next, line, time: None }).unwrap();
             } else {
                 called.push(at);
@@ -114,7 +115,8 @@ impl Small {
             for does in &step.does {
                 match does {
                     Do::W(key, value) => {
-                        let (key, value) = (number(&mut txns.keys, *key), number(&mut txns.values, *value));
+                        let key = number(&mut txns.keys, *key);
+                        let value = number(&mut txns.values, *value);
                         txns.mops.push(Mop::Write { key, value });
                     }
                     Do::R(key, seen) if step.outcome == Outcome::Ok => {

@@ -101,7 +101,8 @@ mod tests {
             let body = ShardRequest::Barrier(BarrierRequest::Begin { backup });
             RedisRequest::new(Origin::Here(backup), body, NOW + 10 * PAUSE_MAX)
         };
-        let (requests, mut out) = (backups.iter().map(request).collect(), Vec::new());
+        let requests = backups.iter().map(request).collect();
+        let mut out = Vec::new();
         replica.on_message(NOW, ToMachine::Execute { requests }, &mut out);
         replica.work(NOW, &mut out);
         let refused = |effect| match effect {

@@ -67,7 +67,8 @@ impl SpeculativeReplica {
         if may_report && own < CacheShare::FULL {
             let report =
                 RedisRequest::new(Origin::Here(NO_WAITER), ShardRequest::Shrink(own), now + IDLE_INTERVAL);
-            let (group, quorum) = (self.group, Quorum::default());
+            let group = self.group;
+            let quorum = Quorum::default();
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
         }
     }

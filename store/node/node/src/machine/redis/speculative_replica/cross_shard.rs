@@ -273,8 +273,8 @@ impl SpeculativeReplica {
                     if let ShardRequest::Finish { cause, .. } = &mut body {
                         *cause = self.causes.synced;
                     }
-                    let (group, range_end) =
-                        (self.group.keyspace().shard(shard), self.coordinator.range_end_of(number));
+                    let group = self.group.keyspace().shard(shard);
+                    let range_end = self.coordinator.range_end_of(number);
                     let request = RedisRequest::new(Origin::Shard(self.group, number), body, deadline);
                     let requests = vec![RedisRequest { range_end, ..request }];
                     out.push(MachineEffect::ToNode(Input::Redis {

@@ -126,7 +126,8 @@ impl SpeculativeReplica {
 
     /// Executes waiting requests, and proposes one entry if they change anything.
     fn evaluate(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
-        let (at, before) = (self.clock.now(now), self.dataset.savepoint());
+        let at = self.clock.now(now);
+        let before = self.dataset.savepoint();
         let mut batch = Batch::new(at, term.0, before, self.due(at));
         self.dataset.begin_entry();
         for effect in &batch.effects {
@@ -135,7 +136,9 @@ impl SpeculativeReplica {
         batch.has_expired_keys = !batch.effects.is_empty() && self.is_expiry_due(now);
         let admits = self.evict(&mut batch);
         self.dataset.notify(None, &batch.effects);
-        let (mut len_bytes, mut read_ahead, steps) = (0, 0, self.dataset.steps());
+        let mut len_bytes = 0;
+        let mut read_ahead = 0;
+        let steps = self.dataset.steps();
         while admits
             && batch.effects.len() < EFFECTS_PER_ENTRY
             && len_bytes < REQUESTS_PER_ENTRY_LEN_BYTES
@@ -332,7 +335,8 @@ impl SpeculativeReplica {
 
     /// Sends the responses that show only committed data.
     pub fn release(&mut self, out: &mut Vec<MachineEffect>) {
-        let (committed, confirmed) = (self.in_flight.committed(), self.fresh_reads.rounds.confirmed());
+        let committed = self.in_flight.committed();
+        let confirmed = self.fresh_reads.rounds.confirmed();
         while let Some(messages) = self.held.take_messages(committed, confirmed) {
             out.push(MachineEffect::PublishMessages { messages });
         }
@@ -526,7 +530,9 @@ mod tests {
 
     #[test]
     fn a_read_of_all_keys_waits_for_prepared_transactions_and_delays_only_new_ones() {
-        let (mut leader, now, other) = (Leader::new(), Time(1), Origin::Member(NodeId(2), 9));
+        let mut leader = Leader::new();
+        let now = Time(1);
+        let other = Origin::Member(NodeId(2), 9);
         let id = |number| TransactionId { coordinator: 1, term: Term(1), number };
         let prepare = |leader: &mut Leader, number, key| {
             let step = Box::new(Step { watched: Vec::new(), commands: vec![command(&[b"SET", key, b"1"])] });
@@ -547,7 +553,8 @@ mod tests {
 
     #[test]
     fn effects_too_large_for_an_entry_are_rejected_although_a_client_waits_for_them() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         assert_eq!(leader.request(now, 1, &[b"BLPOP", b"l", b"0"]), []);
         let element = vec![b'x'; 25 << 20];
         let replies = leader.request(now, 2, &[b"RPUSH", b"l", b"first", &element, &element]);
@@ -562,7 +569,8 @@ mod tests {
 
     #[test]
     fn a_costly_command_postpones_the_rest_of_its_pipeline_and_ends_the_turn() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         leader.request(now, 1, &[b"SADD", b"s", b"x"]);
         let costly = || command(&[b"SRANDMEMBER", b"s", b"-50000"]);
         for client in [1, 2] {
@@ -590,7 +598,8 @@ mod tests {
 
     #[test]
     fn messages_leave_once_their_command_is_committed() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         leader.replica.dataset.set_interest(Some(Arc::new(Everybody)));
         let script = b"redis.call('SET', 'k', 'v', 'PX', 5) return redis.call('PUBLISH', 'news', 'x')";
         leader.send(now, Origin::Here(1), ShardRequest::Commands(vec![command(&[b"EVAL", script, b"0"])]));
@@ -610,7 +619,8 @@ mod tests {
 
     #[test]
     fn elements_too_long_to_forward_are_not_taken() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         let element = vec![b'x'; 25 << 20];
         for _ in 0..2 {
             leader.request(now, 1, &[b"RPUSH", b"l", &element]);
@@ -634,7 +644,8 @@ mod tests {
 
     #[test]
     fn commands_after_a_long_reply_are_postponed() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         leader.request(now, 1, &[b"RPUSH", b"l", &vec![b'x'; 5 << 20]]);
         let range: &[&[u8]] = &[b"LRANGE", b"l", b"0", b"-1"];
         let replies =
@@ -682,7 +693,8 @@ mod tests {
 
     #[test]
     fn a_step_whose_library_loads_too_slowly_is_rejected_and_locks_nothing() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         leader.replica.set_supervisor(Arc::new(OnlyAlone::default()));
         let load =
             command(&[b"FUNCTION", b"LOAD", b"#!lua name=a\nredis.register_function('a', function() end)"]);
@@ -696,7 +708,8 @@ mod tests {
 
     #[test]
     fn a_script_that_needs_long_delays_no_earlier_response() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         let supervisor = Arc::new(OnlyAlone::default());
         leader.replica.set_supervisor(supervisor.clone());
         assert_eq!(leader.request(now, 9, &[b"BLPOP", b"l", b"0"]), []);
@@ -724,7 +737,8 @@ mod tests {
     /// The popped element is put back once the pop is committed.
     #[test]
     fn a_client_that_disconnects_gets_a_response_nevertheless() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         let leave = |leader: &mut Leader| {
             let mut effects = Vec::new();
             leader.replica.on_message(now, ToMachine::Cancel { origin: Origin::Here(1) }, &mut effects);
@@ -747,10 +761,12 @@ mod tests {
     /// The script does not declare its key, so it needs all.
     #[test]
     fn scripts_and_commands_wait_for_a_key_of_a_prepared_transaction() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
-        let (id, other) =
-            (TransactionId { coordinator: 1, term: Term(1), number: 1 }, Origin::Member(NodeId(2), 7));
-        let (watched, commands) = (Vec::new(), vec![command(&[b"INCR", b"a"])]);
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
+        let id = TransactionId { coordinator: 1, term: Term(1), number: 1 };
+        let other = Origin::Member(NodeId(2), 7);
+        let watched = Vec::new();
+        let commands = vec![command(&[b"INCR", b"a"])];
         leader.send(
             now,
             other,
@@ -776,7 +792,9 @@ mod tests {
 
     #[test]
     fn a_script_waits_if_it_writes_an_undeclared_key_that_a_router_has_locked() {
-        let (mut leader, now, id) = (Leader::new(), Time::from_millis(1), quorate_redis_data::LockId(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
+        let id = quorate_redis_data::LockId(1);
         leader.send(
             now,
             Origin::Here(1),
@@ -790,8 +808,10 @@ mod tests {
 
     #[test]
     fn nothing_is_taken_for_clients_of_a_lost_member() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
-        let (lost, other) = (Origin::Member(NodeId(2), 7), Origin::Member(NodeId(3), 7));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
+        let lost = Origin::Member(NodeId(2), 7);
+        let other = Origin::Member(NodeId(3), 7);
         for origin in [lost, other] {
             assert_eq!(leader.request_all(now, origin, &[&[b"BLPOP", b"l", b"0"]]), []);
         }
@@ -813,7 +833,8 @@ mod tests {
     /// Its node may know the popped element from the log, and have put it back.
     #[test]
     fn a_client_that_disconnects_gets_its_response_from_an_earlier_leader() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         leader.request(now, 2, &[b"RPUSH", b"l", b"x"]);
         let member = Origin::Member(NodeId(2), 7);
         leader.send(now, member, ShardRequest::Commands(vec![command(&[b"BLPOP", b"l", b"0"])]));
@@ -828,7 +849,8 @@ mod tests {
     /// The other member must learn that nothing was put back, and send the request again.
     #[test]
     fn a_replaced_leader_returns_what_it_should_have_put_back() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         let pop = ShardRequest::Commands(vec![command(&[b"BLPOP", b"l", b"0"])]);
         let taken = Reply::Array(vec![Reply::Bulk("l".into()), Reply::Bulk("x".into())]);
         let requeue = pop.requeue(&ShardResponse::Replies(vec![taken])).expect("something was taken");
@@ -897,7 +919,8 @@ mod tests {
     #[test]
     fn a_cache_shrinks_when_its_leader_is_short_of_memory() {
         for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.evicts()) {
-            let (mut leader, now) = (Leader::of_cache(policy, 100_000), Time::from_millis(1));
+            let mut leader = Leader::of_cache(policy, 100_000);
+            let now = Time::from_millis(1);
             leader.send_keys(now, 0..1_000);
             leader.work(now);
             leader.replica.dataset.set_memory_meter(Some(Arc::new(Half)));
@@ -911,7 +934,9 @@ mod tests {
     #[test]
     fn a_cache_shrinks_while_a_follower_is_short_of_memory() {
         let cache = || Leader::of_cache(EvictionPolicy::AllkeysLru, 100_000);
-        let (mut leader, mut follower, now) = (cache(), cache().replica, Time::from_millis(500));
+        let mut leader = cache();
+        let mut follower = cache().replica;
+        let now = Time::from_millis(500);
         let mut effects = Vec::new();
         follower.on_role(Term(2), false, &mut effects);
         follower.dataset.set_memory_meter(Some(Arc::new(Half)));
@@ -931,7 +956,8 @@ mod tests {
 
     #[test]
     fn pipelines_do_not_outrun_the_evictions() {
-        let (mut leader, now) = (Leader::of_cache(EvictionPolicy::AllkeysLru, 100_000), Time::from_millis(1));
+        let mut leader = Leader::of_cache(EvictionPolicy::AllkeysLru, 100_000);
+        let now = Time::from_millis(1);
         (0..4).for_each(|round| leader.send_keys(now, round * 9_000..(round + 1) * 9_000));
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
@@ -942,7 +968,8 @@ mod tests {
 
     #[test]
     fn an_idle_log_gets_the_time_while_a_key_has_a_time_to_live() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         let later = now + TIME_INTERVAL;
         for (set, entries) in [(&[&b"SET"[..], b"k", b"v"][..], 0), (&[b"SET", b"k", b"v", b"EX", b"60"], 1)]
         {
@@ -957,8 +984,9 @@ mod tests {
     /// Otherwise, a follower could show the key after the leader has denied it.
     #[test]
     fn a_key_that_a_client_sees_as_expired_is_removed_by_the_same_entry() {
-        let (now, later, other) =
-            (Time::from_millis(1), Time::from_millis(1_000_000), Origin::Member(NodeId(2), 7));
+        let now = Time::from_millis(1);
+        let later = Time::from_millis(1_000_000);
+        let other = Origin::Member(NodeId(2), 7);
         let read_last = |leader: &mut Leader, key: &[u8]| {
             leader.send(later, Origin::Here(1), ShardRequest::Commands(vec![command(&[b"GET", key])]));
             leader.replica.evaluate(later, Term(1), &mut Vec::new());
@@ -968,7 +996,8 @@ mod tests {
         behind.send_keys(now, 0..1_500);
         behind.request(now, 1, &[b"SET", b"last", b"x", b"EX", b"901"]);
         read_last(&mut behind, b"last");
-        let (mut locked, id) = (Leader::new(), TransactionId { coordinator: 1, term: Term(1), number: 1 });
+        let mut locked = Leader::new();
+        let id = TransactionId { coordinator: 1, term: Term(1), number: 1 };
         let step = Box::new(Step {
             watched: Vec::new(),
             commands: vec![command(&[b"SET", b"a", b"x", b"EX", b"1"])],
@@ -985,7 +1014,8 @@ mod tests {
 
     #[test]
     fn long_keys_that_expire_together_need_several_entries() {
-        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        let mut leader = Leader::new();
+        let now = Time::from_millis(1);
         for number in 0..50 {
             let name = vec![number; 1 << 20];
             assert_eq!(leader.request(now, 1, &[b"SET", &name, b"", b"PX", b"5"]), [(1, Reply::OK)]);

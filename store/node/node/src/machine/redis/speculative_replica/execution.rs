@@ -143,7 +143,8 @@ impl Execution<'_> {
         may_wait: bool,
         reply_limit: &mut ReplyLimit,
     ) -> Result<Reply, Unfinished> {
-        let (at, seed) = (self.batch.at, self.rng.next_u64());
+        let at = self.batch.at;
+        let seed = self.rng.next_u64();
         if command.spec().is_read() {
             let reply = self.dataset.read(at, seed, command);
             return Ok(reply_limit.take(&reply, self.dataset).err().unwrap_or(reply));
@@ -183,7 +184,8 @@ impl Execution<'_> {
     /// Adds effects to the batch, and serves blocking commands that waited for them.
     fn take_effects(&mut self, evaluated: Evaluated) -> Outcome {
         let Evaluated { outcome, effects: new } = evaluated;
-        let (at, seed) = (self.batch.at, self.rng.next_u64());
+        let at = self.batch.at;
+        let seed = self.rng.next_u64();
         let served = self.waiters.serve(self.dataset, at, seed, &new);
         self.batch.effects.extend(new);
         for (request, served) in served {
@@ -229,8 +231,10 @@ impl Execution<'_> {
         }
         let watched = watched.iter().map(|one| (one.database, one.key.clone(), one.version)).collect();
         let transaction = Transaction { watched, commands: commands.to_vec() };
-        let (before, seed) = (self.dataset.savepoint(), self.rng.next_u64());
-        let (at, len_max_bytes) = (self.batch.at, reply_limit.len_max_bytes());
+        let before = self.dataset.savepoint();
+        let seed = self.rng.next_u64();
+        let at = self.batch.at;
+        let len_max_bytes = reply_limit.len_max_bytes();
         let evaluated = match prepared {
             Some(id) => self.dataset.prepare(at, seed, id, &transaction, len_max_bytes),
             None => self.dataset.evaluate_short(at, seed, &transaction, len_max_bytes),
@@ -272,11 +276,14 @@ mod tests {
         bodies: Vec<ShardRequest>,
     ) -> (Vec<(Origin, ShardResponse)>, usize) {
         dataset.record();
-        let (at, before) = (UnixMs(1_000), dataset.savepoint());
+        let at = UnixMs(1_000);
+        let before = dataset.savepoint();
         let mut batch = Batch::new(at, epoch, before, Vec::new());
-        let (mut waiters, mut rng) = (Waiters::new(), Rng::new(1));
+        let mut waiters = Waiters::new();
+        let mut rng = Rng::new(1);
         for (client, body) in (1..).zip(bodies) {
-            let (origin, deadline) = (Origin::Here(client), Time(9));
+            let origin = Origin::Here(client);
+            let deadline = Time(9);
             let request = RedisRequest::new(origin, body, deadline);
             let mut execution =
                 Execution { dataset, waiters: &mut waiters, rng: &mut rng, batch: &mut batch };

@@ -82,7 +82,8 @@ impl FreshReads {
 
     /// Removes all reads.
     pub fn take_all(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
-        (self.is_behind, self.proof) = (false, None);
+        self.is_behind = false;
+        self.proof = None;
         self.rounds.take(..).1.into_iter()
     }
 
@@ -124,7 +125,9 @@ impl SpeculativeReplica {
         }
         let may_read = has_copy && self.in_flight.is_empty();
         let may_wait = has_copy && !self.fresh_reads.is_behind && self.fresh_reads.len() < WAITING_MAX;
-        let (mut ready, mut waiting, mut is_proof_needed) = (Vec::new(), Vec::new(), false);
+        let mut ready = Vec::new();
+        let mut waiting = Vec::new();
+        let mut is_proof_needed = false;
         for request in self.queue.take_all() {
             let is_read = is_read(&request);
             is_proof_needed |= is_read
@@ -149,11 +152,13 @@ impl SpeculativeReplica {
         }
         if !forwarded.is_empty() {
             self.counted.passed_on += forwarded.len() as u64;
-            let (group, quorum) = (self.group, Quorum::default());
+            let group = self.group;
+            let quorum = Quorum::default();
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: forwarded, quorum }));
         }
         if let Some(report) = self.fresh_reads.used_keys.as_mut().and_then(|used| used.take_due(now)) {
-            let (group, quorum) = (self.group, Quorum::default());
+            let group = self.group;
+            let quorum = Quorum::default();
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
         }
     }
@@ -262,7 +267,8 @@ impl SpeculativeReplica {
         let at = self.dataset.next_expiry().map_or(UnixMs(i64::MAX), |at| at).min(self.clock.now(now));
         let (blocked, requests): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|request| self.needs_leader(request, at));
-        let (steps, mut done) = (self.dataset.steps(), 0);
+        let steps = self.dataset.steps();
+        let mut done = 0;
         for requests in requests.chunks(TOGETHER) {
             self.dataset.read_ahead(requests.iter().flat_map(RedisRequest::commands).take(TOGETHER));
             for request in requests {
@@ -274,8 +280,8 @@ impl SpeculativeReplica {
                     let touching = request.commands().iter().filter(|command| command.touches());
                     touching.for_each(|command| used.note(now, command));
                 }
-                let (mut reply_limit, mut replies) =
-                    (ReplyLimit::new(request.origin, &self.dataset), Vec::new());
+                let mut reply_limit = ReplyLimit::new(request.origin, &self.dataset);
+                let mut replies = Vec::new();
                 for command in request.commands() {
                     if !replies.is_empty() && !reply_limit.is_left_for(command, &self.dataset) {
                         break;
@@ -330,7 +336,8 @@ mod tests {
 
     #[test]
     fn reads_that_wait_go_to_the_leader_when_the_copy_is_deleted() {
-        let (mut replica, now) = (follower(), Time::from_millis(1));
+        let mut replica = follower();
+        let now = Time::from_millis(1);
         started_round(&step(&mut replica, now, get(1)));
         let mut tables = MemoryTables::default();
         tables.commit(replica.without_data(now, Configuration::default())).unwrap();
@@ -366,7 +373,8 @@ mod tests {
     #[test]
     fn a_stale_read_on_the_leader_waits_only_for_writes_to_its_keys() {
         let is_served = |write, read, max_staleness_s: Option<u64>| {
-            let (mut replica, now) = (follower(), Time::from_millis(1));
+            let mut replica = follower();
+            let now = Time::from_millis(1);
             replica.on_role(Term(1), true, &mut Vec::new());
             replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
             step(&mut replica, now, get(1));
@@ -411,7 +419,8 @@ mod tests {
 
     #[test]
     fn a_read_waits_for_a_round_that_started_after_its_arrival() {
-        let (mut replica, now) = (follower(), Time::from_millis(1));
+        let mut replica = follower();
+        let now = Time::from_millis(1);
         let first = started_round(&step(&mut replica, now, get(1)));
         let second = started_round(&step(&mut replica, now, get(2)));
         let replies_to = |effects: Vec<MachineEffect>| match &effects[..] {
@@ -463,7 +472,8 @@ mod tests {
 
     #[test]
     fn reads_go_to_the_leader_until_this_replica_has_caught_up() {
-        let (mut replica, mut now) = (follower(), Time::from_millis(1));
+        let mut replica = follower();
+        let mut now = Time::from_millis(1);
         let is_forward =
             |effect: &MachineEffect| matches!(effect, MachineEffect::ToNode(Input::Redis { .. }));
         started_round(&step(&mut replica, now, get(1)));

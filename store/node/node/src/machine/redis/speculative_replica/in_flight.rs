@@ -131,7 +131,8 @@ impl InFlight {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
         self.len_bytes += encoded.len();
-        let (number, sequence) = (self.last_proposed, self.proposed);
+        let number = self.last_proposed;
+        let sequence = self.proposed;
         let entry = InFlightEntry { number, sequence, term, encoded, keys: OnceCell::new(), before, hash };
         self.entries.push_back(entry);
         number
@@ -153,13 +154,16 @@ impl InFlight {
         }
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
         self.len_bytes -= entry.encoded.len();
-        (self.last, self.hash, self.committed) = (sequence, entry.hash, entry.number);
+        self.last = sequence;
+        self.hash = entry.hash;
+        self.committed = entry.number;
         Committed::Own
     }
 
     /// The effects of another leader's entry are applied.
     pub fn set_last(&mut self, sequence: EntrySequence, hash: StateHash) {
-        (self.last, self.hash) = (sequence, hash);
+        self.last = sequence;
+        self.hash = hash;
     }
 
     /// An entry of `term` is applied, so earlier leaders' entries that are not committed yet never will be. Removes
@@ -193,7 +197,10 @@ impl InFlight {
     /// A snapshot has replaced the data. It may contain any of the entries.
     pub fn replace(&mut self, last: EntrySequence, hash: StateHash) {
         self.entries.clear();
-        (self.len_bytes, self.last, self.hash, self.committed) = (0, last, hash, self.last_proposed);
+        self.len_bytes = 0;
+        self.last = last;
+        self.hash = hash;
+        self.committed = self.last_proposed;
     }
 }
 
@@ -212,7 +219,8 @@ mod tests {
     }
 
     fn propose(in_flight: &mut InFlight, len_bytes: usize) -> (u64, EntrySequence) {
-        let (sequence, mut data) = (in_flight.next_sequence(), Dataset::new(1));
+        let sequence = in_flight.next_sequence();
+        let mut data = Dataset::new(1);
         data.record();
         (in_flight.push(Term(2), vec![0; len_bytes].into(), data.savepoint(), StateHash::default()), sequence)
     }

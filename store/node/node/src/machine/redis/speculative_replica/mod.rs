@@ -141,7 +141,8 @@ impl SpeculativeReplica {
             tracking: Tracking::default(),
             counted: RedisStatus::default(),
         };
-        (replica.splitting.range_end, replica.splitting.done) = (range_end, splits);
+        replica.splitting.range_end = range_end;
+        replica.splitting.done = splits;
         replica.follow_range();
         Ok(replica)
     }
@@ -320,7 +321,8 @@ impl SpeculativeReplica {
         if let EntryKind::Split(child) = kind
             && sequence.follows(self.in_flight.last())
         {
-            let (parent, at_ms) = (self.group.number(), at.0.saturating_add(stamp.ahead_ms));
+            let parent = self.group.number();
+            let at_ms = at.0.saturating_add(stamp.ahead_ms);
             self.splitting.done.push(super::Split { parent, child: child.into(), index, term, at_ms });
         }
         match self.in_flight.commit(sequence) {
@@ -441,7 +443,8 @@ impl SpeculativeReplica {
     ) -> Result<(), TableError> {
         let Position { at, last, moment, causes, splits, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
-        let (databases, interest) = (self.dataset.databases(), self.dataset.interest().cloned());
+        let databases = self.dataset.databases();
+        let interest = self.dataset.interest().cloned();
         let meter = self.dataset.memory_meter().cloned();
         // Frees the old data first: there may not be enough memory for both.
         self.dataset = Dataset::new(databases);
@@ -588,7 +591,8 @@ mod tests {
         let tables = MemoryTables::default();
         let mut replica = SpeculativeReplica::of(&tables);
         let mut position = Position::read(&tables).unwrap();
-        (position.at.index, position.at.term) = (LogIndex(4), Term(2));
+        position.at.index = LogIndex(4);
+        position.at.term = Term(2);
         replica.kept_responses = super::KeptResponses::new(quorate_types::NodeId(1), true);
         replica.kept_responses.enter(Term(1));
         replica.reload(Time(5), &tables, None, position, &mut Vec::new()).unwrap();

@@ -101,12 +101,14 @@ impl SpeculativeReplica {
     /// Finds the memory limit below which a split in the middle would evict keys or refuse writes: each half gets the
     /// share of its buckets, wherever the keys are.
     pub(super) fn compare_halves(&mut self) {
-        let (start, end) = (self.group.number() as u16, self.range_end());
+        let start = self.group.number() as u16;
+        let end = self.range_end();
         self.counted.split_needs_bytes = 0;
         if self.declared.eviction.is_none() || end == UNSHARDED || end <= start + 1 {
             return;
         }
-        let (middle, all) = (start.midpoint(end), self.dataset.memory_bytes());
+        let middle = start.midpoint(end);
+        let all = self.dataset.memory_bytes();
         let upper = self.dataset.memory_bytes_from(middle as u8);
         let limit_for = |len_bytes: u64, buckets: u16| len_bytes * u64::from(BUCKETS) / u64::from(buckets);
         let needed = limit_for(all - upper, middle - start).max(limit_for(upper, end - middle));
@@ -158,8 +160,8 @@ impl SpeculativeReplica {
         if is_possible && !self.is_split_in_flight() && now >= self.splitting.paused_until {
             let wait = FIRST_WAIT * (1 << (self.splitting.attempts % DOUBLINGS));
             self.splitting.attempts += 1;
-            (self.splitting.attempt, self.splitting.paused_until) =
-                (Some((at, now + wait)), now + wait * PAUSE_FACTOR);
+            self.splitting.attempt = Some((at, now + wait));
+            self.splitting.paused_until = now + wait * PAUSE_FACTOR;
         }
     }
 
@@ -183,7 +185,8 @@ impl SpeculativeReplica {
         let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
         self.end_entry(now, term, Batch { kind: EntryKind::Split(at), ..batch }, 0, out);
         self.splitting.proposed = Some(self.in_flight.newest());
-        (self.splitting.attempts, self.splitting.paused_until) = (0, now);
+        self.splitting.attempts = 0;
+        self.splitting.paused_until = now;
         self.end_split_attempt();
     }
 
@@ -200,7 +203,8 @@ impl SpeculativeReplica {
         configuration: Configuration,
         out: &mut Vec<MachineEffect>,
     ) -> Half {
-        let (shared_pages, (index, term)) = (self.dataset.page_numbers(), self.applied());
+        let shared_pages = self.dataset.page_numbers();
+        let (index, term) = self.applied();
         let mut dataset = self.dataset.split_off(at);
         self.in_flight.set_last(self.in_flight.last(), self.dataset.state_hash());
         self.follow_range();

@@ -127,7 +127,8 @@ impl RequestQueue {
 
     /// Ends the pause.
     pub fn resume(&mut self) {
-        (self.paused_until, self.is_at_barrier) = (None, false);
+        self.paused_until = None;
+        self.is_at_barrier = false;
     }
 
     /// Ends the pause if it is over.
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn requests_that_return_do_not_count() {
-        let (mut queue, get) = (RequestQueue::default(), ["GET", "a"]);
+        let mut queue = RequestQueue::default();
+        let get = ["GET", "a"];
         assert!((0..REQUESTS_MAX as u64).all(|client| queue.push(request(client, &get)).is_ok()));
         assert_eq!(queue.push(request(7, &get)), Err(Origin::Here(7)));
         queue.put_first([request(100_000, &get), request(100_001, &get)]);

@@ -81,7 +81,8 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn position(&self, now: Time, at: SnapshotMeta) -> Position {
-        let (last, moment) = (self.in_flight.last(), self.clock.moment(now));
+        let last = self.in_flight.last();
+        let moment = self.clock.moment(now);
         Position {
             at,
             last,

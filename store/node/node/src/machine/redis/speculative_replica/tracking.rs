@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_request_must_see_the_entries_whose_keys_the_node_has_invalidated() {
-        let (mut replica, mut broker) = (SpeculativeReplica::of(&MemoryTables::default()), Broker::new(1));
+        let mut replica = SpeculativeReplica::of(&MemoryTables::default());
+        let mut broker = Broker::new(1);
         let interest = Arc::new(Caches(broker.tracked_keys().clone()));
         replica.set_up(interest.clone(), None);
         broker.begin_tracking(Time(1), &mut Vec::new());

@@ -291,8 +291,8 @@ impl Coordinator {
         own: Result<Vec<Reply>, Refusal>,
         out: &mut Vec<Action>,
     ) -> Result<Commit, Refusal> {
-        let (attempt, transaction) =
-            (self.attempts.remove(&request.origin).expect("it has an own step"), transaction(request));
+        let attempt = self.attempts.remove(&request.origin).expect("it has an own step");
+        let transaction = transaction(request);
         let own = own.and_then(|own| check_errors(transaction, &own).map(|()| own));
         let mut own = own.inspect_err(|_| self.send_aborts(now, &attempt, out))?;
         let replies =
@@ -445,7 +445,8 @@ impl Attempt {
                 if let Err(refusal) =
                     fits.map_err(Refusal::Error).and(check_errors(transaction(request), &replies))
                 {
-                    (self.abort, replies) = (Some(Ok(refusal)), Vec::new());
+                    self.abort = Some(Ok(refusal));
+                    replies = Vec::new();
                 }
                 self.prepared.insert(shard, replies);
             }
@@ -577,7 +578,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_undecided_only_until_its_deadline_and_in_its_leadership() {
-        let (mut test, late) = (Test::begin(false), Time::from_millis(5_000));
+        let mut test = Test::begin(false);
+        let late = Time::from_millis(5_000);
         let id = TransactionId { coordinator: 5, term: Term(2), number: 1 };
         let decisions =
             |test: &Test| [NOW, late].map(|now| test.coordinator.decision(now, id, &test.dataset));

@@ -210,7 +210,8 @@ impl Participant {
 
     /// The prepared transactions whose outcome must be queried now. Those of earlier leaders are in the data.
     pub fn take_queries(&mut self, now: Time, dataset: &Dataset) -> Vec<TransactionId> {
-        let (before, mut due) = (std::mem::take(&mut self.query_at), Vec::new());
+        let before = std::mem::take(&mut self.query_at);
+        let mut due = Vec::new();
         bug!(PrepareNeverResolved, return due);
         for id in dataset.prepared_transactions() {
             let at = before.get(&id).copied();
@@ -294,7 +295,8 @@ mod tests {
 
     #[test]
     fn the_holder_of_a_lock_and_readers_pass_those_who_wait_for_it() {
-        let (mut participant, dataset) = (Participant::default(), Dataset::new(1));
+        let mut participant = Participant::default();
+        let dataset = Dataset::new(1);
         participant.lock(NOW, LockId(1), &[(0, "a".into())], 1_000);
         let writer = RedisRequest::new(Origin::Here(1), execute("MSET a 1 b 1"), Time(9));
         let keys = participant.conflict(&writer.body, None, &dataset, UnixMs(0)).unwrap();
@@ -314,7 +316,8 @@ mod tests {
 
     #[test]
     fn the_lock_of_a_dead_router_expires() {
-        let (mut participant, dataset) = (Participant::default(), Dataset::new(1));
+        let mut participant = Participant::default();
+        let dataset = Dataset::new(1);
         participant.lock(Time(0), LockId(1), &[(0, "a".into())], u64::MAX);
         participant
             .wait(RedisRequest::new(Origin::Here(1), execute("DEL a"), Time(9)), vec!["a".into()])
@@ -327,7 +330,8 @@ mod tests {
 
     #[test]
     fn an_old_prepared_transaction_is_queried_at_intervals() {
-        let (mut participant, dataset) = (Participant::default(), prepared("INCR a"));
+        let mut participant = Participant::default();
+        let dataset = prepared("INCR a");
         let queries = [0, 499, 500, 600, 1_000]
             .map(|ms| participant.take_queries(Time::from_millis(ms), &dataset).len());
         assert_eq!(queries, [0, 0, 1, 0, 1]);
@@ -336,7 +340,8 @@ mod tests {
     #[test]
     fn transactions_of_a_former_coordinator_are_queried_once_when_its_successor_is_blocked() {
         let id = |coordinator, term| TransactionId { coordinator, term: Term(term), number: 1 };
-        let (mut participant, prepared) = (Participant::default(), [id(5, 2), id(5, 3), id(6, 1)]);
+        let mut participant = Participant::default();
+        let prepared = [id(5, 2), id(5, 3), id(6, 1)];
         let orphans = [2, 3, 2, 3].map(|term| participant.take_orphans(id(5, term), prepared.into_iter()));
         assert_eq!(orphans, [vec![], vec![id(5, 2)], vec![], vec![]]);
     }
