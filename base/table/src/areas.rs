@@ -132,7 +132,7 @@ impl Areas {
         if area.purpose != Purpose::Obsolete {
             area.drop_pages_before(page + 1);
         }
-        bug!(SharedPageDeleted, return Some(holder));
+        bug!(SHARED_PAGE_DELETED, return Some(holder));
         let mut others = self.0.iter().filter(|(_, area)| area.purpose != Purpose::Obsolete);
         others.all(|(id, area)| area.holder(*id, page) != Some(holder)).then_some(holder)
     }

@@ -11,6 +11,7 @@
 
 mod areas;
 mod batch;
+pub mod bugs;
 mod files;
 mod lagging;
 mod memory;

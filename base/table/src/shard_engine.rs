@@ -38,7 +38,7 @@ impl ShardEngine {
         pages: Range<u64>,
         rows: Batch,
     ) -> Result<bool, TableError> {
-        bug!(SplitInTwoBatches, {
+        bug!(SPLIT_IN_TWO_BATCHES, {
             let mut tables = self.all.shard(self.shard);
             tables.commit(std::mem::take(&mut own))?;
             tables.persist_handle().persist()?;
@@ -50,7 +50,7 @@ impl ShardEngine {
             is_offered = [Purpose::Current, Purpose::Offered]
                 .iter()
                 .all(|purpose| areas.find(child, *purpose).is_none());
-            bug!(OfferOverData, is_offered = true);
+            bug!(OFFER_OVER_DATA, is_offered = true);
             if is_offered {
                 let mut area =
                     Area { purpose: Purpose::Offered, ..areas.0.entry(parent).or_default().clone() };
@@ -88,7 +88,7 @@ impl ShardEngine {
         })?;
         let tables = self.all.shard(self.shard);
         bug!(
-            OfferUnsynced,
+            OFFER_UNSYNCED,
             if purpose == Purpose::Offered {
                 return Ok(tables);
             }

@@ -59,8 +59,8 @@ fn checksum(body: &[u8]) -> [u8; CHECKSUM_LEN_BYTES] {
 
 /// Whether an injected bug leaves out this table: one of `quorate_kv`'s leases or sessions.
 fn is_left_out(table: TableId) -> bool {
-    bug!(SnapshotWithoutLeases, return table == TableId(5));
-    bug!(SnapshotWithoutSessions, return table == TableId(10));
+    bug!(SNAPSHOT_WITHOUT_LEASES, return table == TableId(5));
+    bug!(SNAPSHOT_WITHOUT_SESSIONS, return table == TableId(10));
     false
 }
 

@@ -43,3 +43,7 @@ pub use rng::Rng;
 pub use shard_set::{BUCKETS, ShardSet};
 pub use time::Time;
 pub use trace::{SpanId, TraceContext, TraceId};
+
+// The macro `bug!` looks for a module with this name.
+#[cfg(test)]
+use bug::tests as bugs;

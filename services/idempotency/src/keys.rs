@@ -212,7 +212,7 @@ impl<L: RecordStore> Keys<L> {
             }
             let mut is_running =
                 !record.period.is_empty() && self.record_store.get(&record.period).await?.is_some();
-            bug!(RunningAttemptIgnored, is_running = false);
+            bug!(RUNNING_ATTEMPT_IGNORED, is_running = false);
             if is_running {
                 return Ok(Begun::InProgress);
             }
@@ -256,7 +256,7 @@ impl<L: RecordStore> Keys<L> {
             Err(RecordStoreError::Unknown(_)) => {
                 let entry = self.record_store.get(&record_key).await?;
                 let is_own = |entry: &Entry| {
-                    bug!(UnknownIsClaimed, return true);
+                    bug!(UNKNOWN_IS_CLAIMED, return true);
                     read(entry).is_ok_and(|found| found == record)
                 };
                 Ok(entry.filter(is_own).map(|entry| entry.revision))
@@ -341,7 +341,7 @@ impl<L: RecordStore> Keys<L> {
     async fn finish(&self, attempt: &Attempt, write: Write) -> Result<bool, RecordStoreError> {
         let Attempt { scope, key, epoch, .. } = attempt;
         let mut conditions = vec![Condition { key: record_key(self.prefix, scope, key), revision: *epoch }];
-        bug!(LateResponseSaved, conditions.clear());
+        bug!(LATE_RESPONSE_SAVED, conditions.clear());
         Ok(matches!(self.commit(Commit { conditions, writes: vec![write] }).await?, Committed::At(_)))
     }
 }

@@ -27,6 +27,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+pub mod bugs;
 mod fingerprint;
 mod group;
 mod keys;

@@ -1,16 +1,16 @@
 //! Clients repeat one request, while the store loses requests, and attempts crash or stall.
 
+use crate::bugs;
 use crate::keys::{self, Keys};
 use crate::{Attempt, Begun, Completed, Response};
 use quorate_record_store::{FaultyRecordStore, RecordStoreError};
+use quorate_types::Rng;
 use quorate_types::bug::missed;
-use quorate_types::{Bug, Rng};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 const SEEDS: u64 = 100;
 const CLIENTS: u64 = 5;
-const BUGS: [Bug; 3] = [Bug::LateResponseSaved, Bug::RunningAttemptIgnored, Bug::UnknownIsClaimed];
 
 struct World {
     keys: Keys<FaultyRecordStore>,
@@ -111,5 +111,5 @@ fn everybody_gets_the_same_response() {
 
 #[test]
 fn every_injected_bug_is_found() {
-    assert_eq!(missed(&BUGS, SEEDS, simulate), []);
+    assert_eq!(missed(bugs::ALL, SEEDS, simulate), []);
 }

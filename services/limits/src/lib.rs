@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod count;
 pub mod driver;
 mod loans;

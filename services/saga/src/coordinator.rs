@@ -573,7 +573,7 @@ impl Coordinator {
         live.plan_wait(now);
         live.phase = Phase::Saving;
         self.saves.add(id.to_owned());
-        bug!(CallBeforeRecord, {
+        bug!(CALL_BEFORE_RECORD, {
             if now >= live.not_before && !live.saga.has_ended() && live.saga.waiting.is_none() {
                 out.extend(live.call(0).ok().map(Effect::Call));
             }

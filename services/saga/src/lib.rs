@@ -18,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod choreography;
 mod coordinator;
 mod definition;

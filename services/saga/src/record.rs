@@ -288,7 +288,7 @@ impl Saga {
     /// The next call; none if the saga has ended. A step whose outcome is unknown is always called again first.
     pub(crate) fn next(&self, definition: &Definition) -> Option<(usize, Operation)> {
         let mut started = self.steps.iter().position(|step| step.state == StepState::Started);
-        bug!(UndoBeforeOutcome, {
+        bug!(UNDO_BEFORE_OUTCOME, {
             if self.status == Status::Compensating {
                 started = None;
             }
@@ -399,7 +399,7 @@ impl Saga {
         };
         let is_before_pivot = (is_unreached || !self.may_be_ahead())
             && self.steps[definition.pivot()..].iter().all(is_uncalled);
-        bug!(AbandonAfterPivot, return self.status == Status::Running);
+        bug!(ABANDON_AFTER_PIVOT, return self.status == Status::Running);
         self.status == Status::Running && is_before_pivot
     }
 

@@ -99,7 +99,7 @@ pub(crate) fn meaning(
         CallResult::Response { status, retry_after, body } => (status, retry_after, body),
         CallResult::Unreached(why) => return unknown(why, None, true, false),
         CallResult::Lost(why) => {
-            bug!(SilenceIsRefusal, {
+            bug!(SILENCE_IS_REFUSAL, {
                 if !refusals.is_empty() {
                     return ResponseKind::Refused(why);
                 }

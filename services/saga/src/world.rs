@@ -4,6 +4,7 @@
 
 mod services;
 
+use crate::bugs;
 use crate::coordinator::StoredDefinition;
 use crate::coordinator::{Coordinator, Effect, Input, Order, Refusal};
 use crate::definition::Definition;
@@ -18,7 +19,7 @@ use crate::step::Operation;
 use crate::step::StepState;
 use quorate_record_store::{Commit, Committed, MemoryRecordStore, Write};
 use quorate_types::bug::missed;
-use quorate_types::{Bug, Bytes, Rng, Time};
+use quorate_types::{Bytes, Rng, Time};
 use services::Services;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,16 +42,6 @@ const START: Time = Time::from_millis(1_000_000);
 const HEALED: Time = Time::from_millis(1_030_000);
 const END: Time = Time::from_millis(2_000_000);
 const LEASE: Duration = Duration::from_secs(2);
-const BUGS: [Bug; 8] = [
-    Bug::UndoBeforeOutcome,
-    Bug::SagaOverwritten,
-    Bug::CallBeforeRecord,
-    Bug::SilenceIsRefusal,
-    Bug::AbandonAfterPivot,
-    Bug::OtherDriverIgnored,
-    Bug::KeyPerAttempt,
-    Bug::LockIgnored,
-];
 
 const ORDER: &str = r#"
     [saga]
@@ -579,5 +570,5 @@ fn every_saga_happens_completely_or_not_at_all() {
 
 #[test]
 fn every_injected_bug_is_found() {
-    assert_eq!(missed(&BUGS, 10 * SEEDS, simulate), []);
+    assert_eq!(missed(bugs::ALL, 10 * SEEDS, simulate), []);
 }

@@ -112,7 +112,7 @@ impl Coordinator {
             finished: vec![None; count],
             attempts: 0,
         };
-        bug!(PrepareBeforeRecord, coordinator.prepare(out));
+        bug!(PREPARE_BEFORE_RECORD, coordinator.prepare(out));
         coordinator
     }
 
@@ -160,14 +160,14 @@ impl Coordinator {
             return;
         }
         let agrees = |response: &Option<Prepared>| {
-            bug!(SilenceIsAgreement, return *response != Some(Prepared::No));
+            bug!(SILENCE_IS_AGREEMENT, return *response != Some(Prepared::No));
             *response == Some(Prepared::Yes)
         };
         let decision = if self.responses.iter().all(agrees) { Decision::Commit } else { Decision::Abort };
         self.record.decision = Some(decision);
         self.phase = Phase::Deciding(decision);
         out.push(self.save());
-        bug!(FinishBeforeDecision, self.finish(decision, out));
+        bug!(FINISH_BEFORE_DECISION, self.finish(decision, out));
     }
 
     fn save(&self) -> Effect {
@@ -217,7 +217,7 @@ impl Coordinator {
     fn on_finished(&mut self, decision: Decision, out: &mut Vec<Effect>) {
         let mut has_all = !self.finished.contains(&None);
         let mut is_clean = !self.finished.contains(&Some(false));
-        bug!(ForgetTooEarly, (has_all, is_clean) = (true, true));
+        bug!(FORGET_TOO_EARLY, (has_all, is_clean) = (true, true));
         if !has_all {
             return;
         }

@@ -26,6 +26,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod coordinator;
 mod database;
 mod driver;

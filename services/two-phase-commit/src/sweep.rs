@@ -62,7 +62,7 @@ impl Sweeper {
                     None => actions.push(Action::Report { database, branch }),
                     Some(Some(decision)) => actions.push(Action::Finish { database, branch, decision }),
                     Some(None) => {
-                        bug!(AbortByAbsence, {
+                        bug!(ABORT_BY_ABSENCE, {
                             actions.push(Action::Finish { database, branch, decision: Decision::Abort });
                             continue;
                         });

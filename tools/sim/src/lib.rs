@@ -29,6 +29,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 pub mod campaign;
 pub mod client;
 pub mod compare;

@@ -1,11 +1,12 @@
 //! Runs one scenario.
 
+use crate::bugs;
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
 use crate::world::World;
-use quorate_types::{Bug, bug, coverage_point};
+use quorate_types::{bug, coverage_point};
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
@@ -33,7 +34,7 @@ fn catch_messages() {
 /// Whether this build can run the scenario. A scenario with a bug of the product needs a build with bug injection.
 #[must_use]
 pub fn can_run(scenario: &Scenario) -> bool {
-    let has = |name: &str| bug::ARE_BUILT_IN && Bug::named(name).is_some();
+    let has = |name: &str| bug::ARE_BUILT_IN && bugs::named(name).is_some();
     scenario.bug.as_deref().is_none_or(|name| has(name) || scenario.protocol_bug().is_some())
 }
 
@@ -47,7 +48,7 @@ pub fn run(scenario: &Scenario, keep_events: bool) -> Outcome {
     assert!(can_run(scenario), "callers check `can_run` first");
     catch_messages();
     coverage_point::take_reached();
-    bug::inject(scenario.bug.as_deref().and_then(Bug::named));
+    bug::inject(scenario.bug.as_deref().and_then(bugs::named));
     let outcome = match scenario.protocol {
         Some(protocol) => {
             crate::protocol_world::run(scenario, protocol, Trace::new(keep_events), &failed_assertion)

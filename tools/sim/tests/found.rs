@@ -18,7 +18,7 @@ fn found_bugs_stay_fixed() {
         let name = path.file_stem().and_then(|name| name.to_str()).expect("a name in plain letters");
         scenario.bug = Some(name.to_owned());
         assert!(
-            quorate_types::Bug::named(name).is_some() || scenario.protocol_bug().is_some(),
+            quorate_sim::bugs::named(name).is_some() || scenario.protocol_bug().is_some(),
             "{name} is a bug"
         );
         if can_run(&scenario) {

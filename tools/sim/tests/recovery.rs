@@ -7,6 +7,7 @@ use quorate_consensus::raft::Configuration;
 use quorate_membership::{CatalogEntry, InitialVoters, KeyspaceState, Member, MemberCommand, Members};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::{GroupReport, INDEX_GAP, Obstacle, Plan, Recovery, Reports, Verdict};
+use quorate_sim::bugs;
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::run;
 use quorate_sim::scenario::{Direction, Fault, FaultKind, Target};
@@ -14,43 +15,43 @@ use quorate_sim::trace::{Actor, EventKind};
 use quorate_types::{Bug, GroupId, LogIndex, NodeId, Term, bug};
 
 pub const CASES: [Case; 9] = [
-    (Bug::MissedSplitIgnored, |bug| {
+    (bugs::MISSED_SPLIT_IGNORED, |bug| {
         let cut =
             |change: Change| plan(bug, change).map(|plan| (plan.orders[0].next, plan.orders[0].passes_on));
         cut(|_, _| {}) == Ok((Some(128), true))
             && cut(|_, reports| *of(reports, 2, HIGH) = leader()) == Ok((Some(128), false))
             && cut(|list, _| begin_split(list)) == Ok((None, false))
     }),
-    (Bug::UnsplitChildEmptied, |bug| {
+    (bugs::UNSPLIT_CHILD_EMPTIED, |bug| {
         let plan = plan(bug, |list, reports| {
             begin_split(list);
             *of(reports, 1, LOW) = GroupReport { range_end: 256, ..leader() };
         });
         plan.unwrap().orders.is_empty()
     }),
-    (Bug::RecoveredFromOlderLog, recovers),
-    (Bug::LateRecoveryOrder, recovers),
-    (Bug::LostNodeAccepted, recovers),
-    (Bug::RecoveredBeforeFence, |bug| {
+    (bugs::RECOVERED_FROM_OLDER_LOG, recovers),
+    (bugs::LATE_RECOVERY_ORDER, recovers),
+    (bugs::LOST_NODE_ACCEPTED, recovers),
+    (bugs::RECOVERED_BEFORE_FENCE, |bug| {
         let waits = |change: Change| plan(bug, change).unwrap().orders.is_empty();
         waits(|list, _| list.lost.clear())
             && waits(|list, _| list.catalog.confirmed.clear())
             && waits(|_, reports| of(reports, 2, LOW).rejected = 0)
     }),
-    (Bug::RecoveredWithMajority, |bug| {
+    (bugs::RECOVERED_WITH_MAJORITY, |bug| {
         // The newest log has an uncommitted change of members. The two older ones are still a majority.
         let plan = plan(bug, |_, reports| {
             [2, 3].into_iter().for_each(|id| *of(reports, id, LOW) = replica(8, [2, 3, 4]));
         });
         plan.is_ok_and(|plan| plan.shards[&LOW] == Verdict::Elects && plan.orders.is_empty())
     }),
-    (Bug::PositionsReused, |bug| {
+    (bugs::POSITIONS_REUSED, |bug| {
         // A former member has no data, but a longer log.
         let order =
             plan(bug, |_, reports| of(reports, 2, LOW).last = (Term(3), LogIndex(50))).unwrap().orders[0];
         order.node == NodeId(1) && order.start.0 > Term(1_000) && order.start.1 == LogIndex(50 + INDEX_GAP)
     }),
-    (Bug::EmptyBeforeLowerShards, |bug| {
+    (bugs::EMPTY_BEFORE_LOWER_SHARDS, |bug| {
         let ordered =
             |change: Change, group| plan(bug, change).unwrap().orders.iter().map(|of| of.group).eq([group]);
         ordered(|_, _| {}, LOW) && ordered(|_, reports| *of(reports, 1, LOW) = leader(), HIGH)

@@ -1,5 +1,6 @@
 //! Dead members: when they are marked, and that their shards then survive a further failure.
 
+use quorate_sim::bugs;
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Operation, Scenario, Settings, Target};
 use quorate_sim::trace::EventKind;
@@ -10,16 +11,16 @@ use quorate_types::Bug;
 pub type Case = (Bug, fn(Option<Bug>) -> bool);
 
 pub const CASES: [Case; 6] = [
-    (Bug::LeaderRemovesItself, moves_fail_no_write),
-    (Bug::MarkNeverEnds, |bug| marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])),
-    (Bug::ShardsShrink, |bug| marks(&cluster(4, 4, &[(4, 1, 7)], bug), &[])),
-    (Bug::MarkedInOutage, |bug| marks(&cluster(5, 3, &[(4, 1, 7), (5, 1, 7)], bug), &[])),
-    (Bug::MarkedAfterOutage, |bug| {
+    (bugs::LEADER_REMOVES_ITSELF, moves_fail_no_write),
+    (bugs::MARK_NEVER_ENDS, |bug| marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])),
+    (bugs::SHARDS_SHRINK, |bug| marks(&cluster(4, 4, &[(4, 1, 7)], bug), &[])),
+    (bugs::MARKED_IN_OUTAGE, |bug| marks(&cluster(5, 3, &[(4, 1, 7), (5, 1, 7)], bug), &[])),
+    (bugs::MARKED_AFTER_OUTAGE, |bug| {
         let mut scenario = cluster(5, 3, &[(4, 1, 7), (5, 1, 10)], bug);
         scenario.settings.repair_after_ms = 5_000;
         marks(&scenario, &[])
     }),
-    (Bug::MarkedWithoutRoom, |bug| {
+    (bugs::MARKED_WITHOUT_ROOM, |bug| {
         let mut scenario = cluster(4, 3, &[(4, 1, 7)], bug);
         scenario.settings.full_nodes = vec![2];
         marks(&scenario, &[])

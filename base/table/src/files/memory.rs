@@ -170,9 +170,10 @@ impl MemoryFiles {
 #[cfg(test)]
 mod tests {
     use super::{MemoryFiles, MergeGoal};
+    use crate::bugs;
     use crate::{Batch, Direction, MemoryTables, Read, TableId, Tables};
     use quorate_types::bug::missed;
-    use quorate_types::{Bug, Bytes, Rng};
+    use quorate_types::{Bytes, Rng};
     use std::ops::Bound;
 
     const TABLE: TableId = TableId(1);
@@ -241,7 +242,7 @@ mod tests {
 
     #[test]
     fn injected_bugs_are_found() {
-        let bugs = [Bug::TombstonesDroppedEarly, Bug::GarbageIgnored, Bug::MergeKeepsInputs];
+        let bugs = [bugs::TOMBSTONES_DROPPED_EARLY, bugs::GARBAGE_IGNORED, bugs::MERGE_KEEPS_INPUTS];
         assert_eq!(missed(&bugs, 100, simulate), []);
     }
 

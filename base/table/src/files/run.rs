@@ -121,7 +121,7 @@ impl<F: SortedFile> Run<F> {
         if *key > self.from {
             self.from = key.clone();
         }
-        quorate_types::bug!(MergeKeepsInputs, return);
+        quorate_types::bug!(MERGE_KEEPS_INPUTS, return);
         let passed = self.files.partition_point(|sampled| sampled.file.keys().1 < &key[..]);
         if passed > 0 {
             Arc::make_mut(&mut self.files).drain(..passed);

@@ -105,7 +105,7 @@ impl<F: SortedFile> Stack<F> {
         for run in self.tiers.iter_mut().flatten() {
             let overlaps = |at: &&mut Sampled<F>| at.file.keys().0 <= highest && lowest <= at.file.keys().1;
             for sampled in Arc::make_mut(&mut run.files).iter_mut().filter(overlaps) {
-                bug!(GarbageIgnored, continue);
+                bug!(GARBAGE_IGNORED, continue);
                 sampled.mark_garbage(has_newer)?;
             }
         }
@@ -164,7 +164,7 @@ impl<F: SortedFile> Stack<F> {
         let (_, inputs) = self.tiers[tier].split_last().expect("a merge has an output");
         // Only the oldest tier has nothing below it that a tombstone could hide.
         let mut drops_tombstones = tier == 0;
-        bug!(TombstonesDroppedEarly, drops_tombstones = true);
+        bug!(TOMBSTONES_DROPPED_EARLY, drops_tombstones = true);
         let Step { mut files, records, next } = Step::read(
             Merged::scan(inputs.iter().rev()),
             drops_tombstones,

@@ -2,12 +2,12 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_command::failure::Failure;
+use quorate_sim::bugs;
 use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::protocols::Protocol;
 use quorate_sim::run::can_run;
 use quorate_sim::scenario::MAX_NODES;
 use quorate_sim::{Outcome, Scenario};
-use quorate_types::Bug;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl Drawn {
             scenario.bug = Some(name.clone());
             // The product's bugs include those of its Raft core.
             let is_of_product = scenario.protocol.is_none_or(|protocol| protocol == Protocol::Raft);
-            if scenario.protocol_bug().is_none() && !(is_of_product && Bug::named(name).is_some()) {
+            if scenario.protocol_bug().is_none() && !(is_of_product && bugs::named(name).is_some()) {
                 let what = format!("there is no bug named \"{name}\"{}", hint(name));
                 return Err(Failure::BadInput(what));
             }
@@ -222,7 +222,7 @@ fn hint(name: &str) -> String {
         .find(|protocol| quorate_sim::protocols::Bug::named(name, *protocol).is_some());
     match other {
         Some(protocol) => format!(" here; use --protocol {}", protocol.name()),
-        None if Bug::named(name).is_some() => " here; leave --protocol out".to_owned(),
+        None if bugs::named(name).is_some() => " here; leave --protocol out".to_owned(),
         None => "; `quorate sim --list` shows all names".to_owned(),
     }
 }

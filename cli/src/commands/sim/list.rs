@@ -1,9 +1,9 @@
 //! `quorate sim --list`.
 
 use quorate_sim::Invariant;
+use quorate_sim::bugs;
 use quorate_sim::draw::{FaultClass, Workload};
 use quorate_sim::protocols::{self, Protocol};
-use quorate_types::Bug;
 use std::io::{self, Write};
 
 /// Prints the names that can be used on the command line, and the guarantees that are checked.
@@ -20,7 +20,7 @@ pub(super) fn print() -> io::Result<()> {
         writeln!(out, "  {}", invariant.guarantee())?;
     }
     writeln!(out, "\n--inject-bug, in a build with known bugs (cargo xtask sim --inject-bug NAME):")?;
-    for bug in Bug::ALL {
+    for bug in bugs::all() {
         writeln!(out, "  {:<32}{}", bug.name(), bug.about())?;
     }
     for protocol in Protocol::ALL.into_iter().filter(|protocol| *protocol != Protocol::Raft) {

@@ -113,7 +113,7 @@ impl<L: RecordStore> Counts<L> {
                 }
                 Ok(Committed::Conflict(_)) => *known = self.read(name).await?,
                 Err(error) => {
-                    bug!(UnknownIsCounted, {
+                    bug!(UNKNOWN_IS_COUNTED, {
                         if let RecordStoreError::Unknown(_) = error {
                             return Ok(counts);
                         }
@@ -142,7 +142,7 @@ impl<L: RecordStore> Counts<L> {
         };
         let key = key.to_owned();
         let mut conditions = vec![Condition { key: key.clone(), revision }];
-        bug!(CountOverwritten, conditions.clear());
+        bug!(COUNT_OVERWRITTEN, conditions.clear());
         let writes = vec![Write::Put { key, value: due.0.to_string().into(), lease }];
         let committed = self.record_store.commit(Commit { conditions, writes }).await;
         if let (Err(RecordStoreError::Unavailable(_)), Some((_, leases))) = (&committed, leases) {

@@ -134,7 +134,7 @@ impl Limits {
     ) -> Result<Option<Verdict>, Uncounted> {
         let count = counter.count(key, limit, tokens).await;
         let mut is_admitted = count.as_ref().ok().map(|count| count.is_admitted);
-        bug!(SilenceLends, is_admitted = is_admitted.or(Some(true)));
+        bug!(SILENCE_LENDS, is_admitted = is_admitted.or(Some(true)));
         let request_again = self.with_loans(|loans, now| loans.on_reply(now, key, tokens, hits, is_admitted));
         let Count { is_admitted, left, reset, retry } = count?;
         let verdict = Verdict {

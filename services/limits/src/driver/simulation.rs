@@ -1,17 +1,17 @@
 //! Several processes count requests, while their store loses requests and responses.
 
+use crate::bugs;
 use crate::driver::RecordStoreLimits;
 use http::Request;
 use quorate_record_store::FaultyRecordStore;
 use quorate_types::bug::missed;
-use quorate_types::{Bug, Bytes, Rng};
+use quorate_types::{Bytes, Rng};
 use std::sync::Arc;
 
 const SEEDS: u64 = 100;
 const PROCESSES: usize = 3;
 const REQUESTS: u64 = 150;
 const LIMIT: usize = 100;
-const BUGS: [Bug; 3] = [Bug::CountOverwritten, Bug::UnknownIsCounted, Bug::SilenceLends];
 
 async fn run(seed: u64) {
     let mut rng = Rng::new(seed);
@@ -54,5 +54,5 @@ fn no_process_admits_too_much() {
 
 #[test]
 fn every_injected_bug_is_found() {
-    assert_eq!(missed(&BUGS, SEEDS, simulate), []);
+    assert_eq!(missed(bugs::ALL, SEEDS, simulate), []);
 }

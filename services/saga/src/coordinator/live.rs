@@ -103,7 +103,7 @@ impl ActiveSaga {
     /// `saga` is the stored record, or a new one.
     pub(super) fn new(saga: Saga, revision: i64, definition: Arc<Definition>) -> ActiveSaga {
         let mut knows_all = !saga.may_be_ahead();
-        bug!(OtherDriverIgnored, knows_all = true);
+        bug!(OTHER_DRIVER_IGNORED, knows_all = true);
         ActiveSaga {
             listed: saga.index_entry().filter(|_| revision != 0),
             definition_exists: None,
@@ -481,7 +481,7 @@ impl ActiveSaga {
         };
         *attempts = attempts.saturating_add(1);
         let mut idempotency_key = format!("{}/{}/{}", self.saga.id, step.name, operation.name());
-        bug!(KeyPerAttempt, idempotency_key += &format!("/{attempts}"));
+        bug!(KEY_PER_ATTEMPT, idempotency_key += &format!("/{attempts}"));
         Ok(ServiceCall {
             saga: self.saga.id.clone(),
             number,
@@ -511,7 +511,7 @@ impl ActiveSaga {
         if self.is_new() {
             for key in locks.clone() {
                 commit.conditions.push(Condition { key: key.clone(), revision: 0 });
-                bug!(LockIgnored, drop(commit.conditions.pop()));
+                bug!(LOCK_IGNORED, drop(commit.conditions.pop()));
                 let holder = Bytes::copy_from_slice(self.saga.id.as_bytes());
                 commit.writes.extend((!self.saga.has_ended()).then_some(Write::Put {
                     key,
@@ -526,7 +526,7 @@ impl ActiveSaga {
         if self.is_new() {
             commit.conditions.push(Condition { key: ended.clone(), revision: 0 });
         }
-        bug!(SagaOverwritten, commit.conditions.retain(|other| other.key != running && other.key != ended));
+        bug!(SAGA_OVERWRITTEN, commit.conditions.retain(|other| other.key != running && other.key != ended));
         let exists =
             self.definition_exists.clone().filter(|condition| !commit.conditions.contains(condition));
         commit.conditions.extend(exists);

@@ -1,21 +1,14 @@
 //! Transactions under faults.
 
 use super::{Blocking, DATABASES, Event, TIMEOUT, World, blocking, id};
+use crate::bugs;
 use crate::coordinator::Outcome;
 use crate::record::{Branch, RECORDS};
-use quorate_types::Bug;
 use quorate_types::bug::missed;
 use std::time::Duration;
 
 const SEEDS: u64 = 200;
 const TRANSACTIONS: usize = 12;
-const BUGS: [Bug; 5] = [
-    Bug::AbortByAbsence,
-    Bug::PrepareBeforeRecord,
-    Bug::SilenceIsAgreement,
-    Bug::FinishBeforeDecision,
-    Bug::ForgetTooEarly,
-];
 
 impl World {
     fn check(&self) {
@@ -59,7 +52,7 @@ fn every_transaction_commits_everywhere_or_nowhere() {
 
 #[test]
 fn every_injected_bug_is_found() {
-    assert_eq!(missed(&BUGS, SEEDS, simulate), []);
+    assert_eq!(missed(bugs::ALL, SEEDS, simulate), []);
 }
 
 #[test]

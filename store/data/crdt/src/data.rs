@@ -108,7 +108,7 @@ impl MergedData {
     pub fn open(tables: &dyn Read, databases: u16, level: &'static str) -> Result<MergedData, TableError> {
         let mut data = MergedData::new(databases, level);
         let mut from: Bound<&[u8]> = Bound::Unbounded;
-        bug!(LateWriteUnread, from = Bound::Included(&[codec::REGISTER]));
+        bug!(LATE_WRITE_UNREAD, from = Bound::Included(&[codec::REGISTER]));
         for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {
             data.restore_rows(&row?.1)?;
         }
@@ -340,7 +340,7 @@ impl MergedData {
 
     /// Makes sure that future updates have a later time.
     pub fn observe(&mut self, time: u64) {
-        bug!(TimeBehindSeen, return);
+        bug!(TIME_BEHIND_SEEN, return);
         self.clock.observe(time);
     }
 

@@ -37,6 +37,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod codec;
 mod data;
 mod delta;

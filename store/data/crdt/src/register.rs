@@ -71,14 +71,14 @@ impl Register {
     /// Merges another state of the same register. This is commutative, associative and idempotent.
     pub fn merge(&mut self, other: Register) {
         let mut is_newer = other.written > self.written;
-        bug!(TieByArrival, is_newer = other.written.timestamp.time >= self.written.timestamp.time);
+        bug!(TIE_BY_ARRIVAL, is_newer = other.written.timestamp.time >= self.written.timestamp.time);
         if is_newer {
             self.written = other.written;
             self.value = other.value;
             self.replaces_key = other.replaces_key;
         }
         other.shares.into_iter().for_each(|share| self.merge_share(share));
-        bug!(ShareOutlivesSet, return);
+        bug!(SHARE_OUTLIVES_SET, return);
         self.shares.retain(|share| share.since > self.written);
     }
 
@@ -90,7 +90,7 @@ impl Register {
             }
             Ok(at) => {
                 let known = &mut self.shares[at];
-                bug!(ShareAddedTwice, {
+                bug!(SHARE_ADDED_TWICE, {
                     known.amount = known.amount.combined(share.combine, &share.amount);
                     return;
                 });
@@ -103,7 +103,7 @@ impl Register {
 
     /// Whether any part of it was written at `upto` or before.
     pub fn has(&self, upto: Stamp) -> bool {
-        bug!(ClearEndsNewer, return true);
+        bug!(CLEAR_ENDS_NEWER, return true);
         (self.written != Stamp::NEVER && self.written <= upto)
             || self.shares.iter().any(|share| share.since <= upto)
     }
@@ -111,7 +111,7 @@ impl Register {
     /// Deletes what was written at `upto` or before, without a tombstone.
     pub fn delete(&mut self, upto: Stamp) {
         let mut is_older = self.written <= upto;
-        bug!(ClearEndsNewer, is_older = true);
+        bug!(CLEAR_ENDS_NEWER, is_older = true);
         if is_older {
             self.written = Stamp::NEVER;
             self.value = Value::Absent;

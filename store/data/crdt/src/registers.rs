@@ -178,7 +178,7 @@ impl Registers {
 
     /// Whether a write is newer than all released registers.
     fn is_newest(&self, stamp: Stamp) -> bool {
-        bug!(ReleasedIsOlder, return stamp != Stamp::NEVER);
+        bug!(RELEASED_IS_OLDER, return stamp != Stamp::NEVER);
         stamp > self.released_upto
     }
 
@@ -430,7 +430,7 @@ impl Registers {
             let is_same = |register: &Register| register.newest() == newest && !register.is_tombstone();
             let is_shown = || id.part != Part::Expiry || show::value(&self.dataset, &id).is_some();
             let mut is_saved = self.state.is_saved(&id);
-            bug!(ReleasedBeforeSaved, is_saved = true);
+            bug!(RELEASED_BEFORE_SAVED, is_saved = true);
             if is_saved && self.state.register(&id).is_some_and(is_same) && is_shown() {
                 self.state.unload(&id);
                 self.released += 1;

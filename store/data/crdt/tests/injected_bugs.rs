@@ -3,19 +3,20 @@
 #![cfg(feature = "injected-bugs")]
 
 use crate::world::World;
+use quorate_crdt::bugs;
 use quorate_types::Bug;
 use quorate_types::bug::missed;
 
 const SEEDS: u64 = 500;
 const BUGS: [Bug; 8] = [
-    Bug::TieByArrival,
-    Bug::ClearEndsNewer,
-    Bug::ShareAddedTwice,
-    Bug::ShareOutlivesSet,
-    Bug::TimeBehindSeen,
-    Bug::LateWriteUnread,
-    Bug::ReleasedIsOlder,
-    Bug::ReleasedBeforeSaved,
+    bugs::TIE_BY_ARRIVAL,
+    bugs::CLEAR_ENDS_NEWER,
+    bugs::SHARE_ADDED_TWICE,
+    bugs::SHARE_OUTLIVES_SET,
+    bugs::TIME_BEHIND_SEEN,
+    bugs::LATE_WRITE_UNREAD,
+    bugs::RELEASED_IS_OLDER,
+    bugs::RELEASED_BEFORE_SAVED,
 ];
 
 #[test]

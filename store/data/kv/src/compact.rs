@@ -38,7 +38,7 @@ impl Store {
             return Ok(false);
         }
         let mut upto = self.meta.compacted;
-        bug!(CompactOneTooMany, upto = upto.next().next());
+        bug!(COMPACT_ONE_TOO_MANY, upto = upto.next().next());
         let from = Position::start_of(self.meta.purged);
         let from = self.trimmed.filter(|trimmed| trimmed.revision == upto).unwrap_or(from);
         let slice = self.slice(from, upto, rows_max)?;

@@ -1,6 +1,7 @@
 //! Proves that two injected bugs of this crate violate a guarantee. The simulator finds the others, but its clients do
 //! not log in.
 
+use crate::bugs;
 use crate::{
     Access, AuthCommand, By, Command, Envelope, KeyRange, Kv, Operation, Permission, PutRequest, Refusal,
     TxnRequest,
@@ -47,7 +48,7 @@ fn as_user(kv: &mut Kv, auth_revision: u64, command: Command) -> Result<(), Refu
 
 #[test]
 fn an_unchecked_nested_transaction_writes_without_permission() {
-    let (right, wrong) = compare(Bug::NestedTxnUnchecked, || {
+    let (right, wrong) = compare(bugs::NESTED_TXN_UNCHECKED, || {
         let mut kv = guarded();
         let put = PutRequest { key: "z".into(), ..PutRequest::default() };
         let nested = TxnRequest { success: vec![Operation::Put(put)], ..TxnRequest::default() };
@@ -60,7 +61,7 @@ fn an_unchecked_nested_transaction_writes_without_permission() {
 
 #[test]
 fn a_write_with_old_permissions_is_executed_after_a_change() {
-    let (right, wrong) = compare(Bug::OldPermissionsAccepted, || {
+    let (right, wrong) = compare(bugs::OLD_PERMISSIONS_ACCEPTED, || {
         let mut kv = guarded();
         let old = kv.commit().unwrap().view.auth().revision();
         apply(&mut kv, Envelope::by_node(Command::Auth(AuthCommand::RoleAdd { name: "new".into() })));

@@ -160,7 +160,7 @@ impl Kv {
         envelope: Option<&Envelope>,
     ) -> Result<Applied, TableError> {
         let meta = &mut self.store.meta;
-        bug!(ApplyTwiceAfterRestart, (meta.applied, meta.term) = (index.previous(), term));
+        bug!(APPLY_TWICE_AFTER_RESTART, (meta.applied, meta.term) = (index.previous(), term));
         assert_eq!(index, meta.applied.next(), "entries are applied one after the other");
         assert!(term >= meta.term, "terms never decrease along a log");
         meta.applied = index;

@@ -100,7 +100,7 @@ impl LeaseIndex {
             }
             let Some(lease) = find(&store.rows.read(), *id)? else { continue };
             let mut has_expired = lease.renewal == *renewal;
-            bug!(LeaseExpiryUnfenced, has_expired = true);
+            bug!(LEASE_EXPIRY_UNFENCED, has_expired = true);
             if has_expired {
                 coverage_points::LEASE_EXPIRED.reach();
                 len_bytes += self.end(store, *id, lease, EXPIRED_LEN_MAX_BYTES)?;

@@ -21,6 +21,7 @@ mod auth;
 mod auth_apply;
 mod auth_rows;
 mod backup_settings;
+pub mod bugs;
 mod codec;
 mod compact;
 mod compare;

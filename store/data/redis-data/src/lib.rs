@@ -22,6 +22,7 @@
 
 mod apply;
 mod argument;
+pub mod bugs;
 mod cache_budget;
 mod change;
 mod codec;

@@ -90,13 +90,13 @@ impl PreparedTransactions {
     /// Loads the prepared transactions and decisions from their database.
     pub(crate) fn of(database: &Database) -> PreparedTransactions {
         let mut prepared_transactions = PreparedTransactions::default();
-        bug!(LocksNotLoaded, return prepared_transactions);
+        bug!(LOCKS_NOT_LOADED, return prepared_transactions);
         for entry in database.iter() {
             if let Value::String(text) = entry.value {
                 prepared_transactions.add(&Bytes::copy_from_slice(entry.name), &text.to_bytes());
             }
         }
-        bug!(DecisionsNotLoaded, prepared_transactions.decisions.clear());
+        bug!(DECISIONS_NOT_LOADED, prepared_transactions.decisions.clear());
         prepared_transactions
     }
 
@@ -121,7 +121,7 @@ impl PreparedTransactions {
             Record::Prepared(id) => id,
         };
         let Locks { mut has_all, keys } = value.read().expect(VALID);
-        bug!(FlushUnlocked, has_all = false);
+        bug!(FLUSH_UNLOCKED, has_all = false);
         if has_all {
             self.of_all = Some(id);
         }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What a transaction with these effects must lock. Only databases before `databases` have keys of clients.
 fn locks(transaction: &Transaction, effects: &[Effect], databases: u16) -> Locks {
     let mut watched = &transaction.watched[..];
-    bug!(WatchedKeysUnlocked, watched = &[]);
+    bug!(WATCHED_KEYS_UNLOCKED, watched = &[]);
     let named = transaction
         .commands
         .iter()
@@ -31,7 +31,7 @@ fn locks(transaction: &Transaction, effects: &[Effect], databases: u16) -> Locks
     for (key, is_written) in watched.iter().map(|(_, key, _)| (key, false)).chain(named).chain(written) {
         *keys.entry(key.clone()).or_default() |= is_written;
     }
-    bug!(ReadKeysUnlocked, keys.retain(|_, is_written| *is_written));
+    bug!(READ_KEYS_UNLOCKED, keys.retain(|_, is_written| *is_written));
     let has_all = transaction.commands.iter().any(|command| command.keys().next().is_none());
     Locks { has_all, keys: keys.into_iter().collect() }
 }
@@ -88,7 +88,7 @@ impl Dataset {
     #[must_use]
     pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
         let lock = self.state().prepared_transactions().lock(key);
-        bug!(LockedKeyExpires, return lock.is_some_and(|lock| lock.is_written || writes));
+        bug!(LOCKED_KEY_EXPIRES, return lock.is_some_and(|lock| lock.is_written || writes));
         lock.is_some_and(|lock| {
             lock.is_written || writes || self.database(database).overdue(key, now).is_some()
         })
@@ -152,7 +152,7 @@ impl Dataset {
     /// because the last one decides.
     pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
         decided.extend(self.state().prepared_transactions().decisions().keys());
-        bug!(BackupIgnoresPrepared, return);
+        bug!(BACKUP_IGNORES_PREPARED, return);
         for id in self.prepared_transactions().collect::<Vec<_>>() {
             self.finish(id, decided.contains(&id));
         }
@@ -214,9 +214,10 @@ impl Dataset {
 
 #[cfg(test)]
 mod tests {
+    use crate::bugs;
     use crate::{Command, Dataset, Transaction, TransactionId, UnixMs};
     use bytes::Bytes;
-    use quorate_types::{Bug, Term};
+    use quorate_types::Term;
 
     #[test]
     fn readers_wait_once_a_read_locked_key_has_expired() {
@@ -232,6 +233,6 @@ mod tests {
             [50, 51].map(|now| dataset.is_blocked(&command("GET key"), UnixMs(now)))
         };
         assert_eq!(waits(), [false, true]);
-        assert_eq!(Bug::LockedKeyExpires.inject_into(waits).unwrap(), [false, false]);
+        assert_eq!(bugs::LOCKED_KEY_EXPIRES.inject_into(waits).unwrap(), [false, false]);
     }
 }

@@ -76,7 +76,7 @@ pub(crate) struct UndoLog {
 impl UndoLog {
     /// A log without steps that continues the counters of this one.
     pub(crate) fn continued(&self) -> UndoLog {
-        quorate_types::bug!(ChildWithoutCounters, return UndoLog::default());
+        quorate_types::bug!(CHILD_WITHOUT_COUNTERS, return UndoLog::default());
         UndoLog { changes: self.changes, uses: self.uses.continued(), ..UndoLog::new(self.incarnations) }
     }
 

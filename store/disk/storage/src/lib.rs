@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod bootstrap_record;
+pub mod bugs;
 mod data_dir;
 pub mod disk;
 mod free_space;

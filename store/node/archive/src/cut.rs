@@ -52,7 +52,7 @@ pub(crate) fn find(
                 cut.entry(split.child).or_insert(split.index);
             }
         }
-        bug!(BackupWithoutCauses, return Ok(cut));
+        bug!(BACKUP_WITHOUT_CAUSES, return Ok(cut));
         if cut == before {
             return Ok(cut);
         }

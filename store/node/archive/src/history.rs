@@ -153,7 +153,7 @@ impl History {
     /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still be applied.
     pub(crate) fn expire(&mut self, horizon_ms: i64, needed: Option<LogIndex>) {
         let base_of = |span: &Span| {
-            bug!(BackupExpiredEarly, return span.snapshots.iter().position(|one| one.at_ms > horizon_ms));
+            bug!(BACKUP_EXPIRED_EARLY, return span.snapshots.iter().position(|one| one.at_ms > horizon_ms));
             span.snapshots.iter().rposition(|snapshot| {
                 snapshot.at_ms <= horizon_ms.min(span.until_ms)
                     && needed.is_none_or(|index| snapshot.index < index)

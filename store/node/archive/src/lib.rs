@@ -21,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod archiver;
+pub mod bugs;
 mod cut;
 pub mod driver;
 mod history;

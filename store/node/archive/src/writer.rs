@@ -269,7 +269,7 @@ impl ShardWriter {
         policy: &Policy,
         out: &mut Vec<Effect>,
     ) -> Result<(), TableError> {
-        bug!(BackupBeforeStored, outcome = outcome.or(Some(Outcome::Done)));
+        bug!(BACKUP_BEFORE_STORED, outcome = outcome.or(Some(Outcome::Done)));
         match (std::mem::replace(&mut self.log, LogState::Paused), outcome) {
             (LogState::Reading(mut earlier), outcome) if !earlier.is_empty() => {
                 self.log = match outcome {
@@ -289,7 +289,7 @@ impl ShardWriter {
                 self.log = LogState::Ready;
             }
             (LogState::Storing(_), None) => {
-                bug!(BackupNameReused, return Ok(()));
+                bug!(BACKUP_NAME_REUSED, return Ok(()));
                 self.renew_id();
             }
             _ => {}
@@ -339,7 +339,7 @@ impl ShardWriter {
             Span { snapshots: Vec::new(), end: span.end + 1, causes: span.causes.clone(), ..*span };
         let stamp = |mut entry: Entry| {
             let mut at_ms = segment::prepare(&mut entry, &mut next.causes).unwrap_or_default();
-            bug!(BackupTimeOfUpload, at_ms = ended_ms);
+            bug!(BACKUP_TIME_OF_UPLOAD, at_ms = ended_ms);
             // An entry was committed between the last round without it and this one, whatever its clock has shown.
             next.until_ms = at_ms.min(ended_ms).max(next.until_ms);
             next.last = Position { index: entry.index, term: entry.term };

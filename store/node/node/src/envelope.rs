@@ -34,7 +34,7 @@ impl Envelope {
     #[must_use]
     pub fn handling(&self, me: NodeId, incarnation: u64, neighbor: NodeId) -> Handling {
         let mut is_for_this_process = self.incarnation.is_none_or(|only| only == incarnation);
-        bug!(RepeatedAfterRestart, is_for_this_process = true);
+        bug!(REPEATED_AFTER_RESTART, is_for_this_process = true);
         if self.from == me || self.from == self.to {
             Handling::Drop
         } else if self.to == me {
@@ -54,7 +54,7 @@ layout! {
 #[cfg(test)]
 mod tests {
     use super::{Bytes, Envelope, Handling, Lane, NodeId};
-    use quorate_types::Bug;
+    use crate::bugs;
 
     fn check(me: u64, incarnation: u64, neighbor: u64, expect: Handling) {
         let envelope = Envelope {
@@ -82,6 +82,6 @@ mod tests {
     fn a_request_for_an_earlier_process_is_dropped() {
         let after_restart = || check(2, 8, 3, Handling::Drop);
         after_restart();
-        assert!(Bug::RepeatedAfterRestart.inject_into(after_restart).is_err());
+        assert!(bugs::REPEATED_AFTER_RESTART.inject_into(after_restart).is_err());
     }
 }

@@ -157,7 +157,7 @@ impl Recovery {
                 }
             }
             let mut is_next = waiting.replace(group.keyspace()) != Some(group.keyspace());
-            bug!(EmptyBeforeLowerShards, is_next = true);
+            bug!(EMPTY_BEFORE_LOWER_SHARDS, is_next = true);
             if is_next && plan.is_fenced && replicas.values().all(|replica| replica.is_stranded) {
                 plan.orders.extend(order);
             }
@@ -174,7 +174,7 @@ impl Recovery {
         let mut is_fenced = *lost == list.lost
             && list.unconfirmed(list.catalog.version).next().is_none()
             && reports.values().flat_map(BTreeMap::values).all(|report| report.rejected == lost.len());
-        bug!(RecoveredBeforeFence, is_fenced = true);
+        bug!(RECOVERED_BEFORE_FENCE, is_fenced = true);
         Plan {
             shards: gone.map(|(group, _)| (*group, Verdict::NoCopy)).collect(),
             is_fenced,
@@ -190,14 +190,14 @@ impl Recovery {
         let term = replicas.values().map(|replica| replica.term).max()?;
         let index = replicas.values().map(|replica| replica.last.1).max()?;
         let mut start = (Term(term.0 + TERM_GAP), LogIndex(index.0 + self.index_gap));
-        bug!(PositionsReused, start = (term.next(), index.next()));
+        bug!(POSITIONS_REUSED, start = (term.next(), index.next()));
         let mut higher = list
             .groups
             .keys()
             .copied()
             .filter(|other| *other > group && other.keyspace() == group.keyspace());
         let mut next = higher.find(|other| unsplit_parent(*other, list, reports).is_none());
-        bug!(MissedSplitIgnored, next = None);
+        bug!(MISSED_SPLIT_IGNORED, next = None);
         let lacks_copy = |next| replicas_of(next, reports).values().all(|replica| !replica.has_copy);
         let passes_on = replicas[&node].has_copy && next.is_some_and(lacks_copy);
         let next = next.map(|next| next.number() as u8);
@@ -218,7 +218,7 @@ fn unsplit_parent(group: GroupId, list: &Members, reports: &Reports) -> Option<G
 
 /// Whether the buckets of `group` are still in its parent.
 fn awaits_split(group: GroupId, list: &Members, reports: &Reports) -> bool {
-    bug!(UnsplitChildEmptied, return false);
+    bug!(UNSPLIT_CHILD_EMPTIED, return false);
     let Some(parent) = unsplit_parent(group, list, reports).map(|parent| replicas_of(parent, reports)) else {
         return false;
     };
@@ -231,7 +231,7 @@ fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
         return None;
     }
     let can_win = |candidate: &&GroupReport| {
-        bug!(RecoveredWithMajority, return false);
+        bug!(RECOVERED_WITH_MAJORITY, return false);
         let votes = |id: NodeId| replicas.get(&id).is_some_and(|voter| voter.last <= candidate.last);
         let is_proved = candidate.members.has_quorum(|id| votes(id) && !replicas[&id].has_gap);
         candidate.can_campaign && (is_proved || candidate.members.all_voters().all(votes))
@@ -245,6 +245,6 @@ fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
 
 /// The copy with the newest log. Without a copy, any node, but always the same one.
 fn best(replicas: &Replicas<'_>) -> Option<NodeId> {
-    bug!(RecoveredFromOlderLog, return replicas.keys().copied().max_by_key(|id| replicas[id].has_copy));
+    bug!(RECOVERED_FROM_OLDER_LOG, return replicas.keys().copied().max_by_key(|id| replicas[id].has_copy));
     replicas.keys().copied().max_by_key(|id| (replicas[id].has_copy, replicas[id].last))
 }

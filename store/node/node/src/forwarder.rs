@@ -138,7 +138,7 @@ impl<T> Forwarder<T> {
             self.seen.clear();
         }
         let mut is_new = self.seen.entry(from).or_default().insert(batch.forward);
-        bug!(DuplicateCommandExecuted, is_new = true);
+        bug!(DUPLICATE_COMMAND_EXECUTED, is_new = true);
         if !is_new {
             coverage_points::REQUEST_REPEATED.reach();
             return None;

@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bugs;
 mod coverage_points;
 mod crash_loop;
 pub mod declaration;

@@ -151,7 +151,7 @@ impl Node {
 /// Adds the members and the leader that `group` needs.
 fn add_needs(group: &Group, needs: &mut GroupNeeds) {
     if group.is_elsewhere() {
-        bug!(UnneededElsewhere, return);
+        bug!(UNNEEDED_ELSEWHERE, return);
         // This node forwards requests to them. And they may have been removed without learning of it.
         return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));
     }

@@ -45,7 +45,7 @@ impl Staleness {
 
     /// The log is applied up to the read index that was requested at `requested_at`.
     pub fn on_proved(&mut self, now: Time, mut requested_at: Time) {
-        bug!(StalenessUnderestimated, requested_at = now);
+        bug!(STALENESS_UNDERESTIMATED, requested_at = now);
         self.complete_until = self.complete_until.max(Some(requested_at));
     }
 }

@@ -115,7 +115,7 @@ impl WallClocks {
     /// for the clocks of the others.
     pub fn common(&mut self, now: Time, unix: UnixMs) -> Option<UnixMs> {
         self.own_epoch_ms = unix.0.saturating_sub(ms(now));
-        bug!(OwnClockTrusted, return Some(unix));
+        bug!(OWN_CLOCK_TRUSTED, return Some(unix));
         let known = 1 + self.others.values().flatten().count();
         let is_majority = 2 * known > 1 + self.others.len();
         let is_starting = now.since(self.started_at) < START_MAX;

@@ -3,6 +3,7 @@
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
 use quorate_membership::{Member as Listed, MemberCommand, Members};
+use quorate_node::bugs;
 use quorate_node::{
     Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
     ReplicaOptions, WallClocks,
@@ -12,7 +13,7 @@ use quorate_resp::Reply;
 use quorate_table::{Engine, MemoryEngine, TableError};
 use quorate_types::codec::Codec;
 use quorate_types::{
-    Bug, Bytes, GroupId, LogIndex, NodeId, ReplicaId, RequestFailure, Term, Time, VersionVector, bug,
+    Bytes, GroupId, LogIndex, NodeId, ReplicaId, RequestFailure, Term, Time, VersionVector, bug,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -322,7 +323,7 @@ fn a_clock_that_is_ahead_does_not_reset_a_counter() {
     let all = Reply::Bulk(Bytes::from_static(b"100"));
     assert_eq!(count_with_wrong_clocks(), all);
     if bug::ARE_BUILT_IN {
-        let wrong = Bug::OwnClockTrusted.inject_into(count_with_wrong_clocks);
+        let wrong = bugs::OWN_CLOCK_TRUSTED.inject_into(count_with_wrong_clocks);
         assert_ne!(wrong.unwrap(), all);
     }
 }

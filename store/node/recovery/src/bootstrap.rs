@@ -60,7 +60,7 @@ impl Bootstrap {
     /// Whether the node must not participate in the cluster yet.
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        bug!(LostDirectoryVotes, return false);
+        bug!(LOST_DIRECTORY_VOTES, return false);
         self.record.is_pending
     }
 

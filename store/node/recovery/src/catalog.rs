@@ -90,7 +90,7 @@ impl CatalogFollower {
         }
         let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);
         let mut is_synced = true;
-        bug!(CatalogUnsynced, is_synced = false);
+        bug!(CATALOG_UNSYNCED, is_synced = false);
         let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };
         if is_synced {
             default_tables.persist().map_err(failed)?;
@@ -113,7 +113,7 @@ impl CatalogFollower {
                         let id = keyspace.id.shard(child);
                         let me = self.opener.plan.me;
                         bug!(
-                            ChildNotOpened,
+                            CHILD_NOT_OPENED,
                             if list.placement(id).is_some_and(|placed| !placed.nodes.contains(&me)) {
                                 continue;
                             }
@@ -132,10 +132,10 @@ impl CatalogFollower {
                 None => self.opener.open(keyspace, &mut Log::Memory, &mut shards, &mut now, &mut seed)?,
             }
         }
-        bug!(DeclarationIgnored, altered.clear());
+        bug!(DECLARATION_IGNORED, altered.clear());
         let purged = before.into_values().cloned().collect();
         for group in in_memory(&declarations) {
-            bug!(MemoryUnrecorded, break);
+            bug!(MEMORY_UNRECORDED, break);
             self.opener.logs.entry(group).or_default().is_in_memory = true;
         }
         self.record(false, &declarations)?;
@@ -158,7 +158,7 @@ impl CatalogFollower {
         });
         self.opener.spaces.retain(|id, _| !catalog.is_purged(*id));
         let is_purged = |space: &str| {
-            bug!(PurgedTablesKept, return false);
+            bug!(PURGED_TABLES_KEPT, return false);
             space.parse().is_ok_and(|id| catalog.is_purged(GroupId(id)))
         };
         let failed = |source| OpenError::Tables { keyspace: "that was purged".to_owned(), source };
@@ -193,7 +193,7 @@ impl CatalogFollower {
     fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<(), OpenError> {
         // A node that replays its log finds no catalog before the first one.
         let mut catalog_version = if declarations.version() > 1 { declarations.version() } else { 0 };
-        bug!(CatalogVersionUnrecorded, catalog_version = 0);
+        bug!(CATALOG_VERSION_UNRECORDED, catalog_version = 0);
         let gaps = Gaps { ended, logs: self.opener.logs.clone(), catalog_version };
         if let Some((disk, dir)) = self.dir.as_ref().filter(|_| self.gaps.as_ref() != Some(&gaps)) {
             // After an error, the directory may have either record.

@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod bootstrap;
+pub mod bugs;
 mod catalog;
 mod error;
 mod log;

@@ -139,7 +139,7 @@ impl ShardQueue {
                 replies
             }
             Ok(ShardResponse::Stopped { replies, refusal }) => {
-                bug!(ExecutedCommandsRepeated, {
+                bug!(EXECUTED_COMMANDS_REPEATED, {
                     if !replies.is_empty() && self.window > 1 {
                         self.window = 1;
                         return;
@@ -153,7 +153,7 @@ impl ShardQueue {
                 if self.left.is_empty() {
                     self.left = std::mem::take(&mut returned.commands).into();
                 }
-                bug!(MovedCommandsReordered, self.left.make_contiguous().reverse());
+                bug!(MOVED_COMMANDS_REORDERED, self.left.make_contiguous().reverse());
                 self.refusal = Some(Refusal::Moved { range_end, returned });
                 return;
             }

@@ -31,7 +31,7 @@ fn split(
         split.into_iter().map(|(shard, own)| (shard, step(own.commands))).collect();
     for (shard, watched) in context.shards().group(watched.iter().cloned(), |watched| &watched.key) {
         bug!(
-            WatchedShardLeftOut,
+            WATCHED_SHARD_LEFT_OUT,
             if !steps.contains_key(&shard) {
                 continue;
             }
@@ -99,7 +99,7 @@ impl Commit {
         let (fan_out, steps) = split(context, watched, commands);
         let shards: Vec<usize> = steps.keys().copied().collect();
         let mut coordinator = shards.last();
-        bug!(FirstShardCoordinates, coordinator = shards.first());
+        bug!(FIRST_SHARD_COORDINATES, coordinator = shards.first());
         let transaction =
             CrossShardTransaction { shards: context.shards().numbers, steps, aborts_on_error, lock };
         context.send(coordinator.copied().unwrap_or(0), ShardRequest::Coordinate(Box::new(transaction)));

@@ -113,7 +113,7 @@ impl Round {
         };
         if let Ok(ShardResponse::Session { shown, response }) = outcome {
             let mut updates = session.updates.as_mut();
-            bug!(SessionNotAdvanced, updates = None);
+            bug!(SESSION_NOT_ADVANCED, updates = None);
             match updates {
                 Some(updates) if shown.is_empty() => drop(updates.remove(&call.shard)),
                 Some(updates) => drop(updates.insert(call.shard, shown)),
@@ -141,7 +141,7 @@ impl Round {
 /// The timeout of a request that changes nothing leaves no doubt.
 fn without_doubt(failure: RequestFailure, can_repeat: bool) -> RequestFailure {
     let mut is_certain = can_repeat;
-    bug!(TimeoutCalledNotApplied, is_certain = true);
+    bug!(TIMEOUT_CALLED_NOT_APPLIED, is_certain = true);
     if failure == RequestFailure::TimedOut && is_certain { RequestFailure::NotApplied } else { failure }
 }
 

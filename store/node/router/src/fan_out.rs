@@ -264,7 +264,7 @@ fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>)
     let (commands, positions) = shards.group(groups, |(_, group)| &group[0]).into_iter().map(own).unzip();
     let merge = match name {
         "mget" => {
-            bug!(ValuesInShardOrder, return (Merge::Concatenate, commands));
+            bug!(VALUES_IN_SHARD_ORDER, return (Merge::Concatenate, commands));
             Merge::Positions(positions)
         }
         "mset" | "msetex" => Merge::Same,

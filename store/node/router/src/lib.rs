@@ -32,6 +32,7 @@
 mod backup;
 mod batch;
 mod blocking;
+pub mod bugs;
 mod commit;
 mod context;
 mod coverage_points;

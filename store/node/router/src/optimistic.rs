@@ -100,7 +100,7 @@ impl Optimistic {
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Reply>, Stop>> {
         let was_watching = matches!(self.state, OptimisticRound::Watch(_));
         let mut progress = self.next(context);
-        bug!(UnknownWriteRepeated, {
+        bug!(UNKNOWN_WRITE_REPEATED, {
             if matches!(progress, Poll::Ready(Err(Stop::Failed(RequestFailure::TimedOut)))) {
                 self.deadline = context.now + context.routing.timeout;
                 progress = Poll::Ready(Err(Stop::Refused(Refusal::Changed)));
@@ -227,7 +227,7 @@ impl Optimistic {
             self.versions.iter().map(|version| ((version.database, &version.key), version)).collect();
         let mut is_unchanged =
             self.watched.iter().all(|one| versions.get(&(one.database, &one.key)) == Some(&one));
-        bug!(ClientWatchIgnored, is_unchanged = true);
+        bug!(CLIENT_WATCH_IGNORED, is_unchanged = true);
         if !is_unchanged {
             return Err(Stop::Refused(Refusal::Changed));
         }
@@ -243,7 +243,7 @@ impl Optimistic {
         for (shard, mut watched) in shards {
             let keys = watched.iter().map(|version| (version.database, version.key.clone()));
             let keys = keys.filter(|key| used.contains(key)).collect();
-            bug!(ValuesReadUnwatched, watched.clear());
+            bug!(VALUES_READ_UNWATCHED, watched.clear());
             context.send(shard, ShardRequest::ReadValues { watched, keys, len_max_bytes });
         }
         Ok(OptimisticRound::Read)
@@ -258,8 +258,8 @@ impl Optimistic {
     }
 
     fn commit(&mut self, context: &mut Context<'_>, changes: &[Command], aborts_on_error: bool) -> Commit {
-        bug!(ChangesUnwatched, self.versions.clear());
-        bug!(UndeclaredUnwatched, {
+        bug!(CHANGES_UNWATCHED, self.versions.clear());
+        bug!(UNDECLARED_UNWATCHED, {
             self.versions.retain(|one| !self.undeclared.contains(&(one.database, one.key.clone())));
         });
         let lock = self.lock.map(|(id, _)| id);

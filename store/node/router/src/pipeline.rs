@@ -111,7 +111,7 @@ impl Pipeline {
         let pairs = self.left.iter().zip(self.left.iter().skip(1));
         let count = 1 + pairs.take_while(|(last, next)| !ends_batch(last) && alone(next).is_none()).count();
         let mut commands: Vec<Command> = self.left.drain(..count).collect();
-        bug!(PipelineReordered, {
+        bug!(PIPELINE_REORDERED, {
             if self.left.front().is_some_and(|next| alone(next).is_some()) && commands.len() > 1 {
                 // The last command of the batch and the one that runs alone change places.
                 self.left.insert(1, commands.pop()?);

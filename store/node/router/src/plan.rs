@@ -54,7 +54,7 @@ pub(crate) fn alone(shards: ShardMap, command: &Command) -> Option<Plan> {
     }
     match Scope::of(command) {
         Scope::AllShardsAtOnce => {
-            bug!(FlushFannedOut, return None);
+            bug!(FLUSH_FANNED_OUT, return None);
             Some(Plan::Commit)
         }
         // Whatever keys it uses, it has not declared them.

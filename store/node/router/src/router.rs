@@ -171,8 +171,8 @@ impl Job {
                 Ok(ShardResponse::Replies(replies)) => Ok(Response::Replies(replies)),
                 Ok(ShardResponse::Refused(Refusal::Moved { returned, .. })) => {
                     let Step { mut watched, mut commands } = *returned;
-                    bug!(WatchSurvivesSplit, watched.clear());
-                    bug!(MovedCommandsReordered, commands.reverse());
+                    bug!(WATCH_SURVIVES_SPLIT, watched.clear());
+                    bug!(MOVED_COMMANDS_REORDERED, commands.reverse());
                     let request = if *is_multi {
                         Request::Transaction { watched, commands }
                     } else {

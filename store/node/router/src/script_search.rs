@@ -27,7 +27,7 @@ fn is_missing(response: &ShardResponse) -> bool {
 
 /// Requests the script with this SHA-1 from all shards.
 pub(crate) fn begin(context: &mut Context<'_>, name: &Bytes) {
-    bug!(ScriptNotSearched, return);
+    bug!(SCRIPT_NOT_SEARCHED, return);
     let arguments = vec![Bytes::from_static(b"SCRIPT"), Bytes::from_static(b"SHOW"), name.clone()];
     context.send_to_all(&ShardRequest::Commands(vec![
         Command::parse(arguments, 0).expect("the command exists"),

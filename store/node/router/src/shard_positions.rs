@@ -19,12 +19,12 @@ impl ShardPositions {
     /// The position that a stale read must show. `None`: the read must be linearizable.
     pub(crate) fn required(&self, shard: usize) -> Option<LogIndex> {
         let mut seen = self.seen.get(&shard).copied();
-        bug!(ShardPositionIgnored, seen = None);
+        bug!(SHARD_POSITION_IGNORED, seen = None);
         (!self.unknown.contains(&shard)).then(|| seen.unwrap_or_default())
     }
 
     pub(crate) fn on_request(&mut self, body: &ShardRequest) {
-        bug!(OwnTransactionMissed, return);
+        bug!(OWN_TRANSACTION_MISSED, return);
         if let ShardRequest::Coordinate(transaction) = body {
             self.unknown.extend(transaction.steps.keys());
         }

@@ -109,7 +109,7 @@ impl Transaction {
     /// A shard was split, and nothing was done.
     fn plan_again(&mut self, context: &mut Context<'_>) -> Result<Plan, Reply> {
         context.refresh_shards();
-        bug!(WatchSurvivesSplit, self.watched.clear());
+        bug!(WATCH_SURVIVES_SPLIT, self.watched.clear());
         let shards = context.shards();
         if self.is_multi {
             return plan::transaction(shards, &self.watched, &self.commands);
@@ -189,7 +189,7 @@ impl Transaction {
             }
             Plan::Read => {
                 self.read_tries += 1;
-                bug!(ReadOnce, return self.read(context, &[]));
+                bug!(READ_ONCE, return self.read(context, &[]));
                 context.watch(self.commands.iter().flat_map(Command::database_keys));
                 TransactionRound::Versions
             }
@@ -208,7 +208,7 @@ impl Transaction {
     }
 
     fn commit(&self, context: &mut Context<'_>) -> TransactionRound {
-        bug!(TransactionFannedOut, return self.read(context, &self.watched));
+        bug!(TRANSACTION_FANNED_OUT, return self.read(context, &self.watched));
         // `MULTI` continues after an error, but half of a command must not take effect.
         TransactionRound::Commit(Commit::send(context, &self.watched, &self.commands, !self.is_multi, None))
     }

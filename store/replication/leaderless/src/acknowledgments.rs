@@ -139,7 +139,7 @@ impl Leaderless {
         peer.durable.merge(&has.durable);
         // Not the latest time so far: a clock that was ahead for a moment must not let keys expire later.
         peer.unix_ms = has.unix_ms;
-        bug!(StableInMemory, peer.durable.merge(&has.version));
+        bug!(STABLE_IN_MEMORY, peer.durable.merge(&has.version));
         if let Some(request) = has.request {
             self.on_response(from, request, &has.version);
             if self.fetcher.take_open(request).is_some() {
@@ -183,7 +183,7 @@ impl Leaderless {
 
     /// The updates that have a copy on this replica.
     fn copied_here(&self) -> &VersionVector {
-        bug!(CopyClaimedBeforeSync, return self.log.version());
+        bug!(COPY_CLAIMED_BEFORE_SYNC, return self.log.version());
         match self.config.durability {
             Durability::Disk => self.log.journal.durable(),
             Durability::Memory => self.log.version(),
@@ -195,7 +195,7 @@ impl Leaderless {
             return Some(self.copied_here());
         }
         let peer = self.peers.get(&node)?;
-        bug!(CopyClaimedBeforeSync, return Some(&peer.version));
+        bug!(COPY_CLAIMED_BEFORE_SYNC, return Some(&peer.version));
         // The peer may have missed a change of the durability.
         Some(match self.config.durability {
             Durability::Disk => &peer.durable,
@@ -216,7 +216,7 @@ impl Leaderless {
         let Some(peer) = self.peers.get(&node) else { return true };
         let has_data = peer.epoch.is_some() || self.replicas.current.contains_key(&node);
         let copied = self.copied_by(node);
-        bug!(LaggingReplicaAwaited, return has_data && self.is_active(node));
+        bug!(LAGGING_REPLICA_AWAITED, return has_data && self.is_active(node));
         has_data && self.is_active(node) && copied >= self.recent_writes.upto(self.now, max_lag)
     }
 
@@ -276,7 +276,7 @@ impl Leaderless {
             return;
         }
         let mut write_quorum = self.config.write_quorum;
-        bug!(OwnCopyCountedTwice, write_quorum -= 1);
+        bug!(OWN_COPY_COUNTED_TWICE, write_quorum -= 1);
         let needed = |set: &Members| {
             let reachable = set.keys().filter(|node| self.is_reachable(**node)).count();
             write_quorum.min(if self.config.is_strict { usize::MAX } else { reachable })
@@ -308,7 +308,7 @@ impl Leaderless {
             self.stable_updates.next = self.common_now();
         }
         let is_here = |common: &mut DurableVersions| {
-            bug!(StableBeforeDelivered, return true);
+            bug!(STABLE_BEFORE_DELIVERED, return true);
             self.log.version().includes(&common.all)
         };
         if self.fetcher.has_rows() {
@@ -331,13 +331,13 @@ impl Leaderless {
         let mut all = VersionVector::new();
         let mut unix_ms = self.log.journal.durable_until(self.unix_ms);
         let mut peers = self.peers.values();
-        bug!(StableWithoutOne, _ = peers.next());
+        bug!(STABLE_WITHOUT_ONE, _ = peers.next());
         for peer in peers {
             let is_known = |(replica, _)| peer.durable.get(replica).is_some();
             let mut refuses_earlier = self.log.version().iter().all(is_known);
-            bug!(StableBeforeIncarnationKnown, refuses_earlier = true);
+            bug!(STABLE_BEFORE_INCARNATION_KNOWN, refuses_earlier = true);
             let mut is_of_epoch = peer.epoch == Some(self.replicas.epoch);
-            bug!(StableInEarlierEpoch, is_of_epoch = peer.epoch.is_some());
+            bug!(STABLE_IN_EARLIER_EPOCH, is_of_epoch = peer.epoch.is_some());
             if !is_of_epoch || !refuses_earlier {
                 return None;
             }

@@ -159,8 +159,8 @@ impl CausalLog {
 
     fn is_deliverable(&self, update: &Update) -> bool {
         let is_next = self.version.get(update.dot.replica) == update.dot.sequence.checked_sub(1);
-        bug!(DeliveredBeforeCauses, return true);
-        bug!(OnlyOwnOrderKept, return is_next);
+        bug!(DELIVERED_BEFORE_CAUSES, return true);
+        bug!(ONLY_OWN_ORDER_KEPT, return is_next);
         is_next && self.version.includes(&update.dependencies)
     }
 
@@ -280,7 +280,7 @@ impl Leaderless {
             }
         }
         self.log.version.raise(replica, 0);
-        bug!(IncarnationUnlogged, return);
+        bug!(INCARNATION_UNLOGGED, return);
         self.log.journal.stage(Record::Incarnation(replica));
     }
 

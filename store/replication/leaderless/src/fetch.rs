@@ -118,7 +118,7 @@ impl Leaderless {
             self.fetcher.response_len_bytes = 0;
             self.fetcher.rounds = 0;
             self.fetcher.copied_len_bytes = 0;
-            bug!(LateRowsMerged, return);
+            bug!(LATE_ROWS_MERGED, return);
             self.fetcher.open = None;
             return;
         };
@@ -204,7 +204,7 @@ impl Leaderless {
         };
         if rows.sequence == 0 {
             let mut is_new_enough = rows.version.includes(self.stable_updates.version());
-            bug!(LateRowsMerged, is_new_enough = true);
+            bug!(LATE_ROWS_MERGED, is_new_enough = true);
             if !is_new_enough {
                 // An outdated source needs a moment to notice that it is one.
                 self.fetcher.open = None;
@@ -221,7 +221,7 @@ impl Leaderless {
             return;
         }
         open.chunk = if rows.is_last { Chunk::LastBeingStored } else { Chunk::BeingStored };
-        bug!(RowsClaimedBeforeStored, {
+        bug!(ROWS_CLAIMED_BEFORE_STORED, {
             if rows.is_last {
                 self.merge_rows(&rows.version);
             }
@@ -259,7 +259,7 @@ impl Leaderless {
         // A replica without any data gets all rows. Any other one has what is stable, unless its disk has lost it.
         let mut is_outdated =
             is_first && !fetch.version.is_empty() && !fetch.version.includes(self.stable_updates.version());
-        bug!(OutdatedStateKept, is_outdated = false);
+        bug!(OUTDATED_STATE_KEPT, is_outdated = false);
         if is_outdated {
             return self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
         }

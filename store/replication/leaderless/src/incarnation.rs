@@ -32,7 +32,7 @@ pub(crate) fn at_start(
     let next = known.map_or(1, |known| known + 1).max(min_incarnation);
     let next = ReplicaId { node, incarnation: next };
     let mut is_whole = !may_lack_records;
-    bug!(SequenceReused, is_whole = true);
+    bug!(SEQUENCE_REUSED, is_whole = true);
     match known.filter(|_| is_whole) {
         Some(incarnation) => (ReplicaId { node, incarnation }, Some(next)),
         None => (next, None),
@@ -60,7 +60,7 @@ impl Leaderless {
         let Some(next) = self.next_incarnation else { return };
         let Some(read) = self.reads.query_for(&Waiter::Start) else { return };
         let mut is_confirmed = self.has_response(read) && self.log.version().includes(&read.version);
-        bug!(IncarnationUnconfirmed, is_confirmed = true);
+        bug!(INCARNATION_UNCONFIRMED, is_confirmed = true);
         if is_confirmed {
             self.end_start();
         } else if read.deadline <= self.now {

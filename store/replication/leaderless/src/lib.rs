@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod acknowledgments;
+pub mod bugs;
 mod config;
 mod coverage_points;
 mod delivery;
@@ -189,7 +190,7 @@ impl Leaderless {
             return coverage_points::EPOCH_REFUSED.reach();
         }
         let mut is_earlier = self.log.version().newest_incarnation(from) > Some(incarnation);
-        bug!(EarlierIncarnationAccepted, is_earlier = false);
+        bug!(EARLIER_INCARNATION_ACCEPTED, is_earlier = false);
         if is_earlier {
             return coverage_points::EARLIER_INCARNATION_REFUSED.reach();
         }
@@ -228,7 +229,7 @@ impl Leaderless {
     /// After such a crash it would use dots twice.
     fn send(&self, to: NodeId, body: Body, out: &mut Vec<Effect>) {
         let mut may_send = !self.log.journal.is_silent();
-        bug!(IncarnationUnsynced, may_send = true);
+        bug!(INCARNATION_UNSYNCED, may_send = true);
         if may_send {
             out.push(Effect::Send { to, message: self.message(body) });
         }
@@ -252,7 +253,7 @@ impl Leaderless {
 /// Where the request numbers start. They must be new after each start, so that late responses to old requests do not
 /// count.
 fn first_request(seed: u64) -> u64 {
-    bug!(RequestNumbersRestarted, return 0);
+    bug!(REQUEST_NUMBERS_RESTARTED, return 0);
     Rng::new(seed).next_u64() >> 1
 }
 

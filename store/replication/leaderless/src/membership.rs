@@ -79,7 +79,7 @@ impl Leaderless {
         // Some of these may come from nodes that are no longer replicas. The rest will be fetched again.
         self.log.drop_waiting();
         let mut logged = replicas.clone();
-        bug!(EpochUnlogged, {
+        bug!(EPOCH_UNLOGGED, {
             if is_known {
                 logged = self.replicas.clone();
             }
@@ -97,13 +97,13 @@ impl Leaderless {
     /// Whether to accept a message that `from` sent in `epoch`.
     pub(crate) fn admits(&self, from: NodeId, epoch: Epoch, body: &Body) -> bool {
         let is_data = matches!(body, Body::Updates { .. } | Body::Rows(_));
-        bug!(LeftReplicaAccepted, {
+        bug!(LEFT_REPLICA_ACCEPTED, {
             if is_data {
                 return true;
             }
         });
         let mut is_known = epoch <= self.replicas.epoch || is_data;
-        bug!(LaterEpochCounted, is_known = true);
+        bug!(LATER_EPOCH_COUNTED, is_known = true);
         is_known && self.replicas.since(from).is_some_and(|since| epoch >= since)
     }
 
@@ -131,7 +131,7 @@ impl Leaderless {
         let reads_are_fresh = write_quorum + read_quorum > old;
         let smallest_quorum = if reads_are_fresh { write_quorum.min(read_quorum) } else { write_quorum };
         let count = responded.iter().filter(|node| current.contains_key(node)).count();
-        bug!(ArrivedFromOne, return count > 0);
+        bug!(ARRIVED_FROM_ONE, return count > 0);
         let has_waited =
             self.now.since(self.arrival.since) >= REMOVED_TIMEOUTS * self.config.response_timeout;
         let is_gone = |node: &NodeId| has_waited || !self.is_active(*node);
@@ -146,6 +146,6 @@ impl Leaderless {
 /// Whether a replica with this version has the data: it was there from the start, or it has copied the data.
 pub(crate) fn has_data(replicas: &Replicas, version: &VersionVector, node: NodeId) -> bool {
     let has_copied = || version.iter().any(|(other, _)| other.node != node);
-    bug!(NewReplicaTakesUpdates, return replicas.is_known());
+    bug!(NEW_REPLICA_TAKES_UPDATES, return replicas.is_known());
     replicas.is_known() && (replicas.current.contains_key(&node) || has_copied())
 }

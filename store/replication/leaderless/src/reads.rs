@@ -157,7 +157,7 @@ impl Leaderless {
             let here =
                 if read.waiter == Waiter::Arrival { self.log.journal.durable() } else { self.log.version() };
             let mut is_here = here.includes(&read.version);
-            bug!(ReadWithoutFetching, is_here = true);
+            bug!(READ_WITHOUT_FETCHING, is_here = true);
             if let Waiter::Clients(reads) = &mut read.waiter
                 && is_here
             {

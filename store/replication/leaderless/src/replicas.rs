@@ -83,7 +83,7 @@ impl Replicas {
     ) -> bool {
         let is_enough =
             |set: &Members| set.keys().filter(|node| counts(**node)).count() >= needed(set).min(set.len());
-        bug!(OldSetIgnored, return is_enough(&self.next));
+        bug!(OLD_SET_IGNORED, return is_enough(&self.next));
         is_enough(&self.current) && is_enough(&self.next)
     }
 }

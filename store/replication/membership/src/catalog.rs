@@ -80,7 +80,7 @@ impl Catalog {
     #[must_use]
     pub fn is_purged(&self, group: GroupId) -> bool {
         let owner = self.keyspaces.range(..=group).next_back().filter(|(id, entry)| {
-            bug!(DroppedDataDeleted, return entry.state == KeyspaceState::Serving);
+            bug!(DROPPED_DATA_DELETED, return entry.state == KeyspaceState::Serving);
             entry.state != KeyspaceState::Purged && group.keyspace() == id.keyspace()
         });
         self.has_had(group) && owner.is_none()

@@ -23,7 +23,7 @@ impl Catalog {
             None => *id <= self.last_id,
         };
         let mut is_late = change.version != self.version || change.keyspaces.keys().any(is_reused);
-        bug!(LateCatalogChange, is_late = false);
+        bug!(LATE_CATALOG_CHANGE, is_late = false);
         if is_late {
             return Err(MemberRefusal::CatalogChanged);
         }
@@ -61,7 +61,7 @@ impl Members {
     /// waited for it. So it ignores those before its first start. A catalog without members comes from a backup.
     #[must_use]
     pub fn is_followed_by(&self, id: NodeId) -> bool {
-        bug!(OldCatalogFollowed, return true);
+        bug!(OLD_CATALOG_FOLLOWED, return true);
         let member = self.present.get(&id).or_else(|| self.removed.get(&id));
         self.present.is_empty() || member.is_some_and(crate::Member::has_started)
     }
@@ -100,7 +100,7 @@ impl Members {
         keyspaces.retain(|_, entry| {
             entry.state != KeyspaceState::Purged || self.unconfirmed(entry.awaited_version).next().is_some()
         });
-        bug!(KeyspaceIdReused, self.catalog.last_id = keyspaces.keys().copied().max().unwrap_or_default());
+        bug!(KEYSPACE_ID_REUSED, self.catalog.last_id = keyspaces.keys().copied().max().unwrap_or_default());
         self.catalog.keyspaces = keyspaces;
         self.catalog.confirmed.retain(|id, _| self.present.contains_key(id));
     }

@@ -19,7 +19,7 @@ impl Members {
 
     /// Whether a third or more of the voters are dead or silent. The cause is then rather the network or the power.
     pub(crate) fn is_outage(&self, is_silent: impl Fn(NodeId) -> bool) -> bool {
-        bug!(MarkedInOutage, return false);
+        bug!(MARKED_IN_OUTAGE, return false);
         let started = || self.voters().filter(|id| self.present[id].has_started());
         3 * started().filter(|id| is_silent(*id) || self.dead.contains(id)).count() >= started().count()
     }
@@ -52,7 +52,7 @@ impl Members {
         for id in dead {
             let others: Vec<Candidate> = kept.iter().filter(|other| other.node != id).cloned().collect();
             let mut are_enough = shards.iter().all(|shard| spread(shard, &others) == spread(shard, &kept));
-            bug!(ShardsShrink, are_enough = true);
+            bug!(SHARDS_SHRINK, are_enough = true);
             if are_enough {
                 kept = others;
             }

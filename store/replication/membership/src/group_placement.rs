@@ -59,7 +59,7 @@ impl Members {
     pub(crate) fn start_child(&mut self, parent: GroupId, child: GroupId) {
         let Some(mut initial) = self.groups.get(&parent).cloned() else { return };
         let voters = std::mem::take(&mut initial.voters);
-        quorate_types::bug!(ChildWithInitialVoters, initial.voters = voters);
+        quorate_types::bug!(CHILD_WITH_INITIAL_VOTERS, initial.voters = voters);
         self.groups.entry(child).or_insert(initial);
     }
 

@@ -141,7 +141,7 @@ impl KnownMembers {
             return Err(AccessRefusal::OtherCluster);
         }
         let mut is_lost = self.list.lost.contains(&from);
-        bug!(LostNodeAccepted, is_lost = false);
+        bug!(LOST_NODE_ACCEPTED, is_lost = false);
         if is_lost {
             return Err(AccessRefusal::Lost);
         }
@@ -163,7 +163,7 @@ impl KnownMembers {
 
     /// A node gets the list before it has opened its groups, and before their leaders have contacted it.
     fn knows_all_groups(&self) -> bool {
-        bug!(RemovalNoticeEarly, return true);
+        bug!(REMOVAL_NOTICE_EARLY, return true);
         let is_known = |group| self.needs.values().any(|needs| needs.groups.binary_search(group).is_ok());
         self.list.groups.keys().chain(self.list.replicas.keys()).all(is_known)
     }

@@ -21,6 +21,7 @@
 
 mod balance;
 mod bootstrap;
+pub mod bugs;
 mod catalog;
 mod catalog_rules;
 mod codec;

@@ -108,7 +108,7 @@ impl PreferredLeader {
         }
         self.handed_over_at = Some(now);
         self.stays_until = Some(now + self.retry_interval);
-        bug!(HandoverToLearner, return Some(next));
+        bug!(HANDOVER_TO_LEARNER, return Some(next));
         self.retry_interval = LONGEST_STAY.min(self.retry_interval * 2);
         Some(next)
     }

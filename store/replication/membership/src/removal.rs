@@ -50,7 +50,7 @@ impl RemovalTimer {
     pub fn step(&mut self, now: Time, evidence: RemovalEvidence, election_max: Duration) -> bool {
         let RemovalEvidence { is_notified, is_listed, is_led, is_in_shard } = evidence;
         let mut was_in_shard = std::mem::replace(&mut self.was_in_shard, is_in_shard);
-        bug!(RemovedNodesStay, was_in_shard = false);
+        bug!(REMOVED_NODES_STAY, was_in_shard = false);
         if is_led || is_in_shard != was_in_shard {
             self.since = None;
             return false;

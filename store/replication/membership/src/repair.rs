@@ -101,7 +101,7 @@ impl Repair {
             // The members return from an outage one by one. So the wait pauses during it.
             let excused = self.excused.get(&id).copied().unwrap_or_default();
             let mut is_early = !self.has_lasted(now, id, self.after.unwrap_or_default() + excused);
-            bug!(MarkedAfterOutage, is_early = false);
+            bug!(MARKED_AFTER_OUTAGE, is_early = false);
             match self.danger(id, list, capacities).or(is_early.then_some(Withheld::AfterOutage)) {
                 None => return Some(MemberCommand::Mark { id, is_dead: true }),
                 reason => self.withheld.extend(list.shards_placed_on(id).next().and(Some(id)).zip(reason)),
@@ -124,7 +124,7 @@ impl Repair {
     }
 
     fn returned(&self, now: Time, list: &Members) -> Option<NodeId> {
-        bug!(MarkNeverEnds, return None);
+        bug!(MARK_NEVER_ENDS, return None);
         let wait = self.after.map_or(RETURN, |after| after.min(RETURN));
         list.dead.difference(&self.silent).copied().find(|id| self.has_lasted(now, *id, wait))
     }
@@ -151,7 +151,7 @@ impl Repair {
         } else if is_outage {
             return Some(Withheld::Outage);
         }
-        bug!(MarkedWithoutRoom, return None);
+        bug!(MARKED_WITHOUT_ROOM, return None);
         let receives = |other: &NodeId| !self.silent.contains(other) && gains_shards(*other, list, &planned);
         let mut receivers = list.present.keys().copied().filter(receives);
         receivers.find(|other| !has_room(*other, &planned, capacities)).map(Withheld::NoRoom)

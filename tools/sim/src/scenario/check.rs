@@ -5,9 +5,9 @@
 //! position, and how to fix it. **Invariant:** every valid scenario can be run.
 
 use super::{ApiCall, FORMAT, Fault, FaultKind, Keyspace, Link, Operation, Scenario, Target};
+use crate::bugs;
 use quorate_consensus::raft::InvalidConfig;
 use quorate_node::declaration::Level;
-use quorate_types::Bug;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -153,7 +153,7 @@ impl Scenario {
         if self.format != FORMAT {
             return Err(field("format", Mistake::Format(self.format.into())));
         }
-        let is_known = |name: &String| Bug::named(name).is_some() || self.protocol_bug().is_some();
+        let is_known = |name: &String| bugs::named(name).is_some() || self.protocol_bug().is_some();
         if let Some(name) = self.bug.as_ref().filter(|name| !is_known(name)) {
             return Err(field("bug", Mistake::NoSuchBug(name.clone())));
         }

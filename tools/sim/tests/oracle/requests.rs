@@ -136,7 +136,8 @@ fn a_repeated_renewal_has_no_effect() {
 #[cfg(feature = "injected-bugs")]
 #[test]
 fn a_number_applied_twice_or_with_different_responses_is_detected() {
-    use quorate_types::bug::{Bug, inject};
+    use quorate_sim::bugs;
+    use quorate_types::bug::inject;
     let run = |bug, writes: &'static [(u64, u64)]| {
         move |oracle: &mut Oracle| {
             inject(Some(bug));
@@ -145,7 +146,7 @@ fn a_number_applied_twice_or_with_different_responses_is_detected() {
             inject(None);
         }
     };
-    check(Some(Invariant::ExactlyOnce), run(Bug::NumberedWriteRepeated, &[(1, 0), (1, 0)]));
-    check(Some(Invariant::ExactlyOnce), run(Bug::LateWriteRepeated, &[(1, 0), (2, 1), (1, 0)]));
-    check(Some(Invariant::TrueResponses), run(Bug::RepeatedWriteNewRevision, &[(1, 0), (2, 0), (1, 0)]));
+    check(Some(Invariant::ExactlyOnce), run(bugs::NUMBERED_WRITE_REPEATED, &[(1, 0), (1, 0)]));
+    check(Some(Invariant::ExactlyOnce), run(bugs::LATE_WRITE_REPEATED, &[(1, 0), (2, 1), (1, 0)]));
+    check(Some(Invariant::TrueResponses), run(bugs::REPEATED_WRITE_NEW_REVISION, &[(1, 0), (2, 0), (1, 0)]));
 }

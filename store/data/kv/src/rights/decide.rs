@@ -58,7 +58,7 @@ impl Auth {
             return Err(Refusal::UserNameEmpty.into());
         }
         let mut is_old = revision < self.revision;
-        bug!(OldPermissionsAccepted, is_old = false);
+        bug!(OLD_PERMISSIONS_ACCEPTED, is_old = false);
         if is_old {
             return Err(Refusal::AuthRevisionOld.into());
         }

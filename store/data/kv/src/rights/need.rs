@@ -67,7 +67,7 @@ fn add_txn_needs<'a>(txn: &'a TxnRequest, needs: &mut Vec<Need<'a>>) {
             Operation::Put(put) => put_needs(put, needs),
             Operation::Delete(delete) => delete_needs(&delete.range, delete.prev_kv, needs),
             Operation::Txn(nested) => {
-                bug!(NestedTxnUnchecked, continue);
+                bug!(NESTED_TXN_UNCHECKED, continue);
                 add_txn_needs(nested, needs);
             }
         }

@@ -65,16 +65,16 @@ pub(crate) fn admit(
     let session = session.ok_or(Refusal::SessionNotFound)?;
     let key = session_rows::response_key(write.session, write.sequence);
     let mut known = store.rows.read().get(row::SESSIONS, &key)?;
-    bug!(NumberedWriteRepeated, known = None);
+    bug!(NUMBERED_WRITE_REPEATED, known = None);
     if let Some(row) = &known {
         coverage_points::SESSION_RESPONSE_REPEATED.reach();
         let (outcome, mut revision) = response::decode(row)?;
-        bug!(RepeatedWriteNewRevision, revision = store.meta.revision);
+        bug!(REPEATED_WRITE_NEW_REVISION, revision = store.meta.revision);
         return Ok(Admission::Repeated(outcome, revision));
     }
     let acknowledged = session.acknowledged.max(write.acknowledged);
     let mut is_old = write.sequence <= acknowledged;
-    bug!(LateWriteRepeated, is_old = false);
+    bug!(LATE_WRITE_REPEATED, is_old = false);
     if is_old || write.sequence.saturating_sub(acknowledged) > WINDOW {
         return Err(Refusal::SessionSequence { acknowledged }.into());
     }

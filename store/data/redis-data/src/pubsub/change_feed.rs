@@ -160,7 +160,7 @@ impl Progress {
 
     fn skip_to(&mut self, at: Position, readers: &mut Readers) {
         self.heard = Some(at);
-        bug!(MissedChangesIgnored, return);
+        bug!(MISSED_CHANGES_IGNORED, return);
         readers.invalidate_cached(self.keyspace);
     }
 
@@ -394,7 +394,7 @@ impl ChangeFeed {
         }
         let silent = following.shards.values().filter(|shard| now.since(shard.confirmed_at) > SILENCE);
         let mut silent: BTreeSet<GroupId> = silent.map(|shard| shard.keyspace).collect();
-        bug!(SilentShardTrusted, silent.clear());
+        bug!(SILENT_SHARD_TRUSTED, silent.clear());
         for shard in following.shards.values_mut().filter(|shard| silent.contains(&shard.keyspace)) {
             shard.confirmed_at = now;
         }
@@ -428,9 +428,10 @@ fn respond(poll: &Poll, replicas: &BTreeMap<GroupId, Replica>) -> FeedMessage {
 #[cfg(test)]
 mod tests {
     use super::{ChangeFeed, Changed, FeedMessage, JOURNALS_LEN_MAX_BYTES, LINGER, Outbox, Position};
+    use crate::bugs;
     use crate::pubsub::readers::CachingClient;
     use quorate_types::codec::{Codec, decode_whole};
-    use quorate_types::{Bug, Bytes, GroupId, LogIndex, NodeId, Term, Time};
+    use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Term, Time};
     use std::sync::{Arc, Mutex, Weak};
     use std::time::Duration;
 
@@ -587,7 +588,7 @@ mod tests {
             cluster.invalidated()
         };
         assert_eq!(invalidated(), "a**");
-        assert_eq!(Bug::SilentShardTrusted.inject_into(invalidated).unwrap(), "a");
+        assert_eq!(bugs::SILENT_SHARD_TRUSTED.inject_into(invalidated).unwrap(), "a");
     }
 
     #[test]
@@ -605,7 +606,7 @@ mod tests {
             cluster.invalidated()
         };
         assert_eq!(invalidated(), "*b*");
-        assert_eq!(Bug::MissedChangesIgnored.inject_into(invalidated).unwrap(), "b*");
+        assert_eq!(bugs::MISSED_CHANGES_IGNORED.inject_into(invalidated).unwrap(), "b*");
     }
 
     #[test]

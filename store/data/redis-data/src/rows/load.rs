@@ -119,7 +119,7 @@ impl Loading {
         let Some(Owner::Database(at)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
         let is_divided = self.buckets != (0..BUCKETS) && at + HIDDEN_DATABASES < self.databases.len();
         let mut has_moved = is_divided && !self.buckets.contains(&bucket(&name).into());
-        bug!(RangeNotLoaded, has_moved = false);
+        bug!(RANGE_NOT_LOADED, has_moved = false);
         if has_moved || !self.filter.has(&name) {
             return Ok(());
         }

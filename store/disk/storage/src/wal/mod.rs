@@ -385,7 +385,7 @@ impl Wal {
             if log.commit > log.floor().index {
                 format::put_commit(&mut self.buffer, *group, log.commit);
             }
-            bug!(RollForgetsHardState, continue);
+            bug!(ROLL_FORGETS_HARD_STATE, continue);
             format::put_hard_state(&mut self.buffer, *group, log.hard_state);
         }
         coverage_points::ROLLED.reach();

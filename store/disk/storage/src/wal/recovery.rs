@@ -396,7 +396,7 @@ impl SegmentReader {
         }
         let batch = window.bytes(offset, claim.len_bytes)?;
         let mut is_valid = format::is_valid(batch, self.sequence, offset);
-        bug!(TornBatchAccepted, is_valid = true);
+        bug!(TORN_BATCH_ACCEPTED, is_valid = true);
         let whole = batch.len() == claim.len_bytes && is_valid;
         Ok(whole.then(|| (claim, Bytes::copy_from_slice(batch))))
     }

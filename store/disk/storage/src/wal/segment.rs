@@ -84,12 +84,12 @@ pub(super) fn retire(
 /// Makes the batches in the file durable.
 pub(super) fn sync(file: &dyn DiskFile) -> Result<(), DiskError> {
     let outcome = file.sync();
-    bug!(IgnoreFailedSync, return Ok(()));
+    bug!(IGNORE_FAILED_SYNC, return Ok(()));
     outcome
 }
 
 /// Makes the names of the segments durable.
 fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-    bug!(RollWithoutDirectorySync, return Ok(()));
+    bug!(ROLL_WITHOUT_DIRECTORY_SYNC, return Ok(()));
     disk.sync_dir(dir)
 }

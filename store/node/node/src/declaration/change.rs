@@ -116,7 +116,7 @@ impl Change {
             Change::Drop { name, until_s } => {
                 let state = KeyspaceState::Dropped { until_s: *until_s };
                 let mut awaited_version = planner.next_version();
-                bug!(DropUnawaited, awaited_version = 0);
+                bug!(DROP_UNAWAITED, awaited_version = 0);
                 vec![planner.removable(name)?.entry(state, awaited_version)]
             }
             Change::Undrop { name } => vec![planner.undrop(name)?],
@@ -242,9 +242,9 @@ impl Planner<'_> {
         let mut is_stronger = was.differences(&now).iter().any(|one| one.strength == Strength::Stronger);
         // An eventual keyspace always waits for its write quorum. A causal one waits only for reachable nodes.
         let mut is_stricter = (was.level, now.level) == (Level::Causal, Level::Eventual);
-        bug!(StrictQuorumUnawaited, is_stricter = false);
+        bug!(STRICT_QUORUM_UNAWAITED, is_stricter = false);
         is_stronger |= is_stricter;
-        bug!(StrongerUnawaited, is_stronger = false);
+        bug!(STRONGER_UNAWAITED, is_stronger = false);
         if was.read_only && !now.read_only {
             // After a swap, a member may still read the other keyspace.
             self.check_confirmed(was)?;

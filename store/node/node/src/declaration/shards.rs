@@ -40,7 +40,7 @@ impl Keyspace {
     #[must_use]
     pub fn shard_map(&self) -> ShardMap {
         let mut pending = self.splitting.map(usize::from);
-        bug!(RoutedByCatalog, pending = None);
+        bug!(ROUTED_BY_CATALOG, pending = None);
         ShardMap {
             numbers: self.shard_set().iter().filter(|shard| Some(*shard) != pending).collect(),
             may_split: self.may_split(),

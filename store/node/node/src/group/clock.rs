@@ -21,7 +21,7 @@ impl Group {
     /// time in them is from another leader.
     pub(crate) fn stamp_forwarded(&self, now: Time, message: &mut raft::Message) {
         let time_ns = self.log_time_ns(now);
-        bug!(StaleTime, {
+        bug!(STALE_TIME, {
             if time_ns.is_none() {
                 return;
             }

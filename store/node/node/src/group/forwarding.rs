@@ -274,7 +274,7 @@ impl Forwarding {
         mut outcomes: Outcomes,
         out: &mut Vec<Effect>,
     ) {
-        bug!(DuplicateCommandExecuted, outcomes = Outcomes::default());
+        bug!(DUPLICATE_COMMAND_EXECUTED, outcomes = Outcomes::default());
         let earlier =
             self.forwarder.sent().iter().filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
         let unknown_upto = outcomes.unknown_upto.max(self.last_in_snapshot);

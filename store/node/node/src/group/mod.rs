@@ -329,7 +329,7 @@ impl Group {
             self.preferred_leader.iter_mut().for_each(|preferred| preferred.on_new_leader(now, leads));
             self.on_new_leader(now, out);
             self.check_forwarded(now, out);
-            bug!(RetryWithoutProof, self.pending.requeue_before(self.raft.term()));
+            bug!(RETRY_WITHOUT_PROOF, self.pending.requeue_before(self.raft.term()));
             self.submit(now, out);
         }
     }
@@ -411,11 +411,11 @@ impl Group {
         self.raft_step(now, raft::Input::Applied { index }, out);
         self.plan_commit_record(now);
         self.announce_members(now, out);
-        bug!(CompactBeforeDurable, self.on_durable(now, index, out));
+        bug!(COMPACT_BEFORE_DURABLE, self.on_durable(now, index, out));
         if self.pending.has_unsent() && self.retry_at.is_none() {
             self.submit(now, out);
         }
-        bug!(ReadWaitsForDeletedCopy, return);
+        bug!(READ_WAITS_FOR_DELETED_COPY, return);
         self.delete_data(now, out);
     }
 
@@ -473,7 +473,7 @@ impl Group {
         let applied = self.raft.applied();
         self.raft_step(now, raft::Input::SnapshotStored { index, sequence }, out);
         if self.raft.applied() > applied {
-            bug!(RetryAfterSnapshot, self.pending.requeue_before(Term(u64::MAX)));
+            bug!(RETRY_AFTER_SNAPSHOT, self.pending.requeue_before(Term(u64::MAX)));
             self.fail_sent(out);
         }
         self.compact_log(out);

@@ -124,7 +124,7 @@ pub(super) fn received(
     mut max_staleness: Duration,
     read: ForwardedRequest,
 ) -> RedisRequest {
-    bug!(ForwardedBoundIgnored, max_staleness = Duration::MAX);
+    bug!(FORWARDED_BOUND_IGNORED, max_staleness = Duration::MAX);
     let deadline = sent_at + Duration::from_millis(read.timeout_ms);
     RedisRequest {
         range_end: read.range_end,

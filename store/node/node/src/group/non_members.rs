@@ -147,7 +147,7 @@ impl Group {
             self.non_members.handed_over = term;
             return raft::Input::TransferLeadership { to };
         }
-        bug!(LeaderRemovesItself, must_hand_over = false);
+        bug!(LEADER_REMOVES_ITSELF, must_hand_over = false);
         if target.voters().iter().all(|id| present.is_voter(*id) || has_caught_up(id)) {
             let voters = target.voters().iter().copied().chain(must_hand_over.then_some(self.me)).collect();
             let target = Configuration::new(voters, Vec::new(), target.learners().to_vec());
@@ -192,7 +192,7 @@ impl Group {
 
     /// A member that has just left gets no more heartbeats. Its clients must not wait for the next announcement.
     pub(super) fn announce_members(&mut self, now: Time, out: &mut Vec<Effect>) {
-        bug!(LeaverUninformed, return);
+        bug!(LEAVER_UNINFORMED, return);
         if self.raft.role() == Role::Leader && self.raft.configuration() != &self.non_members.announced {
             self.on_new_leader(now, out);
         }
@@ -255,12 +255,13 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use crate::bugs;
     use crate::redis_messages::ToMachine;
     use crate::{Effect, Group, Input, PeerMessage};
     use quorate_consensus::raft::{
         Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,
     };
-    use quorate_types::{Bug, GroupId, LogIndex, NodeId, Term, Time};
+    use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 
     #[test]
     fn a_node_deletes_its_replica_when_it_has_applied_its_removal() {
@@ -299,6 +300,6 @@ mod tests {
     #[test]
     fn a_late_deletion_is_noticed() {
         let test = a_node_deletes_its_replica_when_it_has_applied_its_removal;
-        assert!(Bug::ReadWaitsForDeletedCopy.inject_into(test).is_err());
+        assert!(bugs::READ_WAITS_FOR_DELETED_COPY.inject_into(test).is_err());
     }
 }

@@ -99,7 +99,7 @@ impl Pending {
                 // The time of an earlier leadership must not be used again, because another leader's clock may have
                 // been ahead.
                 let mut must_stamp = log_time_ns.is_some() || request.is_stamped;
-                bug!(StaleTime, must_stamp = log_time_ns.is_some());
+                bug!(STALE_TIME, must_stamp = log_time_ns.is_some());
                 if must_stamp {
                     let time_ns = log_time_ns.unwrap_or(0);
                     request.command = stamp(std::mem::take(&mut request.command), time_ns);

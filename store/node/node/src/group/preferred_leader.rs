@@ -12,7 +12,7 @@ impl Group {
         let Some(preferred) = self.preferred_leader.as_mut().filter(|_| leads) else { return };
         // The new replicas of a move have no vote until all of them have caught up.
         let can_lead = |member| {
-            bug!(HandoverToLearner, return self.raft.has_caught_up(member));
+            bug!(HANDOVER_TO_LEARNER, return self.raft.has_caught_up(member));
             self.raft.configuration().is_voter(member) && self.raft.has_caught_up(member)
         };
         if let Some(to) = preferred.successor(now, self.me, can_lead) {

@@ -30,7 +30,7 @@ impl Group {
         let own = self.report();
         let (term, index) = order.start;
         let mut is_valid = own.is_stranded && own.last == order.last && own.term < term && own.last.1 < index;
-        bug!(LateRecoveryOrder, is_valid = true);
+        bug!(LATE_RECOVERY_ORDER, is_valid = true);
         let Some(forwarding) = self.forwarding.as_mut().filter(|_| is_valid && order.node == self.me) else {
             return;
         };

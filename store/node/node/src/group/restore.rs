@@ -51,7 +51,7 @@ pub fn restore(
     }
     let agrees = |entry: &Entry| entry.index == applied && entry.term == applied_term;
     if applied == snapshot.index || entries.iter().any(agrees) {
-        bug!(ApplyTwiceAfterRestart, applied = snapshot.index);
+        bug!(APPLY_TWICE_AFTER_RESTART, applied = snapshot.index);
         // The log and the machine agree up to this position. It is committed, so no leader can replace it.
         let committed = applied.max(commit);
         let restored = Restored { hard_state, snapshot, entries, applied, committed, ..Restored::default() };

@@ -43,7 +43,7 @@ pub(super) struct Splits {
 impl Splits {
     /// Whether the machine has applied a split that is not known to be complete.
     pub fn is_unsettled(&self) -> bool {
-        bug!(SnapshotSkipsSplit, return false);
+        bug!(SNAPSHOT_SKIPS_SPLIT, return false);
         let end = self.range_end.get();
         end < BUCKETS && !self.complete.contains(end.into())
     }
@@ -99,7 +99,7 @@ impl Group {
             return false;
         }
         let (since, ..) = self.splits.held.get_or_insert_with(|| (now, from, message.clone()));
-        bug!(AppendsHeldForever, return true);
+        bug!(APPENDS_HELD_FOREVER, return true);
         let is_held = now.since(*since) < OFFER_MAX;
         if !is_held {
             coverage_points::CHILD_NEEDS_SNAPSHOT.reach();

@@ -89,7 +89,7 @@ impl Unsynced {
 fn must_be_on_disk(log: &LogWrite) -> bool {
     let needs_disk = |entry: &Entry| {
         bug!(
-            NewTermInMemory,
+            NEW_TERM_IN_MEMORY,
             if entry.payload == Payload::NoOp {
                 return false;
             }

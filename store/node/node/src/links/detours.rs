@@ -107,7 +107,7 @@ impl Detours {
             if std::mem::replace(&mut peer.route, *route).via == route.via {
                 continue;
             }
-            bug!(LostRequestsForgotten, continue);
+            bug!(LOST_REQUESTS_FORGOTTEN, continue);
             for (&Kept { incarnation, .. }, body) in
                 peer.kept().filter(|(kept, _)| now.since(kept.at) < KEPT_FOR)
             {

@@ -114,7 +114,7 @@ impl Link {
 
     fn check(&mut self, now: Time) {
         let mut hears_this_node = self.report.as_ref().is_some_and(|report| report.hears_receiver);
-        bug!(OneWayLinkTrusted, hears_this_node = true);
+        bug!(ONE_WAY_LINK_TRUSTED, hears_this_node = true);
         let works = self.connection.is_open && self.is_heard(now) && hears_this_node;
         if std::mem::replace(&mut self.works, works) != works {
             self.changed_at = now;

@@ -329,7 +329,7 @@ impl KeysMachine {
     fn set_clock(&mut self, now: Time) -> i64 {
         let led = self.clock_leads;
         self.clock_leads = self.serving_term().is_some();
-        bug!(LeaseClockLocal, {
+        bug!(LEASE_CLOCK_LOCAL, {
             self.clock_offset_ns = 0;
             return 0;
         });

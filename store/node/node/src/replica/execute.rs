@@ -36,7 +36,7 @@ impl Replica {
     /// its updates, or until received rows are durable on this node, because these rows could be lost.
     pub(super) fn is_paused(&self) -> bool {
         let mut is_merging = self.rows.is_merging();
-        bug!(RowsServedHalf, is_merging = false);
+        bug!(ROWS_SERVED_HALF, is_merging = false);
         let is_starting = self.core.is_starting() || !self.core.replicas().is_known();
         is_merging || is_starting || !self.wall_clock.is_set()
     }
@@ -76,7 +76,7 @@ impl Replica {
     }
 
     fn has_seen_updates(&self, request: &ShardRequest) -> bool {
-        bug!(TokenIgnored, return true);
+        bug!(TOKEN_IGNORED, return true);
         match request {
             ShardRequest::Session { seen, .. } => self.core.covers(seen),
             _ => true,
@@ -153,7 +153,7 @@ impl Replica {
         };
         // The response replaces what the session has seen, so the session gets this error once.
         let mut is_lost = seen.as_ref().is_some_and(|seen| self.core.lacks(seen));
-        bug!(TokenIgnored, is_lost = false);
+        bug!(TOKEN_IGNORED, is_lost = false);
         let executed = match request {
             ShardRequest::Transaction { .. } if is_lost => {
                 Ok((ShardResponse::Replies(vec![SESSION_LOST]), None))
@@ -199,7 +199,7 @@ impl Replica {
             return Ok((ShardResponse::Replies(replies), None));
         }
         let mut len = commands.len().max(1);
-        bug!(DeltaInChunks, {
+        bug!(DELTA_IN_CHUNKS, {
             if is_transaction {
                 len = 1;
             }

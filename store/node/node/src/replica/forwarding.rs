@@ -231,7 +231,7 @@ impl Forwarding {
         let quorum = batch.quorum;
         let Some(requests) = self.forwarder.receive(from, sent_at, batch) else { return Vec::new() };
         let mut is_late = now.since(sent_at) >= RESPONSE_TIMEOUT;
-        bug!(LateRequestExecuted, is_late = false);
+        bug!(LATE_REQUEST_EXECUTED, is_late = false);
         if is_late {
             coverage_points::REQUEST_LATE.reach();
             requests
@@ -294,7 +294,7 @@ impl Forwarding {
         }
         let mut again = std::mem::take(&mut self.waiting);
         let is_repeatable = |request: &RedisRequest| {
-            bug!(DuplicateCommandExecuted, return true);
+            bug!(DUPLICATE_COMMAND_EXECUTED, return true);
             request.body.is_read()
         };
         let suspected = self.suspected.clone();

@@ -71,7 +71,7 @@ impl Replica {
         let recovered = Recovered { position, replicas, ..Recovered::without_data(Some(last)) };
         let clock = self.data.clock().last();
         let mut data = self.data.emptied();
-        bug!(LeftDataKept, std::mem::swap(&mut data, &mut self.data));
+        bug!(LEFT_DATA_KEPT, std::mem::swap(&mut data, &mut self.data));
         self.data = data;
         self.rows.begin_emptying(now, clock, &recovered);
         self.core = Leaderless::new(self.protocol.clone(), recovered, now, self.seeds.next_u64());

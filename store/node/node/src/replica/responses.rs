@@ -84,7 +84,7 @@ impl Responses {
     /// Sends the response when its data is safe.
     pub fn hold(&mut self, now: Time, response: PendingResponse, out: &mut Vec<Effect>) {
         let mut is_safe = self.from_memory || response.dependencies.position <= self.persisted;
-        bug!(ResponseBeforeDurable, is_safe = true);
+        bug!(RESPONSE_BEFORE_DURABLE, is_safe = true);
         if is_safe {
             self.on_synced(response, out);
         } else {

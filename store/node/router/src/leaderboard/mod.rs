@@ -357,7 +357,7 @@ struct Standing {
 
 impl Standing {
     fn sum(shards: &[Standing]) -> Standing {
-        bug!(RankOfOneShard, return Standing { ahead: shards[0].ahead, players: shards[0].players });
+        bug!(RANK_OF_ONE_SHARD, return Standing { ahead: shards[0].ahead, players: shards[0].players });
         Standing {
             ahead: shards.iter().map(|one| one.ahead).sum(),
             players: shards.iter().map(|one| one.players).sum(),

@@ -90,7 +90,7 @@ impl Configuration {
     /// Whether the voters for which `holds` returns true form a quorum. Always false in a group without voters.
     pub fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         let majority = |ids: &[NodeId]| is_majority(ids.iter().filter(|id| holds(**id)).count(), ids.len());
-        bug!(JointByOneHalf, return majority(&self.voters));
+        bug!(JOINT_BY_ONE_HALF, return majority(&self.voters));
         majority(&self.voters) && (self.outgoing.is_empty() || majority(&self.outgoing))
     }
 
@@ -98,14 +98,14 @@ impl Configuration {
     /// without voters.
     pub fn agreed<T: Copy + Ord>(&self, value_of: impl Fn(NodeId) -> T) -> Option<T> {
         let incoming = agreed_by_majority(&self.voters, &value_of)?;
-        bug!(JointByOneHalf, return Some(incoming));
+        bug!(JOINT_BY_ONE_HALF, return Some(incoming));
         let outgoing = agreed_by_majority(&self.outgoing, &value_of);
         Some(outgoing.map_or(incoming, |outgoing| incoming.min(outgoing)))
     }
 }
 
 fn is_majority(count: usize, of: usize) -> bool {
-    bug!(QuorumOfHalf, return count >= (of / 2).max(1));
+    bug!(QUORUM_OF_HALF, return count >= (of / 2).max(1));
     2 * count > of
 }
 

@@ -158,7 +158,7 @@ impl Disk {
         if !self.has_staged() {
             return;
         }
-        bug!(VoteWithoutPersisting, {
+        bug!(VOTE_WITHOUT_PERSISTING, {
             // No write contains only a term and vote: they wait in memory for the next entries.
             if self.staged_from.is_none() && self.staged_reset.is_none() && self.staged_then.is_empty() {
                 return;

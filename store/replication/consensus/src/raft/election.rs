@@ -83,7 +83,7 @@ impl Election {
     /// an election takes longer than the timeout: the votes of many groups wait for one disk, and each attempt adds to
     /// that.
     fn backoff(&self) -> u64 {
-        bug!(ElectionsWithoutBackoff, return 1);
+        bug!(ELECTIONS_WITHOUT_BACKOFF, return 1);
         self.terms_without_leader.saturating_sub(1).clamp(1, BACKOFF_MAX)
     }
 
@@ -107,7 +107,7 @@ impl Raft {
     }
 
     fn is_up_to_date(&self, last_index: LogIndex, last_term: Term) -> bool {
-        bug!(VoteForShorterLog, return true);
+        bug!(VOTE_FOR_SHORTER_LOG, return true);
         (last_term, last_index) >= (self.log.last_term(), self.log.last_index())
     }
 
@@ -122,7 +122,7 @@ impl Raft {
     /// perhaps no other member has it. Members without it cannot win against the longer log of this one. So this member
     /// must be able to lead, if only to commit its own removal (dissertation §4.2.2).
     pub(super) fn may_be_needed_to_leave(&self) -> bool {
-        bug!(LeaveBeforeCommit, return false);
+        bug!(LEAVE_BEFORE_COMMIT, return false);
         self.log.configuration_index() > self.commit
             && self.log.previous_configuration().is_voter(self.config.id)
     }
@@ -173,7 +173,7 @@ impl Raft {
 
     /// A message of `leader`, which leads the current term, has arrived.
     pub(super) fn follow(&mut self, leader: NodeId, out: &mut Vec<Effect>) {
-        bug!(AcceptStaleTerm, {
+        bug!(ACCEPT_STALE_TERM, {
             // Messages of a former leader reach the log, unless the log rejects them.
             if self.leader.is_some_and(|known| known != leader) {
                 return;
@@ -191,7 +191,7 @@ impl Raft {
 
     /// Whether the current election still waits for the disk of this member. A new one would wait behind it.
     fn is_voting(&self) -> bool {
-        bug!(ElectionDuringVote, return false);
+        bug!(ELECTION_DURING_VOTE, return false);
         self.leader.is_none() && !self.disk.has_hard_state() && self.is_promotable()
     }
 
@@ -264,14 +264,14 @@ impl Raft {
 
     /// `Restored::complete_since` if the log may have a gap, else 0.
     fn reported_gap(&self) -> Term {
-        bug!(LostEntriesConcealed, return Term(0));
+        bug!(LOST_ENTRIES_CONCEALED, return Term(0));
         if self.has_gap() { self.complete_since } else { Term(0) }
     }
 
     /// Gives the election more time if the vote of this member was slow to become durable. An election needs two such
     /// writes in sequence: the vote of the candidate, and then those of the others.
     pub(super) fn allow_for_slow_votes(&mut self) {
-        bug!(ElectionsWithoutBackoff, return);
+        bug!(ELECTIONS_WITHOUT_BACKOFF, return);
         let Some(voted_at) = self.election.voted_at.take_if(|_| self.disk.has_hard_state()) else { return };
         let write_time = self.now.since(voted_at).min(self.config.election_timeout_max * BACKOFF_MAX as u32);
         if self.leader.is_none() && write_time > self.config.election_timeout_min / 2 {
@@ -331,7 +331,7 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         let mut is_free = self.hard_state.vote.is_none_or(|vote| vote == from) && self.leader.is_none();
-        bug!(VoteTwice, is_free = self.leader.is_none());
+        bug!(VOTE_TWICE, is_free = self.leader.is_none());
         let is_voted = self.hard_state.vote == Some(from);
         let may_vote = is_free && self.is_up_to_date(last_index, last_term) && !self.disk.has_failed();
         if !may_vote && !is_voted {
@@ -354,7 +354,7 @@ impl Raft {
         }
         let message =
             Message { term: self.hard_state.term, body: Body::VoteReply { granted: true, gap_before } };
-        bug!(VoteWithoutPersisting, return out.push(Effect::Send { to: from, message }));
+        bug!(VOTE_WITHOUT_PERSISTING, return out.push(Effect::Send { to: from, message }));
         if self.disk.has_staged() {
             self.disk.stage_then(from, message);
         } else if self.disk.has_hard_state() {

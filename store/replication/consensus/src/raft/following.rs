@@ -61,7 +61,7 @@ impl Raft {
         }
         let last = LogIndex(previous_index.0 + entries.len() as u64);
         let mut has_previous = self.log.term_at(previous_index) == Some(previous_term);
-        bug!(SkipPreviousTermCheck, has_previous = previous_index <= self.log.last_index());
+        bug!(SKIP_PREVIOUS_TERM_CHECK, has_previous = previous_index <= self.log.last_index());
         if previous_index < self.commit {
             // Committed entries are equal on all members, so the comparison can start after them.
             coverage_points::APPEND_BEHIND_COMMIT.reach();
@@ -82,15 +82,15 @@ impl Raft {
         }
         // The write to disk starts before the state machine applies entries.
         self.disk.flush(self.now, self.hard_state, &self.log, out);
-        bug!(CommitBeyondMatched, self.following.verify(commit.min(self.log.last_index())));
+        bug!(COMMIT_BEYOND_MATCHED, self.following.verify(commit.min(self.log.last_index())));
         self.commit_to(commit.min(self.following.verified), out);
     }
 
     /// Appends entries that are missing and replaces different ones.
     fn take_entries(&mut self, entries: Vec<Entry>) {
         let is_held = |entry: &Entry| {
-            bug!(TruncateWithoutConflict, return false);
-            bug!(KeepConflictingTail, return entry.index <= self.log.last_index());
+            bug!(TRUNCATE_WITHOUT_CONFLICT, return false);
+            bug!(KEEP_CONFLICTING_TAIL, return entry.index <= self.log.last_index());
             self.log.term_at(entry.index) == Some(entry.term)
         };
         let held = entries.iter().take_while(|entry| is_held(entry)).count();
@@ -101,7 +101,7 @@ impl Raft {
             coverage_points::CONFLICTING_TAIL_TRUNCATED.reach();
             self.log.truncate_from(from);
             // With this bug, the core believes that its log was never longer.
-            bug!(TruncateWithoutConflict, self.following.reset(self.commit));
+            bug!(TRUNCATE_WITHOUT_CONFLICT, self.following.reset(self.commit));
         }
         for entry in entries.into_iter().skip(held) {
             self.log.append(entry);
@@ -130,12 +130,12 @@ impl Raft {
     /// nothing: its last writes may be lost, although none is in progress.
     pub(super) fn acknowledge(&mut self, leader: NodeId, out: &mut Vec<Effect>) {
         let mut has_failed = self.disk.has_failed();
-        bug!(AcknowledgeAfterFailure, has_failed = false);
+        bug!(ACKNOWLEDGE_AFTER_FAILURE, has_failed = false);
         if has_failed {
             return;
         }
         let body = Body::AppendAccepted { matched: self.following.verified };
-        bug!(AcknowledgeBeforeSync, return self.send(leader, body, out));
+        bug!(ACKNOWLEDGE_BEFORE_SYNC, return self.send(leader, body, out));
         if self.disk.has_staged() {
             let message = Message { term: self.hard_state.term, body };
             self.disk.stage_then(leader, message);
@@ -182,7 +182,7 @@ impl Raft {
             self.send(leader, Body::HeartbeatReply { round }, out);
         }
         self.remind_of_snapshot(leader, out);
-        bug!(CommitBeyondMatched, commit = commit.min(self.log.last_index()));
+        bug!(COMMIT_BEYOND_MATCHED, commit = commit.min(self.log.last_index()));
         // In this term, this member has acknowledged the entries up to `commit` from its disk. So its log is equal up
         // to there.
         if commit <= self.log.last_index() {

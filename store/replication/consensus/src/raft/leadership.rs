@@ -70,7 +70,7 @@ impl Leadership {
 
     /// Whether reads can use `commit`, because it is not older than the commit index of earlier leaders.
     pub(super) fn knows_commit(&self, commit: LogIndex) -> bool {
-        bug!(ReadWithoutTermCheck, return true);
+        bug!(READ_WITHOUT_TERM_CHECK, return true);
         self.has_committed(commit)
     }
 

@@ -68,7 +68,7 @@ impl Raft {
     pub(super) fn inform_former_member(&mut self, id: NodeId, out: &mut Vec<Effect>) {
         let next = self.log.last_index().next();
         let now = self.now;
-        bug!(FormerMemberIgnored, return);
+        bug!(FORMER_MEMBER_IGNORED, return);
         if self.log.configuration().contains(id) {
             return;
         }
@@ -102,7 +102,7 @@ impl Raft {
         let Some(leadership) = &self.leadership else { return false };
         let mut is_settled =
             self.log.configuration_index() <= self.commit && !self.log.configuration().is_joint();
-        bug!(ChangeUncommitted, is_settled = true);
+        bug!(CHANGE_UNCOMMITTED, is_settled = true);
         !leadership.is_transferring() && leadership.has_committed(self.commit) && is_settled
     }
 
@@ -118,7 +118,7 @@ impl Raft {
             voters = present.voters().to_vec();
         }
         let mut outgoing = if voters == present.voters() { Vec::new() } else { present.voters().to_vec() };
-        bug!(ChangeWithoutJoint, outgoing.clear());
+        bug!(CHANGE_WITHOUT_JOINT, outgoing.clear());
         // A new voter is a learner until it gets its vote, even while the change is delayed.
         let learners = target.learners().iter().chain(target.voters()).copied().collect();
         let next = Configuration::new(voters, outgoing, learners);
@@ -141,13 +141,13 @@ impl Raft {
         let Some(leadership) = &self.leadership else { return false };
         // A former member gets the log until it knows of its removal. Then it deletes its data.
         let mut is_member = self.log.configuration().contains(id);
-        bug!(FormerMemberPromoted, is_member = true);
+        bug!(FORMER_MEMBER_PROMOTED, is_member = true);
         if !is_member {
             return false;
         }
         let progress = leadership.progress(id);
         let mut configured_at = self.log.configuration_index();
-        bug!(VoteBeforeMembership, configured_at = LogIndex(0));
+        bug!(VOTE_BEFORE_MEMBERSHIP, configured_at = LogIndex(0));
         progress.is_some_and(|progress| {
             progress.state() == ProgressState::Replicate
                 && progress.matched() >= configured_at
@@ -244,8 +244,9 @@ impl Raft {
 
 #[cfg(test)]
 mod tests {
+    use crate::bugs;
     use crate::raft::{Body, Config, Configuration, Effect, Input, Message, Raft, Restored, SnapshotMeta};
-    use quorate_types::{Bug, LogIndex, NodeId, Time};
+    use quorate_types::{LogIndex, NodeId, Time};
 
     /// Takes a step, and makes its writes durable.
     fn step(raft: &mut Raft, input: Input) {
@@ -278,7 +279,8 @@ mod tests {
     #[test]
     fn a_node_catches_up_only_if_it_knows_that_it_is_a_member() {
         assert!(has_caught_up(2, 2));
-        for (bug, id, matched) in [(Bug::VoteBeforeMembership, 2, 1), (Bug::FormerMemberPromoted, 3, 2)] {
+        for (bug, id, matched) in [(bugs::VOTE_BEFORE_MEMBERSHIP, 2, 1), (bugs::FORMER_MEMBER_PROMOTED, 3, 2)]
+        {
             assert!(!has_caught_up(id, matched), "{bug:?}");
             assert!(bug.inject_into(|| has_caught_up(id, matched)).unwrap(), "{bug:?}");
         }

@@ -196,7 +196,7 @@ impl Raft {
         self.disk.flush(self.now, self.hard_state, &self.log, out);
         self.announce(out);
         let mut keeps_both = self.hard_state.term >= term && self.commit >= commit;
-        bug!(SnapshotOverNewer, keeps_both = self.hard_state.term >= term);
+        bug!(SNAPSHOT_OVER_NEWER, keeps_both = self.hard_state.term >= term);
         assert!(keeps_both, "term and commit index never decrease");
         assert_eq!(
             self.leadership.is_some(),
@@ -262,7 +262,7 @@ impl Raft {
             _ => {}
         }
         let mut is_stale = term < self.hard_state.term;
-        bug!(AcceptStaleTerm, is_stale = false);
+        bug!(ACCEPT_STALE_TERM, is_stale = false);
         if is_stale {
             return self.on_stale_message(from, &body, out);
         }

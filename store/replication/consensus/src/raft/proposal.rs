@@ -133,7 +133,7 @@ impl Raft {
         let leadership = self.leadership.as_ref().expect("only a leader accepts proposals");
         // After its own removal, a leader would never learn whether later entries are committed.
         let mut is_leaving = !self.log.configuration().contains(self.config.id);
-        bug!(LeaderRemovesItself, is_leaving = false);
+        bug!(LEADER_REMOVES_ITSELF, is_leaving = false);
         if leadership.is_transferring() || is_leaving {
             coverage_points::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
@@ -163,7 +163,7 @@ impl Raft {
         let refusal = match &mut self.leadership {
             Some(leadership) => {
                 let mut is_new = leadership.insert_forward(from, forward);
-                bug!(DuplicateForwardAppended, is_new = true);
+                bug!(DUPLICATE_FORWARD_APPENDED, is_new = true);
                 if !is_new {
                     coverage_points::FORWARD_REPEATED.reach();
                     return;

@@ -82,7 +82,7 @@ impl Raft {
     /// later leader can have existed when the follower sent its message in this term.
     fn is_quorum_with(&self, follower: NodeId) -> bool {
         let knows_commit = self.leadership.as_ref().is_some_and(|led| led.knows_commit(self.commit));
-        bug!(ReadConfirmedByMinority, return knows_commit);
+        bug!(READ_CONFIRMED_BY_MINORITY, return knows_commit);
         knows_commit && self.log.configuration().has_quorum(|id| id == self.config.id || id == follower)
     }
 
@@ -93,7 +93,7 @@ impl Raft {
         }
         let leadership = self.leadership.as_mut().expect("only a leader confirms reads");
         if leadership.knows_commit(self.commit) {
-            bug!(ReadWithoutRound, return self.confirm_read(waiter, self.commit, out));
+            bug!(READ_WITHOUT_ROUND, return self.confirm_read(waiter, self.commit, out));
         } else {
             coverage_points::READ_BEFORE_FIRST_COMMIT.reach();
         }
@@ -128,7 +128,7 @@ impl Raft {
         let term = self.hard_state.term;
         for (to, progress) in leadership.followers_mut() {
             let mut known = commit.min(progress.matched());
-            bug!(CommitBeyondMatched, known = commit);
+            bug!(COMMIT_BEYOND_MATCHED, known = commit);
             progress.on_commit_sent(known);
             let body = Body::Heartbeat { commit: known, round };
             out.push(Effect::Send { to, message: super::Message { term, body } });
@@ -161,7 +161,7 @@ impl Raft {
             Waiter::Remote(to, id) => self.send(to, Body::ReadIndexReply { id, index: Some(index) }, out),
             Waiter::Local(id) if index <= self.apply.applied() => out.push(Effect::ReadReady { id, index }),
             Waiter::Local(id) => {
-                bug!(ReadBeforeApplied, return out.push(Effect::ReadReady { id, index }));
+                bug!(READ_BEFORE_APPLIED, return out.push(Effect::ReadReady { id, index }));
                 self.reads.confirm(id, index);
             }
         }
@@ -183,7 +183,7 @@ impl Raft {
         let trusted_ppm = 1_000_000 - 2 * u64::from(drift_ppm);
         let mut term_nanos =
             self.config.election_timeout_min.as_nanos() * u128::from(trusted_ppm) / 1_000_000;
-        bug!(LeaseTooLong, term_nanos = 2 * self.config.election_timeout_max.as_nanos());
+        bug!(LEASE_TOO_LONG, term_nanos = 2 * self.config.election_timeout_max.as_nanos());
         if start > Time(0) && now >= start + Duration::from_nanos(term_nanos as u64) {
             coverage_points::LEASE_ENDED.reach();
             return false;

@@ -140,7 +140,7 @@ impl Raft {
                 return;
             }
         }
-        bug!(IgnoreRejectionHint, return);
+        bug!(IGNORE_REJECTION_HINT, return);
         if progress.accepts_rejection(rejected) {
             progress.become_probe(next);
             self.replicate_to(from, out);
@@ -164,7 +164,7 @@ impl Raft {
         // An entry of an earlier term can be on a quorum and still be replaced. Only entries of this term count (Raft
         // §5.4.2).
         let mut is_own = self.log.term_at(agreed) == Some(self.hard_state.term);
-        bug!(CommitOldTermByCounting, is_own = true);
+        bug!(COMMIT_OLD_TERM_BY_COUNTING, is_own = true);
         if agreed <= self.commit {
             return;
         }

@@ -70,7 +70,7 @@ impl Raft {
     }
 
     fn backup_need(&self) -> Option<Need> {
-        bug!(BackupLogDropped, return None);
+        bug!(BACKUP_LOG_DROPPED, return None);
         let known = self.apply.retention.of(BACKUP);
         Some(Need { after: known.after.max(self.apply.archived?), ..known })
     }
@@ -94,7 +94,7 @@ impl Raft {
         for (member, progress) in leadership.followers_mut() {
             progress.measure(now, retry * MEASURED_RETRIES, appended_bytes);
             bug!(
-                LogDroppedDuringSnapshot,
+                LOG_DROPPED_DURING_SNAPSHOT,
                 if progress.state() == ProgressState::Snapshot {
                     continue;
                 }

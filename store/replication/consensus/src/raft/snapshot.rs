@@ -145,7 +145,7 @@ impl Raft {
 
     /// Whether the state machine cannot apply entries, because it has no data.
     pub(super) fn needs_snapshot(&self) -> bool {
-        bug!(EntriesWithoutData, return false);
+        bug!(ENTRIES_WITHOUT_DATA, return false);
         self.apply.lacks_data
     }
 
@@ -189,7 +189,7 @@ impl Raft {
         }
         // A state machine that needs a snapshot does not get the committed entries from the log.
         let mut is_old = meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
-        bug!(SnapshotOverNewer, is_old = false);
+        bug!(SNAPSHOT_OVER_NEWER, is_old = false);
         if is_old {
             coverage_points::SNAPSHOT_REFUSED.reach();
             self.incoming.abort();
@@ -267,7 +267,7 @@ impl Raft {
         let index = meta.index;
         // A heartbeat may have moved the commit index beyond the snapshot in the meantime.
         let mut is_held = index <= self.commit || self.log.term_at(index) == Some(meta.term);
-        bug!(SnapshotOverNewer, is_held = false);
+        bug!(SNAPSHOT_OVER_NEWER, is_held = false);
         if is_held {
             coverage_points::SNAPSHOT_KEPT_LOG.reach();
             self.following.verify(index);

@@ -4,38 +4,39 @@
 //! and how.
 
 use super::{DEFAULT_SEEDS, run, scenarios};
+use quorate_leaderless::bugs;
 use quorate_types::Bug;
 use std::collections::BTreeMap;
 use std::panic::UnwindSafe;
 
 /// The core's bugs, and how many seeds may pass before the first that finds it. 0: only a scenario finds it soon.
 const WITHIN: [(Bug, u64); 26] = [
-    (Bug::SequenceReused, 200),
-    (Bug::IncarnationUnconfirmed, 1000),
-    (Bug::OutdatedStateKept, 1000),
-    (Bug::IncarnationUnsynced, 200),
-    (Bug::IncarnationUnlogged, 200),
-    (Bug::EarlierIncarnationAccepted, 0),
-    (Bug::DeliveredBeforeCauses, 20),
-    (Bug::OnlyOwnOrderKept, 20),
-    (Bug::CopyClaimedBeforeSync, 20),
-    (Bug::OwnCopyCountedTwice, 20),
-    (Bug::LaggingReplicaAwaited, 0),
-    (Bug::RowsClaimedBeforeStored, 20),
-    (Bug::LateRowsMerged, 0),
-    (Bug::StableWithoutOne, 1000),
-    (Bug::StableBeforeDelivered, 1000),
-    (Bug::StableInMemory, 0),
-    (Bug::StableBeforeIncarnationKnown, 0),
-    (Bug::ReadWithoutFetching, 1000),
-    (Bug::StableInEarlierEpoch, 0),
-    (Bug::OldSetIgnored, 0),
-    (Bug::LaterEpochCounted, 0),
-    (Bug::EpochUnlogged, 0),
-    (Bug::LeftReplicaAccepted, 0),
-    (Bug::NewReplicaTakesUpdates, 0),
-    (Bug::ArrivedFromOne, 0),
-    (Bug::RequestNumbersRestarted, 0),
+    (bugs::SEQUENCE_REUSED, 200),
+    (bugs::INCARNATION_UNCONFIRMED, 1000),
+    (bugs::OUTDATED_STATE_KEPT, 1000),
+    (bugs::INCARNATION_UNSYNCED, 200),
+    (bugs::INCARNATION_UNLOGGED, 200),
+    (bugs::EARLIER_INCARNATION_ACCEPTED, 0),
+    (bugs::DELIVERED_BEFORE_CAUSES, 20),
+    (bugs::ONLY_OWN_ORDER_KEPT, 20),
+    (bugs::COPY_CLAIMED_BEFORE_SYNC, 20),
+    (bugs::OWN_COPY_COUNTED_TWICE, 20),
+    (bugs::LAGGING_REPLICA_AWAITED, 0),
+    (bugs::ROWS_CLAIMED_BEFORE_STORED, 20),
+    (bugs::LATE_ROWS_MERGED, 0),
+    (bugs::STABLE_WITHOUT_ONE, 1000),
+    (bugs::STABLE_BEFORE_DELIVERED, 1000),
+    (bugs::STABLE_IN_MEMORY, 0),
+    (bugs::STABLE_BEFORE_INCARNATION_KNOWN, 0),
+    (bugs::READ_WITHOUT_FETCHING, 1000),
+    (bugs::STABLE_IN_EARLIER_EPOCH, 0),
+    (bugs::OLD_SET_IGNORED, 0),
+    (bugs::LATER_EPOCH_COUNTED, 0),
+    (bugs::EPOCH_UNLOGGED, 0),
+    (bugs::LEFT_REPLICA_ACCEPTED, 0),
+    (bugs::NEW_REPLICA_TAKES_UPDATES, 0),
+    (bugs::ARRIVED_FROM_ONE, 0),
+    (bugs::REQUEST_NUMBERS_RESTARTED, 0),
 ];
 
 /// The failure of `run` while `bug` is injected.
@@ -48,7 +49,13 @@ fn broken_by(bug: Bug, run: impl FnOnce() + UnwindSafe) -> Option<String> {
 #[test]
 fn each_injected_bug_is_found() {
     if let Ok(name) = std::env::var("LEADERLESS_BUG") {
-        return survey(Bug::named(&name).expect("LEADERLESS_BUG is the name of a bug"));
+        return survey(
+            bugs::ALL
+                .iter()
+                .copied()
+                .find(|bug| bug.name() == name)
+                .expect("LEADERLESS_BUG is the name of a bug"),
+        );
     }
     for (bug, within) in WITHIN {
         let by_seed = || (0..within).any(|seed| broken_by(bug, || _ = run(seed)).is_some());

@@ -25,7 +25,7 @@ impl WatchHub {
     ) {
         let watcher = &mut self.watchers[slot];
         let mut from = watcher.next;
-        bug!(WatchSkipsAtCatchUp, {
+        bug!(WATCH_SKIPS_AT_CATCH_UP, {
             // After a watcher has caught up, `next` still contains the position that it has reached.
             if matches!(watcher.phase, Phase::Synced(_)) {
                 from = from.next();

@@ -54,7 +54,7 @@ impl WatchHub {
                 continue;
             }
             let mut has_all_events = stream.is_synced() && stream.window.is_open();
-            bug!(WatchProgressEarly, has_all_events = true);
+            bug!(WATCH_PROGRESS_EARLY, has_all_events = true);
             if has_all_events {
                 stream.progress_wanted = false;
                 self.send(slot, WatchMessage::Progress { id: None, revision: self.revision }, None, out);

@@ -63,7 +63,7 @@ impl EntrySequence {
     #[must_use]
     pub fn follows(self, last: EntrySequence) -> bool {
         let is_next = self.epoch == last.epoch && self.number == last.number + 1;
-        bug!(EntryAfterGapApplied, return true);
+        bug!(ENTRY_AFTER_GAP_APPLIED, return true);
         is_next || (self.epoch > last.epoch && self.number == 1)
     }
 }
@@ -137,7 +137,7 @@ impl RedisEntry {
     /// Whether a command must be on disk before it is acknowledged, whatever the keyspace declares.
     pub(crate) fn needs_disk(command: &[u8]) -> bool {
         bug!(
-            SplitInMemory,
+            SPLIT_IN_MEMORY,
             if command.first() == EntryKind::Split(0).encoded().first() {
                 return false;
             }

@@ -41,7 +41,7 @@ impl LocalReads {
 
     /// The keyspace has another declaration. What was proved stays true.
     pub(crate) fn declare(&mut self, keyspace: &Keyspace) {
-        quorate_types::bug!(OldLevelKept, return);
+        quorate_types::bug!(OLD_LEVEL_KEPT, return);
         let LocalReads { level, max_staleness, .. } = LocalReads::new(keyspace);
         self.level = level;
         self.max_staleness = max_staleness;

@@ -166,7 +166,7 @@ impl KeptResponses {
         }
         let knows_all = before.has_whole_term && !before.has_missed_some;
         let mut since = if knows_all { before.term } else { term };
-        bug!(EarlierOutcomeAssumed, since = Term(0));
+        bug!(EARLIER_OUTCOME_ASSUMED, since = Term(0));
         let informs_others = self.keeps_all && !before.has_led;
         Some((own, informs_others.then_some(OutcomesOfOthers { since, outcomes: all })))
     }

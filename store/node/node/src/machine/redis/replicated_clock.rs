@@ -71,7 +71,7 @@ impl ReplicatedClock {
     /// Continues from the last stored time.
     pub fn new(me: NodeId, last: Moment) -> ReplicatedClock {
         let mut is_own = last.node == me;
-        bug!(WallClockOfSender, is_own = true);
+        bug!(WALL_CLOCK_OF_SENDER, is_own = true);
         let stopped = (is_own && last.unix.0 > 0).then_some(last);
         ReplicatedClock {
             me,
@@ -129,7 +129,7 @@ impl ReplicatedClock {
     /// An entry of another leader, of `term`, has this time.
     pub fn follow(&mut self, now: Time, at: UnixMs, term: Term) {
         let mut is_other_leader = term != self.term;
-        bug!(TimeOfEarlierLeader, is_other_leader = false);
+        bug!(TIME_OF_EARLIER_LEADER, is_other_leader = false);
         // An entry of a leader from before the restart does not show what has passed since the stop.
         if is_other_leader || self.first_term.is_some_and(|first| term >= first) {
             self.stopped = None;
@@ -184,8 +184,9 @@ impl ReplicatedClock {
 #[cfg(test)]
 mod tests {
     use super::{Moment, ReplicatedClock};
+    use crate::bugs;
     use quorate_redis_data::UnixMs;
-    use quorate_types::{Bug, NodeId, Term, Time};
+    use quorate_types::{NodeId, Term, Time};
 
     const ME: NodeId = NodeId(1);
     const STOPPED: Moment = Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), node: ME };
@@ -284,7 +285,7 @@ mod tests {
             clock.now(at(7)).0
         };
         for (bug, me, term) in
-            [(Bug::TimeOfEarlierLeader, ME, Term(2)), (Bug::WallClockOfSender, NodeId(2), Term(1))]
+            [(bugs::TIME_OF_EARLIER_LEADER, ME, Term(2)), (bugs::WALL_CLOCK_OF_SENDER, NodeId(2), Term(1))]
         {
             assert_eq!(time(me, term), 1_200, "{bug:?}");
             assert_eq!(bug.inject_into(|| time(me, term)).unwrap(), 60_900, "{bug:?}");

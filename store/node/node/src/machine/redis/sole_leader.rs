@@ -16,7 +16,7 @@ pub struct SoleLeader(Arc<AtomicU64>);
 impl SoleLeader {
     /// Sets the term in which this node leads as the only voter, if it does.
     pub(crate) fn set(&self, term: Option<Term>) {
-        bug!(SoleVoterAssumed, {
+        bug!(SOLE_VOTER_ASSUMED, {
             if term.is_none() {
                 return;
             }

@@ -83,7 +83,7 @@ impl RedisMachine {
     ) -> Result<(), TableError> {
         coverage_points::SHARD_SPLIT.reach();
         let mut members = self.configuration.clone();
-        bug!(ChildWithOldMembers, members = self.stored.configuration.clone());
+        bug!(CHILD_WITH_OLD_MEMBERS, members = self.stored.configuration.clone());
         let half = self.replica.split_off(now, at, members, out);
         let (stored, rows) = self.replica.stage_half(now, self.configuration.clone());
         let child = self.group.keyspace().shard(at.into());

@@ -52,7 +52,7 @@ impl SpeculativeReplica {
     /// Like all responses, this one is held until it is certain that this node led when it was executed.
     fn confirm_barrier(&self, upto: LogIndex) -> Option<LogIndex> {
         let mut barrier = self.barrier().filter(|barrier| *barrier <= upto);
-        bug!(BackupUnconfirmed, barrier = Some(upto));
+        bug!(BACKUP_UNCONFIRMED, barrier = Some(upto));
         if barrier.is_none() {
             coverage_points::BARRIER_TOO_OLD.reach();
         }
@@ -61,7 +61,7 @@ impl SpeculativeReplica {
 
     /// An entry of this kind was proposed.
     pub(super) fn pause_after(&mut self, now: Time, kind: EntryKind, out: &mut Vec<MachineEffect>) {
-        bug!(BackupUnconfirmed, return);
+        bug!(BACKUP_UNCONFIRMED, return);
         if matches!(kind, EntryKind::Barrier(_)) {
             self.queue.pause_at_barrier(now + PAUSE_MAX);
             for other in self.queue.iter().filter(|request| begins(request)) {

@@ -111,14 +111,14 @@ impl SpeculativeReplica {
                 // They would see the old elements.
                 self.queue.put_first(self.waiters.take_blocked(&self.dataset, batch.at));
                 batch.kind = EntryKind::Synced;
-                bug!(PrepareInMemory, batch.kind = EntryKind::Plain);
+                bug!(PREPARE_IN_MEMORY, batch.kind = EntryKind::Plain);
                 ShardResponse::Vote(replies.map_or_else(Vote::Rejected, Vote::Prepared))
             }
             ShardRequest::Finish { id, commits, cause } => {
                 self.causes.on_message(id.coordinator, *cause);
                 let effects = self.dataset.finish(*id, *commits);
                 bug!(
-                    FinishUnconfirmed,
+                    FINISH_UNCONFIRMED,
                     if effects.is_empty() {
                         return;
                     }
@@ -126,7 +126,7 @@ impl SpeculativeReplica {
                 batch.effects.extend(effects);
                 batch.has_expired_keys = self.is_expiry_due(now);
                 batch.kind = EntryKind::Synced;
-                bug!(FinishInMemory, batch.kind = EntryKind::Plain);
+                bug!(FINISH_IN_MEMORY, batch.kind = EntryKind::Plain);
                 self.queue.put_first(self.participant.take_waiting());
                 ShardResponse::Done
             }
@@ -192,7 +192,7 @@ impl SpeculativeReplica {
             Ok(commit) => {
                 batch.effects.push(self.dataset.decide(commit.id, &commit.participants));
                 batch.kind = EntryKind::Synced;
-                bug!(DecisionInMemory, batch.kind = EntryKind::Plain);
+                bug!(DECISION_IN_MEMORY, batch.kind = EntryKind::Plain);
                 commit.response
             }
             Err(refusal) => {

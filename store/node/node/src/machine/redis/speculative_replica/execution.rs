@@ -222,7 +222,7 @@ impl Execution<'_> {
     ) -> Result<Vec<Reply>, Refusal> {
         // Versions of another leader cannot be compared: the keys may have changed since.
         let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
-        bug!(WatchOutlivesLeader, is_of_other_leader = false);
+        bug!(WATCH_OUTLIVES_LEADER, is_of_other_leader = false);
         if is_of_other_leader {
             return Err(Refusal::Changed);
         }
@@ -257,10 +257,11 @@ impl Execution<'_> {
 #[cfg(test)]
 mod tests {
     use super::{Batch, Execution, Waiters};
+    use crate::bugs;
     use crate::redis_messages::{Origin, RedisRequest};
     use quorate_redis_data::{Command, Dataset, Refusal, ShardRequest, ShardResponse, UnixMs, Watched};
     use quorate_resp::Reply;
-    use quorate_types::{Bug, Bytes, Rng, Time};
+    use quorate_types::{Bytes, Rng, Time};
 
     fn commands(lines: &[&'static str]) -> Vec<Command> {
         let args =
@@ -306,7 +307,7 @@ mod tests {
     #[test]
     fn versions_of_another_leader_are_noticed() {
         let test = a_transaction_fails_if_another_leader_knows_what_was_watched;
-        assert!(Bug::WatchOutlivesLeader.inject_into(test).is_err());
+        assert!(bugs::WATCH_OUTLIVES_LEADER.inject_into(test).is_err());
     }
 
     #[test]

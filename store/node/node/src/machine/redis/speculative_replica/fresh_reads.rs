@@ -110,7 +110,7 @@ impl SpeculativeReplica {
         }
         // A deleted copy never catches up.
         let mut is_hopeless = !has_copy;
-        bug!(ReadWaitsForDeletedCopy, is_hopeless = false);
+        bug!(READ_WAITS_FOR_DELETED_COPY, is_hopeless = false);
         if is_hopeless {
             forwarded.extend(self.fresh_reads.take_all());
         }
@@ -166,7 +166,7 @@ impl SpeculativeReplica {
     /// Whether the committed data of this node is recent enough for a read.
     fn is_recent(&self, now: Time, read: &RedisRequest) -> bool {
         let mut is_allowed = self.fresh_reads.local.are_allowed(now, read.max_staleness);
-        bug!(FollowerReadTooEarly, is_allowed = true);
+        bug!(FOLLOWER_READ_TOO_EARLY, is_allowed = true);
         is_allowed && self.has_range_of(read) && read.seen <= self.applied().0
     }
 
@@ -224,7 +224,7 @@ impl SpeculativeReplica {
     }
 
     fn reads_only_committed_keys(&self, read: &RedisRequest) -> bool {
-        bug!(UncommittedKeyRead, return true);
+        bug!(UNCOMMITTED_KEY_READ, return true);
         read.commands().iter().all(|command| {
             let mut keys = command.keys().peekable();
             let names_its_keys = keys.peek().is_some() && !command.reads_computed_keys();
@@ -243,11 +243,11 @@ impl SpeculativeReplica {
     /// Whether a read assumes another range, or must wait until a transaction is finished.
     fn needs_leader(&self, request: &RedisRequest, at: UnixMs) -> bool {
         let mut has_moved = !self.has_range_of(request);
-        bug!(RangeCheckedEarly, has_moved = false);
+        bug!(RANGE_CHECKED_EARLY, has_moved = false);
         if has_moved {
             return true;
         }
-        bug!(FollowerIgnoresLocks, return false);
+        bug!(FOLLOWER_IGNORES_LOCKS, return false);
         self.dataset.has_prepared()
             && request.commands().iter().any(|command| self.dataset.is_blocked(command, at))
     }
@@ -309,6 +309,7 @@ impl SpeculativeReplica {
 #[cfg(test)]
 mod tests {
     use super::{Duration, Input, MachineEffect, Origin, RedisRequest, SpeculativeReplica, TIMEOUT};
+    use crate::bugs;
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
     use crate::machine::redis::rows::Position;
@@ -318,7 +319,7 @@ mod tests {
     use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
     use quorate_table::{MemoryTables, Tables};
-    use quorate_types::{Bug, Bytes, LogIndex, Term, Time};
+    use quorate_types::{Bytes, LogIndex, Term, Time};
 
     /// A replica that does not lead.
     fn follower() -> SpeculativeReplica {
@@ -349,7 +350,7 @@ mod tests {
     #[test]
     fn a_read_that_waits_for_a_deleted_copy_is_noticed() {
         let test = reads_that_wait_go_to_the_leader_when_the_copy_is_deleted;
-        assert!(Bug::ReadWaitsForDeletedCopy.inject_into(test).is_err());
+        assert!(bugs::READ_WAITS_FOR_DELETED_COPY.inject_into(test).is_err());
     }
 
     fn step(replica: &mut SpeculativeReplica, now: Time, message: Option<ToMachine>) -> Vec<MachineEffect> {

@@ -27,10 +27,10 @@ impl Condition {
     fn holds(self, committed: u64, confirmed: u64) -> bool {
         let Condition { after, round } = self;
         let mut is_committed = after <= committed;
-        bug!(ResponseBeforeCommit, is_committed = true);
+        bug!(RESPONSE_BEFORE_COMMIT, is_committed = true);
         // A later entry of this leader that is committed proves as much as a round.
         let mut led = round.is_none_or(|round| round <= confirmed || after < committed);
-        bug!(RedisReadWithoutRound, led = true);
+        bug!(REDIS_READ_WITHOUT_ROUND, led = true);
         is_committed && led
     }
 }
@@ -100,7 +100,7 @@ impl HeldResponses {
     pub fn take_response(&mut self, committed: u64, confirmed: u64) -> Option<HeldResponse> {
         let held = self.responses.front()?;
         let mut may_leave = held.until.holds(committed, confirmed);
-        bug!(VoteSentEarly, may_leave |= matches!(held.request.body, ShardRequest::Prepare { .. }));
+        bug!(VOTE_SENT_EARLY, may_leave |= matches!(held.request.body, ShardRequest::Prepare { .. }));
         if !may_leave {
             return None;
         }

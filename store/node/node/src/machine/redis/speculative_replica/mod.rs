@@ -409,7 +409,7 @@ impl SpeculativeReplica {
 
     /// Undoes this entry and all later ones, and returns their requests. Their messages are published again.
     fn undo(&mut self, (number, before): (u64, Savepoint)) -> impl Iterator<Item = RedisRequest> + use<> {
-        bug!(LostEffectsKept, return self.held.take_from(number));
+        bug!(LOST_EFFECTS_KEPT, return self.held.take_from(number));
         self.dataset.retract(before);
         self.coordinator.undo_from(number);
         // A barrier is the newest entry, and its request must not wait for its own pause.
@@ -499,7 +499,7 @@ impl SpeculativeReplica {
     pub fn check_invariants(&self) {
         self.dataset.check_invariants();
         let mut is_committed = self.in_flight.is_empty();
-        bug!(LostEffectsKept, is_committed = false);
+        bug!(LOST_EFFECTS_KEPT, is_committed = false);
         if is_committed {
             assert_eq!(
                 self.in_flight.hash(),

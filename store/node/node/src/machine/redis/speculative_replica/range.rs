@@ -129,7 +129,7 @@ impl SpeculativeReplica {
         request: RedisRequest,
         out: &mut Vec<MachineEffect>,
     ) -> Option<RedisRequest> {
-        bug!(RangeUnchecked, return Some(request));
+        bug!(RANGE_UNCHECKED, return Some(request));
         if self.has_range_of(&request) {
             if self.splitting.attempt.is_none() || !matches!(request.body, ShardRequest::Prepare { .. }) {
                 return Some(request);
@@ -138,7 +138,7 @@ impl SpeculativeReplica {
             return None;
         }
         if self.coordinator.own_step(&request).is_some() {
-            bug!(OwnStepUnchecked, return Some(request));
+            bug!(OWN_STEP_UNCHECKED, return Some(request));
             // This aborts the steps of the other shards.
             let mut actions = Vec::new();
             let _ = self.coordinator.decide(now, &request, Err(Refusal::Changed), &mut actions);
@@ -166,7 +166,7 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn is_split_in_flight(&self) -> bool {
-        bug!(EvaluatesDuringSplit, return false);
+        bug!(EVALUATES_DURING_SPLIT, return false);
         !self.in_flight.is_empty() && self.splitting.proposed == Some(self.in_flight.newest())
     }
 
@@ -177,7 +177,7 @@ impl SpeculativeReplica {
             return;
         };
         let mut is_locked = self.dataset.has_locks_from(at);
-        bug!(SplitWhileLocked, is_locked = false);
+        bug!(SPLIT_WHILE_LOCKED, is_locked = false);
         if is_locked {
             return coverage_points::SPLIT_WAITED_FOR_LOCKS.reach();
         }
@@ -208,7 +208,7 @@ impl SpeculativeReplica {
         let mut dataset = self.dataset.split_off(at);
         self.in_flight.set_last(self.in_flight.last(), self.dataset.state_hash());
         self.follow_range();
-        bug!(ExecutedWriteRefused, {
+        bug!(EXECUTED_WRITE_REFUSED, {
             self.held
                 .take_all()
                 .collect::<Vec<_>>()
@@ -228,7 +228,7 @@ impl SpeculativeReplica {
     /// Lets all requests that wait for keys try again, because the range has changed.
     pub(super) fn requeue_waiting(&mut self) {
         self.queue.put_first(self.participant.take_waiting());
-        bug!(WaitersStayAfterSplit, return);
+        bug!(WAITERS_STAY_AFTER_SPLIT, return);
         self.queue.put_first(self.waiters.take_all());
     }
 

@@ -9,7 +9,7 @@ use quorate_types::{LogIndex, Term, Time, bug};
 impl SpeculativeReplica {
     /// Whether the data can be written to tables: only if all of it is committed.
     pub fn may_stage(&self) -> bool {
-        bug!(RowsAheadOfLog, return true);
+        bug!(ROWS_AHEAD_OF_LOG, return true);
         self.in_flight.is_empty()
     }
 
@@ -106,7 +106,7 @@ impl SpeculativeReplica {
 
     /// Whether this replica has what the log contains up to [`SpeculativeReplica::applied`].
     pub fn has_copy(&self) -> bool {
-        bug!(DeletedCopyServed, return true);
+        bug!(DELETED_COPY_SERVED, return true);
         self.applied().0 > LogIndex(0) && !self.is_deleted()
     }
 }

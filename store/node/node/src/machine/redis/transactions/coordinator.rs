@@ -208,7 +208,7 @@ impl Coordinator {
         } else {
             let Attempt { id, waits, deadline, .. } = attempt;
             attempt.missing = if waits { 1 } else { attempt.left.len() };
-            bug!(LocksInAnyOrder, attempt.missing = attempt.left.len());
+            bug!(LOCKS_IN_ANY_ORDER, attempt.missing = attempt.left.len());
             let CrossShardTransaction { steps, lock, .. } = transaction(&request);
             for shard in attempt.left.drain(..attempt.missing) {
                 let body =
@@ -309,7 +309,7 @@ impl Coordinator {
     /// The response to [`ShardRequest::Query`].
     pub fn decision(&self, now: Time, id: TransactionId, dataset: &Dataset) -> Decision {
         let is_open = |attempt: &Attempt| {
-            bug!(UndecidedIsAborted, return false);
+            bug!(UNDECIDED_IS_ABORTED, return false);
             attempt.id == id && attempt.deadline > now
         };
         if dataset.has_decided(id) {
@@ -345,7 +345,7 @@ impl Coordinator {
 
     /// The entries up to this number are committed. Sends their decisions to the other shards.
     pub fn on_committed(&mut self, now: Time, mut committed: u64, dataset: &Dataset, out: &mut Vec<Action>) {
-        bug!(DecisionAnnouncedEarly, committed = u64::MAX);
+        bug!(DECISION_ANNOUNCED_EARLY, committed = u64::MAX);
         while let Some((number, id)) = self.decided.front().copied()
             && number <= committed
         {
@@ -370,7 +370,7 @@ impl Coordinator {
             let number = self.send(shard, finish(id, true), now + MESSAGE_TIMEOUT, out);
             self.sent.insert(number, Sent { id, shard, origin: None, until: now + 2 * MESSAGE_TIMEOUT });
         }
-        bug!(DecisionForgottenEarly, _ = self.finished.insert(id));
+        bug!(DECISION_FORGOTTEN_EARLY, _ = self.finished.insert(id));
         if shards.is_empty() {
             self.finished.insert(id);
         } else {
@@ -402,7 +402,7 @@ impl Coordinator {
             self.send_aborts(now, &attempt, out);
             out.extend(attempt.request.map(|_| Action::Abort(origin, Err(RequestFailure::NotApplied))));
         }
-        bug!(AbortAfterDecision, {
+        bug!(ABORT_AFTER_DECISION, {
             for (_, id) in self.decided.clone() {
                 self.send(0, finish(id, false), now + MESSAGE_TIMEOUT, out);
             }

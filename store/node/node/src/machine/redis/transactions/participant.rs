@@ -134,8 +134,8 @@ impl Participant {
         dataset: &Dataset,
         at: UnixMs,
     ) -> Option<Vec<Bytes>> {
-        bug!(LocksIgnored, return None);
-        bug!(SecondReadIgnoresLocks, {
+        bug!(LOCKS_IGNORED, return None);
+        bug!(SECOND_READ_IGNORES_LOCKS, {
             if matches!(body, ShardRequest::Transaction { watched, .. } if !watched.is_empty())
                 && body.is_read()
             {
@@ -212,7 +212,7 @@ impl Participant {
     pub fn take_queries(&mut self, now: Time, dataset: &Dataset) -> Vec<TransactionId> {
         let before = std::mem::take(&mut self.query_at);
         let mut due = Vec::new();
-        bug!(PrepareNeverResolved, return due);
+        bug!(PREPARE_NEVER_RESOLVED, return due);
         for id in dataset.prepared_transactions() {
             let at = before.get(&id).copied();
             due.extend(at.is_some_and(|at| at <= now).then_some(id));
@@ -228,7 +228,7 @@ impl Participant {
         blocked: TransactionId,
         prepared: impl Iterator<Item = TransactionId>,
     ) -> Vec<TransactionId> {
-        bug!(PrepareNeverResolved, return Vec::new());
+        bug!(PREPARE_NEVER_RESOLVED, return Vec::new());
         let before = self.queried_before.entry(blocked.coordinator).or_default();
         if *before >= blocked.term {
             return Vec::new();

@@ -1,0 +1,12 @@
+//! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they find them.
+
+quorate_types::bugs! {
+    UNDO_BEFORE_OUTCOME, "undo-before-outcome", "Earlier steps are undone although the outcome of a later one is unknown.";
+    SAGA_OVERWRITTEN, "saga-overwritten", "A change of a saga is saved whatever its record contains by now.";
+    CALL_BEFORE_RECORD, "call-before-record", "A step is called before the record says that it was started.";
+    SILENCE_IS_REFUSAL, "silence-is-refusal", "A service that does not respond counts as one that refuses.";
+    ABANDON_AFTER_PIVOT, "abandon-after-pivot", "A saga is undone although its pivot has started.";
+    OTHER_DRIVER_IGNORED, "other-driver-ignored", "Steps that another driver may have called count as not called.";
+    KEY_PER_ATTEMPT, "key-per-attempt", "Each attempt of a step has an idempotency key of its own.";
+    LOCK_IGNORED, "lock-ignored", "A saga starts although another one holds its lock.";
+}

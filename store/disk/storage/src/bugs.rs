@@ -1,0 +1,8 @@
+//! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they find them.
+
+quorate_types::bugs! {
+    IGNORE_FAILED_SYNC, "ignore-failed-sync", "A failed sync is treated as successful.";
+    TORN_BATCH_ACCEPTED, "torn-batch-accepted", "Recovery accepts a batch without verifying its checksum.";
+    ROLL_WITHOUT_DIRECTORY_SYNC, "roll-without-directory-sync", "The directory is not synced after a new segment was created.";
+    ROLL_FORGETS_HARD_STATE, "roll-forgets-hard-state", "A new segment does not repeat terms and votes.";
+}

@@ -1,0 +1,9 @@
+//! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they find them.
+
+quorate_types::bugs! {
+    BACKUP_WITHOUT_CAUSES, "backup-without-causes", "A restore stops each shard at the moment, whatever the other shards contain.";
+    BACKUP_BEFORE_STORED, "backup-before-stored", "A continuous backup counts changes that the bucket has refused.";
+    BACKUP_NAME_REUSED, "backup-name-reused", "After a timeout, a continuous backup stores other changes under the same name.";
+    BACKUP_EXPIRED_EARLY, "backup-expired-early", "A continuous backup deletes an old snapshot that a kept moment needs.";
+    BACKUP_TIME_OF_UPLOAD, "backup-time-of-upload", "A continuous backup gives changes the time of their upload.";
+}
