@@ -66,6 +66,7 @@ fn conflicts(conditions: Vec<Condition>, responses: Vec<pb::ResponseOp>) -> Vec<
     changed.map(|(condition, _)| condition.key).collect()
 }
 
+#[quorate_record_store::async_trait]
 impl RecordStore for Client {
     async fn scan(
         &self,

@@ -35,7 +35,7 @@ const SAVES_MAX: u32 = 5;
 const SAVE_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) struct CommandKeys {
-    keys: Keys<NodeRecordStore>,
+    keys: Keys,
     running: Arc<Semaphore>,
     usage: Mutex<Usage>,
 }

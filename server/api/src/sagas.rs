@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The sagas of a node.
-pub type Sagas = quorate_saga::driver::Sagas<NodeRecordStore>;
+pub type Sagas = quorate_saga::driver::Sagas;
 
 /// Starts the thread that drives a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
 ///
@@ -151,6 +151,7 @@ fn conflicts(conditions: &[Condition], responses: &[OperationResponse]) -> Vec<S
     changed.map(|(condition, _)| condition.key.clone()).collect()
 }
 
+#[quorate_record_store::async_trait]
 impl RecordStore for NodeRecordStore {
     async fn scan(
         &self,

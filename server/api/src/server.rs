@@ -70,7 +70,7 @@ pub(crate) struct Server {
     pub(crate) snapshots: Arc<Semaphore>,
     /// A permit for each call that may wait for its turn.
     pub(crate) waiting: Arc<Semaphore>,
-    pub(crate) idempotency: Arc<quorate_idempotency::Keys<NodeRecordStore>>,
+    pub(crate) idempotency: Arc<quorate_idempotency::Keys>,
     pub(crate) command_keys: Arc<CommandKeys>,
     pub(crate) limits: Arc<NodeLimits>,
     pub(crate) overviews: Arc<Overviews>,

@@ -82,10 +82,10 @@ pub struct Args {
 }
 
 /// The services that clients can use.
-struct Blocks<L> {
-    sagas: Sagas<L>,
-    limits: RecordStoreLimits<L>,
-    keys: Keys<L>,
+struct Blocks {
+    sagas: Sagas,
+    limits: RecordStoreLimits,
+    keys: Keys,
 }
 
 impl Args {
@@ -97,21 +97,25 @@ impl Args {
     async fn go(&self) -> Result<(), Failure> {
         let mut signals = StopSignals::listen()?;
         let Some(url) = &self.database else {
-            return self.serve(self.connection.client()?, &mut signals).await;
+            return self.serve(Arc::new(self.connection.client()?), &mut signals).await;
         };
         let config = url.parse().map_err(|error| Failure::Usage(format!("the PostgreSQL URL: {error}")))?;
         let record_store =
             PostgresRecordStore::open(config, self.connection.tls.options().unwrap_or_default()).await;
-        self.serve(record_store.map_err(|error| Failure::new(error.to_string()))?, &mut signals).await
+        let record_store = record_store.map_err(|error| Failure::new(error.to_string()))?;
+        self.serve(Arc::new(record_store), &mut signals).await
     }
 
-    async fn serve(&self, record_store: impl RecordStore, signals: &mut StopSignals) -> Result<(), Failure> {
+    async fn serve(
+        &self,
+        record_store: Arc<dyn RecordStore>,
+        signals: &mut StopSignals,
+    ) -> Result<(), Failure> {
         let listener = TcpListener::bind(self.listen).await;
         let listener =
             listener.map_err(|error| Failure::new(format!("cannot listen on {}: {error}", self.listen)))?;
         // Two processes must not have the same name.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
-        let record_store = Arc::new(record_store);
         let name = format!("sidecar-{random:016x}");
         let traces = self.traces.start()?;
         let hosts = self.saga_hosts.clone();
@@ -136,7 +140,7 @@ impl Args {
     }
 }
 
-impl<L: RecordStore> Blocks<L> {
+impl Blocks {
     /// Handles a call of Envoy's rate limit service, over gRPC.
     async fn respond_to_envoy(&self, request: &Request) -> http::Response<Page> {
         let body = Some(request.body()).filter(|body| body.len() <= GRPC_LEN_MAX_BYTES);

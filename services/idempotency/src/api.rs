@@ -9,7 +9,8 @@ use crate::response::Fields;
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
 use http::StatusCode;
 use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
-use quorate_record_store::{RecordStore, RecordStoreError};
+use quorate_record_store::RecordStoreError;
+use quorate_types::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::time::Duration;
@@ -54,7 +55,7 @@ struct Repeated {
 
 /// Handles a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
 /// that may not read the records learns only whether it may run the request.
-pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read: bool) -> Response {
+pub async fn respond(keys: &Keys, request: &Request, may_read: bool) -> Response {
     let (action, arguments) = match ROUTES.find(request.method(), request.uri()) {
         Ok(found) => found,
         Err(refusal) => return refusal,
@@ -94,13 +95,7 @@ pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read:
     }
 }
 
-async fn begin(
-    keys: &Keys<impl RecordStore>,
-    scope: &str,
-    key: &str,
-    begin: &Begin,
-    may_read: bool,
-) -> Response {
+async fn begin(keys: &Keys, scope: &str, key: &str, begin: &Begin, may_read: bool) -> Response {
     match keys.begin_with(begin.times(), scope, key, &begin.fingerprint).await {
         Ok(Begun::Run(attempt)) => {
             json_response(StatusCode::OK, &json!({ "state": "run", "attempt": attempt }))
@@ -118,7 +113,7 @@ async fn begin(
     }
 }
 
-async fn finish(keys: &Keys<impl RecordStore>, finish: Finish) -> Response {
+async fn finish(keys: &Keys, finish: Finish) -> Response {
     let Some(response) = finish.response else {
         return match keys.release(&finish.attempt).await {
             Ok(()) => json_response(StatusCode::OK, &json!({ "state": "released" })),

@@ -29,8 +29,8 @@ struct Waiting {
 }
 
 /// Batches concurrent requests into shared commits.
-pub(crate) struct Group<L> {
-    record_store: Arc<L>,
+pub(crate) struct Group {
+    record_store: Arc<dyn RecordStore>,
     /// The queue of the task that commits. The first request starts the task; a later one restarts it if its runtime
     /// has ended.
     waiting: Mutex<Option<mpsc::Sender<Waiting>>>,
@@ -40,8 +40,8 @@ fn unknown() -> RecordStoreError {
     RecordStoreError::Unknown("the process shuts down".to_owned())
 }
 
-impl<L: RecordStore> Group<L> {
-    pub(crate) fn new(record_store: Arc<L>) -> Group<L> {
+impl Group {
+    pub(crate) fn new(record_store: Arc<dyn RecordStore>) -> Group {
         Group { record_store, waiting: Mutex::default() }
     }
 
@@ -66,7 +66,7 @@ impl<L: RecordStore> Group<L> {
     }
 }
 
-async fn run(record_store: Arc<impl RecordStore>, mut waiting: mpsc::Receiver<Waiting>) {
+async fn run(record_store: Arc<dyn RecordStore>, mut waiting: mpsc::Receiver<Waiting>) {
     let mut next = Vec::new();
     let mut commits = JoinSet::new();
     // How many requests the newest commit contains, and whether further ones can come.

@@ -30,9 +30,9 @@ const RETENTIONS: usize = 6;
 const ROUNDS_MAX: u32 = 16;
 
 /// Idempotency keys in a record store.
-pub struct Keys<L> {
-    record_store: Arc<L>,
-    commits: Group<L>,
+pub struct Keys {
+    record_store: Arc<dyn RecordStore>,
+    commits: Group,
     prefix: &'static str,
     times: Times,
     periods: [Periods; ATTEMPTS],
@@ -131,9 +131,9 @@ fn read(entry: &Entry) -> Result<Record, RecordStoreError> {
     serde_json::from_slice(&entry.value).map_err(unreadable)
 }
 
-impl<L: RecordStore> Keys<L> {
+impl Keys {
     #[must_use]
-    pub fn new(record_store: Arc<L>) -> Keys<L> {
+    pub fn new(record_store: Arc<dyn RecordStore>) -> Keys {
         let commits = Group::new(record_store.clone());
         let periods = std::array::from_fn(|place| Periods::new(ATTEMPT_MIN * (1 << place)));
         let retention = std::array::from_fn(|place| Leases::new(RETENTION_MIN * (1 << place)));
@@ -145,14 +145,14 @@ impl<L: RecordStore> Keys<L> {
     /// # Panics
     /// If they are too long.
     #[must_use]
-    pub fn with_times(self, times: Times) -> Keys<L> {
+    pub fn with_times(self, times: Times) -> Keys {
         assert!(times.is_valid(), "{times:?} is too long");
         Keys { times, ..self }
     }
 
     /// Keeps the records under another prefix, so that other permissions apply to them.
     #[must_use]
-    pub fn with_prefix(self, prefix: &'static str) -> Keys<L> {
+    pub fn with_prefix(self, prefix: &'static str) -> Keys {
         Keys { prefix, ..self }
     }
 
@@ -353,14 +353,6 @@ impl Record {
     }
 }
 
-#[cfg(test)]
-impl Keys<quorate_record_store::MemoryRecordStore> {
-    /// The time of a running attempt is over.
-    pub(crate) fn expire(&self, scope: &str, key: &str) {
-        expire(&self.record_store, scope, key);
-    }
-}
-
 /// Ends the period of an attempt.
 #[cfg(test)]
 pub(crate) fn expire(record_store: &quorate_record_store::MemoryRecordStore, scope: &str, key: &str) {
@@ -380,11 +372,11 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    fn keys() -> Keys<MemoryRecordStore> {
-        Keys::new(Arc::default())
+    fn keys() -> Keys {
+        Keys::new(Arc::new(MemoryRecordStore::default()))
     }
 
-    async fn run(keys: &Keys<MemoryRecordStore>, key: &str) -> Attempt {
+    async fn run(keys: &Keys, key: &str) -> Attempt {
         match keys.begin("shop", key, "f").await {
             Ok(Begun::Run(attempt)) => attempt,
             other => panic!("{key}: {other:?}"),
@@ -412,9 +404,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_stalled_attempt_cannot_spoil_its_successor() {
-        let keys = keys();
+        let record_store = Arc::new(MemoryRecordStore::default());
+        let keys = Keys::new(record_store.clone());
         let stalled = run(&keys, "k").await;
-        keys.expire("shop", "k");
+        super::expire(&record_store, "shop", "k");
         let successor = run(&keys, "k").await;
         assert!(successor.is_recovering && successor.epoch > stalled.epoch);
         assert_eq!(keys.complete(&stalled, response("late")).await, Ok(Completed::Superseded));
@@ -447,9 +440,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_key_is_kept_for_as_long_as_its_service_wants() {
-        let keys = keys();
+        let record_store = Arc::new(MemoryRecordStore::default());
+        let keys = Keys::new(record_store.clone());
         let week = Times { retention: Duration::from_secs(7 * 86_400), ..Times::default() };
-        let lease = |key: &str| keys.record_store.lease_of(&super::record_key(super::PREFIX, "shop", key));
+        let lease = |key: &str| record_store.lease_of(&super::record_key(super::PREFIX, "shop", key));
         let Ok(Begun::Run(attempt)) = keys.begin_with(week, "shop", "k", "f").await else {
             panic!("it is new")
         };
@@ -478,11 +472,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_released_key_starts_from_scratch() {
-        let keys = keys();
+        let record_store = Arc::new(MemoryRecordStore::default());
+        let keys = Keys::new(record_store.clone());
         let attempt = run(&keys, "k").await;
         assert_eq!(keys.release(&attempt).await, Ok(()));
         assert!(!run(&keys, "k").await.is_recovering);
-        keys.expire("shop", "k");
+        super::expire(&record_store, "shop", "k");
         let recovering = run(&keys, "k").await;
         assert_eq!(keys.release(&recovering).await, Ok(()));
         assert!(run(&keys, "k").await.is_recovering, "the interrupted attempt may have changed something");

@@ -22,7 +22,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header
 use http_body::Body;
 use http_body_util::{BodyExt, Either, Full, Limited};
 use quorate_http::{ErrorCode, json_error};
-use quorate_record_store::{RecordStore, RecordStoreError};
+use quorate_record_store::RecordStoreError;
 use quorate_types::Bytes;
 use std::error::Error;
 use std::pin::Pin;
@@ -111,34 +111,34 @@ type Caller = dyn Fn(&Parts) -> String + Send + Sync;
 ///
 /// The service finds the [`Attempt`] in the extensions of the request. If `is_recovering` is set, an earlier attempt
 /// was interrupted, and it must find out how far that one came.
-pub struct IdempotencyLayer<L> {
-    keys: Arc<Keys<L>>,
+pub struct IdempotencyLayer {
+    keys: Arc<Keys>,
     caller: Arc<Caller>,
 }
 
-impl<L: RecordStore> IdempotencyLayer<L> {
+impl IdempotencyLayer {
     /// `caller` identifies the sender of a request. Different callers can use equal keys.
-    pub fn new(keys: Keys<L>, caller: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
+    pub fn new(keys: Keys, caller: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
         IdempotencyLayer { keys: Arc::new(keys), caller: Arc::new(caller) }
     }
 }
 
-impl<L, S> Layer<S> for IdempotencyLayer<L> {
-    type Service = Idempotent<L, S>;
+impl<S> Layer<S> for IdempotencyLayer {
+    type Service = Idempotent<S>;
 
-    fn layer(&self, service: S) -> Idempotent<L, S> {
+    fn layer(&self, service: S) -> Idempotent<S> {
         Idempotent { keys: self.keys.clone(), caller: self.caller.clone(), service }
     }
 }
 
 /// A service with idempotency keys: see [`IdempotencyLayer`].
-pub struct Idempotent<L, S> {
-    keys: Arc<Keys<L>>,
+pub struct Idempotent<S> {
+    keys: Arc<Keys>,
     caller: Arc<Caller>,
     service: S,
 }
 
-impl<L, S: Clone> Clone for Idempotent<L, S> {
+impl<S: Clone> Clone for Idempotent<S> {
     fn clone(&self) -> Self {
         Idempotent { keys: self.keys.clone(), caller: self.caller.clone(), service: self.service.clone() }
     }
@@ -148,9 +148,8 @@ impl<L, S: Clone> Clone for Idempotent<L, S> {
 type MaybeBuffered<B> = Either<Full<Bytes>, B>;
 type AnyError = Box<dyn Error + Send + Sync>;
 
-impl<L, S, B, R> Service<Request<B>> for Idempotent<L, S>
+impl<S, B, R> Service<Request<B>> for Idempotent<S>
 where
-    L: RecordStore,
     S: Service<Request<MaybeBuffered<B>>, Response = Response<R>> + Clone + Send + 'static,
     S::Future: Send,
     S::Error: Send,
@@ -180,7 +179,7 @@ where
     }
 }
 
-impl<L: RecordStore, S> Idempotent<L, S> {
+impl<S> Idempotent<S> {
     /// Carries out a request, unless that was done before.
     async fn once<B, R>(mut self, request: Request<B>) -> Result<Response<Full<Bytes>>, S::Error>
     where
@@ -221,8 +220,8 @@ impl<L: RecordStore, S> Idempotent<L, S> {
 }
 
 /// Saves a response. Returns what the client gets.
-async fn finish<L: RecordStore>(
-    keys: &Keys<L>,
+async fn finish(
+    keys: &Keys,
     attempt: &Attempt,
     parts: response::Parts,
     body: Bytes,
@@ -249,7 +248,7 @@ async fn finish<L: RecordStore>(
 }
 
 /// The response of the attempt that has taken the place of this one.
-async fn superseded<L: RecordStore>(keys: &Keys<L>, attempt: &Attempt) -> Response<Full<Bytes>> {
+async fn superseded(keys: &Keys, attempt: &Attempt) -> Response<Full<Bytes>> {
     match keys.saved(&attempt.scope, &attempt.key).await {
         Ok(Some(response)) => repeated(Begun::Repeated(response)),
         Ok(None) => Problem::InProgress.response(),

@@ -25,7 +25,7 @@ impl Leases {
     ///
     /// # Errors
     /// If the record store does not respond.
-    pub async fn take(&self, record_store: &impl RecordStore) -> Result<i64, RecordStoreError> {
+    pub async fn take(&self, record_store: &dyn RecordStore) -> Result<i64, RecordStoreError> {
         let mut current = self.current.lock().await;
         let share = self.lifetime / PARTS;
         if let Some((_, lease)) = current.filter(|(created, _)| created.elapsed() < share) {

@@ -25,7 +25,7 @@ impl Periods {
     ///
     /// # Errors
     /// If the record store does not respond.
-    pub(crate) async fn take(&self, record_store: &impl RecordStore) -> Result<Condition, RecordStoreError> {
+    pub(crate) async fn take(&self, record_store: &dyn RecordStore) -> Result<Condition, RecordStoreError> {
         let mut current = self.current.lock().await;
         let lease = self.leases.take(record_store).await?;
         if let Some((_, condition)) = current.as_ref().filter(|(known, _)| *known == lease) {

@@ -13,7 +13,7 @@ const SEEDS: u64 = 100;
 const CLIENTS: u64 = 5;
 
 struct World {
-    keys: Keys<FaultyRecordStore>,
+    keys: Keys,
     record_store: Arc<FaultyRecordStore>,
     seen: Mutex<Seen>,
 }

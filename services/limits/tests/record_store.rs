@@ -18,7 +18,7 @@ const RULES: &str = r#"
     rate_limit = { unit = "day", requests_per_unit = 1000, fast = true }
 "#;
 
-async fn check<L: RecordStore>(record_store: L) {
+async fn check(record_store: impl RecordStore) {
     let record_store = Arc::new(record_store);
     // Two processes.
     let limits = [(); 2].map(|()| Arc::new(RecordStoreLimits::new(record_store.clone())));

@@ -108,6 +108,7 @@ fn entry(row: &Row) -> Result<Entry, RecordStoreError> {
     Ok(Entry { key, value: value.into(), revision })
 }
 
+#[quorate_record_store::async_trait]
 impl RecordStore for PostgresRecordStore {
     async fn scan(
         &self,

@@ -18,19 +18,19 @@ fn commit(conditions: &[(&str, i64)], writes: Vec<Write>) -> Commit {
     Commit { conditions: conditions.iter().map(condition).collect(), writes }
 }
 
-async fn written(record_store: &impl RecordStore, conditions: &[(&str, i64)], writes: Vec<Write>) -> i64 {
+async fn written(record_store: &dyn RecordStore, conditions: &[(&str, i64)], writes: Vec<Write>) -> i64 {
     match record_store.commit(commit(conditions, writes)).await.unwrap() {
         Committed::At(revision) => revision,
         Committed::Conflict(keys) => panic!("{keys:?}"),
     }
 }
 
-async fn keys(record_store: &impl RecordStore, prefix: &str, after: &str, limit: usize) -> Vec<String> {
+async fn keys(record_store: &dyn RecordStore, prefix: &str, after: &str, limit: usize) -> Vec<String> {
     let found = record_store.scan(prefix, after, limit, Freshness::Linearizable).await.unwrap();
     found.into_iter().map(|entry| entry.key).collect()
 }
 
-async fn check(record_store: &impl RecordStore) {
+async fn check(record_store: &dyn RecordStore) {
     let first =
         written(record_store, &[("a/1", 0)], vec![put("a/1", "x", None), put("a/2", "y", None)]).await;
     let second = written(record_store, &[("a/1", first)], vec![put("a/1", "z", None)]).await;

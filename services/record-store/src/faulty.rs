@@ -89,33 +89,31 @@ impl FaultyRecordStore {
     }
 }
 
+#[crate::async_trait]
 impl RecordStore for FaultyRecordStore {
-    fn scan(
+    async fn scan(
         &self,
         prefix: &str,
         after: &str,
         limit: usize,
         _: Freshness,
-    ) -> impl Future<Output = Result<Vec<Entry>, RecordStoreError>> + Send {
-        let prefix = prefix.to_owned();
-        let after = after.to_owned();
-        self.later(move || Ok(self.store.entries(&prefix, &after, limit)))
+    ) -> Result<Vec<Entry>, RecordStoreError> {
+        self.later(move || Ok(self.store.entries(prefix, after, limit))).await
     }
 
-    fn get(&self, key: &str) -> impl Future<Output = Result<Option<Entry>, RecordStoreError>> + Send {
-        let key = key.to_owned();
-        self.later(move || Ok(self.store.entry(&key)))
+    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
+        self.later(move || Ok(self.store.entry(key))).await
     }
 
-    fn commit(&self, commit: Commit) -> impl Future<Output = Result<Committed, RecordStoreError>> + Send {
-        self.later(move || self.apply(commit))
+    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
+        self.later(move || self.apply(commit)).await
     }
 
-    fn lease(&self, _: Duration) -> impl Future<Output = Result<i64, RecordStoreError>> + Send {
-        self.later(|| Ok(self.store.grant()))
+    async fn lease(&self, _: Duration) -> Result<i64, RecordStoreError> {
+        self.later(|| Ok(self.store.grant())).await
     }
 
-    fn renew(&self, lease: i64) -> impl Future<Output = Result<bool, RecordStoreError>> + Send {
-        self.later(move || Ok(self.store.has_lease(lease)))
+    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
+        self.later(move || Ok(self.store.has_lease(lease))).await
     }
 }

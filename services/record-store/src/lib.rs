@@ -8,11 +8,12 @@
 
 mod faulty;
 
+/// The attribute that an implementation of [`RecordStore`] needs.
+pub use async_trait::async_trait;
 pub use faulty::FaultyRecordStore;
 
 use quorate_types::{Bytes, Lock};
 use std::collections::BTreeMap;
-use std::future::{Future, ready};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -82,28 +83,29 @@ pub enum Freshness {
     Local,
 }
 
-/// A store for records.
+/// A store for records. Services take it as a trait object, so that they are compiled once for all stores.
+#[async_trait]
 pub trait RecordStore: Send + Sync + 'static {
     /// Reads up to `limit` keys that start with `prefix` and come after `after`. It can return fewer if they are large,
     /// so only an empty page is the end.
-    fn scan(
+    async fn scan(
         &self,
         prefix: &str,
         after: &str,
         limit: usize,
         freshness: Freshness,
-    ) -> impl Future<Output = Result<Vec<Entry>, RecordStoreError>> + Send;
+    ) -> Result<Vec<Entry>, RecordStoreError>;
 
     /// Reads one key; linearizable.
-    fn get(&self, key: &str) -> impl Future<Output = Result<Option<Entry>, RecordStoreError>> + Send;
+    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError>;
 
-    fn commit(&self, commit: Commit) -> impl Future<Output = Result<Committed, RecordStoreError>> + Send;
+    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError>;
 
     /// Creates a lease. The keys that use it are deleted when it is not renewed for this time.
-    fn lease(&self, lifetime: Duration) -> impl Future<Output = Result<i64, RecordStoreError>> + Send;
+    async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError>;
 
     /// Renews a lease. Returns false if it has expired.
-    fn renew(&self, lease: i64) -> impl Future<Output = Result<bool, RecordStoreError>> + Send;
+    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError>;
 }
 
 /// A store in memory, for tests. Its leases expire only through [`MemoryRecordStore::expire`].
@@ -190,30 +192,31 @@ impl MemoryRecordStore {
     }
 }
 
+#[async_trait]
 impl RecordStore for MemoryRecordStore {
-    fn scan(
+    async fn scan(
         &self,
         prefix: &str,
         after: &str,
         limit: usize,
         _: Freshness,
-    ) -> impl Future<Output = Result<Vec<Entry>, RecordStoreError>> + Send {
-        ready(Ok(self.entries(prefix, after, limit)))
+    ) -> Result<Vec<Entry>, RecordStoreError> {
+        Ok(self.entries(prefix, after, limit))
     }
 
-    fn get(&self, key: &str) -> impl Future<Output = Result<Option<Entry>, RecordStoreError>> + Send {
-        ready(Ok(self.entry(key)))
+    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
+        Ok(self.entry(key))
     }
 
-    fn commit(&self, commit: Commit) -> impl Future<Output = Result<Committed, RecordStoreError>> + Send {
-        ready(Ok(self.apply(commit)))
+    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
+        Ok(self.apply(commit))
     }
 
-    fn lease(&self, _: Duration) -> impl Future<Output = Result<i64, RecordStoreError>> + Send {
-        ready(Ok(self.grant()))
+    async fn lease(&self, _: Duration) -> Result<i64, RecordStoreError> {
+        Ok(self.grant())
     }
 
-    fn renew(&self, lease: i64) -> impl Future<Output = Result<bool, RecordStoreError>> + Send {
-        ready(Ok(self.has_lease(lease)))
+    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
+        Ok(self.has_lease(lease))
     }
 }

@@ -64,7 +64,7 @@ async fn respond(calls: &Calls, request: Request<Incoming>) -> Result<Response<F
     Ok(response)
 }
 
-async fn sagas<L: RecordStore>(record_store: L, address: SocketAddr, flight: &str) -> Sagas<L> {
+async fn sagas(record_store: impl RecordStore, address: SocketAddr, flight: &str) -> Sagas {
     let definition = format!(
         r#"
         [saga]
@@ -141,7 +141,7 @@ async fn a_refused_step_undoes_the_earlier_ones() {
     }
 }
 
-async fn list(sagas: &Sagas<impl RecordStore>, filter: &Filter) -> Vec<Saga> {
+async fn list(sagas: &Sagas, filter: &Filter) -> Vec<Saga> {
     let page = Page { after: String::new(), limit: 10 };
     sagas.list(filter, &page, |saga| saga).await.unwrap().items
 }

@@ -27,7 +27,7 @@ pub(crate) struct Route {
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) store: Option<Client>,
     /// Recognizes repeated requests, if the route says so.
-    pub(crate) once: Option<Arc<IdempotencyLayer<Client>>>,
+    pub(crate) once: Option<Arc<IdempotencyLayer>>,
     /// The requests that others can wait for. Long responses are `None`.
     pub(crate) running: Coalescer<Vec<u8>, Option<Response<Bytes>>>,
     pub(crate) request_headers: HeaderRules,

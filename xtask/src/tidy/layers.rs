@@ -53,7 +53,8 @@ const PURE: [&str; 16] = [
     "tools/sim/src/protocols",
 ];
 /// The libraries that pure crates may use.
-const PURE_LIBRARIES: [&str; 16] = [
+const PURE_LIBRARIES: [&str; 17] = [
+    "async-trait",
     "bytes",
     "crc",
     "xxhash-rust",

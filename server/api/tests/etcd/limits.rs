@@ -72,7 +72,7 @@ async fn any_etcd_cluster_can_count() {
     let fixture = Fixture::with("").await;
     let client = Client::connect(Config::new(&[fixture.front.address.to_string()])).unwrap();
     let client = Arc::new(client);
-    let limits = [client.clone(), client].map(RecordStoreLimits::new);
+    let limits = [client.clone(), client].map(|store| RecordStoreLimits::new(store));
     let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).unwrap();
     assert_eq!(limits[0].respond(&define).await.status(), 200);
     let mut statuses = Vec::new();

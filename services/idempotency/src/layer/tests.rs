@@ -50,12 +50,12 @@ impl Service<Request<Body>> for Payments {
     }
 }
 
-type Tested = Idempotent<MemoryRecordStore, Payments>;
+type Tested = Idempotent<Payments>;
 
 fn service(payments: &Payments) -> Tested {
     let caller =
         |request: &http::request::Parts| request.headers["caller"].to_str().expect("text").to_owned();
-    IdempotencyLayer::new(Keys::new(Arc::default()), caller).layer(payments.clone())
+    IdempotencyLayer::new(Keys::new(Arc::new(MemoryRecordStore::default())), caller).layer(payments.clone())
 }
 
 /// Sends a request. Returns the status, the body, and whether it was sent before.

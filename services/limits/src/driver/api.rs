@@ -62,7 +62,7 @@ pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
 }
 
 /// Reads or changes the rules of a domain. The caller has checked that the client may do so.
-pub async fn rules(record_store: &impl RecordStore, domain: &str, request: &Request) -> Response {
+pub async fn rules(record_store: &dyn RecordStore, domain: &str, request: &Request) -> Response {
     let key = format!("{KEYS}{domain}");
     let write = match *request.method() {
         Method::GET => {

@@ -30,8 +30,8 @@ const LIFETIMES: [Duration; 5] = [
 /// No key has this revision.
 const UNKNOWN: i64 = -1;
 
-pub(crate) struct Counts<L> {
-    record_store: Arc<L>,
+pub(crate) struct Counts {
+    record_store: Arc<dyn RecordStore>,
     keys: Mutex<BTreeMap<String, Arc<Key>>>,
     leases: [Leases; LIFETIMES.len()],
 }
@@ -65,13 +65,13 @@ pub(crate) fn uncounted(error: &RecordStoreError) -> Uncounted {
     Uncounted { reason: error.to_string(), is_unavailable: !matches!(error, RecordStoreError::Refused(_)) }
 }
 
-impl<L: RecordStore> Counts<L> {
-    pub(crate) fn new(record_store: Arc<L>) -> Counts<L> {
+impl Counts {
+    pub(crate) fn new(record_store: Arc<dyn RecordStore>) -> Counts {
         Counts { record_store, keys: Mutex::default(), leases: LIFETIMES.map(Leases::new) }
     }
 
-    pub(crate) fn record_store(&self) -> &L {
-        &self.record_store
+    pub(crate) fn record_store(&self) -> &dyn RecordStore {
+        &*self.record_store
     }
 
     fn key(&self, key: &str) -> Arc<Key> {
@@ -159,7 +159,7 @@ impl<L: RecordStore> Counts<L> {
     }
 }
 
-impl<L: RecordStore> Counter for &Counts<L> {
+impl Counter for &Counts {
     async fn count(&mut self, name: &str, limit: &Limit, tokens: u32) -> Result<Count, Uncounted> {
         let key = self.key(name);
         loop {

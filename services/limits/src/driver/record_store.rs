@@ -21,15 +21,15 @@ const RULES_LIFETIME: Duration = Duration::from_secs(1);
 type Read = (Instant, Arc<Rules>);
 
 /// Rate limits for teams that have no Quorate cluster.
-pub struct RecordStoreLimits<L> {
-    counts: Counts<L>,
+pub struct RecordStoreLimits {
+    counts: Counts,
     limits: Limits,
     rules: Mutex<BTreeMap<String, Read>>,
 }
 
-impl<L: RecordStore> RecordStoreLimits<L> {
+impl RecordStoreLimits {
     #[must_use]
-    pub fn new(record_store: Arc<L>) -> RecordStoreLimits<L> {
+    pub fn new(record_store: Arc<dyn RecordStore>) -> RecordStoreLimits {
         RecordStoreLimits {
             counts: Counts::new(record_store),
             limits: Limits::default(),
@@ -136,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn envoy_can_set_the_limit_and_the_hits_of_a_descriptor() {
         let store = Arc::new(MemoryRecordStore::default());
-        let processes = [store.clone(), store].map(RecordStoreLimits::new);
+        let processes = [store.clone(), store].map(|store| RecordStoreLimits::new(store));
         let rules = "[[descriptors]]\nkey = 'user'\nrate_limit = { unit = 'day', requests_per_unit = 3 }";
         let define = Request::put("/v1/limits/api").body(Bytes::from(rules)).expect("valid");
         assert_eq!(processes[0].respond(&define).await.status(), 200);

@@ -12,7 +12,7 @@ use crate::{Definition, Filter, Json, Moment, Order, Refusal, Saga, Signal, Stat
 use http::StatusCode;
 use quorate_http::{ErrorCode, Query, Request, Response, json_error, json_response};
 use quorate_idempotency::{Problem, api, fingerprint, optional_key_of};
-use quorate_record_store::{Freshness, RecordStore};
+use quorate_record_store::Freshness;
 use quorate_trace::{SpanKind, TRACEPARENT};
 use quorate_types::TraceContext;
 use serde::Serialize;
@@ -37,11 +37,11 @@ const ANY_NAME: &str = "DEFINITION";
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Handles a request whose path starts with [`PATH`], if the [client](Sagas::for_client) has the right.
-pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Response {
+pub async fn respond(sagas: &Sagas, request: &Request) -> Response {
     route(sagas, request).await.unwrap_or_else(|refusal| refusal)
 }
 
-async fn route(sagas: &Sagas<impl RecordStore>, request: &Request) -> Result<Response, Response> {
+async fn route(sagas: &Sagas, request: &Request) -> Result<Response, Response> {
     let (action, arguments) = ROUTES.find(request.method(), request.uri())?;
     let name = &*arguments.text("name");
     let id = &*arguments.text("id");
@@ -107,12 +107,12 @@ fn denied(right: Right, name: &str) -> Response {
 }
 
 #[expect(clippy::result_large_err, reason = "the caller returns the response at once")]
-fn permit<L>(sagas: &Sagas<L>, right: Right, name: &str) -> Result<(), Response> {
+fn permit(sagas: &Sagas, right: Right, name: &str) -> Result<(), Response> {
     if sagas.client.may(right, name) { Ok(()) } else { Err(denied(right, name)) }
 }
 
 /// Checks that the client has a right for at least one definition.
-async fn permit_any(sagas: &Sagas<impl RecordStore>, right: Right) -> Result<(), Response> {
+async fn permit_any(sagas: &Sagas, right: Right) -> Result<(), Response> {
     if sagas.client.may(right, "") {
         return Ok(());
     }
@@ -124,12 +124,12 @@ async fn permit_any(sagas: &Sagas<impl RecordStore>, right: Right) -> Result<(),
 }
 
 /// The response if a saga does not exist. A user without any such right does not learn that.
-async fn missing(sagas: &Sagas<impl RecordStore>, right: Right) -> Response {
+async fn missing(sagas: &Sagas, right: Right) -> Response {
     permit_any(sagas, right).await.err().unwrap_or_else(|| json_error(ErrorCode::SagaNotFound, NO_SAGA))
 }
 
 /// Checks a right for the definition of a saga.
-async fn permit_saga(sagas: &Sagas<impl RecordStore>, right: Right, id: &str) -> Result<Permit, Response> {
+async fn permit_saga(sagas: &Sagas, right: Right, id: &str) -> Result<Permit, Response> {
     if sagas.client.has_all_rights() {
         return Ok(Permit { filter: Filter::default(), may_read: true });
     }
@@ -155,7 +155,7 @@ fn version(query: &Query) -> Result<Option<u32>, String> {
 }
 
 /// The names that the client may read, with their versions.
-async fn list_definitions(sagas: &Sagas<impl RecordStore>) -> Result<Response, Response> {
+async fn list_definitions(sagas: &Sagas) -> Result<Response, Response> {
     let read = definitions::read(&*sagas.record_store, Freshness::Linearizable).await;
     let (entries, _) = read.map_err(|error| api::failed(&error))?;
     let mut by_name: BTreeMap<&str, [Vec<u32>; 2]> = BTreeMap::new();
@@ -173,11 +173,7 @@ async fn list_definitions(sagas: &Sagas<impl RecordStore>) -> Result<Response, R
 }
 
 /// This version, or the one that a new saga would use.
-async fn get_definition(
-    sagas: &Sagas<impl RecordStore>,
-    name: &str,
-    version: Option<u32>,
-) -> Result<Response, Response> {
+async fn get_definition(sagas: &Sagas, name: &str, version: Option<u32>) -> Result<Response, Response> {
     permit(sagas, Right::ReadDefinition, name)?;
     let versions = sagas.versions(name).await.map_err(|error| failed(&error))?;
     let is_meant =
@@ -187,7 +183,7 @@ async fn get_definition(
     Ok(json_response(StatusCode::OK, &body))
 }
 
-async fn define(sagas: &Sagas<impl RecordStore>, name: &str, body: &[u8]) -> Response {
+async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
     let definition = match Definition::parse(&String::from_utf8_lossy(body)) {
         Ok(definition) => definition,
         Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
@@ -211,7 +207,7 @@ fn id_of(definition: &str, key: &str) -> String {
 }
 
 async fn begin(
-    sagas: &Sagas<impl RecordStore>,
+    sagas: &Sagas,
     definition: &str,
     id: Option<String>,
     query: &Query,
@@ -259,7 +255,7 @@ async fn begin(
     }
 }
 
-async fn get(sagas: &Sagas<impl RecordStore>, id: &str) -> Result<Response, Response> {
+async fn get(sagas: &Sagas, id: &str) -> Result<Response, Response> {
     #[derive(Serialize)]
     struct Shown {
         #[serde(flatten)]
@@ -309,7 +305,7 @@ fn selection(query: &Query) -> Result<(Filter, Page), String> {
 }
 
 /// The sagas that the query selects, without their steps, or their number.
-async fn list(sagas: &Sagas<impl RecordStore>, query: &Query) -> Result<Response, Response> {
+async fn list(sagas: &Sagas, query: &Query) -> Result<Response, Response> {
     permit_any(sagas, Right::Read).await?;
     let (filter, page) = selection(query).map_err(invalid)?;
     if query.has("count") {
@@ -338,7 +334,7 @@ async fn list(sagas: &Sagas<impl RecordStore>, query: &Query) -> Result<Response
 }
 
 /// What an operator wants, from the name of the operation and the body of the request.
-async fn order(sagas: &Sagas<impl RecordStore>, operation: &str, body: &[u8]) -> Result<Order, String> {
+async fn order(sagas: &Sagas, operation: &str, body: &[u8]) -> Result<Order, String> {
     let refuse = |text: &str| Err(text.to_owned());
     let body: Json = match body {
         [] => Json::Null,
@@ -390,12 +386,7 @@ async fn order(sagas: &Sagas<impl RecordStore>, operation: &str, body: &[u8]) ->
 }
 
 /// Carries out an order for one saga.
-async fn carry_out(
-    sagas: &Sagas<impl RecordStore>,
-    id: &str,
-    order: &Order,
-    permit: &Permit,
-) -> Result<Response, Response> {
+async fn carry_out(sagas: &Sagas, id: &str, order: &Order, permit: &Permit) -> Result<Response, Response> {
     match sagas.operate(id, &permit.filter, order).await {
         Ok(true) if permit.may_read => get(sagas, id).await,
         Ok(true) => Ok(json_response(StatusCode::OK, &json!({ "id": id }))),
@@ -410,11 +401,7 @@ async fn carry_out(
 }
 
 /// Carries out an order for a page of the sagas that the query selects.
-async fn operate_all(
-    sagas: &Sagas<impl RecordStore>,
-    query: &Query,
-    body: &[u8],
-) -> Result<Response, Response> {
+async fn operate_all(sagas: &Sagas, query: &Query, body: &[u8]) -> Result<Response, Response> {
     // Filters would reveal what the records contain.
     permit_any(sagas, Right::Read).await?;
     permit_any(sagas, Right::Operate).await?;

@@ -58,7 +58,7 @@ impl Choreographies {
     /// Handles a request for `choreographies/NAME` or `choreographies/NAME/ID`.
     pub(crate) async fn respond(
         &self,
-        record_store: &impl RecordStore,
+        record_store: &dyn RecordStore,
         path: &[&str],
         only_late: bool,
         request: &Request,
@@ -76,7 +76,7 @@ impl Choreographies {
     /// Adds an event to its instance.
     async fn add(
         &self,
-        record_store: &impl RecordStore,
+        record_store: &dyn RecordStore,
         name: &str,
         headers: &HeaderMap,
     ) -> Result<Response, RecordStoreError> {
@@ -124,7 +124,7 @@ impl Choreographies {
 }
 
 async fn define(
-    record_store: &impl RecordStore,
+    record_store: &dyn RecordStore,
     name: &str,
     body: &[u8],
 ) -> Result<Response, RecordStoreError> {
@@ -140,13 +140,13 @@ async fn define(
 
 /// The events that should follow each other. Without a definition, nothing is expected.
 async fn choreography(
-    record_store: &impl RecordStore,
+    record_store: &dyn RecordStore,
     name: &str,
 ) -> Result<Option<Choreography>, RecordStoreError> {
     record_store.get(&format!("{CHOREOGRAPHIES}{name}")).await?.as_ref().map(read).transpose()
 }
 
-async fn show(record_store: &impl RecordStore, name: &str, id: &str) -> Result<Response, RecordStoreError> {
+async fn show(record_store: &dyn RecordStore, name: &str, id: &str) -> Result<Response, RecordStoreError> {
     let Some(entry) = record_store.get(&format!("{INSTANCES}{name}/{}", escaped(id))).await? else {
         return Ok(json_error(ErrorCode::InstanceNotFound, "there was no event about this"));
     };
@@ -158,7 +158,7 @@ async fn show(record_store: &impl RecordStore, name: &str, id: &str) -> Result<R
 
 /// The instances that wait for an event.
 async fn list(
-    record_store: &impl RecordStore,
+    record_store: &dyn RecordStore,
     name: &str,
     only_late: bool,
 ) -> Result<Response, RecordStoreError> {

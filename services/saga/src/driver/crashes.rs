@@ -76,7 +76,7 @@ impl Crashes {
     /// [`RecordStoreError`]; some of them may not be parked yet.
     pub(crate) async fn park(
         &self,
-        record_store: &impl RecordStore,
+        record_store: &dyn RecordStore,
         node: &str,
     ) -> Result<(), RecordStoreError> {
         let earlier = self.earlier.hold().clone();
@@ -120,7 +120,7 @@ impl SagaRecorder for Crashes {
 }
 
 /// Changes the record without the coordinator, which may have the bug.
-async fn park(record_store: &impl RecordStore, node: &str, id: &str) -> Result<(), RecordStoreError> {
+async fn park(record_store: &dyn RecordStore, node: &str, id: &str) -> Result<(), RecordStoreError> {
     let key = running_key(id);
     let Some(entry) = record_store.get(&key).await? else { return Ok(()) };
     let Ok(mut saga) = serde_json::from_slice::<Saga>(&entry.value) else { return Ok(()) };
@@ -166,10 +166,7 @@ mod tests {
     const DEFINITION: &str =
         "[saga]\nname = \"o\"\n[[step]]\nname = \"a\"\nkind = \"pivot\"\ncall = \"http://a/\"";
 
-    async fn start(
-        record_store: &Arc<MemoryRecordStore>,
-        inputs: [(&str, Json); 2],
-    ) -> Sagas<MemoryRecordStore> {
+    async fn start(record_store: &Arc<MemoryRecordStore>, inputs: [(&str, Json); 2]) -> Sagas {
         let sagas = Sagas::start("n1".to_owned(), record_store.clone(), Options::default()).unwrap();
         sagas.define(&Definition::parse(DEFINITION).unwrap()).await.unwrap();
         let sagas = sagas.for_client(Client::new(Some("ann".to_owned()), |_, _| true));

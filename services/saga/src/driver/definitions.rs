@@ -45,7 +45,7 @@ pub(crate) fn parse(entry: &Entry) -> Option<StoredDefinition> {
 
 /// The stored versions, as far as a node has memory for them, and how much of it is left.
 pub(crate) async fn read(
-    record_store: &impl RecordStore,
+    record_store: &dyn RecordStore,
     freshness: Freshness,
 ) -> Result<(Vec<Entry>, usize), RecordStoreError> {
     let mut entries = Vec::new();
@@ -67,7 +67,7 @@ pub(crate) async fn read(
 }
 
 /// Whether a step may wait for events. An idle node asks this every second, so it parses nothing.
-pub(crate) async fn have_replies(record_store: &impl RecordStore) -> bool {
+pub(crate) async fn have_replies(record_store: &dyn RecordStore) -> bool {
     let has_field =
         |entry: &Entry| str::from_utf8(&entry.value).is_ok_and(|text| text.contains("\"replies\":"));
     read(record_store, Freshness::Local).await.is_ok_and(|(entries, _)| entries.iter().any(has_field))

@@ -61,8 +61,8 @@ pub struct Options {
 }
 
 /// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
-pub struct Sagas<L> {
-    pub(crate) record_store: Arc<L>,
+pub struct Sagas {
+    pub(crate) record_store: Arc<dyn RecordStore>,
     pub(crate) choreographies: Arc<Choreographies>,
     pub(crate) caller: Arc<Caller>,
     pub(crate) counters: Arc<Counters>,
@@ -72,7 +72,7 @@ pub struct Sagas<L> {
     keeper: Option<mpsc::Sender<Request>>,
 }
 
-impl<L> Sagas<L> {
+impl Sagas {
     /// A clone for the requests of a client. Sagas record who started them. Lists contain only what it may read, and
     /// the [API](super::api) checks all other rights.
     #[must_use]
@@ -99,13 +99,13 @@ impl<L> Sagas<L> {
     }
 }
 
-impl<L> Clone for Sagas<L> {
+impl Clone for Sagas {
     fn clone(&self) -> Self {
         self.for_client(self.client.clone())
     }
 }
 
-impl<L> std::fmt::Debug for Sagas<L> {
+impl std::fmt::Debug for Sagas {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Sagas").finish_non_exhaustive()
     }
@@ -167,12 +167,12 @@ pub enum SagaError {
     UnknownPage,
 }
 
-impl<L: RecordStore> Sagas<L> {
+impl Sagas {
     /// Starts the thread that drives the sagas of `node`.
     ///
     /// # Errors
     /// If the file with the credentials is invalid, or the operating system has no more threads or files.
-    pub fn start(node: String, record_store: Arc<L>, options: Options) -> io::Result<Sagas<L>> {
+    pub fn start(node: String, record_store: Arc<dyn RecordStore>, options: Options) -> io::Result<Sagas> {
         let (sagas, engine) = Sagas::with_engine(node, record_store, options)?;
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -182,9 +182,9 @@ impl<L: RecordStore> Sagas<L> {
 
     pub(crate) fn with_engine(
         node: String,
-        record_store: Arc<L>,
+        record_store: Arc<dyn RecordStore>,
         options: Options,
-    ) -> io::Result<(Sagas<L>, Engine<L>)> {
+    ) -> io::Result<(Sagas, Engine)> {
         let (keeper, requests) = mpsc::channel(REQUESTS_MAX);
         let credentials = CredentialsFile::open(options.credentials).map_err(io::Error::other)?;
         let own = Sagas {

@@ -22,7 +22,7 @@ const AHEAD_MS: u64 = 2_000;
 const RECORD_LEN_MAX_BYTES: usize = 96 << 20;
 
 /// Whether a driver may have something to do. This only reads the node's own data.
-pub(crate) async fn is_needed(record_store: &impl RecordStore) -> bool {
+pub(crate) async fn is_needed(record_store: &dyn RecordStore) -> bool {
     let first = async |prefix| record_store.scan(prefix, "", 1, Freshness::Local).await.ok()?.pop();
     let is_soon = |entry: Entry| due_at_ms(&entry).is_none_or(|due_ms| due_ms <= now_ms() + AHEAD_MS);
     first(DRIVEN).await.is_some()
@@ -31,13 +31,13 @@ pub(crate) async fn is_needed(record_store: &impl RecordStore) -> bool {
 }
 
 /// The epochs of all drivers whose lease has not expired.
-pub(crate) async fn drivers(record_store: &impl RecordStore) -> Result<Vec<i64>, RecordStoreError> {
+pub(crate) async fn drivers(record_store: &dyn RecordStore) -> Result<Vec<i64>, RecordStoreError> {
     let entries = record_store.scan(DRIVERS, "", PAGE_LEN, Freshness::Local).await?;
     Ok(entries.iter().map(|entry| entry.revision).collect())
 }
 
 /// The entries of all sagas that do not wait. Their number is limited by what the nodes can drive.
-pub(crate) async fn driven(record_store: &impl RecordStore) -> Result<Vec<Entry>, RecordStoreError> {
+pub(crate) async fn driven(record_store: &dyn RecordStore) -> Result<Vec<Entry>, RecordStoreError> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {
         let after = entries.last().map_or("", |last| &last.key);
@@ -65,7 +65,7 @@ pub(crate) struct Due {
     pub(crate) next_ms: Option<u64>,
 }
 
-pub(crate) async fn due(record_store: &impl RecordStore, turns: &Turns) -> Result<Due, RecordStoreError> {
+pub(crate) async fn due(record_store: &dyn RecordStore, turns: &Turns) -> Result<Due, RecordStoreError> {
     let mut due = Due::default();
     let mut after = String::new();
     let mut read = 0;
@@ -96,7 +96,7 @@ pub(crate) async fn due(record_store: &impl RecordStore, turns: &Turns) -> Resul
 
 /// The record that an entry of the index lists, with its revision. `None` if the saga has changed meanwhile.
 pub(crate) async fn listed(
-    record_store: &impl RecordStore,
+    record_store: &dyn RecordStore,
     entry: &Entry,
 ) -> Result<Option<(Saga, i64)>, RecordStoreError> {
     let key = running_key(id_of(entry));

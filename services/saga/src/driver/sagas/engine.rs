@@ -83,17 +83,17 @@ enum Event {
     Retention(Duration, Result<i64, RecordStoreError>),
 }
 
-pub(crate) struct Engine<L> {
+pub(crate) struct Engine {
     pub(crate) node: String,
     /// For the requests of its own tasks. It does not keep the engine running.
-    pub(crate) sagas: Sagas<L>,
+    pub(crate) sagas: Sagas,
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) crashes: Arc<Crashes>,
 }
 
 /// This node as a registered driver. When it is dropped, everything that it was doing is forgotten.
-struct Driver<L> {
-    sagas: Sagas<L>,
+struct Driver {
+    sagas: Sagas,
     coordinator: Coordinator,
     clock: Clock,
     epoch: i64,
@@ -144,7 +144,7 @@ impl Clock {
     }
 }
 
-impl<L: RecordStore> Engine<L> {
+impl Engine {
     /// Runs until nobody can send requests anymore. After a panic, it forgets its sagas and begins again.
     pub(crate) fn run(mut self, runtime: &Runtime) {
         while catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.serve()))).is_err() {
@@ -189,7 +189,7 @@ impl<L: RecordStore> Engine<L> {
         }
     }
 
-    async fn register(&self) -> Result<Driver<L>, RecordStoreError> {
+    async fn register(&self) -> Result<Driver, RecordStoreError> {
         self.crashes.park(&*self.sagas.record_store, &self.node).await?;
         let lease = self.sagas.record_store.lease(LEASE).await?;
         let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
@@ -227,7 +227,7 @@ impl<L: RecordStore> Engine<L> {
     }
 
     /// Drives sagas until the lease is lost, or there is nothing left to do.
-    async fn drive(&mut self, driver: &mut Driver<L>) {
+    async fn drive(&mut self, driver: &mut Driver) {
         let mut rounds = interval(MAINTENANCE);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -261,7 +261,7 @@ impl<L: RecordStore> Engine<L> {
     }
 }
 
-impl<L: RecordStore> Driver<L> {
+impl Driver {
     fn on_request(&mut self, request: Request) {
         self.last_request += 1;
         let number = self.last_request;
@@ -507,7 +507,7 @@ impl<L: RecordStore> Driver<L> {
     }
 }
 
-async fn save(record_store: &impl RecordStore, commit: Commit) -> Input {
+async fn save(record_store: &dyn RecordStore, commit: Commit) -> Input {
     match record_store.commit(commit).await {
         Ok(Committed::At(revision)) => Input::Committed { revision },
         Ok(Committed::Conflict(keys)) => Input::Conflict { keys },
@@ -527,7 +527,7 @@ async fn save(record_store: &impl RecordStore, commit: Commit) -> Input {
     }
 }
 
-async fn load(record_store: &impl RecordStore, id: String) -> Input {
+async fn load(record_store: &dyn RecordStore, id: String) -> Input {
     loop {
         match find(record_store, &id).await {
             Ok(entry) => {
@@ -544,7 +544,7 @@ async fn load(record_store: &impl RecordStore, id: String) -> Input {
 
 /// The record of a saga. One that is not running had ended before, if it ever existed.
 pub(crate) async fn find(
-    record_store: &impl RecordStore,
+    record_store: &dyn RecordStore,
     id: &str,
 ) -> Result<Option<Entry>, RecordStoreError> {
     match record_store.get(&running_key(id)).await? {

@@ -8,7 +8,7 @@ use crate::driver::brokers::address;
 use crate::driver::caller::{SAGA_ID, SAGA_STEP};
 use crate::keys::POSITIONS;
 use crate::{Filter, Json, NoSignal, Order, Refusal, Reply, is_valid_id};
-use quorate_record_store::{Commit, RecordStore, Write};
+use quorate_record_store::{Commit, Write};
 use quorate_relay::{Message, Partition, Source};
 use quorate_trace::{SpanKind, TRACEPARENT};
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
     Some((id, Delivery { reply: Reply { url: url.to_owned(), step, kind, payload }, traceparent }))
 }
 
-impl<L: RecordStore> Sagas<L> {
+impl Sagas {
     /// Gives the events of a topic or stream to their sagas. It never ends.
     pub(crate) async fn read_replies(self, url: String) -> Infallible {
         let mut logged_at: Option<Instant> = None;

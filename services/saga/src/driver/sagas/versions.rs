@@ -11,9 +11,7 @@ use crate::driver::definitions::{DELETED, PAGE_LEN, is_deleted, is_removed, name
 use crate::keys::VERSION_MAX;
 use crate::{Definition, RUNNING, Refusal, StoredDefinition, definition_key};
 use quorate_http::parsed_len_bytes;
-use quorate_record_store::{
-    Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
-};
+use quorate_record_store::{Commit, Committed, Condition, Entry, Freshness, RecordStoreError, Write};
 use quorate_types::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -36,7 +34,7 @@ fn versions_of(entries: Vec<Entry>, name: &str) -> Vec<(u32, Entry)> {
     entries.into_iter().filter_map(own).collect()
 }
 
-impl<L: RecordStore> Sagas<L> {
+impl Sagas {
     /// Saves a definition, and returns its version. If the newest version is the same, nothing changes. Running sagas
     /// keep the version that they were started with.
     ///
