@@ -179,7 +179,7 @@ impl Core {
     /// Gives a write its number, and a new one if its session has expired.
     async fn numbered(&self, call: Rpc, deadline: Instant, send: &Attempt<'_>) -> Result<(), Error> {
         for is_last in [false, true] {
-            let number = if call.may_be_numbered { self.number(deadline).await? } else { None };
+            let number = if call.may_be_numbered { self.number(call, deadline).await? } else { None };
             let outcome = self.attempts(call, deadline, number.as_ref(), send).await;
             let message = match &outcome {
                 Err(Error::Refused { source, .. } | Error::OutcomeUnknown { source, .. }) => source.message(),
@@ -198,7 +198,7 @@ impl Core {
     }
 
     /// A number for a write, or none if it can be sent only once.
-    async fn number(&self, deadline: Instant) -> Result<Option<Number<'_>>, Error> {
+    async fn number(&self, call: Rpc, deadline: Instant) -> Result<Option<Number<'_>>, Error> {
         if !self.config.exactly_once {
             return Ok(None);
         }
@@ -209,7 +209,7 @@ impl Core {
                 Allocation::MustOpen => {
                     let _opening = self.once.opening.lock().await;
                     if self.once.must_open() {
-                        self.open_session(deadline).await?;
+                        self.open_session(call, deadline).await?;
                     }
                 }
             }
@@ -217,7 +217,7 @@ impl Core {
         Ok(None)
     }
 
-    async fn open_session(&self, deadline: Instant) -> Result<(), Error> {
+    async fn open_session(&self, write: Rpc, deadline: Instant) -> Result<(), Error> {
         let send = |channel: Channel, mut headers: Request<()>| -> Sending<'_> {
             headers.metadata_mut().insert(once::HEADER, MetadataValue::from_static(once::OPEN));
             Box::pin(async {
@@ -228,7 +228,8 @@ impl Core {
                 Ok(response.into_parts().0)
             })
         };
-        let call = Rpc::read("open a write session");
+        // An error names what the caller has requested. That write was not sent, so nothing was changed.
+        let call = Rpc::read(write.name);
         match self.attempts(call, deadline, None, &send).await {
             Err(Error::Refused { .. }) => {
                 // A user without this permission can still write.

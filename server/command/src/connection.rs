@@ -82,8 +82,6 @@ impl ConnectionArgs {
     ) -> Result<Client, Failure> {
         let mut config = Config::new(endpoints.iter().cloned());
         config.timeout = self.timeout.unwrap_or(TIMEOUT);
-        // A command sends a single write, so a write session would cost more than it gains.
-        config.exactly_once = false;
         config.tls = self.tls.options();
         config.keyspace.clone_from(&self.keyspace);
         config.user = self.user()?;
