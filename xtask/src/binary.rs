@@ -16,7 +16,7 @@ pub fn build(root: &Path) -> Result<PathBuf, String> {
 /// # Errors
 /// If it does not build.
 pub fn build_from(root: &Path, source: &Path, more: &[&str]) -> Result<PathBuf, String> {
-    let which = ["--locked", "--profile", "test", "--package", "quorate-cli", "--bin", "quorate"];
+    let which = ["--locked", "--bin", "quorate"];
     let built = dir(root, None);
     let target = target(root).display().to_string();
     steps::cargo(source, &[&["build"][..], &which, more].concat(), &[("CARGO_TARGET_DIR", &target)])?;

@@ -9,9 +9,6 @@ use std::process::Command;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-const TESTS: [&str; 2] = ["--workspace", "--locked"];
-/// The targets that are built for each change. Only `--full` runs the examples in the documentation.
-const DAILY: [&str; 4] = ["--lib", "--bins", "--tests", "--examples"];
 /// These mostly wait, so they run at the same time.
 const BESIDE_ETCD_DIFF: [(&str, &[&str]); 4] = [
     ("etcd-programs", &["--smoke"]),
@@ -36,11 +33,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let lints = ("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
     let cargo = |command, rest: &[&str], more: &[(&str, &str)]| {
         let environment = [&[("RUSTC_WORKSPACE_WRAPPER", driver.as_str()), lints], more].concat();
-        steps::cargo_command(root, &[&[command][..], &profile, rest].concat(), &environment)
+        steps::cargo_command(root, &[&[command, "--locked"][..], &profile, rest].concat(), &environment)
     };
     let installation = RefCell::new(Some(thread::spawn(install_programs)));
-    let which: &[&str] = if is_full { &[] } else { &DAILY };
-    let tests = |more: &[&str]| steps::run(&mut cargo("test", &[&TESTS[..], which, more].concat(), &[]));
+    let tests = |more: &[&str]| steps::run(&mut cargo("test", more, &[]));
     let beside_tests = beside_tests(&programs)?;
     let running = RefCell::new(BTreeMap::new());
     let start = |name: &'static str, command: Command| -> Result<(), String> {
@@ -50,10 +46,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     };
     let finish = |name: &str| running.borrow_mut().remove(name).map_or(Ok(()), Background::finish);
     let always: [Step<'_>; 16] = [
-        ("tidy", &|| {
-            tidy::run(root)?;
-            steps::cargo(&root.join(steps::CHECKERS), &["fetch", "--quiet", "--locked"], &[])
-        }),
+        ("tidy", &|| tidy::run(root)),
         ("format", &|| steps::cargo(root, &["fmt", "--all", "--", "--check"], &[])),
         ("build", &|| {
             tests(&["--no-run"])?;
@@ -61,7 +54,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             // `cargo doc` would check all dependencies once more.
             let rustdoc = root.join("xtask/rustdoc");
             let rustdoc = [("RUSTDOC", &*rustdoc.to_string_lossy())];
-            start("docs", low_priority(&cargo("test", &[&TESTS[..], &["--doc"]].concat(), &rustdoc)))
+            start("docs", low_priority(&cargo("test", &["--doc"], &rustdoc)))
         }),
         ("tests", &|| {
             installation.take().map(JoinHandle::join);
@@ -87,14 +80,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         ("commands", &|| interop::run_built(interop::built(&programs, "doc-commands", &[]))),
         ("faults", &|| interop::run_built(interop::built(&programs, "faults", &["--smoke"]))),
     ];
-    let long: [Step<'_>; 5] = [
-        ("checkers", &|| steps::check_checkers(root)),
+    let long: [Step<'_>; 4] = [
         ("etcd-suite", &|| interop::run_built(interop::built(&programs, "etcd-suite", &[]))),
         ("kafka", &|| interop::run_built(interop::built(&programs, "kafka", &[]))),
         ("chart", &|| interop::run_built(interop::built(&programs, "chart", &[]))),
         ("bugs", &|| sim::run(root, &["--all-bugs".to_owned()])),
     ];
-    steps::counting_skipped(root, || run_all(always.iter().chain(long.iter().filter(|_| is_full))))
+    run_all(always.iter().chain(long.iter().filter(|_| is_full)))
 }
 
 fn etcd_diff(programs: &Path, is_full: bool) -> Command {
@@ -125,8 +117,9 @@ fn install_programs() {
         packages::offer(&[package]);
     }
     for package in [conda::REDIS, conda::VALKEY] {
-        // If this fails, the tests that need it try again and report the error.
-        let _ = conda::install(&crate::repository(), package);
+        if let Err(reason) = conda::install(&crate::repository(), package) {
+            println!("some checks are skipped: {reason}");
+        }
     }
 }
 

@@ -12,13 +12,12 @@ struct Command {
 }
 
 /// In the order of `cargo xtask help`.
-const COMMANDS: [Command; 9] = [
+const COMMANDS: [Command; 8] = [
     Command {
         name: "ci",
         about: "run all checks for a change, without changing files; `--full` adds the slow ones",
         run: ci::run,
     },
-    Command { name: "test", about: "run all tests; arguments go to `cargo test`", run: steps::test },
     Command {
         name: "tidy",
         about: "check rules that the compiler and clippy cannot check",
@@ -31,8 +30,8 @@ const COMMANDS: [Command; 9] = [
     },
     Command {
         name: "deny",
-        about: "check the licenses, duplicates and sources of dependencies",
-        run: |root, _| deny::run(root),
+        about: "check the licenses, duplicates and sources of dependencies; `--advisories` looks for known vulnerabilities",
+        run: deny::run,
     },
     Command { name: "fix", about: "format, and apply clippy's suggestions", run: |root, _| steps::fix(root) },
     Command {
@@ -58,9 +57,9 @@ pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     own.chain(INTEROP_TESTS.iter().map(|test| (test.name, test.about)))
 }
 
-/// Whether to print help instead of running the command. `test`, `sim` and `fuzz` handle `--help` themselves.
+/// Whether to print help instead of running the command. `sim` and `fuzz` handle `--help` themselves.
 fn asks_for_help(name: &str, arguments: &[String]) -> bool {
-    !["test", "sim", "fuzz"].contains(&name)
+    !["sim", "fuzz"].contains(&name)
         && arguments.iter().any(|argument| argument == "--help" || argument == "-h")
 }
 

@@ -9,9 +9,17 @@ use std::process::Command;
 pub const REDIS: &str = "redis-server=8.8.0";
 pub const VALKEY: &str = "valkey-server=9.1.0";
 
+const DIR: &str = "target/conda";
 const MICROMAMBA: &str = "micromamba";
 const HOW_TO_GET_IT: &str =
     "https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html";
+
+/// The directory with the programs of a package, if [`install`] has installed it.
+#[must_use]
+pub fn installed(root: &Path, package: &str) -> Option<PathBuf> {
+    let programs = root.join(DIR).join(package).join("bin");
+    programs.exists().then_some(programs)
+}
 
 /// Installs a package such as `coredns=1.8.4` below `target/conda`, unless it is there. Returns the directory of its
 /// programs. Several threads and processes can call this at the same time.
@@ -19,7 +27,7 @@ const HOW_TO_GET_IT: &str =
 /// # Errors
 /// If `micromamba` is missing or fails.
 pub fn install(root: &Path, package: &str) -> Result<PathBuf, String> {
-    let all = root.join("target/conda");
+    let all = root.join(DIR);
     let dir = all.join(package);
     if !dir.exists() {
         if !has_micromamba() {

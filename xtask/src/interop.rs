@@ -137,7 +137,7 @@ pub const INTEROP_TESTS: [Trial; 29] = [
 /// # Errors
 /// As [`steps::cargo`].
 pub fn run(root: &Path, name: &str, arguments: &[String]) -> Result<(), String> {
-    let start = ["run", "--quiet", "--locked", "--package", "quorate-interop", "--", name];
+    let start = ["run", "--quiet", "--locked", "--bin", "interop", "--", name];
     let arguments = arguments.iter().map(String::as_str);
     steps::cargo(root, &start.into_iter().chain(arguments).collect::<Vec<_>>(), &[])
 }

@@ -4,51 +4,6 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 
-/// The workspace of the history checkers.
-pub const CHECKERS: &str = "tools/check";
-
-/// Runs the tests of the main workspace.
-///
-/// # Errors
-/// If a test failed.
-pub fn test(root: &Path, arguments: &[String]) -> Result<(), String> {
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    counting_skipped(root, || cargo(root, &[&["test"][..], scope(&arguments), &arguments].concat(), &[]))
-}
-
-/// Runs tests, and then lists those that were skipped because a program or a permission is missing.
-///
-/// # Errors
-/// The errors of `tests`.
-pub fn counting_skipped(root: &Path, tests: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
-    // `quorate_processes::skip` writes it.
-    let file = root.join("target/skipped-tests.txt");
-    let _ = std::fs::remove_file(&file);
-    let outcome = tests();
-    let skipped = std::fs::read_to_string(&file).unwrap_or_default();
-    println!("── skipped tests: {}", skipped.lines().count());
-    skipped.lines().for_each(|line| println!("   {line}"));
-    outcome
-}
-
-/// `--workspace` would make cargo ignore the selected packages.
-fn scope(arguments: &[&str]) -> &'static [&'static str] {
-    let mut own = arguments.iter().take_while(|argument| **argument != "--");
-    let selects = own.any(|argument| argument.starts_with("-p") || argument.starts_with("--package"));
-    if selects { &[] } else { &["--workspace"] }
-}
-
-/// Runs clippy and the tests of the history checkers.
-///
-/// # Errors
-/// What failed.
-pub fn check_checkers(root: &Path) -> Result<(), String> {
-    let dir = root.join(CHECKERS);
-    cargo(&dir, &["clippy", "--all-targets", "--locked", "--", "-D", "warnings"], &[])?;
-    cargo(&dir, &["doc", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])?;
-    cargo(&dir, &["test", "--locked"], &[])
-}
-
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..5000";
 /// The names and arguments of these simulations. All guarantees must hold, and the coverage points must be reached. Few
@@ -142,17 +97,5 @@ pub fn run(command: &mut Command) -> Result<(), String> {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{command:?}: {status}")),
         Err(source) => Err(format!("{command:?}: {source}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::scope;
-
-    #[test]
-    fn a_selected_package_is_tested_alone() {
-        assert_eq!(scope(&["-p", "quorate-kv"]), [""; 0]);
-        assert_eq!(scope(&["--package=quorate-kv"]), [""; 0]);
-        assert_eq!(scope(&["name", "--", "--package"]), ["--workspace"]);
     }
 }

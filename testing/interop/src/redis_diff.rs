@@ -78,6 +78,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 /// # Errors
 /// If it cannot be installed.
 pub fn start_redis() -> Result<Server, String> {
+    xtask::conda::install(&xtask::repository(), xtask::conda::REDIS)?;
     Server::reference(&[]).ok_or_else(|| "Redis cannot be installed".to_owned())
 }
 

@@ -83,7 +83,7 @@ fn build_both(root: &Path, commit: &str) -> Result<(PathBuf, PathBuf), String> {
         git(root, &["worktree", "add", "--quiet", "--force", "--detach", &path, commit])?;
     }
     let old = build(root, &source, "old", &[])?;
-    let more = ["--package", "quorate-membership", "--features", "quorate-membership/next-version"];
+    let more = ["--features", "quorate-membership/next-version"];
     Ok((old, build(root, root, "new", &more)?))
 }
 

@@ -31,21 +31,24 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Starts the Redis whose replies are the reference, or [skips](quorate_processes::skip) the test if it cannot be
+    /// Starts the Redis whose replies are the reference, or [skips](quorate_processes::skip) the test if it is not
     /// installed.
     #[must_use]
     pub fn reference(settings: &[&str]) -> Option<Server> {
-        Server::install(conda::REDIS, "redis-server", settings)
+        Server::of_package(conda::REDIS, "redis-server", settings)
     }
 
     /// The same with Valkey, for what only it has.
     #[must_use]
     pub fn valkey() -> Option<Server> {
-        Server::install(conda::VALKEY, "valkey-server", &[])
+        Server::of_package(conda::VALKEY, "valkey-server", &[])
     }
 
-    fn install(package: &str, program: &str, settings: &[&str]) -> Option<Server> {
-        let programs = conda::install(&xtask::repository(), package).map_err(quorate_processes::skip).ok()?;
+    fn of_package(package: &str, program: &str, settings: &[&str]) -> Option<Server> {
+        let Some(programs) = conda::installed(&xtask::repository(), package) else {
+            quorate_processes::skip(format!("{package} is not installed"));
+            return None;
+        };
         Some(Server::spawn(&programs.join(program), settings))
     }
 

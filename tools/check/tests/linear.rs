@@ -1,8 +1,6 @@
 //! Compares the linearizability search with a reference that tries every order.
 
-mod linear_models;
-
-use linear_models::{Counter, Few, Plan, Queue, Switches, random_items, random_run, register};
+use crate::linear_models::{Counter, Few, Plan, Queue, Switches, random_items, random_run, register};
 use quorate_check::history::{OpId, Point, SessionId};
 use quorate_check::limits::{Budget, Exhausted, InTurn, Limits, Runner};
 use quorate_check::linear::{self, SearchOptions};

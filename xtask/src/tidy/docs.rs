@@ -86,7 +86,7 @@ fn bad_path(tree: &Tree, line: &str) -> Option<String> {
 /// The command on the line, if it should exist but does not.
 fn bad_command(tree: &Tree, line: &str) -> Option<String> {
     let line = line.trim_start().trim_start_matches("$ ");
-    let (sort, rest) = ["cargo xtask ", "cargo run --release -- ", "quorate ", "target/release/quorate "]
+    let (sort, rest) = ["cargo xtask ", "cargo run -- ", "quorate ", "target/release/quorate "]
         .iter()
         .find_map(|start| Some((*start, line.strip_prefix(start)?)))?;
     let name = rest
@@ -127,10 +127,7 @@ mod tests {
     fn what_exists_passes() {
         assert_eq!(objections("docs/a.md", "`store/data/kv/src/lib.rs:3`"), 0);
         assert_eq!(
-            objections(
-                "README.md",
-                "```sh\ncargo xtask ci\nquorate up --nodes 3\ncargo run --release -- up\nls\n```"
-            ),
+            objections("README.md", "```sh\ncargo xtask ci\nquorate up --nodes 3\ncargo run -- up\nls\n```"),
             0
         );
         assert_eq!(objections("docs/a.md", "`store/<name>` `services/*/Cargo.toml`"), 0);

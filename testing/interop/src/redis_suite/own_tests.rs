@@ -109,6 +109,7 @@ pub fn fetch(root: &Path) -> Result<PathBuf, String> {
 /// The tests that pass with Valkey and not with the endpoint, unless that is documented.
 pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint) -> Result<(), String> {
     packages::need(&["tcl"])?;
+    xtask::conda::install(&xtask::repository(), xtask::conda::VALKEY)?;
     let valkey = Server::valkey().ok_or("Valkey cannot be installed")?;
     let redis = start_redis()?;
     let source =

@@ -5,8 +5,8 @@
 //! lack or repeat elements, and results are exchanged between processes. Each level must have the correct verdict, and
 //! its proof must be confirmed.
 
+use super::generate;
 use super::{judge, seeds};
-use crate::generate;
 use quorate_check::explain::verify::{Check, Flaw, Objects, Txns};
 use quorate_check::format;
 use quorate_check::history::{History, OpId, Outcome, Value};

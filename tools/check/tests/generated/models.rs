@@ -1,6 +1,6 @@
 //! Compares the models with simulated objects that share no code with them.
 
-use crate::generate::{Objects, Rng, mutate, objects};
+use super::generate::{Objects, Rng, mutate, objects};
 use quorate_check::history::{History, Outcome};
 use quorate_check::limits::Budget;
 use quorate_check::model::{Calls, Item, Kind, States};

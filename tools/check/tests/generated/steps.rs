@@ -1,6 +1,6 @@
 //! Which steps each model accepts and rejects.
 
-use crate::generate::{Fault, Transactions, transactions};
+use super::generate::{Fault, Transactions, transactions};
 use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::limits::Budget;
 use quorate_check::model::{Access, Algorithm, Calls, Kind, RateLimiter};

@@ -1,6 +1,6 @@
 //! Tests the workloads with examples and simple reference implementations.
 
-use crate::generate::{Fault, Rng, Transactions, transactions};
+use super::generate::{Fault, Rng, Transactions, transactions};
 use quorate_check::history::{Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value};
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;

@@ -1,7 +1,7 @@
 //! Checks generated histories with all checkers: correct ones hold, every proof is confirmed or at least not refuted,
 //! added faults are found, and neither names nor the order of events matter.
 //!
-//! A failing test prints its seed. `JUDGE_SEED=n cargo test --test generated` runs only this seed.
+//! A failing test prints its seed. `JUDGE_SEED=n cargo test -p quorate-check generated` runs only this seed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
