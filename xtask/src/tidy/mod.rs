@@ -6,6 +6,7 @@
 
 mod cycles;
 mod docs;
+mod features;
 mod layers;
 mod lines;
 mod manifests;
@@ -47,7 +48,7 @@ impl fmt::Display for Violation {
 
 type Rule = fn(&Tree) -> Vec<Violation>;
 
-const RULES: [(&str, Rule); 10] = [
+const RULES: [(&str, Rule); 11] = [
     ("layers: crates depend only on lower folders", layers::check),
     ("purity: cores do no input or output", purity::check),
     ("cycles: modules do not depend on each other in cycles", cycles::check),
@@ -55,6 +56,7 @@ const RULES: [(&str, Rule); 10] = [
     ("lines: short lines", lines::check),
     ("names: every module and type says what it is", names::check),
     ("manifests: one set of lints, all tests run", manifests::check),
+    ("features: all tests use one build of each library", features::check),
     ("words: no open ends, no private registries", words::check),
     ("docs: paths and commands exist", docs::check),
     ("numbers: documents agree with constants, the README is short", numbers::check),
