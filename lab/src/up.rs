@@ -410,6 +410,9 @@ impl Args {
         let is_found = !self.ephemeral && self.data == Path::new(DATA_DIR);
         let flag = if is_found { String::new() } else { format!(" --endpoints {}", endpoints.join(",")) };
         println!("  {program} status{flag}");
+        if let Some(notice) = quorate_command::SLOW_BUILD {
+            println!("\n{notice}");
+        }
         let resumes = if self.ephemeral { "" } else { "; the same command resumes it" };
         println!("\nCtrl-C stops the cluster{resumes}.");
     }

@@ -127,6 +127,9 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
         growing: tokio::sync::Mutex::default(),
         shown,
     });
+    if let Some(notice) = quorate_command::SLOW_BUILD {
+        println!("{notice}\n");
+    }
     println!(
         "The lab is ready: open http://{address}/ in a browser.\n\nCtrl-C stops it and deletes its data."
     );

@@ -9,3 +9,12 @@ pub mod connection;
 pub mod failure;
 pub mod logging;
 pub mod output;
+
+/// What commands say if this build is much slower than a release. `None` in a release.
+pub const SLOW_BUILD: Option<&str> = if cfg!(debug_assertions) {
+    Some(
+        "This is a development build, which is several times slower. For full speed: cargo install --locked --path cli",
+    )
+} else {
+    None
+};

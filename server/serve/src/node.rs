@@ -217,6 +217,9 @@ impl Args {
     pub(crate) async fn go(mut self, unknown_variables: Vec<String>) -> Result<(), Failure> {
         let declarations = self.read_file()?;
         self.options.log.start("info")?;
+        if let Some(notice) = quorate_command::SLOW_BUILD {
+            tracing::info!("{notice}");
+        }
         for variable in unknown_variables {
             tracing::warn!(variable, "ignoring an unknown variable: `quorate serve --help` lists all names");
         }

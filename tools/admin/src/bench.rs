@@ -154,6 +154,9 @@ fn at_least_one() -> RangedU64ValueParser<usize> {
 
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
+        if let Some(notice) = quorate_command::SLOW_BUILD {
+            eprintln!("{notice}");
+        }
         let json = self.json;
         let token = self.login_token()?;
         let report = bench::run(&Options { token, ..self.options() })?;
