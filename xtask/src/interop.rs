@@ -161,3 +161,18 @@ pub fn run_built(mut command: Command) -> Result<(), String> {
     }
     Err(format!("{command:?}: {ended}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::INTEROP_TESTS;
+
+    #[test]
+    fn the_scheduled_workflow_runs_each_trial() {
+        let workflow = include_str!("../../.github/workflows/scheduled.yml");
+        let commands = workflow.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(' ').next());
+        let commands: Vec<&str> = commands.collect();
+        for trial in INTEROP_TESTS {
+            assert!(commands.contains(&trial.name), "add `{}` to scheduled.yml", trial.name);
+        }
+    }
+}
