@@ -79,8 +79,8 @@ impl<A: Copy + Debug> Routes<A> {
                 allowed.push(operation.method);
                 continue;
             }
-            let known = operation.parameters.iter().filter(|one| one.location == Location::Query);
-            return match Query::of(uri).only(&known.map(|one| one.name).collect::<Vec<_>>()) {
+            let known = operation.parameters.iter().filter(|parameter| parameter.location == Location::Query);
+            return match Query::of(uri).only(&known.map(|parameter| parameter.name).collect::<Vec<_>>()) {
                 Ok(query) => Ok((*action, Arguments { path, query })),
                 Err(text) => Err(json_error(ErrorCode::InvalidRequest, &text)),
             };

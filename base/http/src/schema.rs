@@ -48,7 +48,7 @@ impl<'a> Parser<'a> {
         while self.skip('|').is_some() {
             all.push(self.one()?);
         }
-        let strings: Option<Vec<&Value>> = all.iter().map(|one| one.get("const")).collect();
+        let strings: Option<Vec<&Value>> = all.iter().map(|schema| schema.get("const")).collect();
         match strings {
             Some(strings) => Some(json!({ "type": "string", "enum": strings })),
             None if all.len() == 1 => all.pop(),

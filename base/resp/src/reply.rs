@@ -110,7 +110,7 @@ impl Reply {
             Reply::Verbatim { text, .. } => text.len(),
             Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => all.iter().map(size).sum(),
             Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
-                pairs.iter().map(|(one, other)| size(one) + size(other)).sum()
+                pairs.iter().map(|(key, value)| size(key) + size(value)).sum()
             }
             Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => 0,
             Reply::Memoized(memoized) => return memoized.len_bytes,

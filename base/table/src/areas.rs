@@ -116,8 +116,9 @@ impl Areas {
 
     /// Adds an area without rows of its own.
     pub fn add(&mut self, shard: u8, area: Area) -> AreaId {
-        let is_used =
-            |id: &AreaId| self.0.iter().any(|(own, area)| area.pages(*own).any(|(other, _)| other == *id));
+        let is_used = |id: &AreaId| {
+            self.0.iter().any(|(owner, area)| area.pages(*owner).any(|(other, _)| other == *id))
+        };
         let mut ids = (AreaId::from(shard)..).step_by(BUCKETS.into()).skip(1);
         let id = ids.find(|id| !is_used(id)).expect("few areas are used");
         self.0.insert(id, area);

@@ -52,7 +52,9 @@ impl ClientListener {
     /// If the system refuses that.
     pub fn new(sockets: ClientSockets) -> io::Result<Self> {
         let tcp = sockets.tcp.map(|tcp| tcp.set_nonblocking(true).and_then(|()| TcpListener::from_std(tcp)));
-        let unix = sockets.unix.map(|unix| UnixListener::from_std(unix.listener).map(|own| (own, unix.file)));
+        let unix = sockets
+            .unix
+            .map(|unix| UnixListener::from_std(unix.listener).map(|listener| (listener, unix.file)));
         Ok(ClientListener {
             tcp: tcp.transpose()?.map(Listener::new),
             unix: unix.transpose()?,

@@ -90,6 +90,11 @@ mod tests {
         assert!(modulo.moved_percent > 60 && modulo.fullest_percent <= 105, "{modulo:?}");
         assert!(ring.moved_percent <= 15 && ring.fullest_percent > 110, "{ring:?}");
         assert!(shards.moved_percent == 11 && shards.fullest_percent <= 105, "{shards:?}");
-        assert!([ring, shards].iter().flat_map(|of| &of.nodes[..8]).all(|[_, received]| *received == 0));
+        assert!(
+            [ring, shards]
+                .iter()
+                .flat_map(|placement| &placement.nodes[..8])
+                .all(|[_, received]| *received == 0)
+        );
     }
 }

@@ -140,8 +140,8 @@ impl Screen {
             };
             json!({ "name": name, "state": state, "leads": leads, "url": url, "clock_ahead_s": ahead.as_secs() })
         });
-        let links =
-            (0..REGIONS.len()).flat_map(|one| (one + 1..REGIONS.len()).map(move |other| [one, other]));
+        let links = (0..REGIONS.len())
+            .flat_map(|region| (region + 1..REGIONS.len()).map(move |other| [region, other]));
         let links = links.map(|link| json!({ "between": link, "is_cut": self.cut.contains(&link) }));
         let keyspaces = KEYSPACES.iter().zip(&self.strips).zip(GUARANTEES).map(|((keyspace, strips), guarantee)| {
             let strips = strips.iter().map(|strip| json!({ "past": strip.past.iter().collect::<String>(), "text": strip.text }));

@@ -59,9 +59,11 @@ fn capacities<'a>(
     let declarations = server.handle.declarations();
     let capacity = |status: &NodeStatus| {
         let id = list.present.keys().find(|id| id.to_string() == status.node_id)?;
-        let keyspaces = declarations.iter().filter_map(|of| Some((of.id, status.keyspace(&of.name)?)));
-        let shards = keyspaces
-            .flat_map(|(id, of)| of.shards.iter().map(move |shard| (id.shard(shard.number as usize), shard)));
+        let keyspaces =
+            declarations.iter().filter_map(|keyspace| Some((keyspace.id, status.keyspace(&keyspace.name)?)));
+        let shards = keyspaces.flat_map(|(id, keyspace)| {
+            keyspace.shards.iter().map(move |shard| (id.shard(shard.number as usize), shard))
+        });
         let sizes = shards.filter_map(|(group, shard)| Some((group, shard.replica.as_ref()?.len_bytes)));
         let sizes =
             sizes.chain(status.dropped_shards.iter().map(|(group, len_bytes)| (GroupId(*group), *len_bytes)));

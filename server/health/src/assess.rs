@@ -45,8 +45,9 @@ fn summarized(
     let problems: Vec<&Finding> =
         findings.iter().filter(|finding| finding.severity > Severity::Note).collect();
     // A missing node alone does not show that clients get errors.
-    let stops_writes =
-        |of: &Finding| of.kind == Kind::NodeDown && !of.affects.is_empty() && rules::means_errors(of);
+    let stops_writes = |finding: &Finding| {
+        finding.kind == Kind::NodeDown && !finding.affects.is_empty() && rules::means_errors(finding)
+    };
     let said = |first: &Finding| match stops_writes(first) {
         true => format!("Requests to {} fail. {}", list(&first.affects), first.problem),
         false => first.problem.clone(),

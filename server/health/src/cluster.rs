@@ -60,7 +60,9 @@ impl<'a> Cluster<'a> {
             shard.and_then(|shard| shard.replica.as_ref()).map(|replica| replica.applied_index)
         })?;
         let status_of = |member: &'a MemberStatus| {
-            let own = all.iter().filter(|of| of.node_id == member.id && of.cluster_id == newest.cluster_id);
+            let own = all
+                .iter()
+                .filter(|status| status.node_id == member.id && status.cluster_id == newest.cluster_id);
             Some((&*member.name, own.max_by_key(|status| (status.unix_s, status.uptime_ms))?))
         };
         let mut statuses: Vec<_> = newest.members.iter().filter_map(status_of).collect();
@@ -116,10 +118,14 @@ impl<'a> Member<'a> {
     ) -> Member<'a> {
         let all = || statuses.iter().map(|(_, status)| *status);
         let status = all().find(|status| status.node_id == listed.id);
-        let view = |of: &'a NodeStatus| Some((of, of.members.iter().find(|member| member.id == listed.id)?));
+        let view = |observer: &'a NodeStatus| {
+            Some((observer, observer.members.iter().find(|member| member.id == listed.id)?))
+        };
         let views: Vec<_> = all().filter(|other| other.node_id != listed.id).filter_map(view).collect();
         // A node that has started later only knows a lower bound.
-        let heard = views.iter().filter(|(of, view)| view.silent_ms.saturating_add(SKEW_MS) < of.uptime_ms);
+        let heard = views
+            .iter()
+            .filter(|(observer, view)| view.silent_ms.saturating_add(SKEW_MS) < observer.uptime_ms);
         let silence = |(_, view): &(&NodeStatus, &MemberStatus)| view.silent_ms;
         let silent_ms = heard.map(silence).min().or(views.iter().map(silence).max()).unwrap_or(0);
         let is_suspected = views.iter().any(|(_, view)| view.is_suspected);

@@ -106,8 +106,9 @@ pub struct Finding {
 impl Subject {
     /// Whether both can describe the same thing. A node that sees only a part of a finding names a narrower subject.
     pub(crate) fn overlaps(&self, other: &Subject) -> bool {
-        let [own, other] = [self, other].map(|of| [&of.node, &of.peer, &of.keyspace, &of.region]);
-        own.iter().zip(&other).all(|(own, other)| own.is_none() || other.is_none() || own == other)
+        let [own, other] =
+            [self, other].map(|subject| [&subject.node, &subject.peer, &subject.keyspace, &subject.region]);
+        own.iter().zip(&other).all(|(left, right)| left.is_none() || right.is_none() || left == right)
     }
 }
 

@@ -66,8 +66,9 @@ impl<'a> Keyspace<'a> {
     fn new(cluster: &Cluster<'a>, reports: Vec<(&'a str, &'a KeyspaceStatus)>) -> Keyspace<'a> {
         let (_, first) = reports[0];
         // During a swap, a name stands for two keyspaces. During a split, only some nodes know the new shard.
-        let layout =
-            |of: &KeyspaceStatus| (of.declaration.shards, of.level.has_leader(), of.declaration.is_sharded());
+        let layout = |keyspace: &KeyspaceStatus| {
+            (keyspace.declaration.shards, keyspace.level.has_leader(), keyspace.declaration.is_sharded())
+        };
         let mut by_number: BTreeMap<u32, Vec<_>> = BTreeMap::new();
         for (node, report) in reports.iter().filter(|(_, report)| layout(report) == layout(first)) {
             report
@@ -133,7 +134,10 @@ impl<'a> Shard<'a> {
         let (_, newest) = *reports.iter().max_by_key(rank).expect("a node has reported it");
         // A node that has failed in one keyspace can still lead others. A removed one leads until it has handed over.
         let can_lead = |name: &&str| {
-            cluster.members.get(name).is_none_or(|of| matches!(of.state, NodeState::Up | NodeState::Failed))
+            cluster
+                .members
+                .get(name)
+                .is_none_or(|member| matches!(member.state, NodeState::Up | NodeState::Failed))
         };
         let named = std::iter::once(newest).chain(witnesses(cluster, reports));
         let leader = named.filter_map(|report| report.leader.as_deref()).find(can_lead);
@@ -152,13 +156,14 @@ impl<'a> Shard<'a> {
     }
 
     fn lag_of(&self, node: &str, due_index: u64, reports: &Reports<'a>) -> Option<Behind<'a>> {
-        let own = reports.iter().find(|(name, _)| *name == node).and_then(|(_, own)| own.replica.as_ref());
+        let own =
+            reports.iter().find(|(name, _)| *name == node).and_then(|(_, report)| report.replica.as_ref());
         let follower = self.followers().iter().find(|follower| follower.name == node);
         let known = follower.filter(|_| self.newest.leader_for_s >= FOLLOWERS_KNOWN_S);
-        let index = own.map(|own| own.applied_index).or(known.map(|follower| follower.index));
+        let index = own.map(|replica| replica.applied_index).or(known.map(|follower| follower.index));
         let lag = index.map_or(0, |index| due_index.saturating_sub(index));
         let from_leader = follower.and_then(|follower| follower.catching_up.as_ref());
-        let catching_up = from_leader.or(own.and_then(|own| own.catching_up.as_ref()));
+        let catching_up = from_leader.or(own.and_then(|replica| replica.catching_up.as_ref()));
         let is_new = self.newest.learners.iter().chain(&self.newest.moving_to).any(|name| name == node);
         (lag > 0 || catching_up.is_some()).then_some(Behind { lag, catching_up, is_new })
     }

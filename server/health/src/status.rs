@@ -85,7 +85,11 @@ impl NodeStatus {
     }
 
     pub(crate) fn evictable_bytes(&self) -> u64 {
-        let replicas = self.keyspaces.iter().flat_map(|of| &of.shards).filter_map(|of| of.replica.as_ref());
+        let replicas = self
+            .keyspaces
+            .iter()
+            .flat_map(|keyspace| &keyspace.shards)
+            .filter_map(|shard| shard.replica.as_ref());
         replicas.filter(|replica| replica.can_evict).map(|replica| replica.len_bytes).sum()
     }
 

@@ -135,7 +135,10 @@ impl Tracker {
             status.cut_off_ms = status.cut_off_ms.map(|ms| ms.min(formed_ms));
         }
         let period_ms = last.uptime_ms.saturating_sub(first.uptime_ms).max(1000);
-        let earlier = self.observations.iter().rfind(|of| of.uptime_ms + EARLIER_MS <= status.uptime_ms);
+        let earlier = self
+            .observations
+            .iter()
+            .rfind(|observation| observation.uptime_ms + EARLIER_MS <= status.uptime_ms);
         let positions = self.positions();
         for keyspace in &mut status.keyspaces {
             if let Some(split) = &mut keyspace.split {
@@ -145,7 +148,8 @@ impl Tracker {
             }
             // It can be newer than the last observation.
             let Some(&at) = positions.get(&identity(keyspace)) else { continue };
-            let [before, after] = [first, last].map(|of| &of.counters.keyspaces[at].requests);
+            let [before, after] =
+                [first, last].map(|observation| &observation.counters.keyspaces[at].requests);
             for (number, shard) in keyspace.shards.iter_mut().enumerate() {
                 shard.requests_per_s = after[number].saturating_sub(before[number]) * 1000 / period_ms;
                 let (leader, since_ms) = &self.leaders[at][number];
@@ -172,7 +176,8 @@ impl Tracker {
             return;
         }
         let positions = self.positions();
-        let before: Vec<Option<usize>> = keyspaces.iter().map(|one| positions.get(one).copied()).collect();
+        let before: Vec<Option<usize>> =
+            keyspaces.iter().map(|keyspace| positions.get(keyspace).copied()).collect();
         for old in &mut self.observations {
             let moved = before.iter().zip(&counters.keyspaces).map(|(before, now)| match *before {
                 Some(at) => (take(&mut old.counters.keyspaces[at]), take(&mut old.commit_indexes[at])),
@@ -192,8 +197,10 @@ impl Tracker {
     fn record(&mut self, status: &NodeStatus, counters: Counters) {
         self.rearrange(status, &counters);
         let uptime_ms = status.uptime_ms;
-        let splits =
-            status.keyspaces.iter().filter_map(|of| Some((of.declaration.id.0, of.split?.new_shard)));
+        let splits = status
+            .keyspaces
+            .iter()
+            .filter_map(|keyspace| Some((keyspace.declaration.id.0, keyspace.split?.new_shard)));
         self.splits =
             splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect();
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
@@ -204,15 +211,16 @@ impl Tracker {
             self.leaders.clear();
         }
         let members = status.members.iter();
-        let absent =
-            members.filter(|of| of.shut_down_ms.is_some() || of.is_suspected && of.silent_ms >= DOWN_MS);
+        let absent = members.filter(|member| {
+            member.shut_down_ms.is_some() || member.is_suspected && member.silent_ms >= DOWN_MS
+        });
         self.absences.extend(absent.map(|member| (member.name.clone(), uptime_ms)));
         self.absences.retain(|_, last_ms| *last_ms + STARTING_MS > uptime_ms);
         self.leaders.resize_with(status.keyspaces.len(), Vec::new);
         for (known, keyspace) in self.leaders.iter_mut().zip(&status.keyspaces) {
             known.resize(keyspace.shards.len(), (None, uptime_ms));
             for (known, shard) in
-                known.iter_mut().zip(&keyspace.shards).filter(|(known, of)| known.0 != of.leader)
+                known.iter_mut().zip(&keyspace.shards).filter(|(known, shard)| known.0 != shard.leader)
             {
                 *known = (shard.leader.clone(), uptime_ms);
             }
@@ -221,7 +229,7 @@ impl Tracker {
             keyspace
                 .shards
                 .iter()
-                .map(|of| of.replica.as_ref().map_or(0, |replica| replica.commit_index))
+                .map(|shard| shard.replica.as_ref().map_or(0, |replica| replica.commit_index))
                 .collect()
         };
         let commit_indexes = status.keyspaces.iter().map(commit_indexes).collect();
@@ -238,7 +246,7 @@ impl Tracker {
     fn forget_refusals(&mut self, status: &NodeStatus, keyspaces: &[String]) {
         for observation in &mut self.observations {
             let all = observation.counters.keyspaces.iter_mut().zip(&status.keyspaces);
-            all.filter(|(_, of)| keyspaces.contains(&of.name))
+            all.filter(|(_, keyspace)| keyspaces.contains(&keyspace.name))
                 .for_each(|(counters, _)| counters.refusals.clear());
         }
     }

@@ -66,7 +66,7 @@ impl Statistics {
     /// These data commands took this time together.
     pub(crate) fn executed(&self, specs: &[&'static Spec], took: Duration) {
         let each = took.as_micros() as u64 / specs.len().max(1) as u64;
-        for same in specs.chunk_by(|one, next| std::ptr::eq(*one, *next)) {
+        for same in specs.chunk_by(|previous, next| std::ptr::eq(*previous, *next)) {
             self.of(same[0]).count(same.len() as u64, each);
         }
     }

@@ -177,14 +177,14 @@ fn row_of(parts: &[&[u8]]) -> Option<&'static ServerCommand> {
     }
     let lower = &mut lower[..len];
     lower.make_ascii_lowercase();
-    let index = COMMANDS.binary_search_by(|own| own.name.as_bytes().cmp(lower));
+    let index = COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(lower));
     index.ok().map(|index| &COMMANDS[index])
 }
 
 /// Looks up a request by its name.
 pub(crate) fn find(request: &[Bytes]) -> Found {
     // `CONFIG|GET` is how a subcommand is listed, not a command.
-    let command = row_of(&[&request[0]]).filter(|own| !own.name.contains('|'));
+    let command = row_of(&[&request[0]]).filter(|command| !command.name.contains('|'));
     let Some(mut own) = command else { return Found::Nothing };
     let has_subcommands = matches!(own.run, Run::Container) || own.name == "command";
     if let Some(name) = request.get(1).filter(|_| has_subcommands) {
@@ -213,9 +213,9 @@ mod tests {
 
     #[test]
     fn every_command_is_found() {
-        assert!(COMMANDS.is_sorted_by_key(|own| own.name));
-        assert!(COMMANDS.iter().all(|own| own.name.len() <= NAME_LEN_MAX_BYTES));
-        assert!(COMMANDS.iter().all(|own| quorate_redis_data::find(own.name.as_bytes()).is_none()));
+        assert!(COMMANDS.is_sorted_by_key(|command| command.name));
+        assert!(COMMANDS.iter().all(|command| command.name.len() <= NAME_LEN_MAX_BYTES));
+        assert!(COMMANDS.iter().all(|command| quorate_redis_data::find(command.name.as_bytes()).is_none()));
     }
 
     /// The compatibility page lists exactly these commands.
@@ -225,7 +225,7 @@ mod tests {
         let row = |title: &&str| page.lines().find_map(|line| line.strip_prefix(&format!("| {title} | ")));
         let rows = ["connection", "publish/subscribe", "server", "transactions"].iter().filter_map(row);
         let listed: BTreeSet<&str> = rows.flat_map(|row| row.trim_end_matches(" |").split(' ')).collect();
-        let known = COMMANDS.iter().map(|own| own.name).filter(|name| !name.contains('|'));
+        let known = COMMANDS.iter().map(|command| command.name).filter(|name| !name.contains('|'));
         assert_eq!(listed, known.collect());
     }
 }

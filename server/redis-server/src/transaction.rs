@@ -70,7 +70,8 @@ impl Transaction {
     /// Copies the arguments out of the read buffers. A transaction can stay open for a long time, and each argument
     /// would keep its whole buffer.
     pub(crate) fn detach(&mut self) {
-        let copied = |arguments: &[Bytes]| arguments.iter().map(|one| Bytes::copy_from_slice(one)).collect();
+        let copied =
+            |arguments: &[Bytes]| arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
         for queued in &mut self.queued[self.detached..] {
             match queued {
                 Queued::Data(command) => {

@@ -41,7 +41,7 @@ impl Saga {
 
     /// Whether this entry is true for the record. Otherwise, the saga has changed since the entry was read.
     pub(crate) fn is_listed_as(&self, entry: &Entry) -> bool {
-        self.index_entry().is_some_and(|own| own.key == entry.key && own.value == entry.value)
+        self.index_entry().is_some_and(|expected| expected.key == entry.key && expected.value == entry.value)
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
 
     fn verdicts(key: &str, value: &'static str, now_ms: u64) -> [Verdict; 3] {
         let entry = Entry { key: key.to_owned(), value: value.into(), revision: 1 };
-        [4, 5, 6].map(|own| Turns { own, drivers: vec![4, 5, 6], now_ms }.verdict(&entry))
+        [4, 5, 6].map(|driver| Turns { own: driver, drivers: vec![4, 5, 6], now_ms }.verdict(&entry))
     }
 
     #[test]

@@ -339,7 +339,7 @@ impl World {
         let expect: BTreeSet<_> = running
             .iter()
             .filter_map(|entry| record(&entry.value).index_entry())
-            .map(|own| (own.key, own.value))
+            .map(|entry| (entry.key, entry.value))
             .collect();
         let entries =
             [DRIVEN, DUE].into_iter().flat_map(|prefix| self.record_store.entries(prefix, "", usize::MAX));

@@ -117,11 +117,12 @@ pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
         Freedom::Order => sorted(&theirs) == sorted(&ours),
         Freedom::OrderIfLarge => is_large(responses) && sorted(&theirs) == sorted(&ours),
         Freedom::Choice => {
-            shape(&theirs) == shape(&ours) && bulks(&theirs).iter().all(|one| is_member(responses, one))
+            shape(&theirs) == shape(&ours) && bulks(&theirs).iter().all(|member| is_member(responses, member))
         }
         Freedom::AnyKey => {
             let Reply::Bulk(key) = &theirs else { return Err("no key was drawn".to_owned()) };
-            responses.dataset.keys(0, responses.now).any(|one| one == key) && shape(&theirs) == shape(&ours)
+            responses.dataset.keys(0, responses.now).any(|stored| stored == key)
+                && shape(&theirs) == shape(&ours)
         }
         Freedom::Number => matches!((&theirs, &ours), (Reply::Integer(_), Reply::Integer(_))),
         Freedom::More => {

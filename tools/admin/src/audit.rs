@@ -41,7 +41,7 @@ impl Args {
                 && fits(&self.by, event.user.as_deref())
                 && fits(&self.connection.keyspace, event.keyspace.as_deref())
         });
-        records.sort_by(|one, other| one.time.cmp(&other.time));
+        records.sort_by(|left, right| left.time.cmp(&right.time));
         let records = records.split_off(records.len().saturating_sub(self.last));
         if self.json {
             records.iter().for_each(|record| println!("{}", serde_json::json!(record)));

@@ -169,5 +169,9 @@ fn print_table(header: [&str; 4], rows: impl Iterator<Item = [String; 4]>) {
 }
 
 fn named(shards: &[AffectedShard]) -> String {
-    shards.iter().map(|of| format!("shard {} of {}", of.shard, of.keyspace)).collect::<Vec<_>>().join(", ")
+    shards
+        .iter()
+        .map(|shard| format!("shard {} of {}", shard.shard, shard.keyspace))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

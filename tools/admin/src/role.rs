@@ -198,8 +198,10 @@ async fn show(client: &Client, names: Vec<String>, json: bool) -> Result<(), Fai
     for name in names {
         let role = client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
         let unnamed = role.perm.iter().map(|perm| (None, describe(Some(perm))));
-        let named =
-            role.keyspace_perm.iter().map(|one| (Some(one.keyspace.clone()), describe(one.perm.as_ref())));
+        let named = role
+            .keyspace_perm
+            .iter()
+            .map(|permission| (Some(permission.keyspace.clone()), describe(permission.perm.as_ref())));
         let mut permissions = Vec::new();
         for (keyspace, [access, keys]) in unnamed.chain(named) {
             permissions.push(json!({ "keyspace": keyspace, "access": access, "keys": keys }));

@@ -90,14 +90,16 @@ fn node_rows(survey: &Survey) -> Vec<[String; 9]> {
         let status = survey.statuses().find(|status| status.node_id == node.id);
         [
             node.name.clone(),
-            or_dash(endpoint.map(|of| of.endpoint.clone())),
+            or_dash(endpoint.map(|endpoint| endpoint.endpoint.clone())),
             if has_regions { or_dash(node.region.clone()) } else { String::new() },
             or_dash(status.map(|status| status.version.clone())),
             shards().filter(|shard| shard.replicas.contains(&node.name)).count().to_string(),
             shards().filter(|shard| shard.leader.as_ref() == Some(&node.name)).count().to_string(),
             or_dash(node.lag.filter(|_| node.responds).map(grouped)),
-            or_dash(status.map(|status| bytes(status.keyspaces.iter().map(|of| of.tables_len_bytes).sum()))),
-            state(node, endpoint.and_then(|of| of.error.as_deref())),
+            or_dash(status.map(|status| {
+                bytes(status.keyspaces.iter().map(|keyspace| keyspace.tables_len_bytes).sum())
+            })),
+            state(node, endpoint.and_then(|endpoint| endpoint.error.as_deref())),
         ]
     };
     let region = if has_regions { "REGION" } else { "" };
@@ -154,9 +156,9 @@ fn cache(survey: &Survey, name: &str) -> Option<String> {
     let sum = |count: fn(&LookupStatus) -> u64| -> u64 {
         reports().filter_map(|report| report.lookups.as_ref()).map(count).sum()
     };
-    let hits = sum(|of| of.hits);
-    let evicted = sum(|of| of.evicted_keys);
-    let rate = match hits + sum(|of| of.misses) {
+    let hits = sum(|lookups| lookups.hits);
+    let evicted = sum(|lookups| lookups.evicted_keys);
+    let rate = match hits + sum(|lookups| lookups.misses) {
         0 => "no reads yet".to_owned(),
         reads => format!("{:.1} % of {reads} reads found their key", hits as f64 * 100.0 / reads as f64),
     };

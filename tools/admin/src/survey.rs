@@ -63,8 +63,9 @@ impl Endpoint {
 
     /// The TCP port of its node for Redis clients, unless that serves only another machine than this one.
     fn redis_address(&self) -> Option<&str> {
-        let is_local =
-            |address: &str| ["127.", "[::1]", "localhost:", "unix"].iter().any(|of| address.starts_with(of));
+        let is_local = |address: &str| {
+            ["127.", "[::1]", "localhost:", "unix"].iter().any(|prefix| address.starts_with(prefix))
+        };
         let redis = self.status.as_ref()?.redis_address.as_deref().filter(|redis| !redis.contains('/'))?;
         (!is_local(redis) || is_local(address(&self.endpoint))).then_some(redis)
     }
@@ -105,10 +106,15 @@ impl Survey {
 
     pub(crate) fn new(mut endpoints: Vec<Endpoint>, mut relayed: Vec<NodeStatus>) -> Survey {
         let mut responding = BTreeSet::new();
-        endpoints
-            .retain(|of| of.status.as_ref().is_none_or(|status| responding.insert(status.node_id.clone())));
-        endpoints.sort_by_cached_key(|of| {
-            (of.status.is_none(), of.status.as_ref().map(|status| status.name.clone()), of.endpoint.clone())
+        endpoints.retain(|endpoint| {
+            endpoint.status.as_ref().is_none_or(|status| responding.insert(status.node_id.clone()))
+        });
+        endpoints.sort_by_cached_key(|endpoint| {
+            (
+                endpoint.status.is_none(),
+                endpoint.status.as_ref().map(|status| status.name.clone()),
+                endpoint.endpoint.clone(),
+            )
         });
         relayed.retain(|status| !responding.contains(&status.node_id));
         Survey { health: health_of(&endpoints, &relayed, Vec::new()), endpoints, relayed }
@@ -131,7 +137,7 @@ impl Survey {
 
     /// One for each node that has responded, directly or through another one.
     pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
-        self.endpoints.iter().filter_map(|of| of.status.as_ref()).chain(&self.relayed)
+        self.endpoints.iter().filter_map(|endpoint| endpoint.status.as_ref()).chain(&self.relayed)
     }
 
     /// Whether any node has responded.
@@ -152,8 +158,10 @@ impl Survey {
     /// The statuses that the node with the most connections gets from the others.
     async fn ask_for_relayed(&self, connection: &ConnectionArgs) -> Vec<NodeStatus> {
         let heard = |status: &NodeStatus| status.members.iter().filter(|member| !member.is_suspected).count();
-        let responding =
-            self.endpoints.iter().filter_map(|of| Some((heard(of.status.as_ref()?), &of.endpoint)));
+        let responding = self
+            .endpoints
+            .iter()
+            .filter_map(|endpoint| Some((heard(endpoint.status.as_ref()?), &endpoint.endpoint)));
         let Some((_, endpoint)) = responding.max() else { return Vec::new() };
         page(connection, endpoint, "/v1/statuses").await.unwrap_or_default()
     }
@@ -161,9 +169,11 @@ impl Survey {
 
 /// `unreached` has the other addresses that were tried in vain.
 fn health_of(endpoints: &[Endpoint], relayed: &[NodeStatus], mut unreached: Vec<Unreached>) -> Health {
-    let direct = endpoints.iter().filter_map(|of| of.status.as_ref());
+    let direct = endpoints.iter().filter_map(|endpoint| endpoint.status.as_ref());
     let statuses: Vec<NodeStatus> = direct.chain(relayed).cloned().collect();
-    let failed = |of: &Endpoint| Some(Unreached { endpoint: of.endpoint.clone(), error: of.error.clone()? });
+    let failed = |endpoint: &Endpoint| {
+        Some(Unreached { endpoint: endpoint.endpoint.clone(), error: endpoint.error.clone()? })
+    };
     unreached.extend(endpoints.iter().filter_map(failed));
     assess(&statuses, &unreached)
 }
@@ -196,8 +206,10 @@ async fn discover(connection: &ConnectionArgs) -> Vec<Endpoint> {
         }
         all.push(endpoint);
     }
-    all.retain(|of| {
-        of.status.is_some() || given.contains(&of.endpoint) || !responding.contains(address(&of.endpoint))
+    all.retain(|endpoint| {
+        endpoint.status.is_some()
+            || given.contains(&endpoint.endpoint)
+            || !responding.contains(address(&endpoint.endpoint))
     });
     all
 }

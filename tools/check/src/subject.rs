@@ -180,8 +180,13 @@ fn infer_transactions(history: &History, functions: &[&str]) -> Option<Inferred>
 fn infer_by_function(history: &History, functions: &[&str]) -> Option<Inferred> {
     let is = |allowed: &[&str]| only(functions, allowed);
     let has = |any: &[&str]| any.iter().any(|f| functions.contains(f));
-    let outputs = |of: &'static [&'static str]| {
-        history.ops.iter().filter(move |op| of.contains(&&*op.f)).map(|op| &op.output).filter(|v| !v.is_nil())
+    let outputs = |names: &'static [&'static str]| {
+        history
+            .ops
+            .iter()
+            .filter(move |op| names.contains(&&*op.f))
+            .map(|op| &op.output)
+            .filter(|v| !v.is_nil())
     };
     let objects = |kind, because| Some(Inferred { subject: Subject::Objects(kind), because });
     let workload = |kind, because| Some(Inferred { subject: Subject::Workload(kind), because });

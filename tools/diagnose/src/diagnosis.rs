@@ -199,7 +199,7 @@ fn parents(spans: &[Span]) -> Vec<Option<u32>> {
     let mut parents = Vec::with_capacity(spans.len());
     let mut places: HashMap<u64, u32> = HashMap::new();
     let mut first = 0;
-    for trace in spans.chunk_by(|one, other| one.trace == other.trace) {
+    for trace in spans.chunk_by(|left, right| left.trace == right.trace) {
         places.clear();
         places.extend(trace.iter().enumerate().map(|(at, span)| (span.id, (first + at) as u32)));
         let known = |span: &Span| places.get(&span.parent).copied().filter(|_| span.parent != span.id);
@@ -329,7 +329,7 @@ fn amplifications(spans: &Spans, parents: &[Option<u32>], window: &Range<u64>) -
             });
         }
     }
-    found.sort_by(|one, other| other.now.total_cmp(&one.now));
+    found.sort_by(|left, right| right.now.total_cmp(&left.now));
     found
 }
 

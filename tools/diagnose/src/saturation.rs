@@ -96,7 +96,7 @@ pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Ve
             });
         }
     }
-    found.sort_by(|one, other| one.onset.cmp(&other.onset).then(one.since_s.total_cmp(&other.since_s)));
+    found.sort_by(|left, right| left.onset.cmp(&right.onset).then(left.since_s.total_cmp(&right.since_s)));
     (found, compared)
 }
 
@@ -115,7 +115,7 @@ fn saturated(series: &Series, full: f64, times: &Times, is_rate: bool) -> Option
     // One sample can be a coincidence, but a short incident has no more.
     let len_min = series.range(times.incident.clone()).count().min(2);
     let mut first: usize = 0;
-    for run in samples.chunk_by(|one, other| (one.1 >= full) == (other.1 >= full)) {
+    for run in samples.chunk_by(|left, right| (left.1 >= full) == (right.1 >= full)) {
         let overlaps = run[0].0 < times.incident.end && run[run.len() - 1].0 >= times.incident.start;
         if run[0].1 >= full && run.len() >= len_min && overlaps {
             // A rate is a mean, so the last low one may already contain the beginning.

@@ -217,7 +217,7 @@ mod tests {
         spans.append(other);
         let kept = spans.all.len();
         assert!((300..=1_000).contains(&kept) && spans.one_of() >= 20, "{kept} of {}", spans.one_of());
-        assert!(spans.all.chunk_by(|one, other| one.trace == other.trace).all(|trace| trace.len() == 4));
+        assert!(spans.all.chunk_by(|left, right| left.trace == right.trace).all(|trace| trace.len() == 4));
         assert_eq!((spans.name(spans.all[0].place).as_str(), spans.read_count()), ("b: x", 20_000));
     }
 }

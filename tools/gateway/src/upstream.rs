@@ -105,9 +105,9 @@ mod tests {
     fn requests_that_differ_only_in_ids_are_one_operation() {
         let config: UpstreamConfig = toml::from_str("hosts = [\"127.0.0.1:1\"]").expect("valid");
         let upstream = Upstream::new("a", &config, None).expect("valid");
-        let check = |one: &str, other: &str, expect: bool| {
+        let check = |left: &str, right: &str, expect: bool| {
             let of = |path| upstream.operation(&Method::GET, path);
-            assert_eq!(of(one) == of(other), expect, "{one} {other}");
+            assert_eq!(of(left) == of(right), expect, "{left} {right}");
         };
         check("/users/123", "/users/7", true);
         check("/users/f47ac10b-58cc-4372-a567-0e02b2c3d479/cart", "/users/7/cart", true);

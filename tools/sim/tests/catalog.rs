@@ -77,7 +77,7 @@ fn guarantees_hold_while_keyspaces_change() {
 fn minimizing_keeps_only_the_necessary_changes() {
     let violation = Violation { invariant: Invariant::Catalog, description: String::new(), at: Time(0) };
     let mut fails = |scenario: &Scenario| {
-        scenario.catalog.iter().any(|one| one.change == ChangeKind::Undrop).then(|| violation.clone())
+        scenario.catalog.iter().any(|planned| planned.change == ChangeKind::Undrop).then(|| violation.clone())
     };
     let shrunk = shrink::shrink(life(), Invariant::Catalog, &mut fails, &Options::default(), &mut |_| {});
     let left = KeyspaceChange { at_us: 0, node: 1, keyspace: Keyspace::Redis, change: ChangeKind::Undrop };

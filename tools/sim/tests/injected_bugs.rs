@@ -551,7 +551,7 @@ fn every_known_bug_is_searched_for_minimized_and_replayed() {
 
 fn print<'a>(found: impl Iterator<Item = &'a Found>) {
     let mut found: Vec<&Found> = found.collect();
-    found.sort_by_key(|one| one.bug);
+    found.sort_by_key(|found| found.bug);
     for Found { bug, seed, first, invariant, before, after } in &found {
         let bound = HUNTS.iter().find(|hunt| hunt.bug == *bug).map_or(0, |hunt| hunt.seeds);
         println!(
@@ -562,7 +562,7 @@ fn print<'a>(found: impl Iterator<Item = &'a Found>) {
             describe_size(*after)
         );
     }
-    let mut sizes: Vec<u64> = found.iter().map(|one| one.after.0[1] + one.after.0[2]).collect();
+    let mut sizes: Vec<u64> = found.iter().map(|found| found.after.0[1] + found.after.0[2]).collect();
     sizes.sort_unstable();
     println!("median of faults and calls left: {:?}", sizes.get(sizes.len() / 2));
 }

@@ -52,8 +52,9 @@ pub const CASES: [Case; 9] = [
         order.node == NodeId(1) && order.start.0 > Term(1_000) && order.start.1 == LogIndex(50 + INDEX_GAP)
     }),
     (bugs::EMPTY_BEFORE_LOWER_SHARDS, |bug| {
-        let ordered =
-            |change: Change, group| plan(bug, change).unwrap().orders.iter().map(|of| of.group).eq([group]);
+        let ordered = |change: Change, group| {
+            plan(bug, change).unwrap().orders.iter().map(|order| order.group).eq([group])
+        };
         ordered(|_, _| {}, LOW) && ordered(|_, reports| *of(reports, 1, LOW) = leader(), HIGH)
     }),
 ];

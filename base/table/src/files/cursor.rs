@@ -105,7 +105,7 @@ impl<F: SortedFile> Merged<F> {
         let heads = self.cursors.iter().enumerate().filter_map(|(at, cursor)| Some((at, cursor.key()?)));
         let is_forward = self.direction == Direction::Forward;
         let next =
-            heads.min_by(|(_, one), (_, other)| if is_forward { one.cmp(other) } else { other.cmp(one) });
+            heads.min_by(|(_, left), (_, right)| if is_forward { left.cmp(right) } else { right.cmp(left) });
         Ok(next.map(|(at, _)| at))
     }
 

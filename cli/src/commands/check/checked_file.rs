@@ -107,7 +107,7 @@ impl CheckedFile {
             out.push_str(&explain::text(&self.history, violation));
         }
         let explained =
-            |violation: &Violation| self.own_violations().any(|(_, own)| own.ops == violation.ops);
+            |violation: &Violation| self.own_violations().any(|(_, reported)| reported.ops == violation.ops);
         let more: Vec<_> =
             self.report.findings.iter().filter(|finding| !explained(&finding.violation)).collect();
         for finding in more.iter().take(FINDINGS_SHOWN) {

@@ -167,14 +167,14 @@ fn bar(second: &Second) -> String {
 
 fn summary(seconds: &[Vec<Second>; 2], goodput: [Goodput; 2], is_as_expected: bool) -> String {
     let mut text = format!("\n{:<42}{:>18}{:>16}\n", "", "without policies", "with policies");
-    let mut row = |name: &str, of: &dyn Fn(usize) -> String| {
-        text += &format!("{name:<42}{:>18}{:>16}\n", of(0), of(1));
+    let mut row = |name: &str, cell: &dyn Fn(usize) -> String| {
+        text += &format!("{name:<42}{:>18}{:>16}\n", cell(0), cell(1));
     };
     row("served before the failure", &|shop| format!("{} %", goodput[shop].before));
     row("served while one query was slow", &|shop| format!("{} %", goodput[shop].slow));
     row("served after it was repaired", &|shop| format!("{} %", goodput[shop].after));
-    let after = |shop: usize, of: fn(&Second) -> u64| -> u64 {
-        seconds[shop][PHASES.repaired as usize..].iter().map(of).sum()
+    let after = |shop: usize, metric: fn(&Second) -> u64| -> u64 {
+        seconds[shop][PHASES.repaired as usize..].iter().map(metric).sum()
     };
     row("queries after the repair", &|shop| grouped(after(shop, |second| second.queries)));
     row("  whose caller had already given up", &|shop| grouped(after(shop, |second| second.wasted)));

@@ -24,7 +24,7 @@ impl Goodput {
     pub(super) fn of(seconds: &[Second], phases: &Phases) -> Goodput {
         let percent = |from: u64, to: u64| {
             let phase = &seconds[from as usize..to as usize];
-            let sum = |of: fn(&Second) -> u64| phase.iter().map(of).sum::<u64>();
+            let sum = |metric: fn(&Second) -> u64| phase.iter().map(metric).sum::<u64>();
             100 * sum(|second| second.served) / sum(|second| second.requests).max(1)
         };
         Goodput {

@@ -49,8 +49,9 @@ impl Caller {
 /// What permissions know about the keyspace with this name.
 pub(crate) fn scope<'a>(handle: &Handle, keyspace: &'a str) -> Scope<'a> {
     let has_database_0 = || {
-        handle.declarations().get(keyspace).is_some_and(|one| {
-            one.has_numbers() && handle.declarations().selected(0).is_some_and(|first| first.id == one.id)
+        handle.declarations().get(keyspace).is_some_and(|declared| {
+            declared.has_numbers()
+                && handle.declarations().selected(0).is_some_and(|first| first.id == declared.id)
         })
     };
     Scope { keyspace, is_shared: keyspace == DEFAULT_KEYSPACE || has_database_0() }

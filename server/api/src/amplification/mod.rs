@@ -60,7 +60,8 @@ impl Search {
                 messages::extremes(&definition.unwrap().input())
             }
         };
-        let json_path = crate::json_api::PATHS.iter().find(|(_, of)| *of == method).map(|(path, _)| path);
+        let json_path =
+            crate::json_api::PATHS.iter().find(|(_, mapped)| *mapped == method).map(|(path, _)| path);
         let copies = if method.kind() == "bidi_stream" { messages::MANY } else { 1 };
         // Candidates wait for their turn, and most streams have no end.
         let may_wait = method.kind() != "unary" || matches!(method, Method::Lock | Method::Campaign);

@@ -30,10 +30,10 @@ impl Info {
         let members = health
             .nodes
             .iter()
-            .filter_map(|of| Some(MemberInfo { id: *ids.get(&of.id)?, name: of.name.clone() }));
+            .filter_map(|member| Some(MemberInfo { id: *ids.get(&member.id)?, name: member.name.clone() }));
         let keyspaces = health.keyspaces.iter().map(|keyspace| keyspace.name.clone()).collect();
         let history = node.history(node.unix_s().saturating_sub(window_s));
-        let newest = history.get(&node.node_id()).and_then(|own| own.last());
+        let newest = history.get(&node.node_id()).and_then(|samples| samples.last());
         let now_s = newest.map_or(health.unix_s, |last| last.unix_s);
         Info { now_s, members: members.collect(), keyspaces, history }
     }

@@ -91,7 +91,7 @@ fn check_database(
     other: &Keyspace,
     number: u16,
 ) -> Result<(), CopyError> {
-    if step.handle.declarations().databases_of(&keyspace.declaration()).any(|own| own == number) {
+    if step.handle.declarations().databases_of(&keyspace.declaration()).any(|database| database == number) {
         return Ok(());
     }
     Err(CopyError::Refused(format!(
@@ -201,8 +201,9 @@ fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<boo
         let is_due = |at_ms: i64| at_ms <= now_ms + 2 * EXPIRY_TOLERANCE_MS;
         return Ok(one.iter().chain(other).all(|(_, expiry)| expiry.is_some_and(is_due)));
     };
-    let is_close = |one: i64, other: i64| one.abs_diff(other) <= EXPIRY_TOLERANCE_MS.unsigned_abs();
-    if expiry != other_expiry && !expiry.zip(*other_expiry).is_some_and(|(one, other)| is_close(one, other)) {
+    let is_close = |left: i64, right: i64| left.abs_diff(right) <= EXPIRY_TOLERANCE_MS.unsigned_abs();
+    if expiry != other_expiry && !expiry.zip(*other_expiry).is_some_and(|(left, right)| is_close(left, right))
+    {
         return Ok(false);
     } else if one == other {
         return Ok(true);
@@ -212,7 +213,7 @@ fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<boo
     let mut expiries = fields.values().zip(other_fields.values());
     Ok(one == other
         && fields.keys().eq(other_fields.keys())
-        && expiries.all(|(one, other)| is_close(*one, *other)))
+        && expiries.all(|(left, right)| is_close(*left, *right)))
 }
 
 fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {

@@ -332,7 +332,8 @@ impl QueuedKey {
             ..RangeRequest::default()
         };
         let own = view.range(&own).map_err(|failed| error::read(&failed))?;
-        let is_same = |own: &KeyValue| own.create_revision == self.token && own.lease == Some(self.lease);
+        let is_same =
+            |stored: &KeyValue| stored.create_revision == self.token && stored.lease == Some(self.lease);
         if !own.kvs.first().is_some_and(is_same) {
             return Err(End::Lost);
         }

@@ -108,7 +108,11 @@ impl KeyspaceList {
                 name: keyspace.name.clone(),
                 level: keyspace.level,
                 data: keyspace.data,
-                databases: selected.iter().filter(|(_, id)| *id == keyspace.id).map(|of| of.0).collect(),
+                databases: selected
+                    .iter()
+                    .filter(|(_, id)| *id == keyspace.id)
+                    .map(|selection| selection.0)
+                    .collect(),
                 id: keyspace.id.0,
                 state,
                 until_s,
@@ -120,8 +124,15 @@ impl KeyspaceList {
             }
         };
         Ok(KeyspaceList {
-            keyspaces: declarations.iter().map(|one| describe(one, KeyspaceState::Serving)).collect(),
-            hidden: declarations.hidden().iter().map(|one| describe(&one.keyspace, one.state)).collect(),
+            keyspaces: declarations
+                .iter()
+                .map(|keyspace| describe(keyspace, KeyspaceState::Serving))
+                .collect(),
+            hidden: declarations
+                .hidden()
+                .iter()
+                .map(|hidden| describe(&hidden.keyspace, hidden.state))
+                .collect(),
         })
     }
 
@@ -130,8 +141,8 @@ impl KeyspaceList {
         if let Visitor::Tenant(name) = visitor {
             let users = server.default_keyspace().keyspace.local_view();
             let by = By::User { name: name.clone(), auth_revision: users.auth().revision() };
-            let is_admitted = |one: &KeyspaceInfo| {
-                let scope = Scope { keyspace: &one.name, is_shared: false };
+            let is_admitted = |keyspace: &KeyspaceInfo| {
+                let scope = Scope { keyspace: &keyspace.name, is_shared: false };
                 users.permit_with(users.auth(), Some(&by), scope, &[Need::Admitted]).is_ok()
             };
             self.keyspaces.retain(is_admitted);
@@ -149,7 +160,7 @@ impl KeyspaceList {
     /// # Errors
     /// [`ChangeRefusal::NotFound`].
     pub fn named(&self, name: &str) -> Result<&KeyspaceInfo, ChangeRefusal> {
-        self.iter().find(|one| one.name == name).ok_or_else(|| not_found(name))
+        self.iter().find(|keyspace| keyspace.name == name).ok_or_else(|| not_found(name))
     }
 }
 
@@ -171,7 +182,7 @@ async fn create(
     keyspace: Keyspace,
     keeps_rights: bool,
 ) -> Result<Page, Page> {
-    if !keeps_rights && list.keyspaces.iter().all(|one| one.name != keyspace.name) {
+    if !keeps_rights && list.keyspaces.iter().all(|listed| listed.name != keyspace.name) {
         check_no_heirs(server, &keyspace.name)?;
     }
     let audited = begin_audit(server, parts, "create", &keyspace.name, vec![keyspace.line()]);
@@ -182,8 +193,10 @@ async fn create(
 fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
     let view = server.handle.default_keyspace().local_view();
     let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));
-    let roles =
-        view.auth().roles().filter(|(_, role)| role.permissions.iter().any(|one| one.keyspace == name));
+    let roles = view
+        .auth()
+        .roles()
+        .filter(|(_, role)| role.permissions.iter().any(|permission| permission.keyspace == name));
     let heirs =
         users.map(|(user, _)| format!("user {user}")).chain(roles.map(|(role, _)| format!("role {role}")));
     let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
@@ -342,8 +355,12 @@ async fn split(
         let len_bytes = list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
         (len_bytes.max(Usage::LEN_MIN_BYTES), shards.buckets(*shard).len(), Reverse(*shard))
     };
-    let is_meant = |one: &usize| shard.is_none_or(|shard| *one == usize::from(shard));
-    let largest = shards.iter().filter(is_meant).filter(|one| shards.middle(*one).is_some()).max_by_key(size);
+    let is_meant = |candidate: &usize| shard.is_none_or(|shard| *candidate == usize::from(shard));
+    let largest = shards
+        .iter()
+        .filter(is_meant)
+        .filter(|candidate| shards.middle(*candidate).is_some())
+        .max_by_key(size);
     let Some((parent, at)) = largest.and_then(|shard| Some((shard, shards.middle(shard)?))) else {
         return Err(invalid(&match shard {
             Some(shard) if !shards.contains(shard.into()) => format!(
@@ -423,7 +440,7 @@ async fn drop_keyspace(
     if keep_s > KEEP_MAX_S {
         return Err(invalid("a dropped keyspace keeps its data for at most 30 days: choose a shorter time"));
     }
-    let found = list.iter().find(|one| one.name == name && id.is_none_or(|id| id == one.id));
+    let found = list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
     let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
     let target = Target { name, id: Some(info.id) };
     let id = info.declaration.id;
@@ -463,7 +480,7 @@ async fn undrop(
     name: &str,
     UndropOptions {}: UndropOptions,
 ) -> Result<KeyspaceInfo, Response> {
-    if list.keyspaces.iter().any(|one| one.name == name) {
+    if list.keyspaces.iter().any(|keyspace| keyspace.name == name) {
         let text = format!("keyspace {name:?} serves clients, so no dropped keyspace can get this name");
         return Err(json_error(ErrorCode::Conflict, &text));
     }
@@ -531,7 +548,7 @@ fn current(server: &Server, changed: Result<Changed, ChangeError>) -> Result<Opt
     if view.members().catalog.version < version {
         return Err(failed(&RequestFailure::TimedOut.into()));
     }
-    Ok(KeyspaceList::of(view.members())?.iter().find(|one| one.id == id.0).cloned())
+    Ok(KeyspaceList::of(view.members())?.iter().find(|keyspace| keyspace.id == id.0).cloned())
 }
 
 fn described(server: &Server, changed: Result<Changed, ChangeError>) -> Result<KeyspaceInfo, Response> {

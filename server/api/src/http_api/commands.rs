@@ -93,7 +93,9 @@ impl Body {
             Body::Many(commands) | Body::Conditional(Conditional { success: commands, .. }) => commands,
         };
         let parsed = commands.iter().filter(|args| !args.is_empty());
-        parsed.flat_map(|args| Command::parse(arguments(args.clone()), database)).any(|one| !one.only_reads())
+        parsed
+            .flat_map(|args| Command::parse(arguments(args.clone()), database))
+            .any(|command| !command.only_reads())
     }
 }
 

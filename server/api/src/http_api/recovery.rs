@@ -208,7 +208,8 @@ impl RecoveryPlan {
         let writes =
             if keyspace.level == Level::Causal { 1 } else { keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM) };
         for group in keyspace.shards() {
-            let replicas = list.replicas.get(&group).into_iter().flat_map(|of| of.replicas.current.keys());
+            let replicas =
+                list.replicas.get(&group).into_iter().flat_map(|placement| placement.replicas.current.keys());
             let lost_replicas = replicas.filter(|id| lost.contains(id)).count();
             let (outcome, node) = match plan.shards.get(&group) {
                 Some(Verdict::Elects) => (ShardOutcome::Elects, None),
@@ -234,12 +235,14 @@ impl RecoveryPlan {
         reports: &BTreeMap<NodeId, RecoveryReport>,
     ) {
         let is_forced = |number: u32| {
-            plan.shards.get(&GroupId(keyspace.id.0 + number)).is_some_and(|of| *of != Verdict::Elects)
+            plan.shards
+                .get(&GroupId(keyspace.id.0 + number))
+                .is_some_and(|verdict| *verdict != Verdict::Elects)
         };
         for group in keyspace.shards() {
             let lists = reports
                 .values()
-                .filter_map(|of| Some((of.groups.get(&group)?.last, of.prepared.get(&group)?)));
+                .filter_map(|report| Some((report.groups.get(&group)?.last, report.prepared.get(&group)?)));
             for prepared in lists.max_by_key(|(last, _)| *last).into_iter().flat_map(|(_, all)| all) {
                 let shard = group.0 - keyspace.id.0;
                 let coordinator = prepared.coordinator as u32;

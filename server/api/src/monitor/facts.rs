@@ -131,7 +131,7 @@ fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Nam
         }
     };
     let mut all: Vec<MemberStatus> = members.into_iter().map(of_member).collect();
-    all.sort_by(|one, other| one.name.cmp(&other.name));
+    all.sort_by(|left, right| left.name.cmp(&right.name));
     all
 }
 
@@ -174,13 +174,13 @@ fn sagas(sagas: &Sagas) -> SagaStatus {
 pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
     let refused = server.options.connections.take_refused() as usize;
     server.default_keyspace().keyspace.count_refusals(RefusalCause::Connections, refused);
-    let of_keyspace = |of: &KeyspaceStatus| match server.handle.keyspace(&of.name) {
-        Some(keyspace) if keyspace.id() == of.declaration.id => KeyspaceCounters {
+    let of_keyspace = |reported: &KeyspaceStatus| match server.handle.keyspace(&reported.name) {
+        Some(keyspace) if keyspace.id() == reported.declaration.id => KeyspaceCounters {
             requests: keyspace.request_counts(),
             refusals: keyspace.take_refusals(),
             sampled_keys: keyspace.take_sampled_keys(),
         },
-        _ => KeyspaceCounters { requests: vec![0; of.shards.len()], ..KeyspaceCounters::default() },
+        _ => KeyspaceCounters { requests: vec![0; reported.shards.len()], ..KeyspaceCounters::default() },
     };
     let syncs = server.handle.meters().log_sync.counted();
     let mut handled = server.counters.all_handled();

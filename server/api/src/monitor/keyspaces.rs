@@ -86,16 +86,18 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> S
     // Only a replica follows the changes of the configuration.
     let members = target.as_ref().filter(|_| !is_kept).unwrap_or(&status.members);
     let moving_to =
-        target.as_ref().filter(|target| *target != members).into_iter().flat_map(|of| of.members());
+        target.as_ref().filter(|target| *target != members).into_iter().flat_map(|target| target.members());
     let follower = |(id, index): &(NodeId, LogIndex)| FollowerStatus {
         name: names.of(*id),
         index: index.0,
         has_lost_log: status.lost_logs.contains(id),
-        catching_up: status.catching_up.iter().find(|of| of.member == *id).map(|of| CatchUp {
-            is_from_snapshot: of.snapshot.is_some(),
-            received_bytes: of.received_bytes,
-            received_bytes_per_s: of.received_bytes_per_s,
-            is_outrun: of.is_outrun(),
+        catching_up: status.catching_up.iter().find(|transfer| transfer.member == *id).map(|transfer| {
+            CatchUp {
+                is_from_snapshot: transfer.snapshot.is_some(),
+                received_bytes: transfer.received_bytes,
+                received_bytes_per_s: transfer.received_bytes_per_s,
+                is_outrun: transfer.is_outrun(),
+            }
         }),
     };
     let replica = || ReplicaStatus {

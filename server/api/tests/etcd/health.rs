@@ -104,8 +104,8 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
         serve_with(handle, ServerOptions { gate: Some(root.gate()), ..ServerOptions::default() }).await;
     let enabling = tokio::spawn(root.enable_access_control(default));
     // `root:first` and `root:other`.
-    let [first, other] =
-        ["cm9vdDpmaXJzdA==", "cm9vdDpvdGhlcg=="].map(|of| format!("authorization: Basic {of}\r\n"));
+    let [first, other] = ["cm9vdDpmaXJzdA==", "cm9vdDpvdGhlcg=="]
+        .map(|credentials| format!("authorization: Basic {credentials}\r\n"));
     let get = async |line, header| crate::json_api::send(front.address, line, header, "").await;
     let status =
         async || serde_json::from_str::<NodeStatus>(&get("GET /v1/status", &first).await.body).unwrap();

@@ -31,7 +31,7 @@ fn conforms(description: &Value, schema: &Value, value: &Value) -> bool {
     if let Some(name) = schema["$ref"].as_str() {
         return of(description.pointer(&name[1..]).unwrap(), value);
     } else if let Some(alternatives) = schema["anyOf"].as_array() {
-        return alternatives.iter().any(|one| of(one, value));
+        return alternatives.iter().any(|candidate| of(candidate, value));
     } else if let Some(strings) = schema["enum"].as_array() {
         return strings.contains(value);
     } else if let Some(string) = schema.get("const") {
@@ -181,9 +181,13 @@ fn write_operation(page: &mut String, operation: &Operation) -> std::fmt::Result
         operation.summary
     )?;
     for (label, is_required) in [("Required parameters", true), ("Parameters", false)] {
-        let outside_path = operation.parameters.iter().filter(|one| one.location != Location::Path);
-        let names =
-            quoted(outside_path.filter(|one| one.required.is_some() == is_required).map(|one| one.name));
+        let outside_path =
+            operation.parameters.iter().filter(|parameter| parameter.location != Location::Path);
+        let names = quoted(
+            outside_path
+                .filter(|parameter| parameter.required.is_some() == is_required)
+                .map(|parameter| parameter.name),
+        );
         if !names.is_empty() {
             writeln!(page, "- {label}: {names}")?;
         }

@@ -22,8 +22,9 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             .filter_map(|(name, status)| behind(name, status.unix_s, status.backup.as_ref()?)),
     );
     let with_leader = keyspaces.iter().filter(|keyspace| keyspace.declaration.level.has_leader());
-    let gaps: Vec<_> =
-        with_leader.filter_map(|one| Some((restorable(cluster, one)?.gap_end_unix_s?, one.name))).collect();
+    let gaps: Vec<_> = with_leader
+        .filter_map(|keyspace| Some((restorable(cluster, keyspace)?.gap_end_unix_s?, keyspace.name)))
+        .collect();
     if let Some((end_s, _)) = gaps.iter().max() {
         let problem = format!("The backup of {} has a gap.", list(gaps.iter().map(|(_, name)| name)));
         let finding = Finding::new(Kind::BackupGap, Severity::Note, problem)
@@ -37,24 +38,26 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
 pub fn restorable(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Restorable> {
     let all =
         cluster.statuses.iter().flat_map(|(_, status)| &status.backup).flat_map(|backup| &backup.keyspaces);
-    let own: Vec<&KeyspaceBackup> = all.filter(|one| one.name == keyspace.name).collect();
+    let own: Vec<&KeyspaceBackup> = all.filter(|backup| backup.name == keyspace.name).collect();
     let shards = if keyspace.declaration.level.has_leader() { keyspace.shards.len() } else { 1 };
-    let both = |(one, other): (Restorable, Restorable)| Restorable {
-        from_unix_s: one.from_unix_s.max(other.from_unix_s),
-        until_unix_s: one.until_unix_s.min(other.until_unix_s),
-        gap_end_unix_s: one.gap_end_unix_s.max(other.gap_end_unix_s),
+    let both = |(left, right): (Restorable, Restorable)| Restorable {
+        from_unix_s: left.from_unix_s.max(right.from_unix_s),
+        until_unix_s: left.until_unix_s.min(right.until_unix_s),
+        gap_end_unix_s: left.gap_end_unix_s.max(right.gap_end_unix_s),
     };
-    let common = own.iter().map(|one| one.restorable).reduce(|one, other| one.zip(other).map(both))?;
-    common.filter(|_| own.iter().map(|one| one.shards).sum::<usize>() >= shards)
+    let common =
+        own.iter().map(|backup| backup.restorable).reduce(|left, right| left.zip(right).map(both))?;
+    common.filter(|_| own.iter().map(|backup| backup.shards).sum::<usize>() >= shards)
 }
 
 fn behind(name: &str, now_s: u64, backup: &BackupStatus) -> Option<Finding> {
-    let late = || backup.keyspaces.iter().filter(|one| one.due_unix_s + BEHIND_S < now_s);
-    let last_s = late().map(|one| one.restorable.map_or(one.due_unix_s, |known| known.until_unix_s)).min();
+    let late = || backup.keyspaces.iter().filter(|backup| backup.due_unix_s + BEHIND_S < now_s);
+    let last_s =
+        late().map(|backup| backup.restorable.map_or(backup.due_unix_s, |known| known.until_unix_s)).min();
     let cause = backup.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
     let problem = match last_s {
         Some(last_s) => {
-            let names = list(late().map(|one| &one.name));
+            let names = list(late().map(|backup| &backup.name));
             let lag = time(now_s.saturating_sub(last_s) * 1000);
             format!("The backup of {names} on {name} is {lag} behind{cause}.")
         }

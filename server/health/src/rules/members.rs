@@ -128,7 +128,7 @@ fn repair_in_ms(
             && shard.has_quorum(cluster)
             && cluster
                 .in_state(NodeState::Up)
-                .any(|(other, of)| !of.listed.is_learner && !keeps(shard, other))
+                .any(|(other, member)| !member.listed.is_learner && !keeps(shard, other))
     };
     let mut placed = keyspaces.iter().filter(|keyspace| keyspace.declaration.replicas.is_some());
     if member.listed.is_dead || !placed.any(|keyspace| keyspace.shards.iter().any(can_move)) {
@@ -162,7 +162,11 @@ fn restarting(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, mem
 /// `None` if a replica differs, which has its own finding.
 fn failed(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Option<Finding> {
     let status = member.status?;
-    let mut replicas = status.keyspaces.iter().flat_map(|of| &of.shards).filter_map(|of| of.replica.as_ref());
+    let mut replicas = status
+        .keyspaces
+        .iter()
+        .flat_map(|keyspace| &keyspace.shards)
+        .filter_map(|shard| shard.replica.as_ref());
     let failure = status.failure.as_ref().filter(|_| !replicas.any(|replica| replica.has_diverged))?;
     let problem = format!("{name} has stopped serving requests: {failure}.");
     let finding = Finding::new(Kind::NodeFailed, Severity::Critical, problem)
@@ -174,7 +178,7 @@ fn failed(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Option
 }
 
 fn cut_off(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
-    let lasted_ms = member.status.and_then(|own| alone_ms(own).max(own.cut_off_ms)).unwrap_or(0);
+    let lasted_ms = member.status.and_then(|status| alone_ms(status).max(status.cut_off_ms)).unwrap_or(0);
     without_network(keyspaces, name, format!("{name} runs, but reaches no majority of the members."))
         .since(cluster.ago(lasted_ms))
 }
@@ -265,7 +269,8 @@ fn is_redis_port(unreached: &Unreached, member: &Member<'_>) -> bool {
 
 /// A member that runs, and whose Redis port the caller could not reach.
 fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<Finding> {
-    let Unreached { endpoint, error } = cluster.unreached.iter().find(|of| is_redis_port(of, member))?;
+    let Unreached { endpoint, error } =
+        cluster.unreached.iter().find(|unreached| is_redis_port(unreached, member))?;
     let problem = format!("{name} runs, but its Redis port cannot be reached at {endpoint}: {error}.");
     let finding = Finding::new(Kind::ClientPortUnreachable, Severity::Warning, problem)
         .node(name)

@@ -53,8 +53,9 @@ fn broken<'a>(cluster: &Cluster<'a>, from: &'a MemberStatus, to: &'a str) -> Opt
     };
     // The links of a node that was cut off return one after the other.
     let ends = [sender, cluster.members.get(to)?];
-    let has_rejoined =
-        ends.iter().any(|end| end.status.and_then(|of| of.rejoined_ms).is_some_and(|ms| ms < BROKEN_MS));
+    let has_rejoined = ends
+        .iter()
+        .any(|end| end.status.and_then(|status| status.rejoined_ms).is_some_and(|ms| ms < BROKEN_MS));
     (silent_ms >= BROKEN_MS && !has_rejoined).then_some(Link { from: &from.name, to, silent_ms })
 }
 

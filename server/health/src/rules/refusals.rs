@@ -15,12 +15,16 @@ const INTERRUPTION_S: u64 = 3;
 const RECENT_S: u64 = 20;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
-    let found: Vec<Finding> = keyspaces.iter().filter_map(|of| unexplained(cluster, of, out)).collect();
+    let found: Vec<Finding> =
+        keyspaces.iter().filter_map(|keyspace| unexplained(cluster, keyspace, out)).collect();
     out.extend(found);
 }
 
 fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Finding]) -> Option<Finding> {
-    let all = keyspace.reports.iter().flat_map(|(node, report)| report.refusals.iter().map(|of| (*node, of)));
+    let all = keyspace
+        .reports
+        .iter()
+        .flat_map(|(node, report)| report.refusals.iter().map(|refusal| (*node, refusal)));
     let is_explained = |(node, refusals): &(&str, &RefusalStatus)| {
         findings.iter().any(|finding| explains(cluster, finding, keyspace.name, node, refusals))
     };
@@ -29,7 +33,7 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
     let requests: u64 = all.iter().map(|(_, refusals)| refusals.requests).sum();
     let nodes: BTreeSet<&str> = all.iter().map(|(node, _)| *node).collect();
     let had_election =
-        keyspace.shards.iter().any(|of| of.leader.is_some() && of.newest.leader_for_s < RECENT_S);
+        keyspace.shards.iter().any(|shard| shard.leader.is_some() && shard.newest.leader_for_s < RECENT_S);
     let is_expected = had_restart(cluster) || had_election && requests == 1;
     let severity = match is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
         true => Severity::Note,
@@ -64,7 +68,8 @@ fn is_interruption(refusals: &RefusalStatus) -> bool {
 }
 
 fn had_restart(cluster: &Cluster<'_>) -> bool {
-    let has_stopped = cluster.in_state(NodeState::Restarting).any(|(_, of)| of.silent_ms < RECENT_S * 1000);
+    let has_stopped =
+        cluster.in_state(NodeState::Restarting).any(|(_, member)| member.silent_ms < RECENT_S * 1000);
     has_stopped || cluster.statuses.iter().any(|(_, status)| status.uptime_ms < RECENT_S * 1000)
 }
 

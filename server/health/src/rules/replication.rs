@@ -103,7 +103,8 @@ fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
     for (node, report) in &keyspace.reports {
         let differs =
             |shard: &ShardStatus| shard.replica.as_ref().is_some_and(|replica| replica.has_diverged);
-        let shards: Vec<u32> = report.shards.iter().filter(|of| differs(of)).map(|of| of.number).collect();
+        let shards: Vec<u32> =
+            report.shards.iter().filter(|shard| differs(shard)).map(|shard| shard.number).collect();
         if !shards.is_empty() {
             let problem = format!("The data of {} on {node} differs from the leader's.", keyspace.name);
             let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)
@@ -159,7 +160,8 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
     let lag: u64 = all.iter().map(|behind| behind.lag).sum();
     let finding = if is_normal {
         let received = bytes(transfers().map(|transfer| transfer.received_bytes).sum());
-        let source = if transfers().any(|of| of.is_from_snapshot) { " from a snapshot" } else { "" };
+        let source =
+            if transfers().any(|transfer| transfer.is_from_snapshot) { " from a snapshot" } else { "" };
         let problem = format!("{name} is catching up with {}{source}: {received} received.", list(&lacking));
         Finding::new(Kind::MemberCatchingUp, Severity::Note, problem)
             .fix("quorate status", format!("wait until {name} has caught up, before you stop another node"))

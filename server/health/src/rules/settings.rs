@@ -33,7 +33,11 @@ fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option
         Some(left_s) => format!("expires in {}", time(left_s * 1000)),
         None => "has expired".to_owned(),
     };
-    let ports = status.certificates.iter().filter(|of| of.expires_unix_s == end_s).map(|of| &of.port);
+    let ports = status
+        .certificates
+        .iter()
+        .filter(|certificate| certificate.expires_unix_s == end_s)
+        .map(|certificate| &certificate.port);
     let problem = format!("The certificate of {name} for {} {when}.", list(ports));
     let hosts = cluster.members.iter().filter_map(|(name, member)| {
         let (host, _) = address(member.listed.client_urls.first()?).rsplit_once(':')?;
@@ -61,7 +65,7 @@ fn open_files(name: &str, status: &NodeStatus) -> Option<Finding> {
 fn clock(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
     let views = cluster.statuses.iter().flat_map(|(_, status)| &status.members);
     let mut readings: Vec<i64> =
-        views.filter(|of| of.name == name).filter_map(|of| of.clock_ahead_ms).collect();
+        views.filter(|view| view.name == name).filter_map(|view| view.clock_ahead_ms).collect();
     readings.sort_unstable();
     let ahead_ms = *readings.get(readings.len() / 2)?;
     if ahead_ms.unsigned_abs() <= CLOCK_WRONG_MS || !cluster.is_up(name) {
@@ -85,7 +89,7 @@ fn difference(cluster: &Cluster<'_>, value_of: impl Fn(&NodeStatus) -> String) -
     let appeared = groups.values().filter_map(|nodes| nodes.iter().map(|(_, started)| *started).min());
     let since_s = appeared.max().filter(|_| groups.len() > 1)?;
     let texts =
-        groups.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes.iter().map(|of| of.0))));
+        groups.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes.iter().map(|node| node.0))));
     Some((texts.collect::<Vec<_>>().join("; "), since_s))
 }
 

@@ -42,7 +42,7 @@ const CASES: &[Case] = &[
     (|world| (world.kill(3, 2), unreach(world, "10.0.0.3:2379")).0, "warning node-down n3"),
     (|world| (world.stop(3, 2), unreach(world, "10.0.0.3:2379")).0, "note node-restarting n3"),
     (
-        |world| (world.kill(3, 9), world.views(3).for_each(|of| of.has_started = false)).0,
+        |world| (world.kill(3, 9), world.views(3).for_each(|member| member.has_started = false)).0,
         "warning member-never-started n3",
     ),
     (
@@ -116,10 +116,18 @@ const CASES: &[Case] = &[
     (|world| use_key(world, 1, 600), "warning hot-key players"),
     (|world| use_key(world, 0, 200), "note hot-key default"),
     (
-        |world| world.history(|of| of.is_compacted_automatically = false),
+        |world| world.history(|history| history.is_compacted_automatically = false),
         "warning history-not-compacted default",
     ),
-    (|world| world.history(|of| (of.is_compacted_automatically, of.compacted_revision) = (false, 9)), ""),
+    (
+        |world| {
+            world.history(|history| {
+                history.is_compacted_automatically = false;
+                history.compacted_revision = 9;
+            });
+        },
+        "",
+    ),
     (|world| world.history(|history| history.lease_overdue_ms = 6_000), "warning timers-late default"),
     (|world| world.node(2).sagas.failed_reads = 2, ""),
     (|world| world.node(2).sagas.failed_reads = 3, "warning saga-replies-unreadable"),
@@ -365,7 +373,8 @@ fn a_node_that_is_down_says_when_its_repair_is_due() {
     let due = |mut world: World, after_ms, silent_s| {
         world.kill(3, silent_s);
         world.statuses.iter_mut().for_each(|status| status.repair_after_ms = after_ms);
-        let down = world.health().findings.into_iter().find(|of| of.kind == Kind::NodeDown).unwrap();
+        let down =
+            world.health().findings.into_iter().find(|finding| finding.kind == Kind::NodeDown).unwrap();
         down.impact.split_once("is due in ").map(|(_, left)| left.to_owned())
     };
     assert_eq!(due(World::new(5, &[PLAYERS]), Some(600_000), 120).as_deref(), Some("8 minutes."));

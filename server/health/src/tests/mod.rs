@@ -138,7 +138,9 @@ impl World {
         self.views(node).for_each(|view| (view.is_suspected, view.silent_ms) = (true, ago_s * 1000));
         let alive: Vec<String> = self.statuses.iter().map(|status| status.name.clone()).collect();
         let keyspaces = self.statuses.iter_mut().flat_map(|status| &mut status.keyspaces);
-        for shard in keyspaces.flat_map(|keyspace| &mut keyspace.shards).filter(|of| of.leader.is_some()) {
+        for shard in
+            keyspaces.flat_map(|keyspace| &mut keyspace.shards).filter(|shard| shard.leader.is_some())
+        {
             let voters: Vec<&String> = shard.voters.iter().filter(|voter| alive.contains(voter)).collect();
             let leader = (2 * voters.len() > shard.voters.len()).then(|| voters[0].clone());
             if leader != shard.leader {

@@ -12,7 +12,8 @@ fn a_keyspace_can_lose_what_its_weakest_shard_can() {
         let mut world = World::new(5, &[PLAYERS, CAUSAL, EVENTUAL]);
         fault(&mut world);
         let health = world.health();
-        let of = |name| health.keyspaces.iter().find(|of| of.name == name).unwrap().tolerance.nodes;
+        let of =
+            |name| health.keyspaces.iter().find(|keyspace| keyspace.name == name).unwrap().tolerance.nodes;
         assert_eq!(["default", "players", "carts", "visits"].map(of), expect);
     };
     check(|_| {}, [Some(2), Some(1), Some(4), Some(1)]);
@@ -20,10 +21,12 @@ fn a_keyspace_can_lose_what_its_weakest_shard_can() {
     check(|world| [4, 5].into_iter().for_each(|node| world.kill(node, 9)), [Some(0), None, Some(2), None]);
     check(|world| world.replica(2, 1).applied_index = 5, [Some(2), Some(0), Some(4), Some(1)]);
     check(|world| world.replica(2, 3).applied_index = 5, [Some(2), Some(1), Some(4), Some(0)]);
-    let learners = |world: &mut World| world.shards(0, 0).for_each(|of| of.learners = of.voters.split_off(3));
+    let learners =
+        |world: &mut World| world.shards(0, 0).for_each(|shard| shard.learners = shard.voters.split_off(3));
     check(learners, [Some(1), Some(1), Some(4), Some(1)]);
-    let joint =
-        |world: &mut World| world.shards(0, 0).for_each(|of| of.outgoing_voters = vec![name(1), name(2)]);
+    let joint = |world: &mut World| {
+        world.shards(0, 0).for_each(|shard| shard.outgoing_voters = vec![name(1), name(2)]);
+    };
     check(joint, [Some(0), Some(1), Some(4), Some(1)]);
 }
 

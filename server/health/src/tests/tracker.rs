@@ -99,7 +99,7 @@ fn the_wait_for_initial_members_does_not_count_as_a_failure() {
         node.status.keyspaces[0].shards[0].leader = None;
         node.status.members[1..]
             .iter_mut()
-            .for_each(|of| (of.is_suspected, of.silent_ms) = (true, silent_ms));
+            .for_each(|member| (member.is_suspected, member.silent_ms) = (true, silent_ms));
         node.run(seconds, |_| {})
     };
     assert_eq!(silent_for(20, 20_000, &["n3"]), "+critical member-never-started n3");
@@ -142,8 +142,9 @@ fn keyspaces_come_and_go() {
     node.counters
         .keyspaces
         .insert(0, KeyspaceCounters { requests: vec![900], ..KeyspaceCounters::default() });
-    let rates =
-        |node: &Node| node.status.keyspaces.iter().map(|of| of.shards[0].requests_per_s).collect::<Vec<_>>();
+    let rates = |node: &Node| {
+        node.status.keyspaces.iter().map(|keyspace| keyspace.shards[0].requests_per_s).collect::<Vec<_>>()
+    };
     node.tracker.complete(&mut node.status);
     assert_eq!(rates(&node), [0, 5]);
     node.run(1, |counters| counters.keyspaces[1].requests[0] += 5);

@@ -117,7 +117,7 @@ pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply
         let nodes = info.nodes.iter().filter(|node| shard.is_on(node));
         Reply::Map(vec![
             (text("slots"), Reply::Array(first_and_last(&shard.slots).into())),
-            (text("nodes"), Reply::Array(nodes.map(|of| node(of, shard.leader)).collect())),
+            (text("nodes"), Reply::Array(nodes.map(|replica| node(replica, shard.leader)).collect())),
         ])
     };
     cut_off(info).unwrap_or_else(|| Reply::Array(info.shards.iter().map(shard).collect()))

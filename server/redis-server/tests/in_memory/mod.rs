@@ -143,7 +143,8 @@ impl Inner {
     }
 
     fn transaction(&mut self, watched: &[Watched], commands: Vec<Command>) -> Reply {
-        let watched = watched.iter().map(|one| (one.database, one.key.clone(), one.version)).collect();
+        let watched =
+            watched.iter().map(|watched| (watched.database, watched.key.clone(), watched.version)).collect();
         let seed = self.seed();
         let evaluated = self.dataset.evaluate_transaction(now(), seed, &Transaction { watched, commands });
         self.serve(&evaluated.effects);
@@ -456,7 +457,7 @@ impl Store for InMemory {
                 replicas: Vec::new(),
             }],
             nodes: leader.into_iter().collect(),
-            databases: databases.filter(|one| one.keys > 0).collect(),
+            databases: databases.filter(|database| database.keys > 0).collect(),
             notifications: self.broker(Broker::notifications),
             ..Info::default()
         }

@@ -70,7 +70,7 @@ pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
     let mut compared = 0;
     for name in names {
         let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
-        if DIFFERS.contains(&&name[..]) || OWN.iter().any(|own| name.starts_with(own)) {
+        if DIFFERS.contains(&&name[..]) || OWN.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
         }
         for what in [&b"INFO"[..], b"DOCS"] {

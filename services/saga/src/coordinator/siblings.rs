@@ -26,7 +26,7 @@ impl Siblings {
 
     /// Keeps a response, if it belongs to one of these calls.
     pub(super) fn on_response(&mut self, number: u64, response: CallResult) {
-        if let Some((_, kept)) = self.0.values_mut().find(|(own, _)| *own == number) {
+        if let Some((_, kept)) = self.0.values_mut().find(|(sibling, _)| *sibling == number) {
             *kept = Some(response);
         }
     }

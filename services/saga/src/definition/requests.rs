@@ -105,7 +105,7 @@ impl Step {
             let lowercase = name.to_ascii_lowercase();
             let paths = template::paths(value)?;
             let is_own = OWN_HEADERS.contains(&&*lowercase)
-                || OWN_PREFIXES.iter().any(|own| lowercase.starts_with(own));
+                || OWN_PREFIXES.iter().any(|prefix| lowercase.starts_with(prefix));
             let is_name = !name.is_empty()
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
             if at >= HEADERS_MAX

@@ -135,7 +135,11 @@ async fn park(record_store: &dyn RecordStore, node: &str, id: &str) -> Result<()
     let conditions = vec![Condition { key: key.clone(), revision: entry.revision }];
     let mut writes = vec![Write::Put { key, value, lease: None }];
     writes.extend(listed.map(|due| Write::Delete { key: due.key }));
-    writes.extend(saga.index_entry().map(|own| Write::Put { key: own.key, value: own.value, lease: None }));
+    writes.extend(saga.index_entry().map(|entry| Write::Put {
+        key: entry.key,
+        value: entry.value,
+        lease: None,
+    }));
     let commit = Commit { conditions, writes };
     if let Committed::Conflict(_) = record_store.commit(commit).await? {
         return Err(RecordStoreError::Unavailable(format!("saga {id} has changed before it was parked")));

@@ -30,8 +30,8 @@ impl HostPattern {
     pub const ALL: HostPattern = HostPattern { host: None, port: None };
 
     pub(crate) fn matches(&self, (host, port): (&str, u16)) -> bool {
-        self.host.as_ref().is_none_or(|own| own.eq_ignore_ascii_case(host))
-            && self.port.is_none_or(|own| own == port)
+        self.host.as_ref().is_none_or(|expected| expected.eq_ignore_ascii_case(host))
+            && self.port.is_none_or(|expected| expected == port)
     }
 }
 

@@ -112,9 +112,9 @@ pub(crate) async fn listed(
     // Somebody has changed the record by hand, if the entry is still there. Then the index follows.
     if record_store.get(&entry.key).await?.as_ref() == Some(entry) {
         let own = saga.flatten().filter(|saga| saga.id == id_of(entry)).and_then(|saga| saga.index_entry());
-        let is_replaced = own.as_ref().is_some_and(|own| own.key == entry.key);
+        let is_replaced = own.as_ref().is_some_and(|expected| expected.key == entry.key);
         let delete = (!is_replaced).then(|| Write::Delete { key: entry.key.clone() });
-        let put = own.map(|own| Write::Put { key: own.key, value: own.value, lease: None });
+        let put = own.map(|expected| Write::Put { key: expected.key, value: expected.value, lease: None });
         let conditions =
             vec![Condition { key, revision }, Condition { key: entry.key.clone(), revision: entry.revision }];
         record_store.commit(Commit { conditions, writes: delete.into_iter().chain(put).collect() }).await?;

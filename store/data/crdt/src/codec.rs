@@ -253,7 +253,7 @@ impl Decoder {
                 for _ in 0..self.input.count()? {
                     register.shares.push(self.share(&id)?);
                 }
-                if !register.shares.is_sorted_by(|one, next| one.replica() < next.replica()) {
+                if !register.shares.is_sorted_by(|previous, next| previous.replica() < next.replica()) {
                     return Err(DecodeError::Invalid { field: "shares" });
                 }
                 Delta::Register { id, register }

@@ -429,7 +429,7 @@ impl MergedData {
         };
         if by_name
             .as_ref()
-            .is_some_and(|one| update.len_bytes() + update_len_bytes(one) > UPDATE_LEN_MAX_BYTES)
+            .is_some_and(|named| update.len_bytes() + update_len_bytes(named) > UPDATE_LEN_MAX_BYTES)
         {
             return Ok(Reply::error(
                 "ERR nothing was done: a keyspace without a leader cannot remove so many members at once: use a \

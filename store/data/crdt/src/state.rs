@@ -520,7 +520,7 @@ mod tests {
                 (some(), some(), some())
             },
         ) {
-            let join = |one: &MergedState, other: &MergedState| merged([deltas(one), deltas(other)].concat());
+            let join = |left: &MergedState, right: &MergedState| merged([deltas(left), deltas(right)].concat());
             prop_assert_eq!(deltas(&join(&a, &b)), deltas(&join(&b, &a)));
             prop_assert_eq!(deltas(&join(&join(&a, &b), &c)), deltas(&join(&a, &join(&b, &c))));
             prop_assert_eq!(deltas(&join(&a, &a)), deltas(&a));

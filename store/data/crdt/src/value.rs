@@ -64,7 +64,7 @@ fn integer(text: &[u8]) -> Option<i128> {
 
 /// The sum of two numbers. A string that is not a number counts as zero.
 fn sum(one: &[u8], other: &[u8]) -> Arc<[u8]> {
-    if let Some(sum) = integer(one).zip(integer(other)).and_then(|(one, other)| one.checked_add(other)) {
+    if let Some(sum) = integer(one).zip(integer(other)).and_then(|(left, right)| left.checked_add(right)) {
         return sum.to_string().as_bytes().into();
     }
     let sum = add_decimals(one, other).or_else(|| add_decimals(b"0", other));
@@ -77,9 +77,9 @@ mod tests {
 
     #[test]
     fn numbers_add_up_and_other_strings_count_as_zero() {
-        let check = |one: &str, other: &str, expect: &str| {
+        let check = |left: &str, right: &str, expect: &str| {
             let value = |text: &str| Value::Bytes(text.as_bytes().into());
-            assert_eq!(value(one).combined(Combine::Sum, &value(other)), value(expect), "{one} + {other}");
+            assert_eq!(value(left).combined(Combine::Sum, &value(right)), value(expect), "{left} + {right}");
         };
         check("5", "-7", "-2");
         check("9223372036854775807", "9223372036854775807", "18446744073709551614");

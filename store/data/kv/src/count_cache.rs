@@ -39,8 +39,8 @@ impl CountCache {
     /// The nearest count at or before the start of `range`.
     pub(crate) fn before(&self, revision: Revision, range: &KeyRange) -> Option<CachedCount> {
         let all = self.0.hold();
-        let of_list = all.iter().filter(|one| one.revision == revision && one.rest.end == range.end);
-        of_list.filter(|one| one.rest.key <= range.key).max_by_key(|one| &one.rest.key).cloned()
+        let of_list = all.iter().filter(|cached| cached.revision == revision && cached.rest.end == range.end);
+        of_list.filter(|cached| cached.rest.key <= range.key).max_by_key(|cached| &cached.rest.key).cloned()
     }
 }
 

@@ -100,10 +100,12 @@ fn invalid_field(change: &Change) -> Option<&'static str> {
             (end.is_some_and(|end| end <= VALUE_LEN_MAX_BYTES), "offset")
         }
         Change::PutSet { members, .. } => (!members.is_empty(), "members"),
-        Change::RemoveAt { indices, .. } => (indices.is_sorted_by(|one, next| one < next), "indices"),
+        Change::RemoveAt { indices, .. } => {
+            (indices.is_sorted_by(|previous, next| previous < next), "indices")
+        }
         Change::PutSortedSet { scores, .. } => {
             let are_sorted =
-                scores.is_sorted_by(|(one, score), (next, higher)| (score, one) < (higher, next));
+                scores.is_sorted_by(|(member, score), (next, higher)| (score, member) < (higher, next));
             (are_sorted && !scores.is_empty(), "scores")
         }
         _ => (true, ""),

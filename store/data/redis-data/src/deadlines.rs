@@ -95,7 +95,9 @@ impl Deadlines {
     pub(crate) fn before(&self, now_ms: i64) -> impl Iterator<Item = Position> {
         let buckets = self.firsts.iter().take_while(move |(first, _)| first.at_ms() < now_ms);
         buckets.flat_map(move |&(_, bucket)| {
-            let due = self.buckets[usize::from(bucket)].iter().take_while(move |one| one.at_ms() < now_ms);
+            let due = self.buckets[usize::from(bucket)]
+                .iter()
+                .take_while(move |deadline| deadline.at_ms() < now_ms);
             due.map(move |deadline| Position { bucket, index: deadline.index })
         })
     }

@@ -36,7 +36,7 @@ impl Incarnations {
     pub(crate) fn check_invariants(self, alive: impl Iterator<Item = Incarnation>) {
         let mut alive: Vec<Incarnation> = alive.collect();
         alive.sort_unstable();
-        assert!(alive.is_sorted_by(|one, next| one < next), "an incarnation has one owner");
+        assert!(alive.is_sorted_by(|previous, next| previous < next), "an incarnation has one owner");
         assert!(alive.last().is_none_or(|last| last.0 < self.next), "what is alive has begun");
     }
 }

@@ -84,8 +84,8 @@ pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
 
 fn touch<'a>(databases: &[Database], needed: impl Iterator<Item = PrefetchedMember<'a>>) {
     let needed: Vec<_> = needed.collect();
-    let is_alike = |one: &PrefetchedMember<'_>, next: &PrefetchedMember<'_>| {
-        (one.database, one.key) == (next.database, next.key)
+    let is_alike = |previous: &PrefetchedMember<'_>, next: &PrefetchedMember<'_>| {
+        (previous.database, previous.key) == (next.database, next.key)
     };
     for alike in needed.chunk_by(is_alike).filter(|alike| alike.len() > 1) {
         let entry = databases[usize::from(alike[0].database)].get(alike[0].key);

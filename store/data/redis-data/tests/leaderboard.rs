@@ -100,7 +100,7 @@ proptest! {
             prop_assert_eq!(sut.execute(&format!("LB.ADD game {score} {}", name(*player))), Reply::Array(vec![Reply::Double(now)]));
         }
         let ranked = model.ranked(merge == "min", ties == "time");
-        let rows: Vec<Reply> = (1..).zip(&ranked).map(|(rank, one)| row(rank, *one)).collect();
+        let rows: Vec<Reply> = (1..).zip(&ranked).map(|(rank, entry)| row(rank, *entry)).collect();
         prop_assert_eq!(sut.execute("LB.TOP game 1000"), Reply::Array(rows.clone()));
         for (at, (player, score)) in ranked.iter().enumerate() {
             let neighbours = rows[at.saturating_sub(around)..(at + around + 1).min(rows.len())].to_vec();

@@ -50,7 +50,11 @@ fn reading_ahead_changes_nothing() {
         };
         let all = evaluate(&mut leader);
         let expected = evaluate(&mut plain);
-        assert!(all.iter().map(|one| &one.outcome).eq(expected.iter().map(|one| &one.outcome)));
+        assert!(
+            all.iter()
+                .map(|evaluated| &evaluated.outcome)
+                .eq(expected.iter().map(|evaluated| &evaluated.outcome))
+        );
         let effects: Vec<_> = all.into_iter().flat_map(|evaluated| evaluated.effects).collect();
         assert!(effects.iter().eq(expected.iter().flat_map(|evaluated| &evaluated.effects)));
         follower.apply_all(UnixMs(0), &effects);

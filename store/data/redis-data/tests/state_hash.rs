@@ -25,7 +25,7 @@ fn lines(text: &str) -> Vec<String> {
 #[test]
 fn a_difference_shows() {
     let differ =
-        |one: &str, other: &str| assert_ne!(hash(&lines(one)), hash(&lines(other)), "{one} | {other}");
+        |left: &str, right: &str| assert_ne!(hash(&lines(left)), hash(&lines(right)), "{left} | {right}");
     differ("", "0 SET a 1");
     differ("0 SET a 1", "1 SET a 1");
     differ("0 SET a 1", "0 SET b 1");
@@ -51,8 +51,9 @@ fn a_difference_shows() {
 
 #[test]
 fn another_way_to_the_same_state_does_not() {
-    let agree = |one: &[String], other: &[String]| assert_eq!(hash(one), hash(other), "{one:?} | {other:?}");
-    let texts = |one: &str, other: &str| agree(&lines(one), &lines(other));
+    let agree =
+        |left: &[String], right: &[String]| assert_eq!(hash(left), hash(right), "{left:?} | {right:?}");
+    let texts = |left: &str, right: &str| agree(&lines(left), &lines(right));
     texts("0 SET a 1; 0 SET b 2", "0 SET b 2; 0 SET c 1; 0 RENAME c a");
     texts("0 SET a 1", "0 SET a 1 PXAT 9; 0 PERSIST a");
     texts("1 SET a 1", "0 SET a 1; 0 MOVE a 1");

@@ -150,7 +150,7 @@ fn a_crash_leaves_no_identity_or_the_whole() {
             disk.power_cycle(survivors);
             let mut dir =
                 DataDir::open(&disk, Path::new(DIR)).unwrap_or_else(|error| panic!("cut {cut}: {error}"));
-            assert!(dir.identity().is_none_or(|own| *own == identity()), "cut {cut}");
+            assert!(dir.identity().is_none_or(|stored| *stored == identity()), "cut {cut}");
             dir.establish(&disk, &identity()).expect("the disk works");
         }
     }

@@ -148,7 +148,7 @@ impl Archiver {
             self.progress_round = self.round;
         }
         let (known, new): (Vec<_>, Vec<_>) =
-            confirmed.into_iter().partition(|one| self.writers.contains_key(&one.group));
+            confirmed.into_iter().partition(|shard| self.writers.contains_key(&shard.group));
         let is_over = |history: &&History| {
             let Some((members, read_ms)) = &self.last_read else { return false };
             members.catalog.is_purged(history.group)
@@ -160,7 +160,7 @@ impl Archiver {
         if let Some(group) = over.map(|history| history.group) {
             self.delete(group, u64::MAX, out);
         }
-        known.into_iter().for_each(|one| self.on_confirmed(one, out));
+        known.into_iter().for_each(|shard| self.on_confirmed(shard, out));
         self.check_one(out);
         let lacks_moment = |(id, entry): (&GroupId, &CatalogEntry)| {
             let has_one =
@@ -270,8 +270,8 @@ impl Archiver {
             self.writers.iter_mut().filter_map(|(group, writer)| Some((*group, writer.upload().as_mut()?)));
         // Ids are random, so a snapshot that always fails does not always come first.
         let next = uploads
-            .filter(|(_, one)| !one.is_complete())
-            .max_by_key(|(_, one)| (one.has_begun(), one.snapshot.id));
+            .filter(|(_, upload)| !upload.is_complete())
+            .max_by_key(|(_, upload)| (upload.has_begun(), upload.snapshot.id));
         let Some((group, upload)) = next else {
             self.progress_round = self.round;
             return;

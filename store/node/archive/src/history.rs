@@ -95,13 +95,13 @@ impl Window {
 
     /// The moments that are in each of the lists.
     pub fn common(lists: impl Iterator<Item = Vec<Window>>) -> Vec<Window> {
-        let both = |one: &Window, other: &Window| {
-            let from_ms = one.from_ms.max(other.from_ms);
-            let until_ms = one.until_ms.min(other.until_ms);
+        let both = |left: &Window, right: &Window| {
+            let from_ms = left.from_ms.max(right.from_ms);
+            let until_ms = left.until_ms.min(right.until_ms);
             (from_ms <= until_ms).then_some(Window { from_ms, until_ms })
         };
         let common = lists.reduce(|ones, others| {
-            ones.iter().flat_map(|one| others.iter().filter_map(|other| both(one, other))).collect()
+            ones.iter().flat_map(|window| others.iter().filter_map(|other| both(window, other))).collect()
         });
         common.unwrap_or_default()
     }
@@ -153,7 +153,10 @@ impl History {
     /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still be applied.
     pub(crate) fn expire(&mut self, horizon_ms: i64, needed: Option<LogIndex>) {
         let base_of = |span: &Span| {
-            bug!(BACKUP_EXPIRED_EARLY, return span.snapshots.iter().position(|one| one.at_ms > horizon_ms));
+            bug!(
+                BACKUP_EXPIRED_EARLY,
+                return span.snapshots.iter().position(|snapshot| snapshot.at_ms > horizon_ms)
+            );
             span.snapshots.iter().rposition(|snapshot| {
                 snapshot.at_ms <= horizon_ms.min(span.until_ms)
                     && needed.is_none_or(|index| snapshot.index < index)

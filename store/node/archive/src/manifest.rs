@@ -80,7 +80,7 @@ impl Manifest {
             origin.iter().map(|split| Window { from_ms: i64::MIN, until_ms: split.at_ms }).collect();
         let Some(history) = self.shards.get(&group) else { return all };
         let window = |span: &Span| {
-            let from_ms = span.snapshots.iter().find(|one| self.can_load(history, one))?.at_ms;
+            let from_ms = span.snapshots.iter().find(|snapshot| self.can_load(history, snapshot))?.at_ms;
             (from_ms <= span.until_ms).then_some(Window { from_ms, until_ms: span.until_ms })
         };
         for next in history.spans.iter().filter_map(window) {

@@ -145,7 +145,8 @@ impl<'a> Reader<'a> {
             }
             let intact =
                 (span.snapshots[0].number..*number).rev().find_map(|earlier| objects.segment(earlier).ok());
-            let idle = span.snapshots.iter().filter(|one| one.number <= *number && name.ends_with(".log"));
+            let idle =
+                span.snapshots.iter().filter(|snapshot| snapshot.number <= *number && name.ends_with(".log"));
             idle.map(|snapshot| snapshot.complete_ms)
                 .chain(intact.map(|segment| segment.until_ms))
                 .max()
@@ -200,7 +201,7 @@ impl<'a> Reader<'a> {
     pub fn verify(&self) -> Vec<ReadError> {
         let mut errors = Vec::new();
         for (objects, span) in
-            self.shards.values().flat_map(|one| one.history.spans.iter().map(|span| (*one, span)))
+            self.shards.values().flat_map(|shard| shard.history.spans.iter().map(|span| (*shard, span)))
         {
             let mut reached = None;
             for (position, snapshot) in span.snapshots.iter().enumerate() {

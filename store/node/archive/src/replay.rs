@@ -191,7 +191,7 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         let times_ms = std::mem::take(&mut self.times_ms);
-        for events in kv.commit()?.events.chunk_by(|one, next| one.revision() == next.revision()) {
+        for events in kv.commit()?.events.chunk_by(|previous, next| previous.revision() == next.revision()) {
             let (_, at_ms) =
                 times_ms.range(events[0].revision()..).next().expect("an entry has made the revision");
             observe(*at_ms, events);

@@ -176,7 +176,7 @@ impl AuditLog {
             let lines = tail.split(|byte| *byte == b'\n');
             records.extend(lines.filter_map(|line| serde_json::from_slice::<AuditRecord>(line).ok()));
         }
-        records.sort_by(|one, other| one.time.cmp(&other.time));
+        records.sort_by(|left, right| left.time.cmp(&right.time));
         Ok(records)
     }
 }

@@ -91,7 +91,7 @@ impl Host {
             declare(&registry.keyspaces[&keyspace.id], keyspace, &done);
         }
         let purged: Vec<Arc<Hosted>> =
-            purged.iter().filter_map(|one| registry.keyspaces.remove(&one.id)).collect();
+            purged.iter().filter_map(|keyspace| registry.keyspaces.remove(&keyspace.id)).collect();
         for shard in purged.iter().flat_map(|hosted| hosted.shards.iter()) {
             registry.shards.remove(&shard.group.id);
         }
@@ -241,7 +241,7 @@ fn declare(hosted: &Hosted, keyspace: Keyspace, done: &Done) {
 /// Replaces the keyspaces that begin to serve or have another name. Returns those that must be retired.
 fn rename(registry: &mut Registry) -> Vec<Arc<Hosted>> {
     let serving: BTreeMap<GroupId, &Keyspace> =
-        registry.declarations.iter().map(|one| (one.id, one)).collect();
+        registry.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
     let mut retired = Vec::new();
     for (id, hosted) in &mut registry.keyspaces {
         match serving.get(id) {

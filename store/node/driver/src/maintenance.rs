@@ -62,16 +62,20 @@ impl Maintenance {
         loop {
             let done = match jobs.recv_timeout(CHECK_INTERVAL) {
                 Ok(MaintenanceJob::ReadSnapshot { group, request }) => {
-                    self.groups.get_mut(&group).into_iter().for_each(|one| read_snapshot(one, &request));
+                    self.groups
+                        .get_mut(&group)
+                        .into_iter()
+                        .for_each(|maintained| read_snapshot(maintained, &request));
                     Ok(())
                 }
                 Ok(MaintenanceJob::ReadLog { group, request, location }) => {
                     self.read_log(group, request, location);
                     Ok(())
                 }
-                Ok(MaintenanceJob::Persist { group, index }) => {
-                    self.groups.get(&group).map_or(Ok(()), |one| persist_one(one, index, &self.node.shared))
-                }
+                Ok(MaintenanceJob::Persist { group, index }) => self
+                    .groups
+                    .get(&group)
+                    .map_or(Ok(()), |maintained| persist_one(maintained, index, &self.node.shared)),
                 Ok(MaintenanceJob::Open { shard, durable }) => {
                     let group = shard.group.id;
                     let snapshots = SnapshotReader::default();
@@ -145,7 +149,7 @@ impl Maintenance {
         }
         self.persisted = (Instant::now(), written_bytes);
         for Maintained { shard, .. } in
-            self.groups.values().filter(|one| has_grown && !one.shard.group.has_leader)
+            self.groups.values().filter(|maintained| has_grown && !maintained.shard.group.has_leader)
         {
             shard.inbox.complete(Event::Input(Input::LogGrown { group: shard.group.id }));
         }

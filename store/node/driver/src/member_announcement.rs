@@ -50,7 +50,7 @@ pub async fn publish(keyspace: Keyspace) {
         let is_plain = declared
             .differences(&declaration::Keyspace::plain(&declared.name, declared.data))
             .iter()
-            .all(|one| one.setting == "other_databases");
+            .all(|difference| difference.setting == "other_databases");
         let is_same =
             catalog.get(&declared.name).is_some_and(|was| declared.replacing(was).as_ref() == Ok(was));
         if !(is_same || is_implied && is_plain) {

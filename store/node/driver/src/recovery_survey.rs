@@ -32,7 +32,7 @@ impl Handle {
         let has_all = |(_, all): &(u64, BTreeMap<_, _>)| awaited.iter().all(|id| all.contains_key(id));
         monitoring.wait(SURVEY_TIMEOUT, |state| state.survey.as_ref().is_some_and(has_all)).await;
         let (_, mut reports) = monitoring.state.hold().survey.take().unwrap_or_default();
-        reports.extend(own.map(|own| (self.inner.me, own)));
+        reports.extend(own.map(|report| (self.inner.me, report)));
         reports
     }
 

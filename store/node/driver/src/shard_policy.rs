@@ -29,7 +29,9 @@ pub async fn split_and_move(node: Handle) {
             match proposal {
                 Proposal::Members(command) => _ = default.execute_own(command).await,
                 Proposal::Split { keyspace: id, at, usage } => {
-                    let name = |all: &Declarations| Some(all.iter().find(|one| one.id == id)?.name.clone());
+                    let name = |all: &Declarations| {
+                        Some(all.iter().find(|keyspace| keyspace.id == id)?.name.clone())
+                    };
                     let split = |all: &Declarations| {
                         Ok(Change::Split { name: name(all).ok_or(ChangeRefusal::Overtaken)?, at })
                     };

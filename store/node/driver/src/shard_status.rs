@@ -17,12 +17,12 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
             );
         }
         let keyspace = if old.catching_up == status.catching_up { String::new() } else { shared.name() };
-        log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |one| {
+        log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |transfer| {
             let member = peer_directory
                 .members()
                 .into_iter()
-                .find(|member| member.id == one.member && !member.name.is_empty());
-            member.map_or_else(|| one.member.to_string(), |member| member.name)
+                .find(|member| member.id == transfer.member && !member.name.is_empty());
+            member.map_or_else(|| transfer.member.to_string(), |member| member.name)
         });
         let changed = *old != status;
         *old = status;
@@ -36,7 +36,7 @@ fn log_catching_up(keyspace: &str, before: &[CatchUp], now: &[CatchUp], name: im
         let was = before.iter().find(|was| was.member == one.member);
         let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *one;
         let source = if one.snapshot.is_some() { "snapshot" } else { "log" };
-        let rates = |one: &CatchUp| (one.received_bytes_per_s, one.written_bytes_per_s);
+        let rates = |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
         if was.is_none() {
             tracing::info!(keyspace, member = name(one), lag, "a member is catching up");
         }
@@ -67,7 +67,7 @@ fn log_catching_up(keyspace: &str, before: &[CatchUp], now: &[CatchUp], name: im
             );
         }
     }
-    for was in before.iter().filter(|was| now.iter().all(|one| one.member != was.member)) {
+    for was in before.iter().filter(|was| now.iter().all(|transfer| transfer.member != was.member)) {
         tracing::info!(
             keyspace,
             member = name(was),

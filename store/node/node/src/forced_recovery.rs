@@ -212,7 +212,7 @@ fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {
 /// The parent of `group`, if their split is not complete, and no survivor has a log of `group`.
 fn unsplit_parent(group: GroupId, list: &Members, reports: &Reports) -> Option<GroupId> {
     let (parent, child) = list.catalog.keyspaces.get(&group.keyspace())?.pending_split(group.keyspace())?;
-    (child == group && replicas_of(child, reports).values().all(|one| one.last.1 == LogIndex(0)))
+    (child == group && replicas_of(child, reports).values().all(|replica| replica.last.1 == LogIndex(0)))
         .then_some(parent)
 }
 
@@ -227,7 +227,10 @@ fn awaits_split(group: GroupId, list: &Members, reports: &Reports) -> bool {
 
 /// `None` if the group works.
 fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
-    if replicas.values().any(|one| one.leads && one.members.has_quorum(|id| replicas.contains_key(&id))) {
+    if replicas
+        .values()
+        .any(|replica| replica.leads && replica.members.has_quorum(|id| replicas.contains_key(&id)))
+    {
         return None;
     }
     let can_win = |candidate: &&GroupReport| {

@@ -143,7 +143,7 @@ impl Node {
 
     /// Checks the invariants of one shard or of all, in O(log length), for tests and the simulator.
     pub fn check_invariants(&self, of: Option<GroupId>) {
-        let shards = self.shards.iter().filter(|(id, _)| of.is_none_or(|of| of == **id));
+        let shards = self.shards.iter().filter(|(id, _)| of.is_none_or(|group| group == **id));
         shards.for_each(|(_, hosted)| hosted.shard.check_invariants());
     }
 }

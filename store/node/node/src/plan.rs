@@ -430,7 +430,8 @@ fn write_rows(out: &mut String, rows: &[Row]) {
         let names: Vec<_> = same.iter().map(|row| row.operation.name()).collect();
         (names.join(", "), same[0].guarantee)
     };
-    let lines: Vec<_> = rows.chunk_by(|one, next| one.guarantee == next.guarantee).map(line).collect();
+    let lines: Vec<_> =
+        rows.chunk_by(|previous, next| previous.guarantee == next.guarantee).map(line).collect();
     let width = lines.iter().map(|(names, _)| names.chars().count()).max().unwrap_or(0);
     let mut headings: Vec<String> = Vec::new();
     for (_, guarantee) in &lines {

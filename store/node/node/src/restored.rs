@@ -79,7 +79,7 @@ impl RestoredRedis {
         };
         // All shards have the functions.
         let shard = command.keys().next().map(|key| self.map.of(key));
-        let shard = shard.and_then(|own| self.map.numbers.iter().position(|shard| shard == own));
+        let shard = shard.and_then(|owner| self.map.numbers.iter().position(|shard| shard == owner));
         let shards = shard.map_or(0..self.shards.len(), |shard| shard..shard + 1);
         self.shards[shards].iter_mut().try_for_each(|shard| shard.execute(&command)?.map_or(Ok(()), check))
     }

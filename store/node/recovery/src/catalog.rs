@@ -199,7 +199,8 @@ impl CatalogFollower {
             // After an error, the directory may have either record.
             let same_logs = self.gaps.take().filter(|was| was.ended == ended && was.logs == gaps.logs);
             // A node must start on a full disk, unless a crash could go unnoticed.
-            let is_needed = !gaps.logs.is_empty() || declarations.hosted().any(|one| !one.level.has_leader());
+            let is_needed =
+                !gaps.logs.is_empty() || declarations.hosted().any(|keyspace| !keyspace.level.has_leader());
             match gaps.write(disk.as_ref(), dir) {
                 Ok(()) => self.gaps = Some(gaps),
                 // The version alone must not delay a catalog, which may be a purge that frees the disk.

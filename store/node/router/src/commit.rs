@@ -28,7 +28,7 @@ fn split(
     let (fan_out, split) = FanOut::split(context, commands.to_vec(), Scope::in_transaction);
     let step = |commands| Step { watched: Vec::new(), commands };
     let mut steps: BTreeMap<usize, Step> =
-        split.into_iter().map(|(shard, own)| (shard, step(own.commands))).collect();
+        split.into_iter().map(|(shard, part)| (shard, step(part.commands))).collect();
     for (shard, watched) in context.shards().group(watched.iter().cloned(), |watched| &watched.key) {
         bug!(
             WATCHED_SHARD_LEFT_OUT,

@@ -329,11 +329,12 @@ impl Merge {
                 replies.swap_remove(replies.iter().position(|reply| !reply.is_error()).unwrap_or(0))
             }
             Merge::AnyFlag => {
-                let either = |one: Vec<Reply>, other: Vec<Reply>| {
+                let either = |merged: Vec<Reply>, flags: Vec<Reply>| {
                     let set = Reply::flag(true);
-                    one.into_iter()
-                        .zip(other)
-                        .map(|(one, other)| if one == set { one } else { other })
+                    merged
+                        .into_iter()
+                        .zip(flags)
+                        .map(|(left, right)| if left == set { left } else { right })
                         .collect()
                 };
                 Reply::Array(replies.into_iter().map(items).reduce(either).unwrap_or_default())

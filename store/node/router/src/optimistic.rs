@@ -225,8 +225,10 @@ impl Optimistic {
     fn read(&self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
         let versions: BTreeMap<(u16, &Bytes), &Watched> =
             self.versions.iter().map(|version| ((version.database, &version.key), version)).collect();
-        let mut is_unchanged =
-            self.watched.iter().all(|one| versions.get(&(one.database, &one.key)) == Some(&one));
+        let mut is_unchanged = self
+            .watched
+            .iter()
+            .all(|watched| versions.get(&(watched.database, &watched.key)) == Some(&watched));
         bug!(CLIENT_WATCH_IGNORED, is_unchanged = true);
         if !is_unchanged {
             return Err(Stop::Refused(Refusal::Changed));
@@ -260,7 +262,8 @@ impl Optimistic {
     fn commit(&mut self, context: &mut Context<'_>, changes: &[Command], aborts_on_error: bool) -> Commit {
         bug!(CHANGES_UNWATCHED, self.versions.clear());
         bug!(UNDECLARED_UNWATCHED, {
-            self.versions.retain(|one| !self.undeclared.contains(&(one.database, one.key.clone())));
+            self.versions
+                .retain(|watched| !self.undeclared.contains(&(watched.database, watched.key.clone())));
         });
         let lock = self.lock.map(|(id, _)| id);
         Commit::send(context, &self.versions, changes, aborts_on_error, lock)

@@ -101,7 +101,9 @@ impl RankHistograms {
 
     /// The leaderboard `name` was deleted.
     pub(crate) fn forget(&self, database: u16, name: &Bytes) {
-        self.0.hold().retain(|(of, args), _| *of != database || args.first() != Some(name));
+        self.0
+            .hold()
+            .retain(|(cached_database, args), _| *cached_database != database || args.first() != Some(name));
     }
 }
 

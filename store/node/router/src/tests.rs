@@ -260,7 +260,7 @@ fn a_scan_fills_its_page_from_the_next_shards() {
         let session = Session { only_shards, ..Session::default() };
         Test::with(SHARDED, session, Input::Execute(Request::Commands(commands(line))))
     };
-    let last_two = |one, other| [replies([one]), replies([other])];
+    let last_two = |first, second| [replies([first]), replies([second])];
     // These cursors are 128 << 32, 7 more, and 192 << 32.
     let both = ["2 scan 549755813888", "3 scan 549755813888"];
     scan(None, "scan 549755813888")

@@ -276,7 +276,7 @@ fn a_member_that_is_behind_gets_entries_from_the_disk() {
     let previous_term = Term(1);
     let commit = LogIndex(5);
     assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries, commit }]);
-    assert_eq!(leader.raft.catching_up().iter().map(|one| one.lag).collect::<Vec<_>>(), [3]);
+    assert_eq!(leader.raft.catching_up().iter().map(|follower| follower.lag).collect::<Vec<_>>(), [3]);
     leader.hear(3, Body::AppendAccepted { matched: LogIndex(5) });
     assert_eq!(leader.raft.catching_up(), []);
 }

@@ -88,7 +88,7 @@ impl Members {
         let alive: Vec<NodeId> = holders.keys().copied().filter(|node| !self.dead.contains(node)).collect();
         let costs = self.costs(placed, role, alive.iter().map(|node| holders[node].weight).sum());
         for (at, cost) in &costs {
-            placed[*at].1.iter().for_each(|node| _ = holders.entry(*node).and_modify(|of| of.add(*cost)));
+            placed[*at].1.iter().for_each(|node| _ = holders.entry(*node).and_modify(|load| load.add(*cost)));
         }
         let mut givers = alive.clone();
         let mut moves = 0;

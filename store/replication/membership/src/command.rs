@@ -92,8 +92,9 @@ impl MemberCommand {
     /// Fields that are empty in `own` stay as they are.
     #[must_use]
     pub fn to_update(listed: &Member, own: &Member) -> Option<MemberCommand> {
-        let or =
-            |own: &Vec<String>, listed: &Vec<String>| (if own.is_empty() { listed } else { own }).clone();
+        let or = |announced: &Vec<String>, listed: &Vec<String>| {
+            (if announced.is_empty() { listed } else { announced }).clone()
+        };
         let id = listed.id;
         let peer_urls = or(&own.peer_urls, &listed.peer_urls);
         if listed.peer_urls != peer_urls {

@@ -22,7 +22,7 @@ impl Members {
             self.groups.keys().filter_map(|group| Some((*group, self.placement(*group)?))).collect();
         let mut placed: BTreeMap<GroupId, BTreeSet<NodeId>> = BTreeMap::new();
         for learners in regions.values() {
-            let keyspaces = all.chunk_by(|(one, _), (other, _)| keyspace(*one) == keyspace(*other));
+            let keyspaces = all.chunk_by(|(left, _), (right, _)| keyspace(*left) == keyspace(*right));
             let counts = keyspaces.flat_map(|shards| self.read_replicas(learners, shards));
             let groups = all
                 .iter()

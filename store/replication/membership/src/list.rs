@@ -173,7 +173,7 @@ impl Members {
                 .is_some_and(|entry| entry.splitting.map(usize::from) == Some(group.number())),
         };
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
-        let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);
+        let same_keyspace = |left: &Shard, right: &Shard| keyspace(left.group) == keyspace(right.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
             place_evenly(&self.without_dead(candidates, shards, &can_hold), shards, &can_hold);
         }

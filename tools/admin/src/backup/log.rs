@@ -107,11 +107,11 @@ impl Args {
                     newest.range((change.at_ms - SAME_FLUSH_MS, 0)..(change.at_ms + SAME_FLUSH_MS, 0));
                 let same = near
                     .next_back()
-                    .filter(|(_, (other, of))| other.kind == change.kind && of == name)
+                    .filter(|(_, (other, other_name))| other.kind == change.kind && other_name == name)
                     .map(|(key, _)| *key);
                 if let Some((other, _)) = same.and_then(|key| newest.remove(&key)) {
                     change.at_ms = change.at_ms.min(other.at_ms);
-                    change.database.take_if(|own| Some(*own) != other.database);
+                    change.database.take_if(|database| Some(*database) != other.database);
                 }
             }
             count += 1;

@@ -34,7 +34,7 @@ impl Args {
 pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String]) -> Result<(), Failure> {
     let info = &archive.info;
     let mut keyspaces = archive.manifest.keyspaces().collect::<Vec<_>>();
-    keyspaces.sort_by(|one, other| one.declaration.name.cmp(&other.declaration.name));
+    keyspaces.sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
     let lost: Vec<&String> =
         archive.manifest.shards.values().flat_map(|history| history.lost.values()).collect();
     for name in &lost {

@@ -83,10 +83,11 @@ impl Args {
         };
         let mut problems = Vec::new();
         for keyspace in
-            catalog.iter().filter(|one| self.keyspace.as_ref().is_none_or(|name| *name == one.name))
+            catalog.iter().filter(|keyspace| self.keyspace.as_ref().is_none_or(|name| *name == keyspace.name))
         {
-            let lacks_it =
-                |manifest: &Manifest| manifest.keyspace(keyspace.id).is_none_or(|one| one.windows.is_empty());
+            let lacks_it = |manifest: &Manifest| {
+                manifest.keyspace(keyspace.id).is_none_or(|archived| archived.windows.is_empty())
+            };
             // It may have been created a moment ago.
             if problems.is_empty() {
                 archive.wait_while(lacks_it)?;

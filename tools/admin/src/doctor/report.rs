@@ -76,7 +76,8 @@ impl Report {
             ));
         }
         all.iter().chain(&notes).for_each(|paragraph| println!("{paragraph}"));
-        let keyspaces = health.keyspaces.iter().map(|of| (of.name.as_str(), &of.tolerance.summary));
+        let keyspaces =
+            health.keyspaces.iter().map(|keyspace| (keyspace.name.as_str(), &keyspace.tolerance.summary));
         print_section("checked keyspaces:", keyspaces);
         print_section("checked on this machine:", self.passed.iter().map(|(check, text)| (*check, text)));
         print_section("not checked:", self.skipped.iter().map(|(check, text)| (*check, text)));

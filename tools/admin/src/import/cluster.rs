@@ -61,7 +61,7 @@ impl Cluster {
 
     /// The address of the node that has exactly these slots.
     pub(super) fn primary_of(&self, slots: &Slots) -> Option<&str> {
-        self.primaries.iter().find(|(_, own)| own == slots).map(|(address, _)| &**address)
+        self.primaries.iter().find(|(_, owned)| owned == slots).map(|(address, _)| &**address)
     }
 }
 

@@ -153,7 +153,7 @@ impl Import<'_> {
             Ok::<_, Failure>((applied, translator.skipped))
         }));
         let (applied, skipped) =
-            counts.await?.iter().fold((0, 0), |sums, one| (sums.0 + one.0, sums.1 + one.1));
+            counts.await?.iter().fold((0, 0), |sums, counts| (sums.0 + counts.0, sums.1 + counts.1));
         let checked = check_slots(self.primaries).await;
         destination.into_inner().finish().await?;
         checked.map_err(|failure| Failure::new(format!("{failure}. Keys may be missing. {BEGIN_AGAIN}")))?;

@@ -215,7 +215,7 @@ impl Wait {
                 Err(Failure::Unreachable(_)) => continue,
                 list => list.map_err(|failure| Failure::OutcomeUnknown(failure.to_string()))?,
             };
-            let found = list.keyspaces.into_iter().find(|one| is_kept(&changed, one));
+            let found = list.keyspaces.into_iter().find(|keyspace| is_kept(&changed, keyspace));
             now = found.ok_or_else(|| {
                 Failure::OutcomeUnknown(format!(
                     "someone else has changed keyspace {name} meanwhile: look at `quorate keyspace show {name}`"
@@ -229,5 +229,9 @@ impl Wait {
 /// Whether `now` is the same keyspace as `was`, and guarantees at least as much.
 fn is_kept(was: &KeyspaceInfo, now: &KeyspaceInfo) -> bool {
     (was.id, &was.name) == (now.id, &now.name)
-        && was.declaration.differences(&now.declaration).iter().all(|one| one.strength != Strength::Weaker)
+        && was
+            .declaration
+            .differences(&now.declaration)
+            .iter()
+            .all(|difference| difference.strength != Strength::Weaker)
 }

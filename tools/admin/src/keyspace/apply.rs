@@ -125,7 +125,9 @@ impl<'a> Plan<'a> {
         let mut weaker = Vec::new();
         for Altered { name, differences, .. } in &self.alter {
             lines.push(format!("alter {name}{}", differences.iter().map(line).collect::<String>()));
-            weaker.extend(differences.iter().any(|one| one.strength == Strength::Weaker).then_some(*name));
+            weaker.extend(
+                differences.iter().any(|difference| difference.strength == Strength::Weaker).then_some(*name),
+            );
         }
         if lines.is_empty() {
             lines.push("nothing to change".to_owned());
@@ -154,7 +156,8 @@ impl<'a> Plan<'a> {
             done.push(new.name.as_str());
         }
         for Altered { name, was, differences } in &self.alter {
-            let settings: BTreeMap<_, _> = differences.iter().map(|one| (&one.setting, &one.now)).collect();
+            let settings: BTreeMap<_, _> =
+                differences.iter().map(|difference| (&difference.setting, &difference.now)).collect();
             api.alter(was, &json!(settings)).await.map_err(|failure| stopped(failure, &done))?;
             done.push(name);
         }

@@ -103,7 +103,7 @@ pub(crate) struct Create {
 
 impl Create {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
-        let existed = api.list().await?.keyspaces.iter().any(|one| one.name == self.name);
+        let existed = api.list().await?.keyspaces.iter().any(|keyspace| keyspace.name == self.name);
         let mut declaration = self.settings.given();
         declaration.insert("name".to_owned(), json!(self.name));
         let created =

@@ -26,20 +26,20 @@ impl List {
         if json {
             return Ok(print_json(&json!(list))?);
         } else if self.toml {
-            let all: Vec<_> = list.keyspaces.iter().map(|one| &one.declaration).collect();
+            let all: Vec<_> = list.keyspaces.iter().map(|keyspace| &keyspace.declaration).collect();
             print!("{}", toml::to_string(&BTreeMap::from([("keyspace", all)])).map_err(refused)?);
             return Ok(());
         }
         let mut rows = vec![["NAME", "ID", "LEVEL", "DATA", "STATE", "SETTINGS"].map(str::to_owned)];
-        rows.extend(list.iter().map(|one| {
+        rows.extend(list.iter().map(|keyspace| {
             let is_shown = |word: &&str| {
                 !word.starts_with("level=") && !word.starts_with("data=") && *word != "durability=disk"
             };
             let settings =
-                one.declaration.line().split(' ').skip(1).filter(is_shown).collect::<Vec<_>>().join(" ");
-            let level = one.level.to_string();
-            let data = plain(&json!(one.data));
-            [one.name.clone(), one.id.to_string(), level, data, state(one), settings]
+                keyspace.declaration.line().split(' ').skip(1).filter(is_shown).collect::<Vec<_>>().join(" ");
+            let level = keyspace.level.to_string();
+            let data = plain(&json!(keyspace.data));
+            [keyspace.name.clone(), keyspace.id.to_string(), level, data, state(keyspace), settings]
         }));
         print_columns(&rows);
         if let Some(first) = list.keyspaces.first().filter(|first| !first.behind.is_empty()) {
@@ -71,7 +71,9 @@ impl Show {
             vec![row("name", one.name.clone()), row("id", one.id.to_string()), row("state", state(one))];
         let line = one.declaration.line();
         rows.extend(
-            line.split(' ').filter_map(|word| word.split_once('=')).map(|of| row(of.0, of.1.to_owned())),
+            line.split(' ')
+                .filter_map(|word| word.split_once('='))
+                .map(|setting| row(setting.0, setting.1.to_owned())),
         );
         let databases: Vec<String> = one.databases.iter().map(u16::to_string).collect();
         rows.extend([row("databases", databases.join(", ")), row("members behind", one.behind.join(", "))]);

@@ -23,7 +23,7 @@ pub(super) struct Pair<'a> {
 impl<'a> Pair<'a> {
     pub(super) fn find(api: &'a Api, list: &KeyspaceList, from: &str, to: &str) -> Result<Pair<'a>, Failure> {
         let serving = |name: &str| {
-            let found = list.keyspaces.iter().find(|one| one.name == name).cloned();
+            let found = list.keyspaces.iter().find(|keyspace| keyspace.name == name).cloned();
             found.ok_or_else(|| refused(ChangeRefusal::NotFound { name: name.to_owned() }))
         };
         Ok(Pair { api, from: serving(from)?, to: serving(to)? })

@@ -65,7 +65,7 @@ impl Args {
     async fn completed(&self, api: &Api, id: u32) -> Result<KeyspaceInfo, Failure> {
         let started = Instant::now();
         loop {
-            match api.list().await.map(|list| list.keyspaces.into_iter().find(|one| one.id == id)) {
+            match api.list().await.map(|list| list.keyspaces.into_iter().find(|keyspace| keyspace.id == id)) {
                 Ok(Some(now)) if now.splitting.is_none() => return Ok(now),
                 Ok(None) => return Err(refused(ChangeRefusal::NotFound { name: self.name.clone() })),
                 Ok(Some(_)) | Err(Failure::Unreachable(_)) => {}

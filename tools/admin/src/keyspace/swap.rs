@@ -117,8 +117,9 @@ impl Args {
         let old = if is_swapped { &pair.to.declaration } else { &pair.from.declaration };
         let now = self.alter(api, &named, &last_step(old, &named.declaration)).await.map_err(unfinished)?;
         let differences = old.differences(&now.declaration);
-        let of_guarantees =
-            differences.iter().filter(|one| one.strength != Strength::Same && one.setting != "read_only");
+        let of_guarantees = differences
+            .iter()
+            .filter(|difference| difference.strength != Strength::Same && difference.setting != "read_only");
         let changed: String = of_guarantees.map(line).collect();
         let done = match is_swapped {
             true => "were already swapped".to_owned(),

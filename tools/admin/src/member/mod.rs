@@ -81,7 +81,7 @@ fn is_named(member: &pb::Member, named: &str) -> bool {
 
 /// Whether this is one of the member's peer addresses, in any spelling.
 fn is_at(member: &pb::Member, url: &str) -> bool {
-    member.peer_ur_ls.iter().any(|own| is_same_address(own, url))
+    member.peer_ur_ls.iter().any(|peer_url| is_same_address(peer_url, url))
 }
 
 /// Finds a member by its name or by its ID in hexadecimal.

@@ -185,7 +185,8 @@ impl Args {
         let part = part.map_err(failed)?;
         let mut saved = Vec::new();
         let keyspaces = keyspaces(&self.connection).await?;
-        let declarations: Vec<Keyspace> = keyspaces.into_iter().map(|of| of.declaration).collect();
+        let declarations: Vec<Keyspace> =
+            keyspaces.into_iter().map(|keyspace| keyspace.declaration).collect();
         for Keyspace { name: keyspace, data, .. } in &declarations {
             let client = self.client(&self.connection.endpoints(), keyspace)?;
             let file = begin(part.path(), keyspace.as_ref()).map_err(failed)?;
@@ -292,7 +293,8 @@ impl Args {
             };
             let api = Api::new(&self.connection)?;
             let health = api.get::<Health>("/v1/health").await;
-            let found = health.iter().flat_map(|health| &health.keyspaces).find(|of| of.name == keyspace);
+            let found =
+                health.iter().flat_map(|health| &health.keyspaces).find(|listed| listed.name == keyspace);
             let is_refused = matches!(error, quorate_client::Error::Refused { .. });
             let Some(found) = found.filter(|_| !is_refused) else { return Err(error.into()) };
             // The node that sends the backup adds its own replicas.
@@ -301,7 +303,7 @@ impl Args {
             let own = status
                 .keyspace(keyspace)
                 .filter(|_| found.level.has_leader())
-                .map_or(&[][..], |of| &of.shards);
+                .map_or(&[][..], |report| &report.shards);
             let has_replica = |number: &u32| {
                 let replica =
                     own.iter().find(|shard| shard.number == *number).and_then(|shard| shard.replica.as_ref());

@@ -214,7 +214,9 @@ impl Conditions<'_> {
                     for read in reads {
                         let writers = &rw_sets.writers[read.object as usize];
                         case.budget.step(1)?;
-                        let Ok(at) = writers.binary_search_by_key(&session, |(of, _)| *of) else { continue };
+                        let Ok(at) = writers.binary_search_by_key(&session, |(writer, _)| *writer) else {
+                            continue;
+                        };
                         let last = last_among(&writers[at].1, count, &case.sessions);
                         visible.extend(last.map(|write| (read.object, write, Visibility::By(source))));
                     }

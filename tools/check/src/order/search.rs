@@ -159,7 +159,7 @@ impl<'a> Search<'a> {
             let next = slots.len() as u32;
             objects.push(*slots.entry(case.model.object(item.call)).or_insert(next));
             // A dequeue that found the queue empty may remove an element if its result does not count.
-            let seen = item.certain && hints.own.is_none_or(|own| *session as usize == own);
+            let seen = item.certain && hints.own.is_none_or(|observer| *session as usize == observer);
             is_pure.push(case.model.reads_only(item.call, seen));
         }
         Ok(Search {
@@ -210,7 +210,8 @@ impl<'a> Search<'a> {
     }
 
     fn seen(&self, op: u32) -> bool {
-        let is_own = self.hints.own.is_none_or(|own| self.case.sessions.of[op as usize] as usize == own);
+        let is_own =
+            self.hints.own.is_none_or(|observer| self.case.sessions.of[op as usize] as usize == observer);
         is_own && self.case.items[op as usize].certain
     }
 

@@ -146,8 +146,8 @@ impl ByKey {
 
 /// Transaction, index and access of each micro-operation.
 fn accesses(txns: &Txns) -> impl Iterator<Item = (u32, u32, &Mop)> {
-    txns.txns.iter().enumerate().flat_map(move |(txn, of)| {
-        of.mops.clone().map(move |mop| (txn as u32, mop, &txns.mops[mop as usize]))
+    txns.txns.iter().enumerate().flat_map(move |(txn, transaction)| {
+        transaction.mops.clone().map(move |mop| (txn as u32, mop, &txns.mops[mop as usize]))
     })
 }
 

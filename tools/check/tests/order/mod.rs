@@ -138,13 +138,13 @@ fn shown(history: &History) -> String {
 
 /// Replays orders and views.
 fn witness(calls: &Calls, level: Level, verdict: &Verdict, history: &History) {
-    let replay = |order: &[quorate_check::history::OpId], own: Option<_>| {
+    let replay = |order: &[quorate_check::history::OpId], observer: Option<_>| {
         let mut objects = calls.model.objects();
         let mut last = BTreeMap::new();
         for id in order {
             let item = calls.items.iter().find(|item| item.id == *id).unwrap();
             let object = calls.model.object(item.call).unwrap_or(0);
-            let seen = item.certain && own.is_none_or(|own| own == item.session);
+            let seen = item.certain && observer.is_none_or(|observer| observer == item.session);
             let is_legal = objects.apply(object, item.call, seen);
             assert!(is_legal, "{level}: {verdict:?} is not legal\n{}", shown(history));
             let before = last.insert(item.session, item.from);

@@ -34,7 +34,8 @@ impl MergedRegisters {
         {
             return None;
         }
-        let of_clients = scenario.operations.iter().filter(|of| settings.clients.contains(&of.client));
+        let of_clients =
+            scenario.operations.iter().filter(|operation| settings.clients.contains(&operation.client));
         let calls: Vec<&ApiCall> = of_clients.map(|operation| &operation.call).collect();
         let ends = |key: u64| {
             calls.iter().any(|call| match call {

@@ -186,13 +186,13 @@ pub(super) fn lists_in(
 /// Appends to lists on condition that none of them has changed.
 pub(super) fn append(seen: &BTreeMap<u64, SeenList>, appends: &[(u64, u64)]) -> Command {
     let compare =
-        seen.iter().map(|(of, list_seen)| equal(list(*of), CompareTarget::Mod(list_seen.mod_revision.0)));
+        seen.iter().map(|(key, list_seen)| equal(list(*key), CompareTarget::Mod(list_seen.mod_revision.0)));
     let mut longer: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for (of, element) in appends {
         let elements = longer.entry(*of).or_insert_with(|| seen[of].elements.clone());
         elements.push(element.to_string());
     }
     let puts =
-        longer.into_iter().map(|(of, elements)| Operation::Put(put(list(of), elements.join(","), None)));
+        longer.into_iter().map(|(key, elements)| Operation::Put(put(list(key), elements.join(","), None)));
     Command::Txn(TxnRequest { compare: compare.collect(), success: puts.collect(), failure: Vec::new() })
 }

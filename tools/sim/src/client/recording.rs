@@ -145,7 +145,8 @@ impl Recorder {
     /// Records the calls of the clients of one keyspace.
     pub(super) fn new(scenario: &Scenario, keyspace: Keyspace) -> Self {
         let builder = || Builder::new(Order::RealTime);
-        let own = scenario.operations.iter().filter(|of| scenario.keyspace_of(of.client) == keyspace);
+        let own =
+            scenario.operations.iter().filter(|operation| scenario.keyspace_of(operation.client) == keyspace);
         let known = own.filter_map(|operation| match operation.call {
             ApiCall::Get { key }
             | ApiCall::Put { key, .. }

@@ -460,7 +460,7 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
         (ApiCall::Increment { .. }, [reply]) => End::done(Value::Int(count(reply))),
         (ApiCall::PipelineIncrements { .. }, [Reply::Array(all)]) => end(call, all),
         (ApiCall::PipelineIncrements { times, .. }, all) => {
-            let follow = all.iter().zip(&all[1..]).all(|(one, next)| count(one) + 1 == count(next));
+            let follow = all.iter().zip(&all[1..]).all(|(previous, next)| count(previous) + 1 == count(next));
             assert!(follow && all.len() as u64 == *times, "a pipeline got the replies {all:?}");
             End::done(Value::Int(all.last().map_or(0, count)))
         }

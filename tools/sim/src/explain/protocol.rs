@@ -24,9 +24,10 @@ pub(super) fn event(protocol: Protocol, what: &EventKind) -> Option<String> {
 /// All events, one per line.
 #[must_use]
 pub fn trace(scenario: &Scenario, events: &[Event]) -> String {
-    let line = |one: &Event| match scenario.protocol.and_then(|protocol| event(protocol, &one.what)) {
-        Some(description) => format!("{}\n", Event { what: EventKind::Note { description }, ..*one }),
-        None => format!("{one}\n"),
+    let line = |recorded: &Event| match scenario.protocol.and_then(|protocol| event(protocol, &recorded.what))
+    {
+        Some(description) => format!("{}\n", Event { what: EventKind::Note { description }, ..*recorded }),
+        None => format!("{recorded}\n"),
     };
     events.iter().map(line).collect()
 }

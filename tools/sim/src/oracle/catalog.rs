@@ -103,7 +103,8 @@ impl CatalogOracle {
     /// Each shard that has ever existed, with the declarations of its keyspace.
     pub fn shards(&self) -> impl Iterator<Item = (GroupId, &Declared<Keyspace>)> {
         let declared = self.keyspaces.values().map(|known| &known.declared);
-        declared.flat_map(|one| one.newest().shards().into_iter().map(move |shard| (shard, one)))
+        declared
+            .flat_map(|declared| declared.newest().shards().into_iter().map(move |shard| (shard, declared)))
     }
 
     /// The newest declaration of the keyspace that serves clients under this name.
@@ -126,7 +127,8 @@ impl CatalogOracle {
 
     /// The Raft groups in which a member may acknowledge entries before they are on disk.
     pub fn in_memory(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let is_in_memory = |one: &Keyspace| one.level.has_leader() && one.durability == Durability::Memory;
+        let is_in_memory =
+            |declared: &Keyspace| declared.level.has_leader() && declared.durability == Durability::Memory;
         let shards = self.shards().filter(move |(_, declared)| declared.in_force().iter().any(is_in_memory));
         shards.map(|(shard, _)| shard)
     }

@@ -396,8 +396,9 @@ impl RedisData {
 
     /// The entries with the values of a pending request that must be on disk when it is acknowledged.
     pub(super) fn must_be_on_disk(&self, request: RequestId) -> Vec<(LogIndex, Term)> {
-        let is_on_disk =
-            |open: &&OpenRequest| self.declared.since(open.declaration).iter().all(|one| one.is_on_disk);
+        let is_on_disk = |open: &&OpenRequest| {
+            self.declared.since(open.declaration).iter().all(|declared| declared.is_on_disk)
+        };
         let commands =
             self.open.get(&request).filter(is_on_disk).map_or(&[][..], |open| commands(&open.body));
         let indexes = commands.iter().filter_map(|command| self.written.get(&unique(command)?));

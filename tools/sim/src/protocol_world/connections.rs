@@ -86,7 +86,7 @@ impl Connections {
 
     /// A member has restarted.
     pub fn restart(&mut self, id: NodeId) {
-        for (_, end) in self.0.iter_mut().filter(|((of, _), _)| *of == id) {
+        for (_, end) in self.0.iter_mut().filter(|((owner, _), _)| *owner == id) {
             end.restart(end.connection + 1);
         }
     }

@@ -409,7 +409,7 @@ impl Vr {
         let known = self.acknowledged.entry(from).or_default();
         *known = number.max(*known);
         let mut numbers: Vec<Position> = self.acknowledged.values().copied().collect();
-        numbers.sort_unstable_by(|one, other| other.cmp(one));
+        numbers.sort_unstable_by(|left, right| right.cmp(left));
         if let Some(number) = numbers.get(self.faulty_max()) {
             self.commit_up_to(*number, out);
         }

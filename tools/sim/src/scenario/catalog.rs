@@ -67,7 +67,7 @@ impl Scenario {
     }
 
     fn changes_of(&self, keyspace: Keyspace) -> impl Iterator<Item = ChangeKind> + '_ {
-        self.catalog.iter().filter(move |one| one.keyspace == keyspace).map(|one| one.change)
+        self.catalog.iter().filter(move |planned| planned.keyspace == keyspace).map(|planned| planned.change)
     }
 
     fn is_altered(&self, keyspace: Keyspace, is_wanted: impl Fn(Alteration) -> bool) -> bool {

@@ -36,7 +36,7 @@ fn number_fewer(search: &mut Search<'_>) {
         return;
     }
     for client in search.best().numbered.clone() {
-        search.attempt_with(|scenario| scenario.numbered.retain(|one| *one != client));
+        search.attempt_with(|scenario| scenario.numbered.retain(|numbered| *numbered != client));
     }
 }
 

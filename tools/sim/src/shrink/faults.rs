@@ -78,10 +78,10 @@ fn milder(kind: &FaultKind) -> Vec<FaultKind> {
     };
     let candidates: Vec<Option<FaultKind>> = match kind {
         FaultKind::Isolate { direction: Direction::Both, .. } => [Direction::In, Direction::Out]
-            .map(|one| {
+            .map(|one_way| {
                 with(&|kind| {
                     if let FaultKind::Isolate { direction, .. } = kind {
-                        *direction = one;
+                        *direction = one_way;
                     }
                 })
             })

@@ -78,7 +78,9 @@ fn leave_keyspaces_out(search: &mut Search<'_>) {
                 scenario.redis = None;
                 scenario.etcd_clients = Vec::new();
             }
-            scenario.operations.retain(|of| stays(of.client, of.call.changed_member().is_some()));
+            scenario
+                .operations
+                .retain(|operation| stays(operation.client, operation.call.changed_member().is_some()));
         });
     }
 }

@@ -96,7 +96,7 @@ fn round_each(search: &mut Search<'_>) {
 /// Changes every time. `change` must preserve their order.
 fn map(scenario: &mut Scenario, change: impl Fn(u64) -> u64) {
     scenario.faults.iter_mut().for_each(|fault| fault.at_us = change(fault.at_us));
-    scenario.catalog.iter_mut().for_each(|one| one.at_us = change(one.at_us));
+    scenario.catalog.iter_mut().for_each(|planned| planned.at_us = change(planned.at_us));
     scenario.operations.iter_mut().for_each(|operation| operation.at_us = change(operation.at_us));
 }
 

@@ -62,7 +62,7 @@ impl World {
         let mut confirmed = std::mem::take(&mut backup.confirmed);
         let sequence = FIRST_CONFIRMATION + backup.began_ms.len() as u64;
         backup.began_ms.push(unix_ms);
-        confirmed.retain(|one| led.get(&one.group) == Some(&one.term));
+        confirmed.retain(|shard| led.get(&shard.group) == Some(&shard.term));
         self.step_backup(
             id,
             Input::Round(Round { policy: policy(&self.env), members, led: led.clone(), confirmed }),
@@ -86,15 +86,19 @@ impl World {
         let term = self.led_by(id).remove(&group);
         let ended_ms = self.unix_ms(id);
         let running = self.host(id).up();
-        let keyspace =
-            running.catalog.declarations().hosted().find(|one| one.shards().contains(&group)).cloned();
+        let keyspace = running
+            .catalog
+            .declarations()
+            .hosted()
+            .find(|keyspace| keyspace.shards().contains(&group))
+            .cloned();
         let (Some(term), Some(keyspace), state @ Some(_)) = (term, keyspace, running.machine(group).state())
         else {
             return;
         };
         let backup = self.node_backup(id);
         let began_ms = backup.began_ms[(sequence - FIRST_CONFIRMATION) as usize];
-        backup.confirmed.retain(|one| one.group != group);
+        backup.confirmed.retain(|shard| shard.group != group);
         backup.confirmed.push(Confirmed {
             group,
             term,

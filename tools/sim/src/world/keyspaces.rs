@@ -63,8 +63,8 @@ impl Keyspaces {
             .filter_map(|keyspace| Some((keyspace, all.get(keyspace.name())?.clone())));
         let declared: BTreeMap<_, _> = declared.collect();
         let first = declared.iter().filter(|(keyspace, _)| !scenario.is_created_later(**keyspace));
-        let declarations =
-            Declarations::of(first.map(|(_, one)| one.clone()).collect()).expect("so is a part of them");
+        let declarations = Declarations::of(first.map(|(_, keyspace)| keyspace.clone()).collect())
+            .expect("so is a part of them");
         let of_first = |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
         let shards = declared.keys().map(|keyspace| (*keyspace, of_first(keyspace.name()))).collect();
         Keyspaces { declarations, declared, shards }

@@ -39,7 +39,10 @@ impl World {
             let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
             let declared = Declarations::of_catalog(&list.catalog).expect("nodes write valid declarations");
             let planned = self.request(&wanted, id, &declared).map(|request| request.plan(&list, id));
-            match planned.filter(|_| !list.present.is_empty()).map(|planned| planned.map(|one| one.change)) {
+            match planned
+                .filter(|_| !list.present.is_empty())
+                .map(|planned| planned.map(|planned| planned.change))
+            {
                 Some(Ok(Some(entries))) => {
                     let KeyspaceChange { keyspace, change, .. } = wanted;
                     self.env
@@ -64,9 +67,11 @@ impl World {
         let name = wanted.keyspace.name();
         let unix_s = self.hosts[&id].wall_clock.unix_s(self.env.now());
         let hidden = |is_wanted: fn(KeyspaceState) -> bool| {
-            let found =
-                declared.hidden().iter().find(|one| one.keyspace.name == name && is_wanted(one.state));
-            found.map(|one| one.keyspace.id)
+            let found = declared
+                .hidden()
+                .iter()
+                .find(|hidden| hidden.keyspace.name == name && is_wanted(hidden.state));
+            found.map(|hidden| hidden.keyspace.id)
         };
         Some(match wanted.change {
             // Simulated clients find a keyspace by its name, so a reserved database is always empty.

@@ -92,7 +92,13 @@ impl World {
         let Some(leader) = self.hosts.leader_of(group).and_then(raft) else {
             // A split may not have created it yet.
             return all.iter().all(|raft| raft.last_index().0 == 0 && !raft.can_campaign())
-                && self.env.checks.members().groups.get(&group).is_some_and(|of| of.voters.is_empty());
+                && self
+                    .env
+                    .checks
+                    .members()
+                    .groups
+                    .get(&group)
+                    .is_some_and(|initial| initial.voters.is_empty());
         };
         let has_all = |raft: &&Raft| {
             let is_durable = raft.durable_index() >= leader.commit() && !raft.lacks_data();

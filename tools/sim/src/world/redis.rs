@@ -59,7 +59,8 @@ impl<'a> RedisFrontEnd<'a> {
             return self.requests.respond(request, Response::Failed(RequestFailure::NoKeyspace), self.env);
         }
         let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
-        let declared = running.catalog.declarations().iter().find(|one| one.id == id).expect("it serves");
+        let declared =
+            running.catalog.declarations().iter().find(|keyspace| keyspace.id == id).expect("it serves");
         let shards = declared.shard_map();
         let timeout = timeout.unwrap_or(PROBE_TIMEOUT);
         let client = Requests::client(request, &self.env.scenario);

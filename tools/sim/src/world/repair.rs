@@ -18,7 +18,8 @@ impl World {
         let local = self.hosts[&id].clock.local(self.env.now());
         let running = self.hosts[&id].up();
         let leads = running.group(DEFAULT_GROUP).is_some_and(|group| group.status().is_leader());
-        let silent = running.suspicions.as_ref().map(|of| of.suspected().clone()).unwrap_or_default();
+        let silent =
+            running.suspicions.as_ref().map(|suspicions| suspicions.suspected().clone()).unwrap_or_default();
         let list = running.known.list().clone();
         if !running.repair.observe(local, &list, silent, leads) {
             return;
@@ -48,9 +49,14 @@ impl World {
 fn shrunk(list: &Members) -> Option<GroupId> {
     let voters = list.configuration(DEFAULT_GROUP)?.voters().len();
     let with_leader = list.groups.keys().filter_map(|group| {
-        list.placement(*group).map(|of| (*group, Some(of.replication_factor), of.nodes.len()))
+        list.placement(*group)
+            .map(|placement| (*group, Some(placement.replication_factor), placement.nodes.len()))
     });
-    let without = list.replicas.iter().map(|(group, of)| (*group, of.replication_factor, of.target.len()));
+    let without = list
+        .replicas
+        .iter()
+        .map(|(group, placement)| (*group, placement.replication_factor, placement.target.len()));
     let mut all = with_leader.chain(without);
-    all.find(|(_, declared, nodes)| *nodes < declared.map_or(voters, usize::from).min(voters)).map(|of| of.0)
+    all.find(|(_, declared, nodes)| *nodes < declared.map_or(voters, usize::from).min(voters))
+        .map(|shard| shard.0)
 }

@@ -169,7 +169,10 @@ impl Requests {
     #[must_use]
     pub fn to_shard(&self, node: NodeId, group: GroupId) -> Vec<RequestId> {
         let of_routers = self.waiting.range(FIRST_SHARD..);
-        of_routers.filter(|(_, one)| (one.node, one.group) == (node, group)).map(|(id, _)| *id).collect()
+        of_routers
+            .filter(|(_, request)| (request.node, request.group) == (node, group))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Registers a pending request.

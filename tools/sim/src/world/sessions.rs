@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// The weakest durability of a shard whose clients use session tokens. `None` if they do not.
 fn durability_seen(group: GroupId, env: &Environment) -> Option<Durability> {
     let mut with_tokens = env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
-    let settings = with_tokens.find(|of| env.keyspaces.shards(of.keyspace()).contains(&group))?;
+    let settings = with_tokens.find(|settings| env.keyspaces.shards(settings.keyspace()).contains(&group))?;
     Some(if env.scenario.may_be_in_memory(settings.keyspace()) {
         Durability::Memory
     } else {

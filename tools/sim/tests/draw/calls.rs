@@ -100,7 +100,9 @@ fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
         let mut values = BTreeSet::new();
         let mut elements = BTreeSet::new();
         let mut leases = BTreeSet::new();
-        for operation in scenario.operations.iter().filter(|of| scenario.keyspace_of(of.client) == keyspace) {
+        for operation in
+            scenario.operations.iter().filter(|operation| scenario.keyspace_of(operation.client) == keyspace)
+        {
             let is_new = match &operation.call {
                 ApiCall::Put { value, .. } | ApiCall::PutFor { value, .. } => {
                     *value > 0 && values.insert(*value)

@@ -62,7 +62,7 @@ fn value(reply: Reply) -> Value {
         Reply::Bulk(text) | Reply::Status(text) => String::from_utf8_lossy(&text).into_owned().into(),
         Reply::Map(pairs) => {
             let name = |reply| value(reply).as_str().unwrap_or_default().to_owned();
-            object(pairs.into_iter().map(|(key, of)| (name(key), value(of))))
+            object(pairs.into_iter().map(|(key, field)| (name(key), value(field))))
         }
         Reply::Array(_) => items(reply).into(),
         _ => Value::Null,

@@ -29,7 +29,7 @@ async fn run(guarded: &Guarded, token: &str, key: &str, body: &str) -> TestRespo
 
 async fn records(guarded: &Guarded) -> Vec<(Vec<u8>, Vec<u8>)> {
     let found = guarded.kv().await.range(by(&guarded.root, all())).await.unwrap().into_inner().kvs;
-    found.into_iter().map(|one| (one.key.to_vec(), one.value.to_vec())).collect()
+    found.into_iter().map(|entry| (entry.key.to_vec(), entry.value.to_vec())).collect()
 }
 
 /// Starts a command that waits for data, and returns its connection once its key is claimed.

@@ -84,7 +84,9 @@ impl Auth {
                 Need::User(other) => name == *other,
                 Need::Role(role) => user.roles.contains(*role),
                 Need::Admitted => user.has_home(scope) || self.permissions(user, scope).next().is_some(),
-                Need::Owner => self.permissions(user, scope).any(|one| one.access == Access::Owner),
+                Need::Owner => {
+                    self.permissions(user, scope).any(|permission| permission.access == Access::Owner)
+                }
                 Need::Cluster => !user.is_tenant(),
                 Need::Root => false,
             };
@@ -110,7 +112,9 @@ impl Auth {
         let is_home = user.has_home(scope);
         let all =
             user.roles.iter().filter_map(|role| self.roles.get(role)).flat_map(|role| &role.permissions);
-        all.filter(move |one| if one.keyspace.is_empty() { is_home } else { one.keyspace == scope.keyspace })
+        all.filter(move |permission| {
+            if permission.keyspace.is_empty() { is_home } else { permission.keyspace == scope.keyspace }
+        })
     }
 }
 

@@ -32,7 +32,7 @@ impl Ranking {
         let mut keys: Vec<(u64, Slot)> = Vec::with_capacity(self.index.len());
         keys.extend(self.slab.slots().map(|slot| (self.slab.score(slot).key(), slot)));
         keys.sort_unstable_by_key(|(key, _)| *key);
-        for equal in keys.chunk_by_mut(|one, next| one.0 == next.0) {
+        for equal in keys.chunk_by_mut(|previous, next| previous.0 == next.0) {
             if equal.len() > 1 {
                 equal.sort_unstable_by_key(|(_, slot)| self.slab.member(*slot));
             }

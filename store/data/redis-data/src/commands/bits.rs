@@ -166,10 +166,10 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
     let word = edit.argument(1);
     let key = edit.argument(2).clone();
     let operations: [(&str, Operation); 4] = [
-        ("and", |one, other| one & other),
-        ("or", |one, other| one | other),
-        ("xor", |one, other| one ^ other),
-        ("not", |one, _| !one),
+        ("and", |left, right| left & right),
+        ("or", |left, right| left | right),
+        ("xor", |left, right| left ^ right),
+        ("not", |byte, _| !byte),
     ];
     let (name, operation) = operations.into_iter().find(|(name, _)| is(word, name)).ok_or(Failure::SYNTAX)?;
     let sources = &edit.arguments[3..];

@@ -220,7 +220,9 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
                 return Err(sorted_set::FULL);
             }
             let mut scores: Vec<(Bytes, Score)> = scores.into_iter().collect();
-            scores.sort_by(|(one, ones), (next, nexts)| (ones, one).cmp(&(nexts, next)));
+            scores.sort_by(|(left, left_score), (right, right_score)| {
+                (left_score, left).cmp(&(right_score, right))
+            });
             Change::PutSortedSet { key, scores }
         }
     }))

@@ -78,8 +78,8 @@ impl Registers {
 
     fn read_dense(body: &[u8]) -> Registers {
         let (groups, _) = body.as_chunks::<3>();
-        let values = groups.iter().flat_map(|[one, two, three]| {
-            let group = u32::from_le_bytes([*one, *two, *three, 0]);
+        let values = groups.iter().flat_map(|[first, second, third]| {
+            let group = u32::from_le_bytes([*first, *second, *third, 0]);
             [0, 6, 12, 18].map(|shift| (group >> shift & 63) as u8)
         });
         Registers { values: values.collect(), is_dense: true }
@@ -120,7 +120,10 @@ impl Registers {
 
     fn merge(&mut self, other: &Registers) {
         self.is_dense |= other.is_dense;
-        self.values.iter_mut().zip(&other.values).for_each(|(one, other)| *one = (*one).max(*other));
+        self.values
+            .iter_mut()
+            .zip(&other.values)
+            .for_each(|(register, other)| *register = (*register).max(*other));
     }
 
     /// The string for these registers. Its last header field says that Redis must count again.
@@ -145,7 +148,7 @@ impl Registers {
     /// The short form, if it is short enough.
     fn sparse(&self) -> Option<Vec<u8>> {
         let mut body = Vec::new();
-        for run in self.values.chunk_by(|one, next| one == next) {
+        for run in self.values.chunk_by(|previous, next| previous == next) {
             let value = run[0];
             let mut left = run.len();
             if value > SPARSE_VALUE_MAX || body.len() + HEADER_LEN_BYTES > SPARSE_LEN_MAX_BYTES {

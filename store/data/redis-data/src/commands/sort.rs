@@ -161,7 +161,7 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
     } else if options.is_alphabetic || options.is_unsorted {
         let mut keyed: Vec<_> = all.into_iter().map(|element| (value(&element), element)).collect();
         view.budget().sort(keyed.len(), keyed.iter().flat_map(|(key, _)| key).map(Bytes::len).sum())?;
-        keyed.sort_by(|(one, _), (other, _)| order(one.cmp(other)));
+        keyed.sort_by(|(left, _), (right, _)| order(left.cmp(right)));
         all = keyed.into_iter().map(|(_, element)| element).collect();
     } else {
         let score = |element: &Bytes| -> Result<Score, Failure> {
@@ -173,7 +173,7 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
         let keyed = all.into_iter().map(|element| Ok((score(&element)?, element)));
         let mut keyed = keyed.collect::<Result<Vec<_>, Failure>>()?;
         view.budget().sort(keyed.len(), keyed.iter().map(|(_, element)| element.len()).sum())?;
-        keyed.sort_by(|one, other| order(one.cmp(other)));
+        keyed.sort_by(|left, right| order(left.cmp(right)));
         all = keyed.into_iter().map(|(_, element)| element).collect();
     }
     let range = options.range(all.len());

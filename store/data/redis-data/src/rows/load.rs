@@ -111,7 +111,9 @@ impl Loading {
         for row in keys {
             self.key(row)?;
         }
-        parts.chunk_by(|one, next| one.incarnation == next.incarnation).try_for_each(|rows| self.parts(rows))
+        parts
+            .chunk_by(|previous, next| previous.incarnation == next.incarnation)
+            .try_for_each(|rows| self.parts(rows))
     }
 
     /// Loads a key, if this row is the current one.

@@ -96,7 +96,7 @@ impl Chunks {
     /// The elements from `start` on.
     pub(crate) fn from(&self, start: usize) -> impl Iterator<Item = &[u8]> {
         let (at, offset) = if start < self.len { self.find(start) } else { (self.all.len(), 0) };
-        self.all.range(at..).flat_map(|one| one.chunk.iter()).skip(offset)
+        self.all.range(at..).flat_map(|numbered| numbered.chunk.iter()).skip(offset)
     }
 
     /// The position of the chunk at an end.
@@ -106,8 +106,10 @@ impl Chunks {
 
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
         let outermost = self.outermost(end).map(|at| &self.all[at]);
-        if !outermost.is_some_and(|one| one.chunk.has_capacity(element.len())) {
-            let next = |one: &Numbered| if end == End::Left { one.number - STEP } else { one.number + STEP };
+        if !outermost.is_some_and(|numbered| numbered.chunk.has_capacity(element.len())) {
+            let next = |numbered: &Numbered| {
+                if end == End::Left { numbered.number - STEP } else { numbered.number + STEP }
+            };
             let new = Numbered::new(outermost.map_or(FIRST, next), Chunk::default());
             if end == End::Left { self.all.push_front(new) } else { self.all.push_back(new) }
         }
@@ -184,9 +186,9 @@ impl Chunks {
 
     /// Computes digest and size of all elements from those of the chunks.
     fn put_together(&mut self) {
-        self.len_bytes = self.all.iter().map(|one| one.chunk.len_bytes()).sum();
+        self.len_bytes = self.all.iter().map(|numbered| numbered.chunk.len_bytes()).sum();
         self.sequence = Sequence::default();
-        self.all.iter().for_each(|one| self.sequence.append(one.chunk.sequence()));
+        self.all.iter().for_each(|numbered| self.sequence.append(numbered.chunk.sequence()));
     }
 
     pub(crate) fn sequence(&self) -> Sequence {
@@ -260,7 +262,9 @@ impl Chunks {
     fn turn(&mut self, generation: u64) {
         if self.generation != generation {
             self.generation = generation;
-            self.all.iter_mut().for_each(|one| one.is_left = one.is_stored && !one.is_changed);
+            self.all
+                .iter_mut()
+                .for_each(|numbered| numbered.is_left = numbered.is_stored && !numbered.is_changed);
         }
     }
 }
@@ -281,12 +285,12 @@ impl Parts for Chunks {
     }
 
     fn left(&self) -> usize {
-        self.all.iter().filter(|one| one.is_left).count()
+        self.all.iter().filter(|numbered| numbered.is_left).count()
     }
 
     fn carry(&mut self, generation: u64, capacity: &mut usize) {
         self.turn(generation);
-        for one in self.all.iter_mut().filter(|one| one.is_left) {
+        for one in self.all.iter_mut().filter(|numbered| numbered.is_left) {
             if *capacity == 0 {
                 return;
             }
@@ -299,7 +303,7 @@ impl Parts for Chunks {
     fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {
         self.turn(generation);
         self.gone.drain(..).for_each(|number| row(&number.to_be_bytes(), None));
-        for one in self.all.iter_mut().filter(|one| one.is_changed) {
+        for one in self.all.iter_mut().filter(|numbered| numbered.is_changed) {
             row(&one.number.to_be_bytes(), Some(one.chunk.entries()));
             one.is_changed = false;
             one.is_stored = true;
@@ -308,7 +312,8 @@ impl Parts for Chunks {
     }
 
     fn has(&self, name: &[u8]) -> bool {
-        number(name).is_some_and(|number| self.all.binary_search_by_key(&number, |one| one.number).is_ok())
+        number(name)
+            .is_some_and(|number| self.all.binary_search_by_key(&number, |numbered| numbered.number).is_ok())
     }
 
     fn load(&mut self, rows: &[(&Bytes, &Bytes)]) -> Result<(), DecodeError> {
@@ -316,7 +321,9 @@ impl Parts for Chunks {
             // No list has so many pushes that the numbers reach an end.
             let number = number(name).filter(|number| number.abs_diff(FIRST) < FIRST / 2);
             let number = number.ok_or(DecodeError::Invalid { field: "number" })?;
-            let Err(at) = self.all.binary_search_by_key(&number, |one| one.number) else { continue };
+            let Err(at) = self.all.binary_search_by_key(&number, |numbered| numbered.number) else {
+                continue;
+            };
             let chunk = Chunk::of(row)?;
             if chunk.len() == 0 {
                 return Err(DecodeError::Truncated);
@@ -365,8 +372,8 @@ mod tests {
         assert_eq!(chunks.sequence(), sequence);
         assert_eq!(chunks.count_sequence(), sequence);
         assert!(chunks.iter().flat_map(|chunk| chunk.iter()).eq(model));
-        assert!(chunks.all.iter().all(|one| (1..=128).contains(&one.chunk.len())));
-        assert!(chunks.all.iter().is_sorted_by(|one, next| one.number < next.number));
+        assert!(chunks.all.iter().all(|numbered| (1..=128).contains(&numbered.chunk.len())));
+        assert!(chunks.all.iter().is_sorted_by(|previous, next| previous.number < next.number));
     }
 
     proptest! {

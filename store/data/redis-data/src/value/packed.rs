@@ -171,7 +171,7 @@ pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
 pub(super) fn are_distinct<'a>(names: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut names: Vec<_> = names.collect();
     names.sort_unstable();
-    names.is_sorted_by(|one, next| one < next)
+    names.is_sorted_by(|previous, next| previous < next)
 }
 
 /// Replaces a range of `bytes` with the concatenation of `parts`, and keeps no spare capacity.

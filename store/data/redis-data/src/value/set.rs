@@ -94,7 +94,7 @@ pub(super) fn is_valid(form: Form, content: &[u8]) -> bool {
         return (1..=8).contains(&width)
             && bytes.len().is_multiple_of(width)
             && (1..=INTEGERS_MAX).contains(&integers.len())
-            && integers.iter().is_sorted_by(|one, next| one < next);
+            && integers.iter().is_sorted_by(|previous, next| previous < next);
     }
     Entries(content).count_whole().is_some_and(|count| count <= ORDERED_MAX)
         && Entries(content).all(|member| member.len() <= PACKED_LEN_MAX_BYTES)
@@ -147,7 +147,7 @@ impl<'a> Set<'a> {
     pub fn contains(self, member: &[u8]) -> bool {
         match self.0 {
             Layout::Integers(integers) => {
-                parse_integer(member).is_some_and(|one| integers.search(one).is_ok())
+                parse_integer(member).is_some_and(|integer| integers.search(integer).is_ok())
             }
             Layout::Packed(_, content) => Entries(content).locate(member).is_ok(),
             Layout::Large(table) => table.get(member).is_some(),
@@ -242,7 +242,7 @@ fn add_packed(editor: &mut Editor<'_>, member: &[u8]) -> Option<bool> {
         let width = width(integer);
         let old = integers.iter();
         let all = old.clone().take(at).chain([integer]).chain(old.skip(at));
-        let bytes: Vec<u8> = all.flat_map(|one| one.to_le_bytes().into_iter().take(width)).collect();
+        let bytes: Vec<u8> = all.flat_map(|integer| integer.to_le_bytes().into_iter().take(width)).collect();
         editor.splice(form, 0..end, &[&[width as u8], &bytes]);
     }
     Some(true)
@@ -277,7 +277,9 @@ pub(crate) fn remove(editor: &mut Editor<'_>, member: &[u8]) -> bool {
     };
     let range = if form == Form::Integers {
         let integers = Integers::of(content);
-        parse_integer(member).and_then(|one| integers.search(one).ok()).map(|at| integers.offsets(at..at + 1))
+        parse_integer(member)
+            .and_then(|integer| integers.search(integer).ok())
+            .map(|at| integers.offsets(at..at + 1))
     } else {
         Entries(content).locate(member).ok()
     };

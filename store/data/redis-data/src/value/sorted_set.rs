@@ -163,7 +163,7 @@ impl<'a> SortedSet<'a> {
     #[must_use]
     pub fn rank(self, member: &[u8]) -> Option<usize> {
         match self.members {
-            Members::Packed(mut packed) => packed.position(|(one, _)| one == member),
+            Members::Packed(mut packed) => packed.position(|(stored, _)| stored == member),
             Members::Ranked(ranked) => ranked.ranking.rank(member),
         }
     }
@@ -214,9 +214,9 @@ impl<'a> SortedSet<'a> {
     /// The number of members with a lower score; with `or_equal`, also those with this score.
     pub(crate) fn count_below(self, score: Score, or_equal: bool) -> usize {
         match self.members {
-            Members::Packed(packed) => {
-                packed.take_while(|(_, one)| *one < score || (or_equal && *one == score)).count()
-            }
+            Members::Packed(packed) => packed
+                .take_while(|(_, stored_score)| *stored_score < score || (or_equal && *stored_score == score))
+                .count(),
             Members::Ranked(ranked) if or_equal => ranked.ranking.count_to(score),
             Members::Ranked(ranked) => ranked.ranking.count_below(score),
         }
@@ -227,8 +227,8 @@ impl<'a> SortedSet<'a> {
         match self.members {
             Members::Packed(packed) => {
                 let position = (score, member);
-                let is_before = |(one, ones): &(&[u8], Score)| {
-                    (*ones, *one) < position || (or_equal && (*ones, *one) == position)
+                let is_before = |(stored, stored_score): &(&[u8], Score)| {
+                    (*stored_score, *stored) < position || (or_equal && (*stored_score, *stored) == position)
                 };
                 packed.take_while(is_before).count()
             }

@@ -273,10 +273,10 @@ impl Bucket {
 
     /// With the Unix times of their last changes, in seconds.
     async fn manifest_names(&self) -> Result<Vec<(String, i64)>, BucketError> {
-        let listed = self.store.list(Some(&self.path(MANIFESTS))).map_ok(|one| {
+        let listed = self.store.list(Some(&self.path(MANIFESTS))).map_ok(|object| {
             (
-                format!("{MANIFESTS}/{}", one.location.filename().unwrap_or_default()),
-                one.last_modified.timestamp(),
+                format!("{MANIFESTS}/{}", object.location.filename().unwrap_or_default()),
+                object.last_modified.timestamp(),
             )
         });
         self.call(listed.try_filter(|(name, _)| future::ready(slot_of(name).is_some())).try_collect()).await
@@ -318,7 +318,7 @@ impl Bucket {
         let deleted =
             self.store.delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());
         // Another node can delete the same objects.
-        let deleted = deleted.filter(|one| future::ready(!matches!(one, Err(Error::NotFound { .. }))));
+        let deleted = deleted.filter(|result| future::ready(!matches!(result, Err(Error::NotFound { .. }))));
         self.call(deleted.try_for_each(|_| future::ok(()))).await
     }
 }

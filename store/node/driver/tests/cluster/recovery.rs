@@ -70,7 +70,10 @@ async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
                 .change_keyspace(|_| Ok(Change::Split { name: "players".to_owned(), at }))
                 .await;
             let list = default_of(&nodes[0]).local_view().members().clone();
-            list.catalog.keyspaces.values().any(|of| of.splits.contains(at.into()) && of.splitting.is_none())
+            list.catalog
+                .keyspaces
+                .values()
+                .any(|entry| entry.splits.contains(at.into()) && entry.splitting.is_none())
         })
         .await;
     }
@@ -83,7 +86,7 @@ async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
     for node in &nodes {
         let players = crate::served(node, "players");
         until("each key is in one shard", async || {
-            players.shards().map(|of| of.redis_shard().keys).sum::<u64>() == 64
+            players.shards().map(|shard| shard.redis_shard().keys).sum::<u64>() == 64
         })
         .await;
         expect(node, &format!("EXISTS {}", keys.join(" ")), Reply::Integer(64)).await;

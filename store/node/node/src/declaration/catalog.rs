@@ -96,7 +96,8 @@ impl Declarations {
             };
             ignored.extend((!is_valid).then(|| keyspace.name.clone()));
         }
-        let keyspaces: BTreeMap<_, _> = all.iter().map(|one| one.entry(KeyspaceState::Serving, 0)).collect();
+        let keyspaces: BTreeMap<_, _> =
+            all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect();
         (CatalogChange { version: self.version, keyspaces, first_candidate }, ignored)
     }
 }

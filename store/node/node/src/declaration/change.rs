@@ -239,7 +239,8 @@ impl Planner<'_> {
     fn alter(&self, keyspace: &Keyspace) -> Result<Entry, ChangeRefusal> {
         let was = self.serving(&keyspace.name)?;
         let now = keyspace.replacing(was)?;
-        let mut is_stronger = was.differences(&now).iter().any(|one| one.strength == Strength::Stronger);
+        let mut is_stronger =
+            was.differences(&now).iter().any(|difference| difference.strength == Strength::Stronger);
         // An eventual keyspace always waits for its write quorum. A causal one waits only for reachable nodes.
         let mut is_stricter = (was.level, now.level) == (Level::Causal, Level::Eventual);
         bug!(STRICT_QUORUM_UNAWAITED, is_stricter = false);

@@ -316,7 +316,7 @@ impl Declarations {
         if keyspaces.iter().any(|keyspace| keyspace.name == DEFAULT_KEYSPACE) {
             declared.keyspaces.clear();
         }
-        keyspaces.sort_by(|one, other| one.name.cmp(&other.name));
+        keyspaces.sort_by(|left, right| left.name.cmp(&right.name));
         for keyspace in keyspaces {
             declared.add(keyspace)?;
         }

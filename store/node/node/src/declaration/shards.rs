@@ -148,7 +148,7 @@ mod tests {
         let shards = keyspace.shards();
         assert!(
             shards.len() == usize::from(DEFAULT_LEADERLESS_SHARDS)
-                && shards.is_sorted_by(|one, next| one < next)
+                && shards.is_sorted_by(|previous, next| previous < next)
         );
         assert!(Keyspace { replicas: Some(4), ..keyspace.clone() }.replacing(keyspace).is_ok());
         for (replicas, shards) in [(None, None), (Some(3), Some(1))] {
@@ -172,7 +172,7 @@ mod tests {
         let declared = Declarations::parse(&players("linearizable", "shards = 256\n")).unwrap();
         let keyspace = declared.get("players").unwrap();
         let shards = keyspace.shards();
-        assert!(shards.len() == 256 && shards.is_sorted_by(|one, next| one < next));
+        assert!(shards.len() == 256 && shards.is_sorted_by(|previous, next| previous < next));
         for shards in [None, Some(128)] {
             let other = Keyspace { shards, ..keyspace.clone() };
             assert!(other.replacing(keyspace).is_err() && keyspace.replacing(&other).is_err(), "{other:?}");

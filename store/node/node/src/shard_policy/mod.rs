@@ -75,8 +75,8 @@ impl ShardPolicy {
         let mut news = BTreeMap::new();
         let mut proposals = Vec::new();
         let declared: BTreeMap<GroupId, &Keyspace> =
-            cluster.declarations.iter().map(|one| (one.id, one)).collect();
-        for shards in shards.chunk_by(|one, other| one.group.keyspace() == other.group.keyspace()) {
+            cluster.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
+        for shards in shards.chunk_by(|left, right| left.group.keyspace() == right.group.keyspace()) {
             let id = shards[0].group.keyspace();
             let Some((keyspace, entry)) = declared.get(&id).zip(list.catalog.keyspaces.get(&id)) else {
                 continue;
@@ -152,7 +152,8 @@ impl Surroundings<'_> {
     /// Whether another node would still be clearly less busy than this one is now, with half of a shard.
     fn has_room_for(&self, shard: Usage) -> bool {
         let load = |id: NodeId| -> u64 {
-            let leads = |group: GroupId| self.list.placement(group).is_some_and(|of| of.leader == id);
+            let leads =
+                |group: GroupId| self.list.placement(group).is_some_and(|placement| placement.leader == id);
             let led = self.list.usage.iter().filter(|(group, _)| leads(**group));
             led.map(|(_, usage)| u64::from(usage.busy_permille)).sum()
         };

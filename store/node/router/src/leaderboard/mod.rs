@@ -359,8 +359,8 @@ impl Standing {
     fn sum(shards: &[Standing]) -> Standing {
         bug!(RANK_OF_ONE_SHARD, return Standing { ahead: shards[0].ahead, players: shards[0].players });
         Standing {
-            ahead: shards.iter().map(|one| one.ahead).sum(),
-            players: shards.iter().map(|one| one.players).sum(),
+            ahead: shards.iter().map(|shard| shard.ahead).sum(),
+            players: shards.iter().map(|shard| shard.players).sum(),
         }
     }
 }

@@ -15,9 +15,9 @@ pub(super) struct Row {
 /// The listed players of all shards, in order.
 pub(super) fn merged(shards: impl Iterator<Item = Vec<Row>>, is_ascending: bool) -> Vec<Row> {
     let mut rows: Vec<Row> = shards.flatten().collect();
-    rows.sort_by(|one, other| {
-        let scores = one.score.partial_cmp(&other.score).unwrap_or(Ordering::Equal);
-        let order = scores.then_with(|| one.player.cmp(&other.player));
+    rows.sort_by(|left, right| {
+        let scores = left.score.partial_cmp(&right.score).unwrap_or(Ordering::Equal);
+        let order = scores.then_with(|| left.player.cmp(&right.player));
         if is_ascending { order } else { order.reverse() }
     });
     rows

@@ -139,7 +139,8 @@ impl Raft {
     /// after it in the log. Otherwise, it would need the next snapshot, and so on forever.
     fn unneeded_up_to(&self) -> LogIndex {
         let progress = self.progress().map(|(_, progress)| progress);
-        let active = progress.filter(|one| one.is_active(self.now, self.config.election_timeout_max));
+        let active =
+            progress.filter(|follower| follower.is_active(self.now, self.config.election_timeout_max));
         active.filter_map(Progress::unneeded_up_to).min().unwrap_or(LogIndex(u64::MAX))
     }
 
@@ -148,7 +149,7 @@ impl Raft {
         // The tail is for members that are behind.
         let has_others = self.log.configuration().members().any(|id| id != self.config.id);
         let config = &self.config;
-        let share = |of: usize| if has_others { of / config.log_tail_groups } else { 0 };
+        let share = |total: usize| if has_others { total / config.log_tail_groups } else { 0 };
         let tail = Budget {
             len_bytes: share(config.max_log_tail_bytes),
             entries: share(config.max_log_tail_entries),

@@ -153,7 +153,8 @@ impl Codec for Configuration {
         }
         let mut ids = || {
             let ids: Vec<NodeId> = input.read()?;
-            let are_valid = ids.first() != Some(&NodeId(0)) && ids.is_sorted_by(|one, next| one < next);
+            let are_valid =
+                ids.first() != Some(&NodeId(0)) && ids.is_sorted_by(|previous, next| previous < next);
             if are_valid { Ok(ids) } else { Err(DecodeError::Invalid { field: "members" }) }
         };
         Ok(Configuration::new(ids()?, ids()?, ids()?))

@@ -271,9 +271,9 @@ fn refuted(
         Some(literal) => {
             let (earlier, later) = choices.meaning(*literal);
             let mut why = Why::Inside;
-            polygraph.each_of_choice(earlier, later, &mut |a, b, of| {
+            polygraph.each_of_choice(earlier, later, &mut |a, b, reason| {
                 if (a, b) == (*from, *to) {
-                    why = of;
+                    why = reason;
                 }
             });
             let proof = choices.proof_of(*literal).filter(|proof| proof.clauses.is_empty());

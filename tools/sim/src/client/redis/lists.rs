@@ -24,8 +24,8 @@ fn list(number: u64) -> String {
 
 /// The commands that read some lists, and append to some.
 pub(super) fn commands(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
-    let reads = reads.iter().map(|of| parse(&["LRANGE", &list(*of), "0", "-1"]));
-    let appends = appends.iter().map(|(of, element)| parse(&["RPUSH", &list(*of), &element.to_string()]));
+    let reads = reads.iter().map(|key| parse(&["LRANGE", &list(*key), "0", "-1"]));
+    let appends = appends.iter().map(|(key, element)| parse(&["RPUSH", &list(*key), &element.to_string()]));
     reads.chain(appends).collect()
 }
 

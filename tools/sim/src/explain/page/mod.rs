@@ -54,8 +54,10 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
          <button type=\"button\" id=\"copy\">Copy</button></div>"
     );
     let size = escape_html(&text::size(story.scenario));
-    let protocol =
-        story.scenario.protocol.map_or_else(String::new, |one| format!("<b>{}</b> · ", one.title()));
+    let protocol = story
+        .scenario
+        .protocol
+        .map_or_else(String::new, |protocol| format!("<b>{}</b> · ", protocol.title()));
     let _ = write!(out, "<p class=\"facts\">{protocol}{size} · {} events", story.events.len());
     if left_out > 0 {
         let _ = write!(out, " (the earliest {left_out} messages, writes and applied entries are left out)");

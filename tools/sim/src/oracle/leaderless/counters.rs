@@ -27,7 +27,7 @@ fn increments(body: &ShardRequest) -> impl Iterator<Item = (usize, &Bytes)> {
         ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => &commands[..],
         _ => &[],
     };
-    let counter = |command: &'static str, of: &Command| of.spec().name == command;
+    let counter = |command: &'static str, parsed: &Command| parsed.spec().name == command;
     let increments = commands.iter().enumerate().filter(move |(_, command)| counter("incr", command));
     increments.map(|(position, command)| (position, &command.arguments()[1]))
 }

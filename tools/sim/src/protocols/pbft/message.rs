@@ -160,7 +160,8 @@ fn checkpoint(summary: Summary, signed: &Signed<Checkpoint>) -> Summary {
 fn view_change(summary: Summary, signed: &Signed<ViewChange>) -> Summary {
     let ViewChange { view, stable, prepared } = &signed.said;
     let certificate = |list, proof: &Certificate| {
-        proposal(list, &proof.proposal).proofs("prepares", &proof.prepares, |list, one| vote(list, &one.said))
+        proposal(list, &proof.proposal)
+            .proofs("prepares", &proof.prepares, |list, prepare| vote(list, &prepare.said))
     };
     let change = summary.number("view", view).proofs("checkpoints", stable, checkpoint);
     change.list("prepared", prepared, certificate).signature()

@@ -16,7 +16,7 @@ impl Pbft {
         self.next_beat = self.now + self.config.heartbeat;
         self.config.broadcast(&Message::Status { view: self.view, executed: self.done() }, out);
         let own_checkpoints = self.checkpoints.values().filter_map(|known| known.get(&self.config.id));
-        own_checkpoints.for_each(|own| self.config.broadcast(&Message::Checkpoint(*own), out));
+        own_checkpoints.for_each(|checkpoint| self.config.broadcast(&Message::Checkpoint(*checkpoint), out));
         if self.has_started {
             self.repeat_votes(out);
         } else {

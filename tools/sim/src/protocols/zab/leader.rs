@@ -160,7 +160,7 @@ impl Zab {
     fn advance(&mut self, out: &mut Effects<Self>) {
         let Some(leadership) = &self.leadership else { return };
         let mut stored: Vec<Zxid> = leadership.stored.values().copied().collect();
-        stored.sort_unstable_by(|one, other| other.cmp(one));
+        stored.sort_unstable_by(|left, right| right.cmp(left));
         let Some(zxid) = stored.get(self.config.majority() - 1).copied() else { return };
         if leadership.phase != Phase::Broadcast || zxid <= self.committed() {
             return;

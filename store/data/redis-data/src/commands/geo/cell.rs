@@ -81,7 +81,7 @@ impl Position {
 
     /// In meters.
     pub(super) fn distance(self, other: Position) -> Number {
-        let half = |one: Number, other: Number| ((other.to_radians() - one.to_radians()) / 2.0).sin();
+        let half = |from: Number, to: Number| ((to.to_radians() - from.to_radians()) / 2.0).sin();
         let east = half(self.longitude, other.longitude);
         if east == 0.0 {
             return self.north_distance(other);

@@ -84,7 +84,7 @@ pub(crate) fn geodist(view: &View<'_>) -> CommandResult {
     };
     let Some(set) = view.sorted_set(view.argument(1))? else { return Ok(Reply::Null) };
     let [one, other] = [2, 3].map(|at| member_position(set, view.argument(at)));
-    let distance = one.zip(other).map(|(one, other)| one.distance(other) / meters);
+    let distance = one.zip(other).map(|(from, to)| from.distance(to) / meters);
     Ok(distance.map_or(Reply::Null, distance_reply))
 }
 

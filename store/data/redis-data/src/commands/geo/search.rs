@@ -207,8 +207,8 @@ impl<'a> Query<'a> {
         // `COUNT` without an order selects the nearest members.
         let is_descending = self.is_descending.or((self.count.is_some() && !self.takes_any).then_some(false));
         if let Some(is_descending) = is_descending {
-            found.sort_by(|one, other| {
-                let order = one.distance.total_cmp(&other.distance);
+            found.sort_by(|left, right| {
+                let order = left.distance.total_cmp(&right.distance);
                 if is_descending { order.reverse() } else { order }
             });
         }
@@ -245,7 +245,9 @@ impl<'a> Query<'a> {
         };
         let mut scores: Vec<_> = self.found(budget)?.into_iter().map(score).collect();
         budget.sort(scores.len(), scores.iter().map(|(member, _)| member.len()).sum())?;
-        scores.sort_by(|(one, first), (other, second)| (first, one).cmp(&(second, other)));
+        scores.sort_by(|(left, left_score), (right, right_score)| {
+            (left_score, left).cmp(&(right_score, right))
+        });
         Ok(scores)
     }
 }

@@ -216,7 +216,9 @@ impl<'a> Combination<'a> {
             Operation::Diff => self.rest(),
         })?;
         self.budget.sort(members.len(), members.iter().map(|(member, _)| member.len()).sum())?;
-        members.sort_unstable_by(|(one, ones), (other, others)| (ones, one).cmp(&(others, other)));
+        members.sort_unstable_by(|(left, left_score), (right, right_score)| {
+            (left_score, left).cmp(&(right_score, right))
+        });
         copied(self.budget, members.into_iter()).map(Vec::from_iter)
     }
 }

@@ -101,14 +101,14 @@ impl<'a> Packed<'a> {
 
     /// The bytes and the score of `member`, or else the number of entries.
     pub(super) fn locate_member(self, member: &[u8]) -> Result<(Range<usize>, Score), usize> {
-        self.locate(|one, _| is_same(one, member))
+        self.locate(|stored, _| is_same(stored, member))
     }
 }
 
 /// Inserts a member that the set does not have.
 pub(super) fn insert(editor: &mut Editor<'_>, member: &[u8], score: Score) {
     let content = editor.packed().expect("the set is packed").1;
-    let next = Packed(content).locate(|one, ones| (ones, one) > (score, member));
+    let next = Packed(content).locate(|stored, stored_score| (stored_score, stored) > (score, member));
     let at = next.map_or(content.len(), |(range, _)| range.start);
     // Redis stores whole numbers as integers, too. So a zero has no sign.
     let whole = score.get() as i64;

@@ -85,7 +85,10 @@ impl Producers {
 
     /// The digest, computed from all receipts.
     pub fn count_digest(&self) -> u64 {
-        let all = self.all.iter().flat_map(|(name, of)| of.receipts.iter().map(|one| one.digest(name)));
+        let all = self
+            .all
+            .iter()
+            .flat_map(|(name, producer)| producer.receipts.iter().map(|receipt| receipt.digest(name)));
         all.fold(0, u64::wrapping_add)
     }
 
@@ -100,7 +103,10 @@ impl Producers {
     }
 
     pub fn recent(&self, now_ms: i64) -> impl Iterator<Item = (&Bytes, &Receipt)> {
-        let all = self.all.iter().flat_map(|(name, of)| of.receipts.iter().map(move |one| (name, one)));
+        let all = self
+            .all
+            .iter()
+            .flat_map(|(name, producer)| producer.receipts.iter().map(move |receipt| (name, receipt)));
         all.filter(move |(_, receipt)| is_recent(receipt.at_ms, now_ms))
     }
 

@@ -65,7 +65,7 @@ impl UsedKeys {
             let args = name.chain(keys.iter().map(|(_, key)| key.clone())).collect();
             Command::parse(args, keys[0].0).expect("TOUCH takes any number of keys")
         };
-        let commands = all.chunk_by(|one, next| one.0 == next.0).map(touch).collect();
+        let commands = all.chunk_by(|previous, next| previous.0 == next.0).map(touch).collect();
         let origin = Origin::Here(NO_WAITER);
         let deadline = now + INTERVAL;
         Some(RedisRequest {

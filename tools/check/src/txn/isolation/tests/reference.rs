@@ -71,8 +71,9 @@ fn in_snapshots(
             (0..order.len()).rev().find(|other| must_see(order[*other], *at)).map_or(0, |last| last + 1);
         (if serial { index } else { 0 }..=index).any(|snapshot| {
             let meanwhile = order[snapshot..index].iter().flat_map(|other| writes(&small.steps[*other].does));
-            let is_alone =
-                meanwhile.into_iter().all(|(key, _)| writes(&small.steps[*at].does).all(|own| own.0 != key));
+            let is_alone = meanwhile
+                .into_iter()
+                .all(|(key, _)| writes(&small.steps[*at].does).all(|write| write.0 != key));
             snapshot >= seen_at_least && is_alone && reads_fit(small, &order[..snapshot], *at)
         })
     })

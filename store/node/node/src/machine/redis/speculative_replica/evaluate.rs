@@ -499,7 +499,9 @@ mod tests {
                 }
                 MachineEffect::ToNode(Input::FromMachine { message, .. }) => message,
                 MachineEffect::PublishMessages { messages } => {
-                    return self.published.extend(messages.into_iter().map(|one| (one.channel, one.payload)));
+                    return self
+                        .published
+                        .extend(messages.into_iter().map(|message| (message.channel, message.payload)));
                 }
                 other => panic!("{other:?}"),
             };

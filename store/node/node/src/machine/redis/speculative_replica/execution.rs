@@ -229,7 +229,8 @@ impl Execution<'_> {
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
             return Err(Refusal::Error(ResourceLimit::Memory.transaction_refusal()));
         }
-        let watched = watched.iter().map(|one| (one.database, one.key.clone(), one.version)).collect();
+        let watched =
+            watched.iter().map(|watched| (watched.database, watched.key.clone(), watched.version)).collect();
         let transaction = Transaction { watched, commands: commands.to_vec() };
         let before = self.dataset.savepoint();
         let seed = self.rng.next_u64();

@@ -293,7 +293,7 @@ impl Coordinator {
     ) -> Result<Commit, Refusal> {
         let attempt = self.attempts.remove(&request.origin).expect("it has an own step");
         let transaction = transaction(request);
-        let own = own.and_then(|own| check_errors(transaction, &own).map(|()| own));
+        let own = own.and_then(|replies| check_errors(transaction, &replies).map(|()| replies));
         let mut own = own.inspect_err(|_| self.send_aborts(now, &attempt, out))?;
         let replies =
             |shard| attempt.prepared.get(shard).cloned().unwrap_or_else(|| std::mem::take(&mut own));
