@@ -20,7 +20,8 @@ fn generated_code_belongs_to_the_definitions() {
         generate::generate(&own.join("proto"), &own.join("src/generated"));
     }
     assert!(!is_update || cfg!(feature = "generate"), "UPDATE=1 needs --features generate");
-    let (found, recorded) = (checksum(own), own.join(CHECKSUM));
+    let found = checksum(own);
+    let recorded = own.join(CHECKSUM);
     if is_update {
         fs::write(&recorded, &found).expect("the checksum is written");
     }
@@ -92,7 +93,8 @@ mod generate {
             let path = to.join(format!("{}.rs", file.package()));
             let mut code = without_names(&fs::read_to_string(&path)?);
             for service in &file.service {
-                let (module, client) = (snake_case(service.name()), camel_case(service.name()));
+                let module = snake_case(service.name());
+                let client = camel_case(service.name());
                 code += &format!("client! {{ {module}_client::{client}Client {{\n");
                 for method in &service.method {
                     let kind = match (method.client_streaming(), method.server_streaming()) {

@@ -58,15 +58,14 @@ impl ShardedTables {
     ) -> Result<ShardedTables, TableError> {
         let areas = Mutex::new(Areas::read(&*tables)?);
         let tables = Mutex::new(tables);
-        let (commits, last_commits, durable, snapshots) = Default::default();
         Ok(ShardedTables(Arc::new(All {
             tables,
             page_tables,
             areas,
-            last_commits,
-            commits,
-            durable,
-            snapshots,
+            last_commits: Mutex::default(),
+            commits: AtomicU64::default(),
+            durable: Mutex::default(),
+            snapshots: Mutex::default(),
         })))
     }
 
@@ -321,8 +320,13 @@ impl Iterator for Cursor {
 impl ShardTables {
     fn view(&self) -> ShardSnapshot {
         let area = self.all.areas.hold().get(self.id);
-        let (frozen, tables) = Default::default();
-        ShardSnapshot { all: self.all.clone(), id: self.id, area, frozen, tables }
+        ShardSnapshot {
+            all: self.all.clone(),
+            id: self.id,
+            area,
+            frozen: OnceLock::default(),
+            tables: OnceLock::default(),
+        }
     }
 }
 

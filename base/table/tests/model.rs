@@ -85,13 +85,15 @@ proptest! {
         pending in prop::collection::vec(write(), 0..16),
         queries in prop::collection::vec((1u8..4, bound(), bound()), 1..8),
     ) {
-        let (mut tables, mut model) = (MemoryTables::new(), Model::new());
+        let mut tables = MemoryTables::new();
+        let mut model = Model::new();
         for writes in &committed {
             writes.iter().for_each(|write| apply(&mut model, write));
             tables.commit(batch(writes)).unwrap();
             check(&tables, &model, &queries);
         }
-        let (before, model_before) = (tables.snapshot(), model.clone());
+        let before = tables.snapshot();
+        let model_before = model.clone();
 
         let mut overlay = Overlay::new();
         for write in &pending {

@@ -59,9 +59,15 @@ impl Queue {
 
 impl Mailbox {
     pub(crate) fn open(port: Arc<Port>, connected: Arc<Connected>, protocol: Protocol) -> Arc<Mailbox> {
-        let (messages, len_bytes, changed, changed_len_bytes, redirect) = Default::default();
         let held = MemoryGuard::new(port.clone(), connected.clone());
-        let queue = Queue { messages, len_bytes, changed, changed_len_bytes, redirect, held };
+        let queue = Queue {
+            messages: VecDeque::new(),
+            len_bytes: 0,
+            changed: Vec::new(),
+            changed_len_bytes: 0,
+            redirect: None,
+            held,
+        };
         let mailbox = Arc::new(Mailbox {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed),
             port,

@@ -132,7 +132,10 @@ impl RecordStore for PostgresRecordStore {
     async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
         let (keys, revisions): (Vec<String>, Vec<i64>) =
             commit.conditions.into_iter().map(|condition| (condition.key, condition.revision)).unzip();
-        let (mut new, mut values, mut leases, mut deleted) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut new = Vec::new();
+        let mut values = Vec::new();
+        let mut leases = Vec::new();
+        let mut deleted = Vec::new();
         for write in commit.writes {
             match write {
                 Write::Put { key, value, lease } => {

@@ -60,7 +60,8 @@ impl AccessLog {
     /// # Errors
     /// If it cannot be opened.
     pub(crate) fn combined(path: &Path) -> io::Result<AccessLog> {
-        let (path, file) = (path.to_owned(), open(path)?);
+        let file = open(path)?;
+        let path = path.to_owned();
         Ok(AccessLog::Combined(Mutex::new(LogFile { path, file, opened: Instant::now() })))
     }
 

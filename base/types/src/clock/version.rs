@@ -184,7 +184,8 @@ mod tests {
     proptest! {
         #[test]
         fn merging_and_intersecting_bound_both_sets(a in vectors(), b in vectors()) {
-            let (mut all, mut common) = (a.clone(), a.clone());
+            let mut all = a.clone();
+            let mut common = a.clone();
             prop_assert_eq!(all.merge(&b), all != a);
             common.intersect(&b);
             prop_assert!(all.includes(&a) && all.includes(&b));

@@ -528,7 +528,8 @@ mod tests {
 
         #[test]
         fn changes_add_up_to_what_shows(deltas in proptest::collection::vec(delta(), 0..9)) {
-            let (mut state, mut shown) = (MergedState::default(), std::collections::BTreeMap::new());
+            let mut state = MergedState::default();
+            let mut shown = std::collections::BTreeMap::new();
             for delta in deltas {
                 let mut changed = Vec::new();
                 state.merge(delta, &mut changed);

@@ -105,8 +105,14 @@ pub(crate) struct Meter {
 impl Meter {
     /// For a read that is not in the log.
     pub(crate) fn new(budget: Cost) -> Meter {
-        let (used, memory, work, refusal) = Default::default();
-        Meter { budget, len_max_bytes: u64::MAX, used, memory, work, refusal }
+        Meter {
+            budget,
+            len_max_bytes: u64::MAX,
+            used: Cell::default(),
+            memory: Repeated::default(),
+            work: Repeated::default(),
+            refusal: Cell::default(),
+        }
     }
 
     /// For a log entry.

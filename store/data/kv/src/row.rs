@@ -427,7 +427,8 @@ mod tests {
             prop_assert_eq!(&pair(key.clone(), &before.row).unwrap(), &before.pair);
 
             let put = PutMeta { create_revision: Revision(numbers.0), version: numbers.2, lease: Some(LeaseId(7)) };
-            let (put, previous) = (is_put.then_some(put), has_previous.then_some(&before));
+            let put = is_put.then_some(put);
+            let previous = has_previous.then_some(&before);
             let mut row = Vec::new();
             put_change(&mut row, &key, put, previous);
             let row = Bytes::from(row);

@@ -94,7 +94,8 @@ proptest! {
     fn deleting_compacted_rows_changes_no_hash(
         commands in prop::collection::vec((strategy::command(), 0usize..4), 1..80),
     ) {
-        let (mut left, mut right) = (empty(), empty());
+        let mut left = empty();
+        let mut right = empty();
         for (command, rows) in commands {
             let _ = apply(&mut left, command.clone());
             let _ = apply(&mut right, command);
@@ -104,7 +105,8 @@ proptest! {
             right.commit().unwrap();
         }
         while right.compact_slice(1).unwrap() {}
-        let (left, right) = (view(&mut left), view(&mut right));
+        let left = view(&mut left);
+        let right = view(&mut right);
         for revision in -1..=left.revision().0 + 1 {
             prop_assert_eq!(hash(&left, revision), hash(&right, revision));
         }

@@ -67,7 +67,8 @@ proptest! {
         let mut import = import(&records, compacted).unwrap();
         for id in was.leases() {
             let lease = was.lease(id, false, 0).unwrap().unwrap();
-            let (granted_ttl_s, remaining_ttl_s) = (lease.granted_ttl_s, lease.remaining_ttl_s);
+            let granted_ttl_s = lease.granted_ttl_s;
+            let remaining_ttl_s = lease.remaining_ttl_s;
             import.add_lease(ImportedLease { id, granted_ttl_s, remaining_ttl_s }).unwrap();
         }
         prop_assert_eq!(import.grant_missing_leases(60).unwrap(), 0);

@@ -57,8 +57,10 @@ proptest! {
     fn batches_and_restarts_do_not_affect_the_rows(
         commands in prop::collection::vec((strategy::command(), 0u64..3, any::<bool>(), any::<bool>()), 1..80),
     ) {
-        let (left_engine, right_engine) = (MemoryEngine::new(), MemoryEngine::new());
-        let (mut left, mut right) = (open(&left_engine), open(&right_engine));
+        let left_engine = MemoryEngine::new();
+        let right_engine = MemoryEngine::new();
+        let mut left = open(&left_engine);
+        let mut right = open(&right_engine);
         let mut time_ns = 0;
         for (command, seconds, commit, restart) in commands {
             time_ns += seconds * 1_000_000_000;
@@ -92,7 +94,8 @@ proptest! {
         later in prop::collection::vec(strategy::command(), 0..20),
         max_len_bytes in 1usize..400,
     ) {
-        let (source, target) = (MemoryEngine::new(), MemoryEngine::new());
+        let source = MemoryEngine::new();
+        let target = MemoryEngine::new();
         let mut kv = open(&source);
         kv.set_configuration(Bytes::from_static(b"three members"));
         commands.into_iter().for_each(|command| { let _ = apply(&mut kv, command); });

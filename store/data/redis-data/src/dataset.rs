@@ -67,8 +67,16 @@ impl Dataset {
     }
 
     fn of(state: ReplicatedState) -> Dataset {
-        let (write_limits, budget, published, interpreter, scope, clock, taken_expiries) = Default::default();
-        Dataset { state, write_limits, budget, published, interpreter, scope, clock, taken_expiries }
+        Dataset {
+            state,
+            write_limits: WriteLimits::default(),
+            budget: RequestBudget::default(),
+            published: Published::default(),
+            interpreter: Interpreter::default(),
+            scope: KeyScope::default(),
+            clock: WallClock::default(),
+            taken_expiries: TakenExpiries::default(),
+        }
     }
 
     /// Loads the state from `tables`; an empty one if there are no rows. It has `databases` databases, or as many as

@@ -164,7 +164,8 @@ impl DirtySet {
     /// Calls `each` with the positions of rows to write in this generation. They count as written, unless it returns
     /// that the item has parts that are left.
     pub(crate) fn save(&mut self, mut each: impl FnMut(usize) -> bool) {
-        let (kept, old) = (kept(self.generation), kept(self.generation + 1));
+        let old = kept(self.generation + 1);
+        let kept = kept(self.generation);
         for (at, word) in self.words.iter_mut().enumerate() {
             let mut changed = *word & CHANGED;
             while changed != 0 {

@@ -96,18 +96,16 @@ impl Share {
 
 impl Keys {
     pub(crate) fn new(incarnation: Incarnation) -> Keys {
-        let (buckets, lens, len, deadlines, field_deadlines, hash, memory_bytes, unwritten_len_bytes) =
-            Default::default();
         Keys {
             incarnation,
-            buckets,
-            lens,
-            len,
-            deadlines,
-            field_deadlines,
-            hash,
-            memory_bytes,
-            unwritten_len_bytes,
+            buckets: Vec::new(),
+            lens: Vec::new(),
+            len: 0,
+            deadlines: Deadlines::default(),
+            field_deadlines: Deadlines::default(),
+            hash: StateHash::default(),
+            memory_bytes: 0,
+            unwritten_len_bytes: 0,
         }
     }
 

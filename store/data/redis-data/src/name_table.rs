@@ -267,7 +267,8 @@ mod tests {
         /// Compares with a vector whose last element fills gaps, and then undoes everything.
         #[test]
         fn places_are_those_of_a_vector_and_come_back(steps in prop::collection::vec((0..400u16, any::<bool>()), 0..600)) {
-            let (mut named, mut model) = (NameTable::default(), Vec::new());
+            let mut named = NameTable::default();
+            let mut model = Vec::new();
             let mut taken = Vec::new();
             for (number, adds) in steps {
                 let position = model.iter().position(|other| *other == number);

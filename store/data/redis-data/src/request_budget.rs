@@ -77,17 +77,16 @@ pub(crate) struct RequestBudget {
 
 impl Default for RequestBudget {
     fn default() -> RequestBudget {
-        let (steps, steps_end, memory_bytes, lasting_bytes, granted_bytes, refusal) = Default::default();
         let limit = RequestLimit::default();
         let budget = RequestBudget {
             limit,
             meter: None,
-            steps,
-            steps_end,
-            memory_bytes,
-            lasting_bytes,
-            granted_bytes,
-            refusal,
+            steps: Cell::default(),
+            steps_end: Cell::default(),
+            memory_bytes: Cell::default(),
+            lasting_bytes: Cell::default(),
+            granted_bytes: Cell::default(),
+            refusal: Cell::default(),
         };
         budget.begin();
         budget

@@ -107,7 +107,8 @@ impl WriteLimits {
         reserved_bytes: u64,
         is_shard: bool,
     ) -> bool {
-        let (more, unmeasured) = (more as u64, self.unmeasured_bytes + more as u64);
+        let more = more as u64;
+        let unmeasured = self.unmeasured_bytes + more;
         if unmeasured + (copied as u64) < MEASURED_BYTES {
             self.unmeasured_bytes = unmeasured;
             return true;

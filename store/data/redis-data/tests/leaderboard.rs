@@ -89,7 +89,8 @@ proptest! {
         turns in prop::collection::vec((any::<u8>(), -3i64..20, 0i64..2), 1..400),
         around in 1usize..9,
     ) {
-        let (leader, replica) = (Dataset::new(1), Dataset::new(1));
+        let leader = Dataset::new(1);
+        let replica = Dataset::new(1);
         let mut sut = Sut { leader, replica, now: UnixMs(1_797_686_055_000) };
         let mut model = Model::default();
         sut.execute(&format!("LB.CREATE game MERGE {merge} TIES {ties} SEASON month"));

@@ -70,7 +70,8 @@ fn name() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn a_string_is_its_bytes(steps in prop::collection::vec((0..4u8, "[a-c]{0,4}", 0..8usize, -6..6i64), 1..30)) {
-        let (mut sut, mut model) = (Sut::new(), None::<Vec<u8>>);
+        let mut sut = Sut::new();
+        let mut model = None::<Vec<u8>>;
         for (kind, text, offset, index) in steps {
             match kind {
                 0 => {
@@ -104,7 +105,8 @@ proptest! {
 
     #[test]
     fn a_hash_is_a_map(steps in prop::collection::vec((0..4u8, name(), name()), 1..40)) {
-        let (mut sut, mut model) = (Sut::new(), BTreeMap::new());
+        let mut sut = Sut::new();
+        let mut model = BTreeMap::new();
         for (kind, field, value) in steps {
             match kind {
                 0 => {
@@ -179,7 +181,8 @@ proptest! {
 
     #[test]
     fn a_list_is_a_vector(steps in prop::collection::vec((0..9u8, name(), -5..5i64, -5..5i64), 1..40)) {
-        let (mut sut, mut model) = (Sut::new(), Vec::<String>::new());
+        let mut sut = Sut::new();
+        let mut model = Vec::<String>::new();
         for (kind, text, one, other) in steps {
             let len = model.len() as i64;
             let absolute = |index: i64| if index < 0 { index + len } else { index };
@@ -199,7 +202,8 @@ proptest! {
                 5 => prop_assert_eq!(sut.send_request(&["RPOP", "k"]), model.pop().map_or(Reply::Null, bulk)),
                 6 => {
                     let kept = (0i64..).zip(model.clone());
-                    let (start, end) = (absolute(one), absolute(other));
+                    let start = absolute(one);
+                    let end = absolute(other);
                     model = kept.filter(|(index, _)| (start..=end).contains(index)).map(|(_, text)| text).collect();
                     prop_assert_eq!(sut.send_request(&["LTRIM", "k", &one.to_string(), &other.to_string()]), Reply::OK);
                 }
@@ -238,7 +242,8 @@ proptest! {
         is_large: bool,
         steps in prop::collection::vec((0..9u8, name(), -4..9i64, -4..9i64), 1..60),
     ) {
-        let (mut sut, mut model) = (Sut::new(), BTreeMap::<String, i64>::new());
+        let mut sut = Sut::new();
+        let mut model = BTreeMap::<String, i64>::new();
         if is_large {
             let long = "long".repeat(20);
             sut.send_request(&["ZADD", "k", "3", &long]);
@@ -249,7 +254,8 @@ proptest! {
                 let all: BTreeSet<_> = model.iter().map(|(member, score)| (*score, member.clone())).collect();
                 all.into_iter().collect()
             };
-            let (before, text) = (order(&model), [one.to_string(), other.to_string()]);
+            let before = order(&model);
+            let text = [one.to_string(), other.to_string()];
             let gone: Vec<(i64, String)> = match kind {
                 0..=2 => {
                     let is_new = model.insert(member.clone(), one).is_none();
@@ -328,9 +334,12 @@ proptest! {
         (0..size).for_each(|number| drop(put(&mut suts[0], number)));
         (0..size).rev().for_each(|number| drop(put(&mut suts[1], number)));
         let mut steady: BTreeSet<String> = (0..size).map(|number| format!("n{number}")).collect();
-        let (mut seen, mut cursor, mut changes) = (BTreeSet::new(), "0".to_owned(), steps.into_iter());
+        let mut seen = BTreeSet::new();
+        let mut cursor = "0".to_owned();
+        let mut changes = steps.into_iter();
         for turn in 0.. {
-            let (sut, count) = (&mut suts[turn % 2], count.to_string());
+            let sut = &mut suts[turn % 2];
+            let count = count.to_string();
             let reply = sut.send_request(&[walks, &[&cursor, "COUNT", &count]].concat());
             let Reply::Array(parts) = reply else { panic!("a scan returns an array") };
             seen.extend(texts(&parts[1]));

@@ -151,7 +151,8 @@ proptest! {
 
     #[test]
     fn after_faults_all_nodes_know_all_subscribers(seed: u64) {
-        let (mut rng, mut cluster) = (Rng::new(seed), Cluster::new());
+        let mut rng = Rng::new(seed);
+        let mut cluster = Cluster::new();
         for _ in 0..rng.below(80) {
             let id = NodeId(1 + rng.below(NODES));
             match rng.below(20) {

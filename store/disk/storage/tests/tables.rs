@@ -108,7 +108,8 @@ proptest! {
     #[test]
     fn equal_to_memory(ops in prop::collection::vec(op(), 1..80)) {
         let dir = TempDir::new().expect("a directory");
-        let (ours_engine, model_engine) = (engine(dir.path()), MemoryEngine::new());
+        let ours_engine = engine(dir.path());
+        let model_engine = MemoryEngine::new();
         let mut ours = ours_engine.open(SPACE).expect("a new space");
         let mut model = model_engine.open(SPACE).expect("memory");
         let mut snapshots: Vec<(Arc<dyn Snapshot>, Arc<dyn Snapshot>)> = Vec::new();

@@ -124,17 +124,14 @@ const WOKEN: u8 = 2;
 
 impl SharedMachine {
     pub fn new(group: GroupId, pool: Arc<Pool>) -> Arc<SharedMachine> {
-        Arc::new_cyclic(|this| {
-            let (jobs, timer, applier) = Default::default();
-            SharedMachine {
-                jobs,
-                group,
-                pool,
-                this: this.clone(),
-                state: AtomicU8::new(IDLE),
-                timer,
-                applier,
-            }
+        Arc::new_cyclic(|this| SharedMachine {
+            jobs: Arc::default(),
+            group,
+            pool,
+            this: this.clone(),
+            state: AtomicU8::new(IDLE),
+            timer: Mutex::default(),
+            applier: Mutex::default(),
         })
     }
 

@@ -72,8 +72,16 @@ impl BusyLeader {
         shared: Arc<NodeShared>,
         steps_max: u64,
     ) -> BusyLeader {
-        let (running, step) = Default::default();
-        BusyLeader { group, jobs, inbox, clock, shared, steps_max, running, step }
+        BusyLeader {
+            group,
+            jobs,
+            inbox,
+            clock,
+            shared,
+            steps_max,
+            running: Mutex::default(),
+            step: Mutex::default(),
+        }
     }
 
     fn is_step_late(&self) -> bool {

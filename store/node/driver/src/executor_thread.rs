@@ -35,8 +35,15 @@ impl ExecutorThread {
     pub fn new(source: Option<Source>) -> ExecutorThread {
         let executor = Arc::<SharedExecutor>::default();
         let (inbox, receiver) = inbox(executor.clone());
-        let (senders, stalls, tasks) = Default::default();
-        ExecutorThread { inbox, receiver, executor, senders, stalls, source, tasks }
+        ExecutorThread {
+            inbox,
+            receiver,
+            executor,
+            senders: PeerSenders::default(),
+            stalls: None,
+            source,
+            tasks: Vec::new(),
+        }
     }
 
     /// Lets the thread of the `monitors` send keepalives while this executor is stalled.

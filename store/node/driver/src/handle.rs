@@ -64,7 +64,6 @@ impl HandleInner {
         clock: Clock,
         shared: Arc<NodeShared>,
     ) -> HandleInner {
-        let (registry, generation, generations, in_force, changing, early_messages) = Default::default();
         let audit_dir = config.audit_dir.clone().or_else(|| Some(config.data_dir.as_ref()?.join("audit")));
         HandleInner {
             audit: AuditLog::new(
@@ -78,12 +77,12 @@ impl HandleInner {
             peer_directory,
             clock,
             shared,
-            registry,
-            generation,
-            generations,
-            in_force,
-            changing,
-            early_messages,
+            registry: ArcSwap::default(),
+            generation: AtomicU64::default(),
+            generations: watch::Sender::default(),
+            in_force: watch::Sender::default(),
+            changing: tokio::sync::Mutex::default(),
+            early_messages: EarlyMessages::default(),
             opening: Mutex::default(),
         }
     }

@@ -7,7 +7,8 @@ use quorate_node::declaration::{Change, ChangeRefusal, Declarations};
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
 
 pub async fn split_and_move(node: Handle) {
-    let (default, mut policy) = (node.default_keyspace(), ShardPolicy::default());
+    let default = node.default_keyspace();
+    let mut policy = ShardPolicy::default();
     loop {
         tokio::time::sleep(ShardPolicy::INTERVAL).await;
         let list = &default.local_view().members().clone();

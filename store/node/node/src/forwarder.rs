@@ -46,8 +46,13 @@ impl<T> Forwarder<T> {
     pub fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let forward = ForwardId { incarnation: rng.next_u64(), number: 0 };
-        let (sent, seen) = Default::default();
-        Forwarder { forward, last_number: rng.next_u64() >> 1, sent, seen, seen_term: Term(0) }
+        Forwarder {
+            forward,
+            last_number: rng.next_u64() >> 1,
+            sent: BTreeMap::new(),
+            seen: BTreeMap::new(),
+            seen_term: Term(0),
+        }
     }
 
     /// The number of the last request.

@@ -44,8 +44,13 @@ impl Rerouted for Pipeline {
 
 impl Pipeline {
     pub fn new(commands: Vec<Command>) -> Pipeline {
-        let (outcomes, leaderboards) = Default::default();
-        Pipeline { left: commands.into(), outcomes, has_failed: false, leaderboards, running: None }
+        Pipeline {
+            left: commands.into(),
+            outcomes: Vec::new(),
+            has_failed: false,
+            leaderboards: VecDeque::new(),
+            running: None,
+        }
     }
 
     /// Returns the outcome of each command.

@@ -81,8 +81,12 @@ pub(crate) struct KnownShards {
 
 impl KnownShards {
     pub fn new(first: ShardMap) -> KnownShards {
-        let (may_split, serving, opened) = Default::default();
-        let known = KnownShards { first, may_split, serving, opened };
+        let known = KnownShards {
+            first,
+            may_split: AtomicBool::default(),
+            serving: GrowingSet::default(),
+            opened: GrowingSet::default(),
+        };
         known.declare(first, first.numbers);
         known
     }

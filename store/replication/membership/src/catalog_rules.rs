@@ -121,13 +121,12 @@ pub(crate) mod tests {
     ) -> MemberCommand {
         let declaration = String::new();
         let state = KeyspaceState::Serving;
-        let (splits, splitting) = Default::default();
         let entry = CatalogEntry {
             declaration,
             state,
             shards,
-            splits,
-            splitting,
+            splits: Default::default(),
+            splitting: None,
             has_leader,
             replication_factor,
             awaited_version: 0,

@@ -74,9 +74,17 @@ impl<'a> Archive<'a> {
         let engine =
             DiskEngine::new(&scratch.path().join("tables"), TableOptions::default()).map_err(failed)?;
         let progress = progress_line("{msg} [{bar:30}] {bytes}");
-        let (manifest, damaged_manifests, spaces) = Default::default();
-        let mut archive =
-            Archive { context, bucket, info, manifest, damaged_manifests, progress, spaces, engine, scratch };
+        let mut archive = Archive {
+            context,
+            bucket,
+            info,
+            manifest: Manifest::default(),
+            damaged_manifests: Vec::new(),
+            progress,
+            spaces: Cell::default(),
+            engine,
+            scratch,
+        };
         archive.refresh()?;
         for name in &archive.damaged_manifests {
             eprintln!("warning: the object {name} is missing or damaged, so the newest moments may be lost");

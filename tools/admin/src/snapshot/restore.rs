@@ -224,15 +224,14 @@ impl Args {
 impl NewNode {
     /// Restores a directory with a file for each keyspace, and their declarations.
     pub(crate) fn restore(self, dir: &Path) -> Result<(), Failure> {
-        let (keyspace, revision, bump_revision, mark_compacted, skip_hash_check) = Default::default();
         Args {
             files: vec![dir.to_path_buf()],
             node: self,
-            keyspace,
-            revision,
-            bump_revision,
-            mark_compacted,
-            skip_hash_check,
+            keyspace: Vec::new(),
+            revision: None,
+            bump_revision: None,
+            mark_compacted: false,
+            skip_hash_check: false,
         }
         .run()
     }

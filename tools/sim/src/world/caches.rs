@@ -152,8 +152,14 @@ impl Caches {
         let broker = Broker::new(incarnation);
         let interest =
             Arc::new(Interest { tracked: broker.tracked_keys().clone(), unsent: Mutex::default() });
-        let (clients, keys, paused_at, checked_at) = Default::default();
-        Caches { broker, interest, clients, keys, paused_at, checked_at }
+        Caches {
+            broker,
+            interest,
+            clients: Default::default(),
+            keys: BTreeSet::new(),
+            paused_at: Time::default(),
+            checked_at: Time::default(),
+        }
     }
 
     pub(super) fn interest(&self) -> Arc<dyn SubscriberInterest> {

@@ -175,7 +175,8 @@ proptest! {
             1..60,
         ),
     ) {
-        let (mut once, mut often) = (empty(), empty());
+        let mut once = empty();
+        let mut often = empty();
         let session = open(&mut once);
         prop_assert_eq!(open(&mut often), session);
         let mut sent: Vec<(Envelope, Result<Outcome, Refusal>)> = Vec::new();

@@ -209,7 +209,8 @@ mod tests {
         fn hexadecimal_is_exact(bits: u64, digits in "[0-9a-f]{1,14}") {
             let value = f64::from_bits(bits);
             prop_assume!(value.is_finite());
-            let (fraction, exponent) = (bits & ((1 << 52) - 1), (bits >> 52 & 2047) as i64);
+            let fraction = bits & ((1 << 52) - 1);
+            let exponent = (bits >> 52 & 2047) as i64;
             let sign = if value.is_sign_negative() { "-" } else { "" };
             let first = u8::from(exponent > 0);
             let text = format!("{sign}0x{first}.{fraction:013x}p{}", exponent.max(1) - 1023);

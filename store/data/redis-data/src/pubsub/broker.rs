@@ -79,8 +79,13 @@ impl Broker {
     pub fn new(incarnation: u64) -> Broker {
         let topics = Default::default();
         let changes = Changes::default();
-        let (script_monitors, tracked_keys) = Default::default();
-        Broker { topics, changes, exchange: Exchange::new(incarnation), script_monitors, tracked_keys }
+        Broker {
+            topics,
+            changes,
+            exchange: Exchange::new(incarnation),
+            script_monitors: Arc::default(),
+            tracked_keys: Arc::default(),
+        }
     }
 
     /// The clients that monitor the commands of scripts on this node.

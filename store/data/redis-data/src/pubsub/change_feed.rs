@@ -461,8 +461,8 @@ mod tests {
 
     impl Cluster {
         fn new() -> Cluster {
-            let (nodes, client) = Default::default();
-            let mut cluster = Cluster { nodes, client, now: Time(1), cut: None };
+            let mut cluster =
+                Cluster { nodes: Default::default(), client: Arc::default(), now: Time(1), cut: None };
             for (node, applied) in cluster.nodes.iter_mut().zip([at(0, 0), at(1, 5), at(1, 5)]) {
                 node.on_loaded(SHARD, applied, false);
             }

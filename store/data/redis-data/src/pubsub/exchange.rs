@@ -138,10 +138,17 @@ pub(crate) struct Exchange {
 
 impl Exchange {
     pub(crate) fn new(incarnation: u64) -> Exchange {
-        let (notifications, pause) = Default::default();
         let peers = BTreeMap::new();
         let inbound = BTreeMap::new();
-        Exchange { incarnation, round: 0, notifications, pause, paused_until: Time(0), peers, inbound }
+        Exchange {
+            incarnation,
+            round: 0,
+            notifications: Setting::default(),
+            pause: Setting::default(),
+            paused_until: Time(0),
+            peers,
+            inbound,
+        }
     }
 
     pub(crate) fn notifications(&self) -> Setting<Notifications> {

@@ -58,7 +58,9 @@ pub fn entries<R: Read>(input: &mut Input<R>, key: &Bytes) -> Result<Vec<Args>, 
 fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<Args>> {
     let mut elements = elements.into_iter();
     let integer = |text: Bytes| str::from_utf8(&text).ok()?.parse::<i64>().ok().map(|value| value as u64);
-    let (_, _, names) = (elements.next()?, elements.next()?, integer(elements.next()?)?);
+    let _live_count = elements.next()?;
+    let _deleted_count = elements.next()?;
+    let names = integer(elements.next()?)?;
     let names: Vec<Bytes> = elements.by_ref().take(usize::try_from(names).ok()?).collect();
     elements.next()?;
     let mut commands = Vec::new();

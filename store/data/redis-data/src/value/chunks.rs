@@ -380,7 +380,8 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(60))]
         #[test]
         fn chunks_are_a_vector(steps in prop::collection::vec((0..8u8, 0..200usize), 1..60)) {
-            let (mut chunks, mut model) = (Chunks::new(Incarnation(0)), Vec::new());
+            let mut chunks = Chunks::new(Incarnation(0));
+            let mut model = Vec::new();
             let mut rows = std::collections::BTreeMap::new();
             for (kind, number) in steps {
                 let index = number % model.len().max(1);

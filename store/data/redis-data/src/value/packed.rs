@@ -246,7 +246,8 @@ mod tests {
     proptest! {
         #[test]
         fn entries_are_a_vector(steps in prop::collection::vec((0..9usize, 0..3usize, 0..300usize), 0..40)) {
-            let (mut bytes, mut model) = (Box::<[u8]>::default(), Vec::<Vec<u8>>::new());
+            let mut bytes = Box::<[u8]>::default();
+            let mut model = Vec::<Vec<u8>>::new();
             for (start, count, len) in steps {
                 let element = vec![len as u8; len];
                 let range = Entries(&bytes).offsets(start..start + count);

@@ -54,8 +54,17 @@ impl<'a> Routed<'a> {
         unblocked: Option<oneshot::Receiver<()>>,
     ) -> Self {
         let router = Router::new(keyspace.hosted.routing.clone(), session);
-        let (effects, pending, unsent) = Default::default();
-        Routed { keyspace, state: Some(RouterState { router, quorum, unblocked, effects, pending, unsent }) }
+        Routed {
+            keyspace,
+            state: Some(RouterState {
+                router,
+                quorum,
+                unblocked,
+                effects: Vec::new(),
+                pending: Vec::new(),
+                unsent: Vec::new(),
+            }),
+        }
     }
 
     fn state(&mut self) -> &mut RouterState {

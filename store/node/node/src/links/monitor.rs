@@ -152,8 +152,14 @@ impl LinkMonitor {
     /// `incarnation` must differ from start to start.
     #[must_use]
     pub fn new(now: Time, incarnation: u64) -> LinkMonitor {
-        let (running, report_at, reported, links) = Default::default();
-        LinkMonitor { incarnation, ticked_at: now, running, report_at, reported, links }
+        LinkMonitor {
+            incarnation,
+            ticked_at: now,
+            running: Time::default(),
+            report_at: Time::default(),
+            reported: Default::default(),
+            links: BTreeMap::new(),
+        }
     }
 
     /// Identifies this process in [`Envelope`](super::Envelope)s.

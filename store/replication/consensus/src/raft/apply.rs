@@ -38,15 +38,14 @@ pub(super) struct ApplyQueue {
 
 impl ApplyQueue {
     pub(super) fn new(applied: LogIndex, lacks_data: bool) -> Self {
-        let (in_flight, retention) = Default::default();
         ApplyQueue {
             emitted: applied,
             applied,
-            in_flight,
+            in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             archived: None,
             lacks_data,
-            retention,
+            retention: Retention::default(),
         }
     }
 

@@ -244,7 +244,8 @@ mod tests {
                     chosen.truncate(rng.below(chosen.len() as u64 + 1) as usize);
                     live.shrink(chosen.len());
                 }
-                let (from, to) = (rng.below(u64::from(count)) as u32, rng.below(u64::from(count)) as u32);
+                let from = rng.below(u64::from(count)) as u32;
+                let to = rng.below(u64::from(count)) as u32;
                 match live.insert(from, to, choice).unwrap() {
                     None => chosen.push((from, to)),
                     Some(cycle) => {

@@ -157,7 +157,8 @@ mod tests {
     proptest! {
         #[test]
         fn blocks_are_a_sorted_map(steps in prop::collection::vec((0..5u8, 0..600u64), 0..900)) {
-            let (mut pending, mut model) = (PendingEntries::default(), BTreeMap::new());
+            let mut pending = PendingEntries::default();
+            let mut model = BTreeMap::new();
             let mut next = 600;
             for (kind, number) in steps {
                 next += u64::from(kind < 2);

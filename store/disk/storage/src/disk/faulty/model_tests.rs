@@ -95,7 +95,8 @@ proptest! {
 
     #[test]
     fn a_file_has_every_fate_that_its_versions_allow(steps in prop::collection::vec(step(), 1..30)) {
-        let (mut file, mut model) = (SectorFile::default(), Model::default());
+        let mut file = SectorFile::default();
+        let mut model = Model::default();
         for step in steps {
             match &step {
                 Step::Write { offset, len, byte } => {

@@ -115,8 +115,14 @@ pub(super) struct Position {
 
 impl Position {
     fn initial(at: SnapshotMeta) -> Position {
-        let (last, causes, splits) = Default::default();
-        Position { at, last, moment: Moment::NONE, causes, splits, is_deleted: false }
+        Position {
+            at,
+            last: EntrySequence::default(),
+            moment: Moment::NONE,
+            causes: Causes::default(),
+            splits: Vec::new(),
+            is_deleted: false,
+        }
     }
 
     /// # Errors
