@@ -178,6 +178,13 @@ fn follow_catalog(host: &Mutex<Option<(Host, CatalogFollower)>>, changes: &mpsc:
     }
 }
 
+/// Adds the tasks that announce this member, maintain the catalog, and split and move shards.
+fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle) {
+    executors.add_task(Box::pin(publish(handle.default_keyspace())));
+    executors.add_task(Box::pin(keep_up(handle.clone())));
+    executors.add_task(Box::pin(crate::shard_policy::split_and_move(handle.clone())));
+}
+
 impl Running {
     fn start(handle: Handle, opened: Opened, surroundings: Surroundings) -> Result<Running, StartError> {
         let Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds } =
@@ -223,9 +230,7 @@ impl Running {
                 host.members_changed.clone(),
             )));
         }
-        host.executors.add_task(Box::pin(publish(handle.default_keyspace())));
-        host.executors.add_task(Box::pin(keep_up(handle.clone())));
-        host.executors.add_task(Box::pin(crate::shard_policy::split_and_move(handle.clone())));
+        add_upkeep_tasks(&mut host.executors, &handle);
         let inbox = host.executors.first().clone();
         let monitors = host.executors.monitors();
         let host = Arc::new(Mutex::new(Some((host, catalog))));

@@ -88,17 +88,7 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     }
     match (parsed.last_empty, parsed.in_doubt) {
         (Some(empty), Some(in_doubt)) if missing > in_doubt => {
-            let mut count = 0;
-            let mut ops = Vec::new();
-            for (surely, before) in lost {
-                count += surely;
-                ops.extend(before);
-                if count > in_doubt {
-                    report_lost(history, &ops, empty, in_doubt, &mut findings);
-                    count = 0;
-                    ops = Vec::new();
-                }
-            }
+            report_all_lost(history, lost, empty, in_doubt, &mut findings);
         }
         _ if missing > 0 => findings.doubt(
             Cause::NoMethod,
@@ -126,6 +116,27 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     findings.statistic("duplicated", &duplicated);
     findings.statistic("recovered", &recovered);
     Ok(findings.report("exactly the enqueued values were dequeued"))
+}
+
+/// Reports the lost values in groups, each larger than the `in_doubt` dequeues can explain.
+fn report_all_lost(
+    history: &History,
+    lost: Vec<(u64, Vec<OpId>)>,
+    empty: OpId,
+    in_doubt: u64,
+    findings: &mut Findings,
+) {
+    let mut count = 0;
+    let mut ops = Vec::new();
+    for (surely, before) in lost {
+        count += surely;
+        ops.extend(before);
+        if count > in_doubt {
+            report_lost(history, &ops, empty, in_doubt, findings);
+            count = 0;
+            ops = Vec::new();
+        }
+    }
 }
 
 fn report_unexpected(history: &History, value: &Traced<'_>, findings: &mut Findings) {

@@ -228,9 +228,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let nodes = options.nodes.unwrap_or(drawn_nodes);
     let faulty_ms = options.faulty_ms.unwrap_or(drawn_ms);
     let noise = rng.next_u64() >> 1;
-    // Without workloads, no client adds members.
-    let drawn_new_members = if options.workloads.is_empty() { 0 } else { membership::new_members(seed) };
-    let new_members = options.new_members.unwrap_or(drawn_new_members).min(MAX_NODES.saturating_sub(nodes));
+    let new_members = new_member_count(seed, options, nodes);
     let wants_redis =
         options.redis.or(options.splits.then_some(true)).or_else(|| redis::implied(&options.workloads));
     let hosts = nodes + new_members;
@@ -292,6 +290,13 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
         catalog: Vec::new(),
         operations,
     }
+}
+
+/// How many members join a cluster that starts with `nodes`.
+fn new_member_count(seed: u64, options: &DrawOptions, nodes: u64) -> u64 {
+    // Without workloads, no client adds members.
+    let drawn = if options.workloads.is_empty() { 0 } else { membership::new_members(seed) };
+    options.new_members.unwrap_or(drawn).min(MAX_NODES.saturating_sub(nodes))
 }
 
 /// Limits the staleness of some reads. Returns the clients that use the default keyspace beside a Redis keyspace.

@@ -15,7 +15,7 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage};
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
-use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Time};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
 
 impl World {
@@ -210,17 +210,7 @@ impl World {
                 let read = Local::ReadSnapshot { group, request };
                 env.timeline.schedule_local(host.incarnation(), delay, read);
             }
-            Effect::Became { group, role, term, leader } => {
-                self.counts.elections += u64::from(role == Role::Leader);
-                host.up().log.on_role(group);
-                if role == Role::Leader && self.network.is_partitioned() {
-                    coverage_points::ELECTED_IN_PARTITION.reach();
-                }
-                env.record_in(group, id, EventKind::Became { role, term, leader });
-                let now = env.now();
-                env.oracle(group).on_became(now, id, role, term, &host.up().node);
-                host.queue_machine(group, MachineInput::Role { term, leads: role == Role::Leader }, env);
-            }
+            Effect::Became { group, role, term, leader } => self.on_became(id, group, role, term, leader),
             Effect::Respond { sequence, response } => self.redis().on_response(sequence, Ok(response)),
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => host.send_to_redis(group, message, env),
@@ -235,6 +225,20 @@ impl World {
                 );
             }
         }
+    }
+
+    fn on_became(&mut self, id: NodeId, group: GroupId, role: Role, term: Term, leader: Option<NodeId>) {
+        let host = &mut self.hosts[&id];
+        let env = &mut self.env;
+        self.counts.elections += u64::from(role == Role::Leader);
+        host.up().log.on_role(group);
+        if role == Role::Leader && self.network.is_partitioned() {
+            coverage_points::ELECTED_IN_PARTITION.reach();
+        }
+        env.record_in(group, id, EventKind::Became { role, term, leader });
+        let now = env.now();
+        env.oracle(group).on_became(now, id, role, term, &host.up().node);
+        host.queue_machine(group, MachineInput::Role { term, leads: role == Role::Leader }, env);
     }
 
     fn on_readable(&mut self, id: NodeId, group: GroupId, sequence: u64) {
