@@ -187,7 +187,7 @@ pub trait Session: Send + 'static {
     /// The leader's address for a key in this database, if it is another node that serves Redis clients. `None` if this
     /// node can execute the read or write without the leader. A node that is cut off names a member that it does not
     /// reach, because the leader must be among those.
-    fn leader_elsewhere(&self, key: (u16, &Bytes), is_read: bool) -> Option<Address>;
+    fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address>;
 
     /// Whether `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see only the shards that this node leads. Clients of Redis
     /// Cluster send them to every primary, and merge the replies. A new session sees all shards.

@@ -135,12 +135,12 @@ fn compare<M: Model>(
     count
 }
 
-fn compare_all(seeds: u64, size: (u64, u64)) {
+fn compare_all(seeds: u64, most_ops: u64, most_processes: u64) {
     let counts = [
-        compare(0..seeds, |rng| random_items(rng, register(3), size)),
-        compare(0..seeds, |rng| random_items(rng, Queue, size)),
-        compare(0..seeds, |rng| random_items(rng, Counter, size)),
-        compare(0..seeds, |rng| random_items(rng, Switches, size)),
+        compare(0..seeds, |rng| random_items(rng, register(3), most_ops, most_processes)),
+        compare(0..seeds, |rng| random_items(rng, Queue, most_ops, most_processes)),
+        compare(0..seeds, |rng| random_items(rng, Counter, most_ops, most_processes)),
+        compare(0..seeds, |rng| random_items(rng, Switches, most_ops, most_processes)),
     ];
     for [holds, violated] in counts {
         let few = seeds as u32 / 20;
@@ -150,14 +150,14 @@ fn compare_all(seeds: u64, size: (u64, u64)) {
 
 #[test]
 fn small_histories_agree_with_trying_every_order() {
-    compare_all(2500, (7, 4));
+    compare_all(2500, 7, 4);
 }
 
 #[test]
 fn busy_histories_agree_with_trying_every_order() {
-    compare_all(400, (14, 8));
+    compare_all(400, 14, 8);
     // Regression test: after a second pass, a broad search placed reads twice.
-    compare(4573..4574, |rng| random_items(rng, register(3), (15, 9)));
+    compare(4573..4574, |rng| random_items(rng, register(3), 15, 9));
 }
 
 fn verdict_kind<M: Model>(model: &M, items: &[Item<M::Call>]) -> VerdictKind {

@@ -563,7 +563,7 @@ impl Session for RedisSession {
         self.has_rights(message.keyspace, |rights| rights.may_write(&message.channel))
     }
 
-    fn leader_elsewhere(&self, (database, key): (u16, &Bytes), is_read: bool) -> Option<Address> {
+    fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address> {
         let is_current = self.databases.generation == self.store.handle.generation();
         let newest = (!is_current).then(|| self.store.databases(&self.databases.homes));
         let keyspace = newest.as_ref().unwrap_or(&self.databases).get(database)?.route(key);

@@ -81,7 +81,7 @@ async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
     eventually("the node is cut off", async || store.is_cut_off(0) && store.info(0).await.is_in_minority)
         .await;
     eventually("it names both other nodes in turn", async || {
-        let mut hosts = [(); 2].map(|()| session.leader_elsewhere((0, &"a".into()), false).map(|to| to.host));
+        let mut hosts = [(); 2].map(|()| session.leader_elsewhere(0, &"a".into(), false).map(|to| to.host));
         hosts.sort();
         hosts == ["b", "c"].map(|host| Some(host.to_owned()))
     })
@@ -115,7 +115,7 @@ async fn the_primaries_together_list_each_key_once() {
             let is_alone = send(session, "DBSIZE").await == Reply::Integer(1)
                 && send(session, "KEYS *").await == keys
                 && send(session, "SCAN 0").await == Reply::Array(vec![Reply::text("0"), keys]);
-            if is_alone && session.leader_elsewhere((0, &key), false).is_none() {
+            if is_alone && session.leader_elsewhere(0, &key, false).is_none() {
                 listed.push(key);
             }
         }

@@ -69,7 +69,7 @@ const CASES: &[Case] = &[
     (|world| limit_players(world, 6_500), "warning memory-almost-full players"),
     (|world| limit_players(world, 5_900), "critical memory-full players"),
     (
-        |world| (limit_players(world, 6_500), world.refuse(1, 1, RefusalCause::Memory, (1, 1))).0,
+        |world| (limit_players(world, 6_500), world.refuse(1, 1, RefusalCause::Memory, 1, 1)).0,
         "critical memory-full players",
     ),
     (full_cache, ""),
@@ -144,13 +144,13 @@ const CASES: &[Case] = &[
     (|world| world.node(2).is_exposed = true, "note access-control-off"),
     (|world| world.node(2).connections.open_files_max = Some(1024), "note open-files n2"),
     (|world| world.node(2).connections.open = 950, "warning too-many-connections n2"),
-    (|world| world.refuse(2, 1, RefusalCause::Connections, (1, 1)), "critical too-many-connections n2"),
+    (|world| world.refuse(2, 1, RefusalCause::Connections, 1, 1), "critical too-many-connections n2"),
     (|world| (age(world, 3 * DAY_S), back_up(world, 8, None)).0, ""),
     (|world| back_up(world, 20, None), "warning backup-behind n1"),
     (|world| back_up(world, 8, Some(NOW_S - 60)), "note backup-gap"),
     (|world| age(world, 3 * DAY_S), "warning backup-missing"),
     (|world| (age(world, 3 * DAY_S), world.node(2).last_backup_unix_s = Some(NOW_S - DAY_S)).0, ""),
-    (|world| world.refuse(2, 1, RefusalCause::Overloaded, (90, 5)), "critical requests-fail n2 players"),
+    (|world| world.refuse(2, 1, RefusalCause::Overloaded, 90, 5), "critical requests-fail n2 players"),
 ];
 
 fn back_up(world: &mut World, behind_s: u64, gap_end_unix_s: Option<u64>) {

@@ -159,7 +159,7 @@ impl World {
         self.node(to).members[from - 1].silent_ms = 30_000;
     }
 
-    fn refuse(&mut self, node: usize, keyspace: usize, cause: RefusalCause, (requests, seconds): (u64, u64)) {
+    fn refuse(&mut self, node: usize, keyspace: usize, cause: RefusalCause, requests: u64, seconds: u64) {
         self.node(node).keyspaces[keyspace].refusals.push(RefusalStatus { cause, requests, seconds });
     }
 

@@ -17,7 +17,7 @@ fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
             let node = world.statuses[at].name[1..].parse().unwrap();
             let keyspace = any(world.statuses[at].keyspaces.len());
             let seconds = 4 + any(7) as u64;
-            world.refuse(node, keyspace, cause, (seconds + any(3) as u64, seconds));
+            world.refuse(node, keyspace, cause, seconds + any(3) as u64, seconds);
             let severity = world.health().severity;
             // A client that exceeds its own quota must not be able to page the operators.
             let least = if cause == RefusalCause::Quota { Severity::Warning } else { Severity::Critical };
@@ -28,10 +28,10 @@ fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
 
 #[test]
 fn only_a_short_interruption_with_a_known_reason_is_a_note() {
-    let check = |event: fn(&mut World), cause, counts, expect: &str| {
+    let check = |event: fn(&mut World), cause, (requests, seconds), expect: &str| {
         let mut world = World::new(3, &[PLAYERS]);
         event(&mut world);
-        world.refuse(1, 0, cause, counts);
+        world.refuse(1, 0, cause, requests, seconds);
         assert_eq!(world.findings(), expect);
     };
     let election = |world: &mut World| world.shards(0, 0).for_each(|shard| shard.leader_for_s = 2);

@@ -209,7 +209,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let is_taken_here =
             has_chosen || !self.state.is_cluster_client() || (is_read && self.state.reads_here);
         let key = key.filter(|_| !is_taken_here)?;
-        let leader = self.session.leader_elsewhere((database, key), is_read)?;
+        let leader = self.session.leader_elsewhere(database, key, is_read)?;
         Some(Reply::error(format!("MOVED {} {leader}", slot(key))))
     }
 

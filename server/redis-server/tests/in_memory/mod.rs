@@ -270,7 +270,7 @@ impl Session for InMemorySession {
         true
     }
 
-    fn leader_elsewhere(&self, (_, key): (u16, &Bytes), _is_read: bool) -> Option<Address> {
+    fn leader_elsewhere(&self, _database: u16, key: &Bytes, _is_read: bool) -> Option<Address> {
         self.store.leader.clone().filter(|_| key != "led-here")
     }
 

@@ -442,9 +442,9 @@ impl Dataset {
     }
 
     /// Adds a message, and returns how many clients will get it.
-    pub(crate) fn publish(&mut self, message: (crate::pubsub::Kind, Bytes, Bytes)) -> usize {
-        self.budget.note(ELEMENT_LEN_BYTES + message.1.len() + message.2.len());
-        self.published.add(message)
+    pub(crate) fn publish(&mut self, kind: crate::pubsub::Kind, channel: Bytes, payload: Bytes) -> usize {
+        self.budget.note(ELEMENT_LEN_BYTES + channel.len() + payload.len());
+        self.published.add(kind, channel, payload)
     }
 
     pub(crate) fn state(&self) -> &ReplicatedState {

@@ -171,7 +171,7 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
         let name = Bytes::from_static(name.as_bytes());
         let mut publish = |about: &str, subject: &[u8], payload: Bytes| {
             let channel = [format!("__{about}@{database}__:").as_bytes(), subject].concat().into();
-            dataset.publish((Kind::Channel, channel, payload));
+            dataset.publish(Kind::Channel, channel, payload);
         };
         if wanted.has(b'K') {
             publish("keyspace", &key, name.clone());

@@ -141,7 +141,7 @@ impl Dataset {
                 effects.push(effect);
             }
             for message in messages::decode(&mut prepare).expect(VALID) {
-                self.publish((message.kind, message.channel, message.payload));
+                self.publish(message.kind, message.channel, message.payload);
             }
         }
         effects

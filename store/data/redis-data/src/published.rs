@@ -26,7 +26,7 @@ impl Published {
     }
 
     /// Adds a message, and returns how many clients will get it.
-    pub(crate) fn add(&mut self, (kind, channel, payload): (Kind, Bytes, Bytes)) -> usize {
+    pub(crate) fn add(&mut self, kind: Kind, channel: Bytes, payload: Bytes) -> usize {
         let Some(interest) = &self.interest else { return 0 };
         let message = Message { keyspace: interest.keyspace(), kind, channel, payload };
         let count = interest.count(&message);

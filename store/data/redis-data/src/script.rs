@@ -108,7 +108,7 @@ pub(crate) fn evaluate(
         Kind::Text { only_reads } | Kind::Name { only_reads } => {
             let named = edit.argument(1);
             let rest = &edit.arguments[3..];
-            let call = split_keys(integer(edit.argument(2))?, rest)?;
+            let (keys, arguments) = split_keys(integer(edit.argument(2))?, rest)?;
             let has_text = matches!(kind, Kind::Text { .. });
             let script = if has_text {
                 compile(edit.dataset, digest_of(named), named)
@@ -116,7 +116,7 @@ pub(crate) fn evaluate(
                 find(edit.dataset, named)
             };
             let ran = script.and_then(|script| {
-                let reply = run_one(edit, &script, call, only_reads, resource_limit, rights)?;
+                let reply = run_one(edit, &script, keys, arguments, only_reads, resource_limit, rights)?;
                 if has_text {
                     store(edit, script.digest(), named, Source::Eval, resource_limit.is_some());
                 }
@@ -146,7 +146,8 @@ fn find(dataset: &mut Dataset, name: &[u8]) -> Result<Script, Reply> {
 fn run_one(
     edit: &mut Edit<'_>,
     script: &Script,
-    (keys, arguments): (&[Bytes], &[Bytes]),
+    keys: &[Bytes],
+    arguments: &[Bytes],
     must_only_read: bool,
     resource_limit: Option<ResourceLimit>,
     rights: Option<&Arc<Rights>>,
@@ -387,9 +388,8 @@ impl Commands {
             }
             (name @ (b"publish" | b"spublish"), [channel, payload]) => {
                 let kind = if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
-                let message = (kind, channel.clone(), payload.clone());
                 match self.dataset.budget().allocate(channel.len() + payload.len()) {
-                    Ok(()) => Reply::count(self.dataset.publish(message)),
+                    Ok(()) => Reply::count(self.dataset.publish(kind, channel.clone(), payload.clone())),
                     Err(failure) => failure.into(),
                 }
             }

@@ -119,11 +119,13 @@ impl Host {
     fn open(&mut self, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>, registry: &mut Registry) {
         for opened in groups {
             let setup = self.place(&opened.keyspace, registry);
-            self.add(self.with_machine(&setup, opened), &setup.hosted, registry);
+            let (shard, handle) = self.with_machine(&setup, opened);
+            self.add(shard, handle, &setup.hosted, registry);
         }
         for opened in replicas {
             let setup = self.place(&opened.keyspace, registry);
-            self.add(self.with_replica(&setup, opened), &setup.hosted, registry);
+            let (shard, handle) = self.with_replica(&setup, opened);
+            self.add(shard, handle, &setup.hosted, registry);
         }
     }
 
@@ -148,7 +150,7 @@ impl Host {
         Setup { declaration, hosted: hosted.clone(), inbox, runner }
     }
 
-    fn add(&self, (shard, handle): (Shard, ShardHandle), hosted: &Hosted, registry: &mut Registry) {
+    fn add(&self, shard: Shard, handle: ShardHandle, hosted: &Hosted, registry: &mut Registry) {
         let id = shard.id();
         let handle = Arc::new(handle);
         let number = (id.0 - handle.group.declaration.load().id.0) as usize;

@@ -63,7 +63,8 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     quorate_recovery::restore(
         &plan(config, cluster, me, &members),
-        (&config.declarations, keyspaces),
+        &config.declarations,
+        keyspaces,
         &disk,
         path,
         |dir| open_engine(config, dir),

@@ -83,12 +83,12 @@ impl Opener {
                 shards.groups.push(self.group(keyspace, shard, log, now, seed())?);
             }
         } else {
-            for shard in keyspace
+            for (shard, tables) in keyspace
                 .shards()
                 .into_iter()
                 .zip(shard_tables::opened(&self.engine, keyspace).map_err(failed)?)
             {
-                shards.replicas.push(self.replica(keyspace, shard, log, now, seed())?);
+                shards.replicas.push(self.replica(keyspace, shard, tables, log, now, seed())?);
             }
         }
         Ok(())
@@ -97,7 +97,8 @@ impl Opener {
     fn replica(
         &mut self,
         keyspace: &Keyspace,
-        (id, tables): (GroupId, Box<dyn Tables>),
+        id: GroupId,
+        tables: Box<dyn Tables>,
         log: &mut Log,
         now: &mut impl FnMut() -> Time,
         seed: u64,

@@ -64,7 +64,8 @@ pub enum RestoredData {
 /// If `fill` returns a machine with another applied index.
 pub fn restore<T, E: std::error::Error + 'static>(
     plan: &Plan,
-    (declarations, keyspaces): (&Declarations, &[Keyspace]),
+    declarations: &Declarations,
+    keyspaces: &[Keyspace],
     disk: &Arc<dyn Disk>,
     path: &Path,
     open_engine: impl FnOnce(&Path) -> Result<Arc<dyn Engine>, TableError>,

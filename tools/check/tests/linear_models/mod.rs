@@ -95,7 +95,8 @@ pub fn random_run<M: Generate>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<
 pub fn random_items<M: Generate>(
     rng: &mut Rng,
     mut model: M,
-    (most_ops, most_processes): (u64, u64),
+    most_ops: u64,
+    most_processes: u64,
 ) -> (M, Vec<Item<M::Call>>) {
     let ops = rng.between(1, most_ops) as usize;
     let processes = rng.between(1, most_processes) as usize;

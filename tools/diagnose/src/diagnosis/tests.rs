@@ -36,13 +36,16 @@ const SERVICES: [&str; 4] = ["cart", "catalog", "orders", "reports"];
 impl Shop {
     fn add(
         &mut self,
-        (trace, parent): (u64, u64),
-        name: (&str, &str),
-        (at_ms, ms): (u64, u64),
+        trace: u64,
+        parent: u64,
+        service: &str,
+        operation: &str,
+        at_ms: u64,
+        ms: u64,
         is_error: bool,
     ) -> u64 {
         self.next_id += 1;
-        let place = self.spans.place(name.0, name.1);
+        let place = self.spans.place(service, operation);
         self.spans.all.push(Span {
             trace: u128::from(trace),
             id: self.next_id,
@@ -73,12 +76,11 @@ impl Shop {
         let query_ms = if attempts > 1 { 300 } else { 10 + trace % 3 } + noise_ms;
         let total = query_ms * attempts + 4;
         let is_error = attempts > 1 || fails;
-        let root =
-            self.add((trace, 0), ("gateway", name), (at, total + if is_slow { 500 } else { 2 }), is_error);
-        let call = self.add((trace, root), (name, "GET"), (at + 1, total), is_error);
+        let root = self.add(trace, 0, "gateway", name, at, total + if is_slow { 500 } else { 2 }, is_error);
+        let call = self.add(trace, root, name, "GET", at + 1, total, is_error);
         for attempt in 0..attempts {
             let began = at + 2 + attempt * query_ms;
-            self.add((trace, call), (name, "SELECT"), (began, query_ms), attempts > 1);
+            self.add(trace, call, name, "SELECT", began, query_ms, attempts > 1);
         }
     }
 

@@ -216,7 +216,7 @@ impl Caches {
         // The scenario may create the keyspace later.
         let Some(first) = env.keyspaces.shards(Keyspace::Redis).first() else { return (out, Vec::new()) };
         let keyspace = first.keyspace();
-        (out, self.step_clients(now, local, may_read, (keyspace, &mut rng)))
+        (out, self.step_clients(now, local, may_read, keyspace, &mut rng))
     }
 
     /// Compares the cached values with the committed data. Call this after each tick.
@@ -264,7 +264,8 @@ impl Caches {
         now: Time,
         local: Time,
         may_read: bool,
-        (keyspace, rng): (GroupId, &mut Rng),
+        keyspace: GroupId,
+        rng: &mut Rng,
     ) -> Vec<(GroupId, RedisRequest)> {
         let mut reads = Vec::new();
         let tracked = &self.interest.tracked;

@@ -79,7 +79,9 @@ impl World {
         let last_batch = self.hosts[&id].disk.last_batch();
         let mut running = Running::new(
             self.hosts[&id].incarnation(),
-            (log, bootstrap, catalog),
+            log,
+            bootstrap,
+            catalog,
             known,
             clocks,
             last_batch,

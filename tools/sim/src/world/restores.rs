@@ -220,9 +220,9 @@ impl Log<'_> {
             keyspace.shard_set().iter().map(|shard| (shard, (LogIndex(0), Dataset::new(DATABASES_MAX))));
         let mut left: FirstStates = first.collect();
         let mut logs = BTreeMap::new();
-        while let Some((shard, first)) = left.pop_first() {
+        while let Some((shard, (first, dataset))) = left.pop_first() {
             let entries = env.applied.get(&keyspace.id.shard(shard)).map_or(&[][..], Vec::as_slice);
-            logs.insert(shard, Log::of(entries, first, &mut left));
+            logs.insert(shard, Log::of(entries, first, dataset, &mut left));
         }
         logs
     }
@@ -230,7 +230,8 @@ impl Log<'_> {
     /// Adds the shards that its splits create to `children`.
     fn of<'a>(
         entries: &'a [(Time, Entry)],
-        (first, mut dataset): (LogIndex, Dataset),
+        first: LogIndex,
+        mut dataset: Dataset,
         children: &mut FirstStates,
     ) -> Log<'a> {
         let mut log = Log {

@@ -72,7 +72,9 @@ impl Running {
     #[must_use]
     pub fn new(
         owner: Incarnation,
-        (log, bootstrap, catalog): (Log, Bootstrap, CatalogFollower),
+        log: Log,
+        bootstrap: Bootstrap,
+        catalog: CatalogFollower,
         known: KnownMembers,
         clocks: WallClocks,
         last_batch: Option<u64>,

@@ -4,13 +4,13 @@ use super::*;
 
 #[test]
 fn synced_data_must_survive_a_restart() {
-    let run = |log: &'static [u64], hard_state: (u64, u64)| {
+    let run = |log: &'static [u64], (term, vote): (u64, u64)| {
         move |oracle: &mut Oracle| {
-            start(oracle, ONE, &node_in(ONE, 3, &[], (0, 0)));
+            start(oracle, ONE, &node_in(ONE, 3, &[], 0, 0));
             let synced = HardState { term: Term(2), vote: Some(TWO) };
             persist(oracle, ONE, Some(synced), no_ops(&[1, 2]));
             oracle.on_crashed(Time(1), ONE);
-            start(oracle, ONE, &node_in(ONE, 3, log, hard_state));
+            start(oracle, ONE, &node_in(ONE, 3, log, term, vote));
         }
     };
     let broken = Some(Invariant::DiskDurability);
@@ -38,7 +38,7 @@ fn a_pending_truncation_may_survive_a_crash() {
             }
             oracle.on_stepped(Time(1), ONE, &node);
             oracle.on_crashed(Time(1), ONE);
-            start(oracle, ONE, &node_in(ONE, 3, found, (2, 0)));
+            start(oracle, ONE, &node_in(ONE, 3, found, 2, 0));
         }
     };
     check(None, run(true, &[1, 2]));

@@ -5,7 +5,7 @@ use super::*;
 /// A node that was elected at 1 s as the only member of its group. Its state machine has applied the same entries as
 /// the oracle.
 fn lead(oracle: &mut Oracle) -> (Node, Kv) {
-    let mut node = node_in(ONE, 1, &[], (0, 0));
+    let mut node = node_in(ONE, 1, &[], 0, 0);
     let mut kv = empty();
     let mut inputs = vec![Input::Tick { unix: None }];
     start(oracle, ONE, &node);
@@ -57,7 +57,7 @@ fn a_healed_core_must_have_a_leader_one_state_and_no_pending_requests() {
         run(|oracle, _| oracle.on_read_request(Time(S), ONE, 8, Duration::ZERO, Time(2 * S)), 9 * S),
     );
     // The tables are older or different.
-    let another = |oracle: &mut Oracle, _: &mut Kv| oracle.on_apply(Time(S), ONE, &no_op((2, 1)));
+    let another = |oracle: &mut Oracle, _: &mut Kv| oracle.on_apply(Time(S), ONE, &no_op(2, 1));
     check(None, run(another, S + S / 2));
     check(broken, run(another, 9 * S));
     // A watcher without any message.
@@ -80,11 +80,11 @@ fn a_healed_core_must_have_a_leader_one_state_and_no_pending_requests() {
 #[test]
 fn acknowledged_writes_must_be_in_a_log_at_the_end() {
     check(Some(Invariant::Durability), |oracle| {
-        start(oracle, ONE, &node_in(ONE, 1, &[], (0, 0)));
+        start(oracle, ONE, &node_in(ONE, 1, &[], 0, 0));
         persist(oracle, ONE, None, vec![request(1, 7, put("k", "v"))]);
         let response = write_and_apply(oracle);
         oracle.on_write_response(Time(1), ONE, 7, &response);
         oracle.on_crashed(Time(2), ONE);
-        oracle.on_end(Time(3), Time(2), &[(ONE, &node_in(ONE, 1, &[], (0, 0)), &empty().view())]);
+        oracle.on_end(Time(3), Time(2), &[(ONE, &node_in(ONE, 1, &[], 0, 0), &empty().view())]);
     });
 }

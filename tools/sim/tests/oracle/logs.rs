@@ -83,14 +83,14 @@ fn all_nodes_must_commit_and_apply_the_same_entries() {
     check(Some(Invariant::StateMachineSafety), committed(&[1, 2]));
     let applied = |entries: [Entry; 2]| {
         move |oracle: &mut Oracle| {
-            oracle.on_apply(Time(0), ONE, &no_op((1, 1)));
-            oracle.on_apply(Time(0), ONE, &no_op((2, 1)));
+            oracle.on_apply(Time(0), ONE, &no_op(1, 1));
+            oracle.on_apply(Time(0), ONE, &no_op(2, 1));
             start(oracle, TWO, &node(TWO, &[1, 1]));
             entries.iter().for_each(|entry| oracle.on_apply(Time(1), TWO, entry));
         }
     };
-    check(None, applied([no_op((1, 1)), no_op((2, 1))]));
-    check(Some(Invariant::StateMachineSafety), applied([no_op((1, 1)), no_op((2, 2))]));
-    check(Some(Invariant::StateMachineSafety), applied([no_op((1, 1)), no_op((1, 1))]));
-    check(Some(Invariant::StateMachineSafety), applied([no_op((2, 1)), no_op((3, 1))]));
+    check(None, applied([no_op(1, 1), no_op(2, 1)]));
+    check(Some(Invariant::StateMachineSafety), applied([no_op(1, 1), no_op(2, 2)]));
+    check(Some(Invariant::StateMachineSafety), applied([no_op(1, 1), no_op(1, 1)]));
+    check(Some(Invariant::StateMachineSafety), applied([no_op(2, 1), no_op(3, 1)]));
 }

@@ -38,16 +38,16 @@ fn check(expect: Option<Invariant>, script: impl FnOnce(&mut Oracle)) {
     assert_eq!(found.map(|violation| violation.invariant), expect, "{found:?}");
 }
 
-fn no_op((index, term): (u64, u64)) -> Entry {
+fn no_op(index: u64, term: u64) -> Entry {
     Entry { term: Term(term), index: LogIndex(index), payload: Payload::NoOp }
 }
 
 fn no_ops(terms: &[u64]) -> Vec<Entry> {
-    (1..).zip(terms.iter().copied()).map(no_op).collect()
+    (1..).zip(terms.iter().copied()).map(|(index, term)| no_op(index, term)).collect()
 }
 
 /// A node whose log has entries with these terms.
-fn node_in(id: NodeId, voters: u64, terms: &[u64], (term, vote): (u64, u64)) -> Node {
+fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> Node {
     let configuration = Configuration::of_voters((1..=voters).map(NodeId).collect());
     let restored = Restored {
         hard_state: HardState { term: Term(term), vote: (vote > 0).then_some(NodeId(vote)) },
@@ -66,12 +66,12 @@ fn node_in(id: NodeId, voters: u64, terms: &[u64], (term, vote): (u64, u64)) -> 
 }
 
 fn node(id: NodeId, terms: &[u64]) -> Node {
-    node_in(id, 3, terms, (terms.last().copied().unwrap_or_default(), 0))
+    node_in(id, 3, terms, terms.last().copied().unwrap_or_default(), 0)
 }
 
 /// The leader, node 3, sends entries after the log index and term in `previous`.
 fn append(node: &mut Node, term: u64, index: u64, previous: u64, terms: &[u64], commit: u64) {
-    let entries = (index + 1..).zip(terms.iter().copied()).map(no_op).collect();
+    let entries = (index + 1..).zip(terms.iter().copied()).map(|(index, term)| no_op(index, term)).collect();
     let previous_index = LogIndex(index);
     let previous_term = Term(previous);
     let body = Body::Append { previous_index, previous_term, entries, commit: LogIndex(commit) };

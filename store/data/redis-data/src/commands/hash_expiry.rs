@@ -111,8 +111,10 @@ fn fields_among_options<'a>(
 /// Parses `EX` and the like, or the option `other`, which stands for `meaning`. Returns whether `arg` is one of them.
 fn expiry_option(
     view: &View<'_>,
-    (arg, rest): (&Bytes, &mut &[Bytes]),
-    (other, meaning): (&str, Expiry),
+    arg: &Bytes,
+    rest: &mut &[Bytes],
+    other: &str,
+    meaning: Expiry,
     expiry: &mut Option<Expiry>,
 ) -> Result<bool, Failure> {
     let time = Time::of_option(arg);
@@ -231,7 +233,7 @@ pub(crate) fn hgetex(edit: &mut Edit<'_>) -> CommandResult {
     view.hash(edit.argument(1))?;
     let fields =
         fields_among_options(&edit.arguments[2..], 1, "ERR invalid number of fields", |arg, rest| {
-            expiry_option(&view, (arg, rest), ("persist", Expiry::Never), &mut expiry)
+            expiry_option(&view, arg, rest, "persist", Expiry::Never, &mut expiry)
         })?;
     let (reply, fields) =
         read(&view, fields, matches!(expiry, Some(Expiry::At(at_ms)) if at_ms <= edit.now.0))?;
@@ -256,7 +258,7 @@ pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
             () if is(arg, "nx") || is(arg, "xx") => {
                 (&mut key_exists, "ERR Only one of XX or NX arguments can be specified")
             }
-            () => return expiry_option(&view, (arg, rest), ("keepttl", Expiry::Kept), &mut expiry),
+            () => return expiry_option(&view, arg, rest, "keepttl", Expiry::Kept, &mut expiry),
         };
         condition.replace(is(arg, "xx") || is(arg, "fxx")).map_or(Ok(true), |_| Err(Failure::fixed(refusal)))
     })?;

@@ -99,7 +99,7 @@ mod tests {
     /// Simulates a leader that starts `starts` times and runs for `seconds` each. It gets one write in each of the
     /// first `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last
     /// run.
-    fn run(mode: AutoCompaction, (starts, seconds): (u64, u64), writes: u64) -> (i64, usize) {
+    fn run(mode: AutoCompaction, starts: u64, seconds: u64, writes: u64) -> (i64, usize) {
         let engine = MemoryEngine::new();
         let mut result = (0, 0);
         for start in 0..starts {
@@ -126,23 +126,23 @@ mod tests {
 
     #[test]
     fn the_history_of_the_retention_is_kept_however_often_the_node_restarts() {
-        for schedule in [(1, 9_000), (15, 600), (300, 30)] {
-            let (kept, _) = run(HOUR, schedule, u64::MAX);
-            assert!((3_600..4_600).contains(&kept), "{schedule:?}: {kept}");
+        for (starts, seconds) in [(1, 9_000), (15, 600), (300, 30)] {
+            let (kept, _) = run(HOUR, starts, seconds, u64::MAX);
+            assert!((3_600..4_600).contains(&kept), "{starts} starts, {seconds} s: {kept}");
         }
     }
 
     #[test]
     fn an_idle_store_is_compacted_and_then_stays_idle() {
-        assert_eq!(run(HOUR, (5, 600), 100).0, 100);
-        assert_eq!(run(HOUR, (10, 600), 100), (0, 0));
-        assert_eq!(run(HOUR, (1, 600), 0), (0, 0));
+        assert_eq!(run(HOUR, 5, 600, 100).0, 100);
+        assert_eq!(run(HOUR, 10, 600, 100), (0, 0));
+        assert_eq!(run(HOUR, 1, 600, 0), (0, 0));
     }
 
     #[test]
     fn by_revision() {
-        let check = |retention, schedule, expect| {
-            assert_eq!(run(AutoCompaction::Revision { retention }, schedule, u64::MAX).0, expect);
+        let check = |retention, (starts, seconds), expect| {
+            assert_eq!(run(AutoCompaction::Revision { retention }, starts, seconds, u64::MAX).0, expect);
         };
         check(500, (1, 901), 501);
         check(500, (90, 10), 510);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn all_history_can_be_kept() {
-        assert_eq!(run(AutoCompaction::Off, (1, 900), u64::MAX), (900, 0));
-        assert_eq!(run(AutoCompaction::Periodic { retention: Duration::MAX }, (1, 900), u64::MAX), (900, 0));
+        assert_eq!(run(AutoCompaction::Off, 1, 900, u64::MAX), (900, 0));
+        assert_eq!(run(AutoCompaction::Periodic { retention: Duration::MAX }, 1, 900, u64::MAX), (900, 0));
     }
 }

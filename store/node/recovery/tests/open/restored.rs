@@ -42,7 +42,7 @@ fn restored(
     let declarations = with_more();
     let keyspaces: Vec<Keyspace> =
         keyspaces.iter().map(|name| declarations.get(name).unwrap().clone()).collect();
-    restore(&plan(), (&declarations, &keyspaces), &disk, Path::new(DIR), |_| Ok(engine), fill)
+    restore(&plan(), &declarations, &keyspaces, &disk, Path::new(DIR), |_| Ok(engine), fill)
 }
 
 #[test]

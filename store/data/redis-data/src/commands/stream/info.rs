@@ -38,7 +38,7 @@ pub(crate) fn xinfo(view: &View<'_>) -> CommandResult {
         "consumers" => consumers(view, key, stream),
         "groups" => {
             view.budget().allocate_elements(GROUP_ELEMENTS * stream.groups().len())?;
-            Ok(Reply::Array(stream.groups().map(|group| about_group(stream, group)).collect()))
+            Ok(Reply::Array(stream.groups().map(|(name, group)| about_group(stream, name, group)).collect()))
         }
         _ => match &view.arguments[3..] {
             [] => about(view, stream),
@@ -71,7 +71,7 @@ fn consumers(view: &View<'_>, key: &Bytes, stream: &Stream) -> CommandResult {
     Ok(Reply::Array(shown.collect()))
 }
 
-fn about_group(stream: &Stream, (name, group): (&Bytes, &StreamGroup)) -> Reply {
+fn about_group(stream: &Stream, name: &Bytes, group: &StreamGroup) -> Reply {
     let position = group.position();
     map([
         ("name", Reply::Bulk(name.clone())),

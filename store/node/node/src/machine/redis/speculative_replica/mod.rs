@@ -165,7 +165,8 @@ impl SpeculativeReplica {
     /// Sets the receivers of published messages, and the memory meter for large data.
     pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
         self.tracking = Tracking::new(self.group, interest.clone());
-        self.tracking.on_loaded(self.applied(), self.is_deleted());
+        let (index, term) = self.applied();
+        self.tracking.on_loaded(index, term, self.is_deleted());
         self.dataset.set_interest(Some(interest));
         self.dataset.set_memory_meter(meter);
     }
@@ -354,9 +355,9 @@ impl SpeculativeReplica {
     fn enter(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
         self.leadership.apply(index, term);
         self.report_outcomes(out);
-        if let Some(first) = self.in_flight.take_lost(term) {
+        if let Some((first, savepoint)) = self.in_flight.take_lost(term) {
             coverage_points::IN_FLIGHT_LOST.reach();
-            let lost = self.undo(first);
+            let lost = self.undo(first, savepoint);
             self.return_requests(lost, out);
         }
         self.begin();
@@ -377,9 +378,9 @@ impl SpeculativeReplica {
     /// An entry was not appended to the log. This node is still the leader, and executes the requests again before all
     /// others.
     fn on_rejected(&mut self, now: Time, number: u64) {
-        let Some(first) = self.in_flight.take_rejected(number) else { return };
+        let Some((first, savepoint)) = self.in_flight.take_rejected(number) else { return };
         coverage_points::ENTRY_REJECTED.reach();
-        let lost = self.undo(first);
+        let lost = self.undo(first, savepoint);
         self.requeue(lost);
         self.queue.pause(now);
     }
@@ -387,8 +388,8 @@ impl SpeculativeReplica {
     /// This node has left the group, so no entry of the next leader shows which proposals came too late. Those after
     /// `appended` did. Their requests go to that leader.
     pub fn on_left(&mut self, appended: u64, out: &mut Vec<MachineEffect>) {
-        if let Some(first) = self.in_flight.take_after(appended) {
-            let lost = self.undo(first);
+        if let Some((first, savepoint)) = self.in_flight.take_after(appended) {
+            let lost = self.undo(first, savepoint);
             self.return_requests(lost, out);
         }
     }
@@ -408,7 +409,7 @@ impl SpeculativeReplica {
     }
 
     /// Undoes this entry and all later ones, and returns their requests. Their messages are published again.
-    fn undo(&mut self, (number, before): (u64, Savepoint)) -> impl Iterator<Item = RedisRequest> + use<> {
+    fn undo(&mut self, number: u64, before: Savepoint) -> impl Iterator<Item = RedisRequest> + use<> {
         bug!(LOST_EFFECTS_KEPT, return self.held.take_from(number));
         self.dataset.retract(before);
         self.coordinator.undo_from(number);
@@ -454,7 +455,7 @@ impl SpeculativeReplica {
         self.dataset.set_interest(interest);
         self.follow_range();
         self.dataset.set_memory_meter(meter);
-        self.tracking.on_loaded((at.index, at.term), is_deleted);
+        self.tracking.on_loaded(at.index, at.term, is_deleted);
         self.clock.follow(now, moment.at, moment.term);
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);

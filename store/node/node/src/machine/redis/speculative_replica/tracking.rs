@@ -17,7 +17,7 @@ impl Tracking {
     }
 
     /// The replica has loaded the data after this entry, or has deleted its data.
-    pub fn on_loaded(&mut self, (index, term): (LogIndex, Term), is_deleted: bool) {
+    pub fn on_loaded(&mut self, index: LogIndex, term: Term, is_deleted: bool) {
         self.0.iter_mut().for_each(|reporter| reporter.on_loaded(Position { term, index }, is_deleted));
     }
 
