@@ -110,6 +110,10 @@ impl Batch {
             self.continued = continued.map(|continued| (*shard, continued));
             return Poll::Pending;
         }
+        debug_assert!(
+            self.queues.values().all(|queue| queue.outcomes.len() >= queue.positions.len()),
+            "a batch ends only when each command has an outcome"
+        );
         let queues = std::mem::take(&mut self.queues).into_iter();
         Poll::Ready(self.fan_out.merge(queues.map(|(shard, queue)| (shard, queue.outcomes))))
     }
@@ -121,6 +125,10 @@ impl ShardQueue {
     }
 
     fn next_commands(&mut self) -> Vec<Command> {
+        debug_assert!(
+            self.outcomes.len() + self.left.len() <= self.positions.len(),
+            "a command that has an outcome is not sent again"
+        );
         let may_stop = |(at, command): (usize, &Command)| {
             command.runs_script() || at > 0 && command.spec().may_be_costly()
         };
@@ -132,6 +140,7 @@ impl ShardQueue {
     }
 
     fn on_outcome(&mut self, outcome: Result<ShardResponse, RequestFailure>) {
+        assert!(self.is_ready(), "a shard that has stopped or failed gets no further commands");
         let replies = match outcome {
             Ok(ShardResponse::Replies(replies)) => {
                 assert!(!replies.is_empty(), "the first command is always executed");
@@ -166,6 +175,7 @@ impl ShardQueue {
 
     /// Adds the outcome of the script at which the shard has stopped.
     fn add(&mut self, outcome: Outcome) {
+        assert!(self.outcomes.len() < self.positions.len(), "each command has only one outcome");
         let has_failed = outcome.is_err();
         self.outcomes.push(outcome);
         if has_failed {

@@ -115,6 +115,7 @@ impl Blocking {
     }
 
     fn wait(&self, context: &mut Context<'_>) -> BlockingRound {
+        assert!(!self.is_disconnected, "no further element is taken for a client that has disconnected");
         let call = context.send(self.shard, ShardRequest::Commands(vec![self.command.clone()]));
         context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
         BlockingRound::Waiting(call)
@@ -166,6 +167,7 @@ impl Requeue {
             RequestFailure::NoLeader | RequestFailure::NotApplied | RequestFailure::Overloaded
         );
         if may_pass && self.attempts < REQUEUE_ATTEMPTS_MAX {
+            assert!(!failure.may_be_done(), "a write is sent again only if its shard did nothing");
             context.pause(REQUEUE_PAUSE);
             return Poll::Pending;
         }

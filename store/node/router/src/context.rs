@@ -302,6 +302,7 @@ impl Context<'_> {
 
     /// Takes the requests of the last round, in the order in which they were sent.
     pub fn take_calls(&mut self) -> Vec<RoundRequest> {
+        assert_eq!(self.round.pending, 0, "a round is evaluated only after all its requests have ended");
         self.round.is_enough = None;
         let calls = std::mem::take(&mut self.round.calls);
         if !self.shards().is_sharded {

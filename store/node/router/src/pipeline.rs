@@ -66,6 +66,8 @@ impl Pipeline {
         }
         self.has_failed |= self.outcomes[done..].iter().any(Result::is_err);
         self.running = self.next_leaderboard(context).or_else(|| self.next_commands(context));
+        let begins_commands = matches!(self.running, Some(Running::Batch(_) | Running::Alone(_)));
+        assert!(!(self.has_failed && begins_commands), "after a failure, no further command begins");
         if self.running.is_some() { Poll::Pending } else { Poll::Ready(std::mem::take(&mut self.outcomes)) }
     }
 
@@ -93,6 +95,7 @@ impl Pipeline {
     }
 
     fn next_commands(&mut self, context: &mut Context<'_>) -> Option<Running> {
+        assert!(self.leaderboards.is_empty(), "commands begin only after all earlier ones have ended");
         context.refresh_shards();
         let shards = context.shards();
         let first = self.left.front()?;

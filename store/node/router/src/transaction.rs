@@ -188,6 +188,10 @@ impl Transaction {
                 TransactionRound::Single(shard)
             }
             Plan::Read => {
+                debug_assert!(
+                    self.commands.iter().all(|command| command.spec().is_read()),
+                    "only reads run in several shards without a commit"
+                );
                 self.read_tries += 1;
                 bug!(READ_ONCE, return self.read(context, &[]));
                 context.watch(self.commands.iter().flat_map(Command::database_keys));
