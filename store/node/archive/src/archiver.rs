@@ -209,6 +209,10 @@ impl Archiver {
                 }
             }
             (Purpose::WriteManifest(written), Some(_)) => {
+                assert!(
+                    written.shards.values().all(|history| history.slot == self.slot),
+                    "entries leave the log only for the manifest that was just stored"
+                );
                 self.slot ^= 1;
                 for (group, history) in &written.shards {
                     let archived = |span: &Span| Effect::Archived { group: *group, upto: span.last.index };
@@ -318,6 +322,12 @@ impl Archiver {
     }
 
     fn delete(&mut self, group: GroupId, below: u64, out: &mut Vec<Effect>) {
+        let is_purged = self.last_read.as_ref().is_some_and(|(members, _)| members.catalog.is_purged(group));
+        let first_needed = self.published.shards.get(&group).map_or(0, History::first_number);
+        assert!(
+            is_purged || below <= first_needed,
+            "objects are deleted only after a stored manifest no longer needs them"
+        );
         if self.undeleted_round < self.round
             && self.running(|purpose| matches!(purpose, Purpose::Delete(..))) == 0
         {

@@ -54,6 +54,10 @@ pub(crate) fn find(
         }
         bug!(BACKUP_WITHOUT_CAUSES, return Ok(cut));
         if cut == before {
+            assert!(
+                ends.iter().all(|(shard, end)| !cut.contains_key(shard) || end.has_causes_in(&cut)),
+                "a cut has a step of a transaction only together with all earlier steps"
+            );
             return Ok(cut);
         }
         ends.retain(|shard, _| cut.contains_key(shard));
@@ -109,6 +113,12 @@ impl<'a> End<'a> {
 
     fn index(&self) -> LogIndex {
         self.entries.last().expect("the first one is never removed").0
+    }
+
+    /// Whether `cut` has all causes of the included entries.
+    fn has_causes_in(&self, cut: &Cut) -> bool {
+        let mut causes = self.entries.iter().flat_map(|(_, causes)| &causes.0);
+        causes.all(|(shard, index)| cut.get(shard) >= Some(index))
     }
 
     /// Leaves out the entries from the first one on that has a cause outside of `cut`.

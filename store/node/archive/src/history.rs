@@ -166,6 +166,7 @@ impl History {
         let Some((span, snapshot)) = base else { return };
         self.spans.drain(..span);
         self.spans[0].snapshots.drain(..snapshot);
+        assert!(!self.spans[0].snapshots.is_empty(), "the oldest moment keeps a snapshot to start from");
         self.lost = self.lost.split_off(&self.first_number());
         if let Some((&first, _)) = self.writers.range(..=self.first_number()).next_back() {
             self.writers.retain(|number, _| *number >= first);

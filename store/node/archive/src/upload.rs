@@ -34,6 +34,7 @@ impl Upload {
 
     /// The next job of an upload that is not complete.
     pub fn job(&mut self, group: GroupId, len_bytes: usize) -> Result<Job, TableError> {
+        assert!(!self.is_complete(), "a complete snapshot gets no further part");
         let is_first = self.snapshot.parts == 0;
         if let (None, Some(rows), Some(cursor)) = (&self.part, &self.rows, &self.cursor) {
             let (rows, next) = rows.chunk(cursor, len_bytes)?;

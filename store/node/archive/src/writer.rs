@@ -285,12 +285,17 @@ impl ShardWriter {
             }
             (LogState::Storing(next), Some(_)) => {
                 let span = self.span();
+                assert_eq!(next.end, span.end + 1, "the history grows only by the segment that was stored");
+                assert!(next.until_ms >= span.until_ms, "a moment that was stored stays covered");
                 *span = Span { snapshots: std::mem::take(&mut span.snapshots), ..next };
                 self.log = LogState::Ready;
             }
             (LogState::Storing(_), None) => {
                 bug!(BACKUP_NAME_REUSED, return Ok(()));
+                let number = self.span().end;
+                let failed_name = self.history.segment_name(number);
                 self.renew_id();
+                assert_ne!(self.history.segment_name(number), failed_name, "a name never gets two contents");
             }
             _ => {}
         }
