@@ -97,8 +97,12 @@ impl Members {
     /// Forgets purged keyspaces that no member serves any more, and the confirmations of removed members.
     pub(crate) fn clean_catalog(&mut self) {
         let mut keyspaces = std::mem::take(&mut self.catalog.keyspaces);
-        keyspaces.retain(|_, entry| {
-            entry.state != KeyspaceState::Purged || self.unconfirmed(entry.awaited_version).next().is_some()
+        keyspaces.retain(|id, entry| {
+            if entry.state != KeyspaceState::Purged {
+                return true;
+            }
+            assert!(*id <= self.catalog.last_id, "the id of a purged keyspace is never used again");
+            self.unconfirmed(entry.awaited_version).next().is_some()
         });
         bug!(KEYSPACE_ID_REUSED, self.catalog.last_id = keyspaces.keys().copied().max().unwrap_or_default());
         self.catalog.keyspaces = keyspaces;

@@ -123,6 +123,9 @@ impl Change {
             Change::Purge { id } => vec![planner.purge(*id)?],
             Change::Swap { name, other } => planner.swap(name, other)?.into(),
         };
+        for (id, entry) in &entries {
+            planner.assert_transition(*id, entry);
+        }
         let id = entries[0].0;
         let version = list.catalog.version;
         let is_news = entries.iter().any(|(id, entry)| list.catalog.keyspaces.get(id) != Some(entry));
@@ -171,6 +174,20 @@ impl Planner<'_> {
         self.list.catalog.keyspaces.get(&id).map_or(0, |entry| entry.awaited_version)
     }
 
+    /// Asserts what holds for every change of a listed keyspace.
+    fn assert_transition(&self, id: GroupId, new: &CatalogEntry) {
+        let Some(old) = self.list.catalog.keyspaces.get(&id) else { return };
+        if new.state == KeyspaceState::Purged {
+            assert_ne!(old.state, KeyspaceState::Serving, "a keyspace stops serving before it is purged");
+            assert_eq!(
+                new.awaited_version, old.awaited_version,
+                "a purged keyspace stays listed until all members have stopped serving it"
+            );
+        } else {
+            assert_ne!(old.state, KeyspaceState::Purged, "a purged keyspace never returns");
+        }
+    }
+
     fn serving(&self, name: &str) -> Result<&Keyspace, ChangeRefusal> {
         self.declared.get(name).ok_or_else(|| ChangeRefusal::NotFound { name: name.to_owned() })
     }
@@ -211,6 +228,7 @@ impl Planner<'_> {
         let holder = self.declared.holder_of_other_databases();
         let mut declared = self.declared.clone();
         let keyspace = declared.add(keyspace.clone())?.clone();
+        assert!(keyspace.id > self.list.catalog.last_id, "an id is never used twice");
         declared.check_size()?;
         self.check_free(&keyspace)?;
         Ok(match holder.filter(|_| keyspace.select.is_some()) {
