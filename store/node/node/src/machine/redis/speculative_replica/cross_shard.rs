@@ -190,6 +190,11 @@ impl SpeculativeReplica {
         let own = self.run_step(None, step, request.deadline.since(now), &mut reply_limit, batch);
         Some(match self.coordinator.decide(now, request, own, actions) {
             Ok(commit) => {
+                assert_eq!(
+                    Some(commit.id.term),
+                    self.leadership.term(),
+                    "only the leader that has begun a transaction commits it"
+                );
                 batch.effects.push(self.dataset.decide(commit.id, &commit.participants));
                 batch.kind = EntryKind::Synced;
                 bug!(DECISION_IN_MEMORY, batch.kind = EntryKind::Plain);

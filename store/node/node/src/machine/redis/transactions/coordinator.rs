@@ -186,6 +186,7 @@ impl Coordinator {
 
     /// Sends the next prepare requests, or ends the first phase. No vote is missing.
     fn advance(&mut self, now: Time, origin: Origin, mut attempt: Attempt, out: &mut Vec<Action>) {
+        assert_eq!(attempt.missing, 0, "the first phase continues only when no vote is missing");
         let request = attempt.request.take().expect("the first phase has not ended");
         if attempt.is_locked || attempt.abort.is_some() {
             self.send_aborts(now, &attempt, out);
@@ -232,6 +233,10 @@ impl Coordinator {
 
     /// Notifies the shards that have prepared. If that gets lost, they query the outcome.
     fn send_aborts(&mut self, now: Time, attempt: &Attempt, out: &mut Vec<Action>) {
+        debug_assert!(
+            self.decided.iter().all(|(_, id)| *id != attempt.id),
+            "a transaction is not aborted after its decision was proposed"
+        );
         for shard in attempt.prepared.keys() {
             self.send(*shard, finish(attempt.id, false), now + MESSAGE_TIMEOUT, out);
         }
@@ -292,6 +297,7 @@ impl Coordinator {
         out: &mut Vec<Action>,
     ) -> Result<Commit, Refusal> {
         let attempt = self.attempts.remove(&request.origin).expect("it has an own step");
+        assert!(attempt.is_prepared(), "a transaction is decided only after all other shards have prepared");
         let transaction = transaction(request);
         let own = own.and_then(|replies| check_errors(transaction, &replies).map(|()| replies));
         let mut own = own.inspect_err(|_| self.send_aborts(now, &attempt, out))?;
@@ -431,12 +437,18 @@ impl Coordinator {
 }
 
 impl Attempt {
+    /// Whether all other shards have voted to commit.
+    fn is_prepared(&self) -> bool {
+        self.left.is_empty() && self.missing == 0 && !self.is_locked && self.abort.is_none()
+    }
+
     /// Counts the vote of a shard. Without one, the shard may have prepared, but nothing will be applied.
     fn on_vote(&mut self, shard: usize, vote: Result<Vote, RequestFailure>, dataset: &Dataset) {
         assert!(
             !self.waits || self.prepared.keys().all(|other| *other < shard),
             "a waiting transaction holds locks only on lower-numbered shards"
         );
+        assert!(self.missing > 0, "each prepare request counts as only one vote");
         self.missing -= 1;
         match vote {
             Ok(Vote::Prepared(mut replies)) => {

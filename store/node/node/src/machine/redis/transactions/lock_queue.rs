@@ -41,6 +41,7 @@ impl LockQueue {
     /// # Errors
     /// Its origin, if too many wait.
     pub fn push(&mut self, request: RedisRequest, keys: Vec<Bytes>) -> Result<(), Origin> {
+        assert!(!self.is_empty() || self.keys.is_empty(), "only waiting requests hold back others");
         if self.requests.len() >= REQUESTS_MAX {
             return Err(request.origin);
         }

@@ -51,6 +51,7 @@ impl RouterLocks {
     pub fn unlock(&mut self, id: LockId) -> bool {
         let keys = self.locks.remove(&id).map(|(keys, _)| keys);
         keys.iter().flatten().for_each(|key| _ = self.owners.remove(key));
+        assert!(!self.is_empty() || self.owners.is_empty(), "no key stays locked after the last lock ends");
         keys.is_some()
     }
 
