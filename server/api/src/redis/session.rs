@@ -1,7 +1,7 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
 use super::Inner;
-use super::databases::{self, Databases};
+use super::databases::{DatabaseSet, Databases};
 use super::own_shards::own_shards;
 use super::rights::Identity;
 use super::seen::SeenKeyspaces;
@@ -150,7 +150,7 @@ impl RedisSession {
     /// Whether the catalog of this node may be too old to decide which keyspace gets `request`.
     fn needs_catalog(&self, request: &Request) -> bool {
         // Database 0 changes hands only when all members know it.
-        self.databases.at_risk(request) > 1
+        self.databases.at_risk(request).contains_other_than_zero()
             || request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
     }
 
@@ -164,9 +164,9 @@ impl RedisSession {
         Ok(())
     }
 
-    /// Whether the databases with these bits are still in the keyspaces that this session knows.
-    async fn are_still_selected(&self, bits: u16) -> Result<bool, RequestFailure> {
-        for number in databases::numbers(bits) {
+    /// Whether these databases are still in the keyspaces that this session knows.
+    async fn are_still_selected(&self, databases: DatabaseSet) -> Result<bool, RequestFailure> {
+        for number in databases.iter() {
             let Some(keyspace) = self.databases.get(number) else { continue };
             if !self.store.handle.is_still_selected(number, keyspace).await? {
                 return Ok(false);
@@ -290,8 +290,8 @@ impl RedisSession {
             self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
         }
         let RoutedResponse { mut body, seen, failures } = response.map_err(explain)?;
-        let may_have_moved =
-            at_risk > 1 || at_risk > 0 && self.databases.generation != self.store.handle.generation();
+        let may_have_moved = at_risk.contains_other_than_zero()
+            || at_risk.contains(0) && self.databases.generation != self.store.handle.generation();
         if may_have_moved && Box::pin(self.are_still_selected(at_risk)).await != Ok(true) {
             // The write may be in a database that another keyspace hides now.
             return Err(RequestFailure::TimedOut.into());
