@@ -381,7 +381,7 @@ pub async fn keep_up(node: Handle) {
         } else if default.shard().group.status.borrow().is_leader()
             && Change::due(&list, node.unix_s()).is_some()
         {
-            // It is planned with the list in which it is due, so it is refused if the keyspace was undropped meanwhile.
+            // Plan the purge against this version of the catalog, so that a concurrent undrop wins.
             let planned =
                 Change::due(&list, node.unix_s()).and_then(|due| due.plan(&list, node.inner.me).ok());
             if let Some(change) = planned.and_then(|planned| planned.change) {

@@ -22,7 +22,7 @@ const INDEX_GAP: u64 = 100;
 pub struct Progress {
     /// The nodes that are turned off.
     off: BTreeSet<NodeId>,
-    /// Those of the last round. As in the driver, a report can be that old.
+    /// The reports of the previous round. As in the driver, a report can be that old.
     reports: Reports,
 }
 
