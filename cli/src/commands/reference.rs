@@ -10,7 +10,7 @@ use std::path::Path;
 
 const UPDATE: &str = "UPDATE=1 cargo test -p quorate-cli --bin quorate reference";
 /// A test of `quorate-api` compares this list with what a node serves.
-const NODE_METRICS: &str = include_str!("../../../server/api/src/http_api/metrics/list.txt");
+const NODE_METRICS: &str = include_str!("../../../server/management/src/metrics/list.txt");
 
 const COMMANDS_INTRODUCTION: &str = "# Commands
 

@@ -88,10 +88,12 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
                 None => json_error(ErrorCode::PathNotFound, "nothing was checked yet"),
             }
         }
-        (&Method::GET, path) => match quorate_api::console::page(if path.is_empty() { PAGE } else { path }) {
-            Some(file) => response(StatusCode::OK, file.content_type, file.text),
-            None => json_error(ErrorCode::PathNotFound, "there is no such page"),
-        },
+        (&Method::GET, path) => {
+            match quorate_management::console::page(if path.is_empty() { PAGE } else { path }) {
+                Some(file) => response(StatusCode::OK, file.content_type, file.text),
+                None => json_error(ErrorCode::PathNotFound, "there is no such page"),
+            }
+        }
         _ => json_error(ErrorCode::MethodNotAllowed, "there is no such action"),
     };
     whole.map(|body| Full::new(body).boxed_unsync())

@@ -1,11 +1,11 @@
 //! The parsers of this crate, without a connection and a node. The fuzz targets in `testing/fuzz` call them.
 
-use crate::etcd::convert;
-use crate::grpc::{self, Messages, PREFIX_LEN_BYTES, Status};
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
 use http_body_util::StreamBody;
+use quorate_front_end::etcd::convert;
+use quorate_front_end::grpc::{self, Messages, PREFIX_LEN_BYTES, Status};
 use quorate_kv::TxnRequest;
 use quorate_types::Bytes;
 

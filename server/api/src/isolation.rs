@@ -3,13 +3,13 @@
 //! Everything that belongs to the other tenant has [`SECRET`] in its name or content. The lists of requests come from
 //! the tables that serve them, so a new request is tried without a change here.
 
-use crate::counters::Method;
 use crate::json_api::routes::PATHS;
 use crate::{AuthOptions, RedisStore, ServerOptions, http_api, serve};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use quorate_client::{Client, Config, User, pb};
 use quorate_driver::Quorate;
+use quorate_front_end::counters::Method;
 use quorate_node::declaration::Declarations;
 use quorate_proto::authpb::KeyspacePermission;
 use std::future::pending;

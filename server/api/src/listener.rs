@@ -1,23 +1,22 @@
 //! A port with gRPC over HTTP/2, and HTTP/1.1.
 
 use crate::authority::AuthorityRewriter;
-use crate::connections::Connection;
-use crate::counters::Method;
-use crate::etcd;
-use crate::grpc::{self, Body, Status};
 use crate::http_api;
-use crate::initial_root::Gate;
-use crate::monitor;
-use crate::options::{Port, ServerOptions};
-use crate::response::{PendingResponse, refuse};
-use crate::server::Server;
-use crate::tls::{Handshakes, PeerIdentity};
 use crate::write_batching::Gathered;
 use http::{Request, Response, Version, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
+use quorate_front_end::connections::Connection;
+use quorate_front_end::counters::Method;
+use quorate_front_end::etcd;
+use quorate_front_end::grpc::{self, Body, Status};
+use quorate_front_end::initial_root::Gate;
+use quorate_front_end::options::{Port, ServerOptions};
+use quorate_front_end::response::{PendingResponse, refuse};
+use quorate_front_end::server::Server;
+use quorate_front_end::tls::{Handshakes, PeerIdentity};
 use quorate_http::json_error;
 use quorate_redis_server::Threads;
 use quorate_tls::{ClientListener, Incomplete, NewConnection};
@@ -86,8 +85,7 @@ async fn accept(
     let mut tasks = JoinSet::new();
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
     let server = Server::new(handle, options, &mut tasks);
-    tasks.spawn(monitor::observe(server.clone()));
-    tasks.spawn(crate::repair::run(server.clone()));
+    quorate_management::start(&server, &mut tasks);
     let permits = server.options.port_connections();
     let silent = permits.silent();
     let mut connections = JoinSet::new();

@@ -1,11 +1,11 @@
 //! `quorate recover`: shows the plan of a node, and lets it take steps until none is left.
 
 use crate::keyspace::{Api, confirm};
-use quorate_api::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 use quorate_command::args::duration;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json};
+use quorate_management::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 use serde_json::json;
 use std::time::{Duration, Instant};
 

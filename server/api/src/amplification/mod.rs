@@ -9,11 +9,11 @@ mod messages;
 mod node;
 mod pages;
 
-use crate::counters::Method;
 use crate::http_api::routes;
 use messages::ExtremeRequest;
 use node::Target;
 use prost_reflect::DescriptorPool;
+use quorate_front_end::counters::Method;
 use quorate_kv::REPEATED_STEPS_MAX;
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_table::read_steps;

@@ -1,9 +1,9 @@
 //! A node with data, and clients that keep nothing of its responses.
 
-use crate::counters::Method;
 use crate::{ServerOptions, serve, start_sagas};
 use bytes::BufMut;
 use quorate_driver::{Quorate, RequestOptions};
+use quorate_front_end::counters::Method;
 use quorate_kv::{Command, PutRequest};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
 use quorate_redis_server::Memory;

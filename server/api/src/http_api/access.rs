@@ -4,8 +4,8 @@
 //! Pages must be allowed to use this node ([`quorate_http::is_from_web_page`] says why). [`check`] also rejects reads
 //! of data with foreign host names on the same machine. With TLS, the certificate does that.
 
-use crate::options::ServerOptions;
 use http::{HeaderMap, HeaderValue, Request, header};
+use quorate_front_end::options::ServerOptions;
 use quorate_http::{ErrorCode, host_name, is_from_own_page, may_be_rebound};
 use std::net::IpAddr;
 
@@ -71,8 +71,8 @@ fn holds(list: &[String], name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::allowed_origin;
-    use crate::options::ServerOptions;
     use http::Request;
+    use quorate_front_end::options::ServerOptions;
 
     fn options(cors: Option<&[&str]>, hosts: Option<&[&str]>) -> ServerOptions {
         let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect();

@@ -6,14 +6,14 @@
 //! result. With an `Idempotency-Key`, a repeated request does not run again.
 
 use super::redis_command::{bounded_json, code_of, failed, with_token};
-use crate::command_keys::{Keyed, RECORDS};
-use crate::redis::RedisSession;
-use crate::server::Server;
-use crate::{admission, session};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
+use quorate_front_end::command_keys::{Keyed, RECORDS};
+use quorate_front_end::redis::RedisSession;
+use quorate_front_end::server::Server;
+use quorate_front_end::{admission, session};
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_idempotency::{Problem, fingerprint, optional_key_of};
 use quorate_kv::{KeyRange, Need};

@@ -8,12 +8,13 @@ mod routes;
 
 pub(super) use routes::ROUTES;
 
-use super::extract::{Node, Page};
 use super::redis_command::{self, as_json, bounded_json, failed, with_token};
-use super::{body_of, commands, routed, siblings, to_parse};
-use crate::redis::RedisSession;
+use super::{commands, siblings};
 use axum::extract::Request;
 use http::{Method, StatusCode};
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, routed, to_parse};
+use quorate_front_end::redis::RedisSession;
 use quorate_http::{ErrorCode, Query, json_error, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level};
 use quorate_redis_server::{CommandFailure, Quorum, Session};

@@ -8,12 +8,12 @@ mod routes;
 
 pub(super) use routes::ROUTES;
 
-use super::extract::{Node, Page};
 use super::redis_command::{self, failed, with_token};
-use super::{body_of, routed, to_parse};
 use axum::extract::Request;
 use http::StatusCode;
 use json::Shape;
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, routed, to_parse};
 use quorate_http::{Arguments, ErrorCode, Response, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;

@@ -4,56 +4,32 @@
 #![expect(clippy::result_large_err, reason = "an error is the response for the client")]
 
 mod access;
-mod audit_log;
-mod backup;
-mod catalog;
 mod commands;
-mod console;
-mod extract;
-mod health;
 mod keys;
 mod leaderboards;
-mod locks;
-mod metrics;
-mod recovery;
 mod redis_command;
 pub(crate) mod routes;
 mod services;
 mod siblings;
-mod status;
-mod vars;
 
-pub use backup::{BackupInfo, BackupRequest};
-pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
-pub use metrics::METRICS;
-pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 pub use routes::api_sections;
 
-use crate::admission::{self, Visitor};
-use crate::grpc::Body;
 use crate::json_api;
-use crate::large_requests::MemoryWaiter;
-use crate::options::PARSED_LEN_MAX_BYTES;
-use crate::request_body::{RequestBody, Reservation};
-use crate::server::Server;
-use extract::Node;
-use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use quorate_driver::{AuditEvent, AuditKind, audit_name, counted_if};
+use quorate_front_end::admission::{self, Visitor};
+use quorate_front_end::extract::Node;
+use quorate_front_end::grpc::Body;
+use quorate_front_end::http_request::{CAPACITY_TIMEOUT, PAGE_LEN_BYTES};
+use quorate_front_end::request_body::{RequestBody, Reservation};
+use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, json_error};
+use quorate_management::console;
 use quorate_node::RefusalCause;
 use quorate_types::Bytes;
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
 use tower_service::Service;
-
-/// The approximate maximum size of a page.
-const PAGE_LEN_BYTES: u64 = 64 << 10;
-/// How long a request waits for memory.
-const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client may take to send a request.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 
@@ -136,43 +112,8 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
     })
 }
 
-/// The method of the route for a request. `HEAD` is like `GET`, and [`whole`] removes the body.
-fn routed(method: &Method) -> &Method {
-    if method == Method::HEAD { &Method::GET } else { method }
-}
-
 fn is_health_check(path: &str) -> bool {
     ["/health", "/livez", "/readyz"].iter().any(|check| path.starts_with(check))
-}
-
-/// The body of a request. Call it only after the client was authorized, because its memory is reserved.
-///
-/// # Errors
-/// The response, if the body has more than `limit` bytes, or does not arrive in time.
-async fn body_of(parts: &mut Parts, body: axum::body::Body, limit: usize) -> Result<Bytes, Response<Bytes>> {
-    let body = tokio::time::timeout(BODY_TIMEOUT, Reservation::receive(parts, body, limit)).await;
-    body.ok().flatten().ok_or_else(|| {
-        let text = format!("the request is incomplete, or longer than {limit} bytes");
-        json_error(ErrorCode::TooLarge, &text)
-    })
-}
-
-/// Waits until there is memory for parsing a body, which needs `parsed_len_bytes`. The returned body keeps it.
-///
-/// # Errors
-/// The response, if it needs too much, or does not get it in time.
-async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Result<Bytes, Response<Bytes>> {
-    if parsed_len_bytes > PARSED_LEN_MAX_BYTES {
-        let text = "the request has too many objects and values, and nothing was changed: send fewer at once";
-        return Err(json_error(ErrorCode::TooLarge, text));
-    }
-    if parsed_len_bytes as u64 <= PAGE_LEN_BYTES {
-        return Ok(body);
-    }
-    let permit = MemoryWaiter { server, timeout: CAPACITY_TIMEOUT }
-        .capacity(&server.decoded, parsed_len_bytes as u64)
-        .await;
-    Ok(permit.map_err(|_| json_error(ErrorCode::Overloaded, "too many requests"))?.keep(body))
 }
 
 fn whole(response: Response<Bytes>, is_head: bool) -> Response<Body> {

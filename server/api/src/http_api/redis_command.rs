@@ -1,14 +1,14 @@
 //! Executes a Redis command for an HTTP request, with the permissions of the token's user.
 
-use crate::admission;
-use crate::error;
-use crate::redis::RedisSession;
-use crate::server::Server;
-use crate::session::{self, Seen};
-use crate::staleness;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use quorate_front_end::admission;
+use quorate_front_end::error;
+use quorate_front_end::redis::RedisSession;
+use quorate_front_end::server::Server;
+use quorate_front_end::session::{self, Seen};
+use quorate_front_end::staleness;
 use quorate_http::{ErrorCode, JSON, Parameter, Response, json_error, response};
 use quorate_redis_server::Session;
 use quorate_resp::Reply;

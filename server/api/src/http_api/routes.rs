@@ -4,21 +4,15 @@
 //! its prefix, and authenticates the client before it says whether a path exists. Then its table selects the handler.
 //! The OpenAPI description is generated from these tables.
 
-mod pages;
-
-use super::extract::{Authenticated, Node, Page};
-use super::{
-    audit_log, backup, catalog, console, health, keys, leaderboards, locks, metrics, recovery, services,
-    status, vars,
-};
-use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
-use crate::slow_log;
+use super::{keys, leaderboards, services};
 use axum::Router;
-use axum::handler::Handler;
-use axum::routing::{MethodRouter, any, get};
+use axum::extract::Request;
+use axum::routing::{MethodRouter, any};
 use http::StatusCode;
-use pages::Action;
-use quorate_http::{ErrorCode, JSON, Section, method_not_allowed, openapi, path_not_found, response};
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::routed;
+use quorate_http::{ErrorCode, Section, openapi, path_not_found};
+use quorate_management::routes as management;
 use quorate_types::Bytes;
 use serde_json::json;
 use std::sync::LazyLock;
@@ -49,88 +43,48 @@ static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
 /// The tables that select the handlers of all requests below `/v1`.
 #[must_use]
 pub fn api_sections() -> Vec<Section> {
-    vec![
+    let data = [
         keys::ROUTES.section(),
         leaderboards::ROUTES.section(),
         quorate_saga::driver::api::ROUTES.section(),
         quorate_idempotency::api::ROUTES.section(),
         quorate_limits::driver::api::ROUTES.section(),
-        catalog::ROUTES.section(),
-        backup::ROUTES.section(),
-        recovery::ROUTES.section(),
-        pages::ROUTES.section(),
-    ]
+    ];
+    data.into_iter().chain(management::sections()).collect()
 }
 
 /// All routes. A path that ends with `*` is a prefix. The search for amplification reads this list, too.
 pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
-    let pages = pages::ROUTES.table.iter().map(|(action, operation)| (operation.path, page_of(*action)));
-    let others = [
-        ("/v1/keyspaces", any(catalog::respond)),
-        ("/v1/keyspaces/*", any(catalog::respond)),
-        ("/v1/backup", any(backup::respond)),
-        ("/v1/backup/*", any(backup::respond)),
-        ("/v1/recovery", any(recovery::respond)),
+    let data = [
+        ("/v1/keyspaces", any(keyspace)),
+        ("/v1/keyspaces/*", any(keyspace)),
         ("/v1/leaderboards/*", any(leaderboards::respond)),
         ("/v1/sagas", any(services::saga)),
         ("/v1/sagas/*", any(services::saga)),
         ("/v1/idempotency/*", any(services::idempotency_key)),
         ("/v1/limits/*", any(services::limit)),
         ("/v1/*", any(async || Page(path_not_found()))),
-        ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
-        ("/health", page(health::health)),
-        ("/livez", page(health::live)),
-        ("/livez/*", page(health::live)),
-        ("/readyz", page(health::ready)),
-        ("/readyz/*", page(health::ready)),
-        ("/metrics", page(metrics::page)),
-        ("/version", page(version)),
-        ("/", page(console::root)),
-        ("/console/*", page(console::files)),
     ];
-    pages.chain(others).collect()
+    management::all(|| DESCRIPTION.clone()).into_iter().chain(data).collect()
 }
 
-fn page_of(action: Action) -> MethodRouter {
-    match action {
-        Action::GetHealth => page(status::health),
-        Action::GetStatus => page(status::own),
-        Action::ListStatuses => page(status::all),
-        // `console::stream` takes the `GET` requests of authenticated clients before they get here.
-        Action::GetOverview | Action::StreamOverview => page(console::overview),
-        Action::ListLocks => page(locks::locks),
-        Action::ListSlowRequests => {
-            page(async |Authenticated(server)| json(slow_log::recent_json(&server.handle)))
-        }
-        Action::ListAuditEvents => page(audit_log::recent),
-        Action::GetDescription => page(async || json(DESCRIPTION.clone())),
+/// A path below `/v1/keyspaces` is about a keyspace itself, or about its data.
+async fn keyspace(node: Node, request: Request) -> Result<Page, Page> {
+    let found = management::CATALOG.find(routed(request.method()), request.uri());
+    if found.is_err_and(|refusal| refusal.status() == StatusCode::NOT_FOUND) {
+        keys::respond(node, request).await
+    } else {
+        management::catalog(node, request).await
     }
 }
 
 pub(super) fn router() -> Router {
-    let router = Router::new().fallback_service(page(async || Page::not_found()));
+    let router = Router::new().fallback_service(management::not_found());
     all().into_iter().fold(router, |router, (path, methods)| match path.strip_suffix('*') {
         // axum's wildcard does not match an empty rest.
         Some(prefix) => router.route(prefix, methods.clone()).route(&format!("{prefix}{{*rest}}"), methods),
         None => router.route(path, methods),
     })
-}
-
-/// A route for `GET` and `HEAD`.
-fn page<T: 'static>(handler: impl Handler<T, ()>) -> MethodRouter {
-    get(handler).fallback(async || Page(method_not_allowed(&["GET", "HEAD"])))
-}
-
-fn json(text: impl Into<Bytes>) -> Page {
-    Page(response(StatusCode::OK, JSON, text))
-}
-
-async fn version(Node(server): Node) -> Page {
-    json(format!(
-        r#"{{"etcdserver":"{COMPATIBILITY_VERSION}","etcdcluster":"{COMPATIBILITY_LEVEL}","storage":"{COMPATIBILITY_LEVEL}","quorate":"{}","cluster_version":{}}}"#,
-        env!("CARGO_PKG_VERSION"),
-        server.cluster_version()
-    ))
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@
 //! A user who may only
 //! write them gets no content of a record, neither in a response nor in an error.
 
-use super::extract::{Node, Page};
 use super::redis_command::{failed, session};
-use super::{body_of, to_parse};
-use crate::admission::{self, Visitor};
-use crate::sagas::NodeRecordStore;
-use crate::server::Server;
 use axum::extract::Request;
 use http::Method;
+use quorate_front_end::admission::{self, Visitor};
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, to_parse};
+use quorate_front_end::sagas::NodeRecordStore;
+use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
@@ -135,7 +135,7 @@ pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, 
     if session.is_tenant() {
         return Err(Page::not_for_tenants());
     }
-    crate::limits::permit(&session, &domain, &entries).map_err(|refusal| failed(&refusal))?;
+    quorate_front_end::limits::permit(&session, &domain, &entries).map_err(|refusal| failed(&refusal))?;
     let view = server.default_keyspace().keyspace.local_view();
     let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;
     let checked = server

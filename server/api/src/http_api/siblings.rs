@@ -13,12 +13,12 @@
 //! waits for what the client has read.
 
 use super::redis_command::{as_json, failed};
-use crate::redis::RedisSession;
-use crate::server::Server;
-use crate::session::Seen;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use quorate_front_end::redis::RedisSession;
+use quorate_front_end::server::Server;
+use quorate_front_end::session::Seen;
 use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_idempotency::{fingerprint, optional_key_of};
 use quorate_resp::Reply;
@@ -173,7 +173,7 @@ fn with_context(mut body: Value, context: &[u8]) -> Response {
 #[cfg(test)]
 mod tests {
     use super::{FIELD_LEN_BYTES, decode, new_field, token};
-    use crate::session::Seen;
+    use quorate_front_end::session::Seen;
     use quorate_types::{ClusterId, NodeId, ReplicaId};
 
     const CLUSTER: ClusterId = ClusterId(7);

@@ -5,12 +5,12 @@
 
 use super::json::{self, CONVERTED_AT_ONCE_LEN_BYTES};
 use super::routes::Route;
-use crate::budget::SHORT_LEN_BYTES;
-use crate::grpc::{Code, Status};
-use crate::request_body::RequestBody;
 use bytes::BytesMut;
 use http_body::{Body, Frame, SizeHint};
 use prost_reflect::MessageDescriptor;
+use quorate_front_end::budget::SHORT_LEN_BYTES;
+use quorate_front_end::grpc::{Code, Status};
+use quorate_front_end::request_body::RequestBody;
 use quorate_types::Bytes;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -260,11 +260,11 @@ impl Splitter {
 #[cfg(test)]
 mod tests {
     use super::{Chunks, Input, Splitter};
-    use crate::budget::{Requests, SHORT_LEN_BYTES};
-    use crate::client::ClientId;
-    use crate::connections::Connection;
-    use crate::grpc::{Code, Incoming, Messages};
     use crate::json_api::routes;
+    use quorate_front_end::budget::{Requests, SHORT_LEN_BYTES};
+    use quorate_front_end::client::ClientId;
+    use quorate_front_end::connections::Connection;
+    use quorate_front_end::grpc::{Code, Incoming, Messages};
     use quorate_types::Bytes;
     use std::pin::pin;
     use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Converts a message from and to JSON, using its descriptor.
 
 use super::output::{self, Length, Text};
-use crate::budget::UNKNOWN_LEN_BYTES;
-use crate::grpc::{PREFIX_LEN_BYTES, Status, encode};
-use crate::server::Server;
 use http::HeaderValue;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
+use quorate_front_end::budget::UNKNOWN_LEN_BYTES;
+use quorate_front_end::grpc::{PREFIX_LEN_BYTES, Status, encode};
+use quorate_front_end::server::Server;
 use quorate_types::Bytes;
 use std::io;
 
@@ -66,7 +66,7 @@ fn write_all(
 mod tests {
     use super::super::routes::find;
     use super::{output, read};
-    use crate::grpc::Code;
+    use quorate_front_end::grpc::Code;
 
     /// Parses `text` and formats the result.
     fn again(path: &str, text: &str) -> String {

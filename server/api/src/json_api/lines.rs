@@ -4,10 +4,10 @@
 //! already sent.
 
 use super::{json, refusal};
-use crate::grpc::{Body, Code, Status};
-use crate::server::Server;
 use http_body::Frame;
 use prost_reflect::MessageDescriptor;
+use quorate_front_end::grpc::{Body, Code, Status};
+use quorate_front_end::server::Server;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;

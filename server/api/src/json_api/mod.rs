@@ -19,12 +19,12 @@ mod socket;
 #[cfg(test)]
 pub(crate) use routes::PATHS;
 
-use crate::grpc::{Body, Incoming, Status};
-use crate::request_body::RequestBody;
-use crate::response::PendingResponse;
-use crate::server::Server;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use input::{Chunks, Input};
+use quorate_front_end::grpc::{Body, Incoming, Status};
+use quorate_front_end::request_body::RequestBody;
+use quorate_front_end::response::PendingResponse;
+use quorate_front_end::server::Server;
 use refusal::refuse;
 use response::{StartedResponse, start_response};
 use routes::Route;
@@ -83,7 +83,7 @@ async fn call(
     let input = Input::new(chunks, route, JSON_FACTOR * server.message_len_max_bytes(route.method));
     let mut request = Request::new(Incoming::Converted(Box::pin(input)));
     *request.headers_mut() = metadata(headers);
-    let response = crate::etcd::dispatch(server.clone(), route.method, request).await;
+    let response = quorate_front_end::etcd::dispatch(server.clone(), route.method, request).await;
     let kept: Vec<_> = own_headers(response.headers()).collect();
     let mut response = match start_response(server, route, response).await {
         Ok(StartedResponse { body }) => {

@@ -1,8 +1,8 @@
 //! Errors over HTTP.
 
 use super::json::CONTENT_TYPE;
-use crate::grpc::{Body, Code, Status};
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_front_end::grpc::{Body, Code, Status};
 use quorate_types::Bytes;
 use serde_json::json;
 
@@ -46,7 +46,7 @@ fn http_status(code: Code) -> StatusCode {
 #[cfg(test)]
 mod tests {
     use super::{refuse, text};
-    use crate::grpc::{Code, Status};
+    use quorate_front_end::grpc::{Code, Status};
 
     #[test]
     fn statuses() {

@@ -3,10 +3,10 @@
 use super::json;
 use super::lines::Lines;
 use super::routes::Route;
-use crate::grpc::{Body, Status};
-use crate::server::Server;
 use http::Response;
 use http_body::Body as _;
+use quorate_front_end::grpc::{Body, Status};
+use quorate_front_end::server::Server;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) async fn start_response(
             let first = first.map(|frame| frame.unwrap_or_else(|never| match never {}));
             if let Some(status) =
                 first.as_ref().and_then(|frame| Status::from_header_map(frame.trailers_ref()?))
-                && status.code() != crate::grpc::Code::Ok
+                && status.code() != quorate_front_end::grpc::Code::Ok
             {
                 return Err(status);
             }

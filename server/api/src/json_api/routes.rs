@@ -1,7 +1,7 @@
 //! Maps paths to calls.
 
-use crate::counters::Method;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
+use quorate_front_end::counters::Method;
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -105,7 +105,7 @@ fn route(pool: &DescriptorPool, method: Method) -> Route {
 #[cfg(test)]
 mod tests {
     use super::{PATHS, find};
-    use crate::counters::Method;
+    use quorate_front_end::counters::Method;
 
     #[test]
     fn every_path_leads_to_its_call() {

@@ -3,8 +3,9 @@
 
 use super::serve_with;
 use crate::outside::http_get;
-use quorate_api::{METRICS, ServerOptions, start_sagas};
+use quorate_api::{ServerOptions, start_sagas};
 use quorate_driver::Quorate;
+use quorate_management::METRICS;
 use std::path::Path;
 
 #[tokio::test]
@@ -16,7 +17,7 @@ async fn the_list_of_metrics_is_complete() {
     let lines = page.lines().filter(|line| line.starts_with('#'));
     let list: String = lines.flat_map(|line| [line, "\n"]).collect();
     if std::env::var_os("UPDATE").is_some() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http_api/metrics/list.txt");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../management/src/metrics/list.txt");
         std::fs::write(path, &list).unwrap();
     } else if cfg!(target_os = "linux") {
         assert_eq!(METRICS, list, "to update the list: UPDATE=1 cargo test -p quorate-api metrics");

@@ -9,7 +9,7 @@ use std::process::Command;
 use xtask::{binary, packages, steps};
 
 const LIBRARIES: [&str; 3] = ["puppeteer-core@23.11.1", "axe-core@4.10.2", "typescript@5.9.3"];
-const PAGES: &str = "server/api/console";
+const PAGES: &str = "server/management/console";
 /// For the page with the data. The keyspaces of the lab have no shards, and only one database each.
 const KEYSPACES: &str = r#"
     keyspace = [

@@ -5,13 +5,13 @@ use super::options::{Context, failed};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
-use quorate_api::BackupInfo;
 use quorate_archive::driver::{Bucket, Destination};
 use quorate_archive::{ArchivedKeyspace, Manifest, ObjectError, ReadError, Reader, Restored, Source};
 use quorate_backup::{ExportError, Exported, MergedExport, ShardsExport};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
 use quorate_kv::Kv;
+use quorate_management::BackupInfo;
 use quorate_node::declaration::{
     DATABASES_MAX, DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace,
 };

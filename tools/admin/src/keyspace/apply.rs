@@ -2,9 +2,9 @@
 
 use super::api::{Api, Wait};
 use super::{confirm, line};
-use quorate_api::{KeyspaceInfo, KeyspaceList};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
+use quorate_management::{KeyspaceInfo, KeyspaceList};
 use quorate_node::declaration::{DeclarationError, Declarations, Difference, Keyspace, Strength};
 use quorate_serve::node::NodeFiles;
 use serde::{Deserialize, Serialize};

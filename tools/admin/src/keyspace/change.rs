@@ -3,9 +3,9 @@
 use super::api::{Api, Wait};
 use super::list::{rounded, time_left};
 use super::{confirm, line, name, refused, report};
-use quorate_api::KeyspacePhase;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
+use quorate_management::KeyspacePhase;
 use quorate_node::declaration::{Audit, ChangeRefusal, DEFAULT_KEYSPACE, Durability, Level};
 use serde::Serialize;
 use serde_json::{Map, Value, json};

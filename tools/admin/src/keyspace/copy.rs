@@ -3,10 +3,10 @@
 use super::api::{Api, Wait};
 use super::pair::{PAUSE, Pair};
 use super::{name, swap};
-use quorate_api::{CopyMode, CopyResponse};
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
+use quorate_management::{CopyMode, CopyResponse};
 use serde_json::json;
 
 /// Copy all data into another keyspace, which can have another level or other shards

@@ -2,9 +2,9 @@
 
 use super::api::Api;
 use super::{name, plain, refused};
-use quorate_api::{KeyspaceInfo, KeyspacePhase};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json};
+use quorate_management::{KeyspaceInfo, KeyspacePhase};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -12,10 +12,10 @@ mod swap;
 pub(crate) use api::Api;
 use clap::Subcommand;
 pub(crate) use pair::repeated;
-use quorate_api::KeyspaceInfo;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
+use quorate_management::KeyspaceInfo;
 use quorate_node::declaration::{Difference, Strength, is_name};
 use serde_json::{Value, json};
 

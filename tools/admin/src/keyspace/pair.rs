@@ -2,9 +2,9 @@
 
 use super::api::Api;
 use super::refused;
-use quorate_api::{CopyMode, CopyRequest, CopyResponse, KeyspaceInfo, KeyspaceList};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
+use quorate_management::{CopyMode, CopyRequest, CopyResponse, KeyspaceInfo, KeyspaceList};
 use quorate_node::declaration::ChangeRefusal;
 use std::time::{Duration, Instant};
 

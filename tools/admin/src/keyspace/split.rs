@@ -2,10 +2,10 @@
 
 use super::api::Api;
 use super::{name, refused};
-use quorate_api::KeyspaceInfo;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
+use quorate_management::KeyspaceInfo;
 use quorate_node::declaration::ChangeRefusal;
 use serde_json::json;
 use std::time::{Duration, Instant};

@@ -23,9 +23,12 @@ struct Family {
 
 /// All metrics, in the order in which nodes and relays serve them.
 fn families() -> Vec<Family> {
-    let text =
-        [quorate_api::METRICS, &relay_metrics::initial_text(), &relay_metrics::initial_consumer_text()]
-            .concat();
+    let text = [
+        quorate_management::METRICS,
+        &relay_metrics::initial_text(),
+        &relay_metrics::initial_consumer_text(),
+    ]
+    .concat();
     let helps = text.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
     let kinds = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let family = |((name, help), (_, kind)): ((&str, &str), (&str, &str))| Family {

@@ -1,0 +1,85 @@
+//! Tokens of either type.
+
+use super::Caller;
+use super::jwt::JwtTokens;
+use super::options::{AuthOptions, TokenKind};
+use super::simple::{SimpleTokens, TokenContent};
+use quorate_kv::Auth;
+use std::time::{SystemTime, UNIX_EPOCH};
+use tonic::Status;
+
+/// Issues and verifies tokens.
+pub struct Tokens {
+    simple: SimpleTokens,
+    /// If it is set, only unconfirmed logins get simple tokens. Other programs would trust a JWT.
+    jwt: Option<JwtTokens>,
+}
+
+impl Tokens {
+    pub fn new(options: &AuthOptions) -> Self {
+        let jwt = match &options.tokens {
+            TokenKind::Simple => None,
+            TokenKind::Jwt(keys) => Some(JwtTokens::new(keys.clone())),
+        };
+        Tokens { simple: SimpleTokens::new(options.token_ttl), jwt }
+    }
+
+    /// Issues a token for an existing user.
+    ///
+    /// # Errors
+    /// If this member has no key to sign with.
+    pub(crate) fn issue(&self, auth: &Auth, name: &str, now: SystemTime) -> Result<String, Status> {
+        match &self.jwt {
+            None => Ok(simple_token(auth, name, now, true)),
+            Some(jwt) => jwt.issue(name, auth.revision(), unix_ms(now) / 1000),
+        }
+    }
+
+    /// Issues a token for a login that no majority has confirmed. Only [`Tokens::unconfirmed_caller`] accepts it.
+    pub(crate) fn issue_unconfirmed(auth: &Auth, name: &str, now: SystemTime) -> String {
+        simple_token(auth, name, now, false)
+    }
+
+    /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has changed.
+    pub fn caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
+        let Some(jwt) = &self.jwt else { return self.simple_caller(token, auth, now, true) };
+        let claims = jwt.check(token)?;
+        let admitted_at = auth.revision();
+        Some(Caller { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None })
+    }
+
+    /// The user of a token from [`Tokens::issue_unconfirmed`]. Unless `auth` is the newest, this user may have been
+    /// deleted, or have another password.
+    pub(crate) fn unconfirmed_caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
+        self.simple_caller(token, auth, now, false)
+    }
+
+    fn simple_caller(&self, token: &str, auth: &Auth, now: SystemTime, is_confirmed: bool) -> Option<Caller> {
+        let content = self.simple.check(token, auth, unix_ms(now))?;
+        let admitted_at = auth.revision();
+        let since = Some(content.since);
+        let caller = Caller { name: content.name, admitted_at, bound_to: None, since };
+        (content.is_confirmed == is_confirmed && caller.is_current(auth)).then_some(caller)
+    }
+
+    /// The revision of users and roles that the issuer of `token` knew. The signature is not verified.
+    pub(crate) fn revision_hint(&self, token: &str) -> Option<u64> {
+        match self.jwt {
+            None => SimpleTokens::revision_hint(token),
+            Some(_) => JwtTokens::revision_hint(token),
+        }
+    }
+}
+
+fn simple_token(auth: &Auth, name: &str, now: SystemTime, is_confirmed: bool) -> String {
+    let since = auth.user(name).map_or(0, |user| user.since);
+    let revision = auth.revision();
+    let content =
+        TokenContent { issued_ms: unix_ms(now), since, revision, name: name.to_owned(), is_confirmed };
+    SimpleTokens::issue(auth, &content)
+}
+
+fn unix_ms(now: SystemTime) -> u64 {
+    let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

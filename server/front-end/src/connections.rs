@@ -1,0 +1,175 @@
+//! Limits the number of client connections.
+//!
+//! Each connection uses a file descriptor, like the log, the tables and the connections to other members. A process
+//! without a free descriptor can neither write nor accept connections. So all ports of a process share one limit, which
+//! is lower than the limit on open files. Further connections are closed immediately, so that their clients can try
+//! another member.
+//!
+//! Responses that a client does not read remain in memory. Its connection is closed when others need the memory
+//! (`budget`).
+
+use crate::flag::Flag;
+use crate::slow_log::Limit;
+use quorate_driver::ConnectionPermits;
+use quorate_tls::Incomplete;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+use tokio::sync::watch;
+
+const DEFAULT_MAX: usize = 16_384;
+
+/// A limit on connections. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Connections(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    max: usize,
+    open: AtomicUsize,
+    refused: AtomicU64,
+    /// The value of `refused` at the last call of [`Connections::take_refused`].
+    taken: AtomicU64,
+    stalled: AtomicU64,
+    warnings: Limit,
+    silent: Arc<Incomplete>,
+}
+
+/// An open connection. It counts until this is dropped.
+#[derive(Debug)]
+pub struct Connection {
+    shared: Arc<Shared>,
+    stalled: watch::Sender<bool>,
+    pub(crate) responses: PendingResponses,
+    /// The number of login attempts that have not succeeded, for [`Claim`](crate::passwords::Claim).
+    pub(crate) login_attempts: AtomicU64,
+    pub(crate) permits: Mutex<ConnectionPermits>,
+}
+
+/// The responses on a connection that count against a budget.
+#[derive(Debug, Default)]
+pub(crate) struct PendingResponses {
+    pub sent_len_bytes: AtomicU64,
+    pub(crate) read_len_bytes: AtomicU64,
+}
+
+impl Connections {
+    /// Allows at most `max` connections.
+    #[must_use]
+    pub fn new(max: usize) -> Self {
+        Connections(Arc::new(Shared {
+            max,
+            open: AtomicUsize::new(0),
+            refused: AtomicU64::new(0),
+            taken: AtomicU64::new(0),
+            stalled: AtomicU64::new(0),
+            warnings: Limit::new(Instant::now()),
+            silent: Arc::new(Incomplete::new(max.div_ceil(2))),
+        }))
+    }
+
+    /// The connections of all ports that have not sent a byte yet. They may use half of the limit. Beyond that, the
+    /// oldest one is closed, so that active clients can connect.
+    pub fn silent(&self) -> Arc<Incomplete> {
+        self.0.silent.clone()
+    }
+
+    /// Adds a connection. `None` if there are too many, which is logged and counted.
+    pub fn enter(&self) -> Option<Connection> {
+        let shared = &self.0;
+        let more = |open| (open < shared.max).then_some(open + 1);
+        if shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok() {
+            let shared = shared.clone();
+            let stalled = watch::Sender::new(false);
+            return Some(Connection {
+                shared,
+                stalled,
+                responses: PendingResponses::default(),
+                login_attempts: AtomicU64::new(0),
+                permits: Mutex::default(),
+            });
+        }
+        shared.refused.fetch_add(1, Ordering::Relaxed);
+        if let Some(suppressed) = shared.warnings.take() {
+            let max = shared.max;
+            tracing::warn!(max, suppressed, "refused a client connection: too many are open");
+        }
+        None
+    }
+
+    pub fn open(&self) -> usize {
+        self.0.open.load(Ordering::Relaxed)
+    }
+
+    pub fn max(&self) -> usize {
+        self.0.max
+    }
+
+    pub fn refused(&self) -> u64 {
+        self.0.refused.load(Ordering::Relaxed)
+    }
+
+    /// The number of refused connections since the last call.
+    pub fn take_refused(&self) -> u64 {
+        let refused = self.refused();
+        refused.saturating_sub(self.0.taken.fetch_max(refused, Ordering::Relaxed))
+    }
+
+    pub fn stalled(&self) -> u64 {
+        self.0.stalled.load(Ordering::Relaxed)
+    }
+}
+
+impl Connection {
+    /// For calls without a connection.
+    pub fn none() -> Self {
+        Connections::new(1).enter().expect("the limit allows one")
+    }
+
+    /// Closes the connection, because its client does not read and others need the memory.
+    pub(crate) fn close_stalled(&self) {
+        if self.stalled.send_replace(true) {
+            return;
+        }
+        self.shared.stalled.fetch_add(1, Ordering::Relaxed);
+        if let Some(suppressed) = self.shared.warnings.take() {
+            tracing::warn!(
+                suppressed,
+                "closing a client connection: the client does not read its responses, or does not finish its requests"
+            );
+        }
+    }
+
+    /// Raised when the connection must be closed.
+    pub fn stalled(&self) -> Flag {
+        Flag::of(&self.stalled)
+    }
+}
+
+impl Default for Connections {
+    fn default() -> Self {
+        Connections::new(DEFAULT_MAX)
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.shared.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Connections;
+
+    #[test]
+    fn a_closed_connection_frees_its_slot() {
+        let connections = Connections::new(2);
+        let permits = [connections.enter(), connections.enter()];
+        assert!(permits.iter().all(Option::is_some) && connections.enter().is_none());
+        assert_eq!((connections.open(), connections.refused()), (2, 1));
+        drop(permits);
+        assert!(connections.enter().is_some());
+        assert_eq!(connections.open(), 0);
+    }
+}

@@ -1,0 +1,155 @@
+//! Response bodies.
+
+use super::{Code, Status};
+use crate::client::Open;
+use crate::counters::{Counters, Method};
+use crate::request_trace::RequestTrace;
+use http::{HeaderMap, HeaderValue};
+use http_body::{Frame, SizeHint};
+use quorate_types::Bytes;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+use tokio::sync::mpsc;
+
+/// A response body.
+pub enum Body {
+    /// A body with at most one frame.
+    Whole(Option<Bytes>),
+    /// The message of a unary call, followed by its status.
+    Unary {
+        /// The message with its prefix, until it was sent.
+        frame: Option<Bytes>,
+        /// The status, until it was sent.
+        trailers: Option<HeaderMap>,
+    },
+    /// The messages of a stream from its task, followed by its status.
+    Stream {
+        /// Messages with their prefixes; an error is the status.
+        frames: mpsc::Receiver<Result<Bytes, Status>>,
+        /// Counts the end of the call. Taken when the status was sent.
+        handled: Option<Handled>,
+    },
+    /// A converted body.
+    Generated(Generated),
+}
+
+pub type Generated = Pin<Box<dyn http_body::Body<Data = Bytes, Error = Infallible> + Send>>;
+
+/// Counts a call when it ends. If it is dropped without a status, the client has canceled the call.
+pub struct Handled {
+    counters: Arc<Counters>,
+    method: Method,
+    code: Code,
+    started: Instant,
+    /// The call's span, if it is traced.
+    trace: Option<RequestTrace>,
+    /// Counts the call for its client.
+    _open: Open,
+}
+
+impl Handled {
+    pub(crate) fn new(counters: Arc<Counters>, method: Method, open: Open) -> Self {
+        counters.started(method);
+        Handled { counters, method, code: Code::Cancelled, started: Instant::now(), trace: None, _open: open }
+    }
+
+    /// Also ends the call's span.
+    pub(crate) fn traced(mut self, trace: Option<RequestTrace>) -> Self {
+        self.trace = trace;
+        self
+    }
+
+    pub fn with(mut self, code: Code) {
+        self.code = code;
+        if let Some(trace) = &mut self.trace {
+            trace.set_code(code);
+        }
+    }
+
+    pub fn sent(&self, len_bytes: usize) {
+        self.counters.sent(len_bytes);
+    }
+}
+
+impl Drop for Handled {
+    fn drop(&mut self) {
+        self.counters.handled(self.method, self.code, self.started.elapsed());
+    }
+}
+
+/// The trailers of a successful call.
+pub(crate) fn ok_trailers() -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert("grpc-status", HeaderValue::from_static("0"));
+    trailers
+}
+
+fn trailers(status: Result<(), Status>) -> HeaderMap {
+    let Err(status) = status else { return ok_trailers() };
+    let mut trailers = HeaderMap::new();
+    write_status(&status, &mut trailers);
+    trailers
+}
+
+/// Writes a status into headers or trailers.
+pub(crate) fn write_status(status: &Status, headers: &mut HeaderMap) {
+    if status.add_header(headers).is_err() {
+        // If the text is not valid in a header, only the code is sent.
+        headers.insert("grpc-status", HeaderValue::from(status.code() as i32));
+    }
+}
+
+impl http_body::Body for Body {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let frame = match self.get_mut() {
+            Body::Generated(body) => return body.as_mut().poll_frame(context),
+            Body::Whole(bytes) => bytes.take().map(Frame::data),
+            Body::Unary { frame, trailers, .. } => {
+                frame.take().map(Frame::data).or_else(|| trailers.take().map(Frame::trailers))
+            }
+            Body::Stream { handled: None, .. } => None,
+            Body::Stream { frames, handled } => match ready!(frames.poll_recv(context)) {
+                Some(Ok(bytes)) => {
+                    handled.iter().for_each(|handled| handled.sent(bytes.len()));
+                    Some(Frame::data(bytes))
+                }
+                end => {
+                    let status = end.map_or(Ok(()), |end| end.map(drop));
+                    if let Some(handled) = handled.take() {
+                        handled.with(status.as_ref().map_or_else(Status::code, |()| Code::Ok));
+                    }
+                    Some(Frame::trailers(trailers(status)))
+                }
+            },
+        };
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Body::Whole(bytes) => bytes.is_none(),
+            Body::Unary { frame, trailers, .. } => frame.is_none() && trailers.is_none(),
+            Body::Stream { handled, .. } => handled.is_none(),
+            Body::Generated(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Body::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Body::Unary { frame, trailers: None, .. } => {
+                SizeHint::with_exact(frame.as_ref().map_or(0, |frame| frame.len() as u64))
+            }
+            _ => SizeHint::default(),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What the ports of a node share of its monitor.
+
+use quorate_health::{Finding, Health, NodeStatus, Tracker};
+use quorate_membership::Withheld;
+use quorate_types::{Lock, NodeId};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
+
+/// The health of a node and its cluster. The ports of a node share it.
+#[derive(Default)]
+pub struct Monitor {
+    pub tracker: Mutex<Tracker>,
+    /// Held by the port that observes the node.
+    pub observing: tokio::sync::Mutex<()>,
+    /// Held by the port that drives the repair.
+    pub repairing: tokio::sync::Mutex<()>,
+    pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
+    pub collected: tokio::sync::Mutex<Option<Arc<Collected>>>,
+    /// Finding this out can take long, because it resolves names.
+    pub is_exposed: OnceLock<bool>,
+}
+
+/// The state of the cluster at one moment.
+pub struct Collected {
+    pub at: Instant,
+    pub own: NodeStatus,
+    /// Of the other members that have responded.
+    pub others: Vec<NodeStatus>,
+    pub health: Health,
+}
+
+impl fmt::Debug for Monitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Monitor").finish_non_exhaustive()
+    }
+}
+
+impl Monitor {
+    /// Whether this node had such a finding when it last observed itself.
+    pub fn has_finding(&self, is_wanted: impl Fn(&Finding) -> bool) -> bool {
+        self.tracker.hold().findings().iter().any(is_wanted)
+    }
+}

@@ -1,0 +1,17 @@
+//! The overview of the cluster, which all readers share.
+
+use quorate_types::Bytes;
+use std::time::Instant;
+use tokio::sync::Mutex;
+
+/// The newest overview. All readers share it, so more readers cost almost nothing.
+#[derive(Default)]
+pub struct Overviews(pub Mutex<Option<EncodedOverview>>);
+
+/// JSON in one line. Only root sees the names of keys.
+pub struct EncodedOverview {
+    /// When its statuses were collected.
+    pub at: Instant,
+    pub for_root: Bytes,
+    pub for_others: Bytes,
+}

@@ -1,0 +1,740 @@
+//! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
+
+use super::Inner;
+use super::databases::{DatabaseSet, Databases};
+use super::own_shards::own_shards;
+use super::rights::Identity;
+use super::seen::SeenKeyspaces;
+use crate::access;
+use crate::audit;
+use crate::passwords::{Claim, PASSWORD_TIMEOUT};
+use crate::session::Seen;
+use quorate_driver::{
+    AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
+    RoutedResponse, audit_name,
+};
+use quorate_kv::{Auth, By, Need, User};
+use quorate_node::RefusalCause;
+use quorate_node::declaration::{DATABASES_MAX, Data, Level};
+use quorate_redis_data::pubsub::{Message, Topic};
+use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
+use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session};
+use quorate_resp::Reply;
+use quorate_types::{Bytes, GroupId};
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
+/// How often a paused client checks whether it may continue.
+const RESUME_INTERVAL: Duration = Duration::from_millis(100);
+/// The user name while access control is disabled.
+const ANYBODY: &str = "default";
+
+pub struct RedisSession {
+    pub(super) store: Arc<Inner>,
+    client: u64,
+    /// The client's address.
+    address: IpAddr,
+    identity: Identity,
+    /// The keyspaces for whose quotas the connection counts.
+    permits: ConnectionPermits,
+    /// The number of login attempts that have not succeeded, for [`Claim`].
+    login_attempts: AtomicU64,
+    /// As of the last request. `seen` refers to the positions of its keyspaces.
+    pub(super) databases: Arc<Databases>,
+    seen: SeenKeyspaces,
+    /// The client's quorum, which overrides the declared one in keyspaces without a leader.
+    quorum: Quorum,
+    /// The maximum staleness of reads that the client requests in keyspaces with a leader.
+    max_staleness: Option<Duration>,
+    lists_only_own_shards: bool,
+}
+
+impl RedisSession {
+    pub(super) fn new(store: Arc<Inner>, client: &Client) -> RedisSession {
+        let user = client.certificate_name.as_deref();
+        RedisSession { client: client.id, ..RedisSession::of(store, user, client.address.ip()) }
+    }
+
+    /// A session for this user, and for a client that never blocks.
+    pub(super) fn of(store: Arc<Inner>, user: Option<&str>, address: IpAddr) -> RedisSession {
+        let users = store.rules.local_view();
+        let identity = user.map(|name| Identity::of(users.auth(), name)).unwrap_or_default();
+        let databases = store.databases(&identity.homes(users.auth()));
+        let seen = SeenKeyspaces::new(databases.keyspaces.len());
+        RedisSession {
+            store,
+            client: 0,
+            address,
+            identity,
+            permits: ConnectionPermits::default(),
+            login_attempts: AtomicU64::new(0),
+            databases,
+            seen,
+            quorum: Quorum::default(),
+            max_staleness: None,
+            lists_only_own_shards: false,
+        }
+    }
+
+    /// Whether `check` holds for the user's rights in the keyspace with this id.
+    fn has_rights(&self, id: GroupId, check: impl FnOnce(&Rights) -> bool) -> bool {
+        let keyspace = self.databases.keyspaces.iter().find(|keyspace| keyspace.id() == id);
+        self.identity.has(self.store.rules.local_view().auth(), &self.databases, keyspace, check)
+    }
+
+    fn audit_event(&self, action: &str, database: u16, targets: Vec<String>) -> AuditEvent {
+        AuditEvent {
+            user: self.identity.login.as_ref().map(|login| login.user.clone()),
+            from: self.address.to_canonical().to_string(),
+            action: action.to_uppercase(),
+            keyspace: self.databases.get(database).map(|keyspace| keyspace.name().to_owned()),
+            targets,
+            outcome: String::new(),
+        }
+    }
+
+    fn command_event(&self, command: &Command) -> AuditEvent {
+        let keys = command.keys().map(|key| audit_name(key)).collect();
+        self.audit_event(command.spec().name, command.database(), keys)
+    }
+
+    /// The commands of a request that the audit log records, with their positions.
+    fn begin_audit(&self, keyspace: &Keyspace, request: &Request) -> Vec<(usize, audit::Pending)> {
+        let setting = keyspace.declaration().audit;
+        let pending = |(position, command)| {
+            let kind = audit::of_command(command, setting)?;
+            Some((position, audit::Pending::new(&self.store.handle, kind, self.command_event(command))))
+        };
+        request.commands().iter().enumerate().filter_map(pending).collect()
+    }
+
+    /// Counts requests and this connection for the quotas of a keyspace.
+    async fn check_quotas(
+        &mut self,
+        keyspace_index: usize,
+        requests: usize,
+    ) -> Result<GroupId, CommandFailure> {
+        let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
+        let Err(quota) = keyspace.admit(&mut self.permits, requests) else { return Ok(keyspace.id()) };
+        Box::pin(keyspace.pace_refusal(requests)).await;
+        Err(CommandFailure::OverQuota(quota))
+    }
+
+    /// What the session has seen of a database, if its keyspace has no leader and other nodes may lack any of it.
+    pub fn seen_updates(&self, database: u16) -> Seen {
+        let keyspace_index = self.databases.index(database);
+        self.seen
+            .of_leaderless(keyspace_index, self.databases.get(database).map(Keyspace::id).unwrap_or_default())
+    }
+
+    /// The session continues another one, which has seen this.
+    pub fn resume_from(&mut self, seen: &Seen) {
+        self.follow_catalog();
+        self.seen.resume(&self.store.handle, &self.databases.keyspaces, seen);
+    }
+
+    /// Uses the newest catalog of this node.
+    fn follow_catalog(&mut self) {
+        if self.databases.generation != self.store.handle.generation() {
+            self.move_to(&self.homes());
+        }
+    }
+
+    fn move_to(&mut self, homes: &Homes) {
+        let before = std::mem::replace(&mut self.databases, self.store.databases(homes));
+        self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
+    }
+
+    /// Whether the catalog of this node may be too old to decide which keyspace gets `request`.
+    fn needs_catalog(&self, request: &Request) -> bool {
+        // Database 0 changes hands only when all members know it.
+        self.databases.at_risk(request).contains_other_than_zero()
+            || request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
+    }
+
+    async fn update_catalog(&mut self, request: &Request) -> Result<(), RequestFailure> {
+        if request.commands().iter().any(|command| self.databases.get(command.database()).is_none()) {
+            self.store.handle.sync_catalog().await?;
+        } else {
+            self.are_still_selected(self.databases.at_risk(request)).await?;
+        }
+        self.follow_catalog();
+        Ok(())
+    }
+
+    /// Whether these databases are still in the keyspaces that this session knows.
+    async fn are_still_selected(&self, databases: DatabaseSet) -> Result<bool, RequestFailure> {
+        for number in databases.iter() {
+            let Some(keyspace) = self.databases.get(number) else { continue };
+            if !self.store.handle.is_still_selected(number, keyspace).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys from the replies.
+    async fn execute_in(
+        &mut self,
+        keyspace_index: usize,
+        mut request: Request,
+    ) -> Result<Response, CommandFailure> {
+        let id = self.check_quotas(keyspace_index, request.commands().len().max(1)).await?;
+        let keyspace = &self.databases.keyspaces[keyspace_index];
+        let users = self.store.rules.local_view();
+        let rights =
+            users.auth().is_enabled().then(|| self.identity.rights(users.auth(), &self.databases, keyspace));
+        let mut listing = Vec::new();
+        let mut scripts = Vec::new();
+        if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
+            (&rights, &mut request)
+        {
+            let is_limited = !rights.has_all(false);
+            for (position, command) in commands.iter_mut().enumerate() {
+                scripts.extend(command.runs_script().then(|| (position, command.clone())));
+                listing.extend((is_limited && command.lists_keys()).then_some(position));
+                rights.restrict(command);
+            }
+        }
+        let quota_bytes = keyspace.declaration().quota_bytes;
+        if let Request::Transaction { watched, .. } = &mut request {
+            bind(watched, id);
+        }
+        let is_transaction = matches!(request, Request::Transaction { .. });
+        let audited = if request.is_read() { Vec::new() } else { self.begin_audit(keyspace, &request) };
+        let mut response = self.send(keyspace_index, request).await;
+        let replies = match &mut response {
+            Ok(Response::Watching(watched)) => {
+                bind(watched, id);
+                return response;
+            }
+            Ok(Response::Replies(replies)) => replies,
+            Err(failure) => {
+                audited
+                    .into_iter()
+                    .for_each(|(_, pending)| pending.end(Some(audit::outcome_of(&failure.reply()))));
+                return response;
+            }
+        };
+        if let Some(quota) = quota_bytes {
+            replies.iter_mut().for_each(|reply| name_quota(reply, quota.0));
+        }
+        let replies = match &mut replies[..] {
+            [Reply::Array(replies)] if is_transaction => replies,
+            // It was not executed.
+            _ if is_transaction => &mut [][..],
+            replies => replies,
+        };
+        audited
+            .into_iter()
+            .for_each(|(position, pending)| pending.end(replies.get(position).map(audit::outcome_of)));
+        for position in listing {
+            rights.iter().zip(replies.get_mut(position)).for_each(|(rights, reply)| rights.filter(reply));
+        }
+        for (position, script) in scripts {
+            if let Some(reply @ Reply::Error(text)) = replies.get(position)
+                && text.starts_with(b"NOPERM")
+            {
+                self.audit_refusal(&script, reply);
+            }
+        }
+        response
+    }
+
+    fn audit_refusal(&self, command: &Command, reply: &Reply) {
+        let event = || AuditEvent { outcome: audit::outcome_of(reply), ..self.command_event(command) };
+        self.store.handle.audit().record(AuditKind::Refusal, event);
+    }
+
+    /// Executes a request in one keyspace, which shows at least what the session has seen there.
+    async fn send(&mut self, keyspace_index: usize, request: Request) -> Result<Response, CommandFailure> {
+        let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
+        let level = keyspace.level();
+        let is_read = request.is_read();
+        let at_risk = self.databases.at_risk(&request);
+        let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
+        let max_staleness = self.max_staleness.filter(|_| is_read);
+        if max_staleness.is_some() && !level.has_leader() {
+            return Err(CommandFailure::StalenessUnknown);
+        }
+        let only_shards = match self.lists_only_own_shards {
+            true => own_shards(&self.store.handle, keyspace, &request).await?,
+            false => None,
+        };
+        let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);
+        let waiting = request.waiting().filter(|_| level.has_leader());
+        let may_wait = waiting.is_some();
+        let (unblocked, _blocked) = may_wait.then(|| self.store.waiting.enter(self.client)).unzip();
+        let Quorum { reads, writes } = self.quorum;
+        let options = RedisOptions {
+            quorum: quorate_node::Quorum { reads, writes },
+            unblocked,
+            only_shards,
+            // A token has no positions of shards. Only a linearizable read certainly shows what its session has seen.
+            max_staleness: max_staleness.filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
+            ..self.seen.options(keyspace_index, level)
+        };
+        let name = name(&request);
+        let len_bytes = request.len_bytes();
+        let begun = Instant::now();
+        let response = {
+            let response = pin!(keyspace.execute_redis(request, options));
+            match may_wait {
+                true => Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await,
+                false => response.await,
+            }
+        };
+        if !may_wait {
+            self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
+        }
+        let RoutedResponse { mut body, seen, failures } = response.map_err(explain)?;
+        let may_have_moved = at_risk.contains_other_than_zero()
+            || at_risk.contains(0) && self.databases.generation != self.store.handle.generation();
+        if may_have_moved && Box::pin(self.are_still_selected(at_risk)).await != Ok(true) {
+            // The write may be in a database that another keyspace hides now.
+            return Err(RequestFailure::TimedOut.into());
+        }
+        self.seen.note_position(keyspace_index, seen);
+        if let Response::Replies(replies) = &mut body {
+            failures.into_iter().for_each(|(position, failure)| replies[position] = explain(failure).reply());
+        }
+        Ok(body)
+    }
+
+    /// Checks whether the user may run the command, and whether there is space for it.
+    fn check(&self, auth: &Auth, command: &Command) -> Result<(), CommandFailure> {
+        self.identity.permit(auth, &self.databases, command)?;
+        if !command.spec().may_take_memory() {
+            return Ok(());
+        } else if self.store.handle.disk_is_low() {
+            return Err(CommandFailure::DiskAlmostFull);
+        }
+        let keyspace = self.databases.get(command.database());
+        keyspace
+            .map_or(Ok(()), |keyspace| keyspace.admit_growth(command.len_bytes()))
+            .map_err(CommandFailure::OverQuota)
+    }
+
+    /// Like [`RedisSession::check`], but records a refusal. The command must also need only one keyspace.
+    ///
+    /// # Errors
+    /// The error reply.
+    fn admit(&self, auth: &Auth, command: &Command) -> Result<(), Reply> {
+        let Err(failure) = self.check(auth, command) else { return self.check_other_database(command) };
+        let keyspace = self.databases.get(command.database()).unwrap_or(&self.store.rules);
+        let reply = failure.reply();
+        match failure {
+            CommandFailure::DiskAlmostFull => keyspace.count_refusals(RefusalCause::Disk, 1),
+            CommandFailure::OverQuota(_) => keyspace.count_refusals(RefusalCause::Quota, 1),
+            CommandFailure::Failed(_) => {}
+            _ => self.audit_refusal(command, &reply),
+        }
+        Err(reply)
+    }
+
+    /// Checks whether the user may learn that these keys have changed.
+    fn may_watch<'a>(
+        &self,
+        auth: &Auth,
+        mut keys: impl Iterator<Item = (u16, &'a Bytes)>,
+    ) -> Result<(), CommandFailure> {
+        let may_read = |(database, key): (u16, &Bytes)| {
+            self.identity
+                .has(auth, &self.databases, self.databases.get(database), |rights| rights.may_read(key))
+        };
+        keys.all(may_read).then_some(()).ok_or(CommandFailure::KeyNotPermitted)
+    }
+
+    fn check_other_database(&self, command: &Command) -> Result<(), Reply> {
+        let keyspace_index = |number| {
+            Some(self.databases.index(u16::try_from(number).ok().filter(|number| *number < DATABASES_MAX)?))
+        };
+        let here = self.databases.index(command.database());
+        match command.other_database().and_then(keyspace_index) {
+            Some(there) if there != here => Err(Reply::error(
+                "ERR that database is in another keyspace: read the value and write it there instead",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the command is allowed, and belongs to this keyspace.
+    fn is_for(&self, keyspace_index: usize, auth: &Auth, command: &Command) -> bool {
+        self.databases.index(command.database()) == keyspace_index
+            && self.check(auth, command).is_ok()
+            && self.check_other_database(command).is_ok()
+    }
+
+    /// Executes commands in order, with one request for successive commands of a keyspace. Commands without permission
+    /// are rejected, and the others are executed.
+    async fn execute_commands(
+        &mut self,
+        auth: &Auth,
+        commands: Vec<Command>,
+    ) -> Result<Response, CommandFailure> {
+        let keyspace_index = self.databases.index(commands.first().map_or(0, Command::database));
+        if commands.iter().all(|command| self.is_for(keyspace_index, auth, command)) {
+            return self.execute_in(keyspace_index, Request::Commands(commands)).await;
+        }
+        let count = commands.len();
+        let mut replies = Vec::with_capacity(count);
+        let mut rest = commands.into_iter().peekable();
+        let mut reply_budget = None::<ReplyBudget>;
+        while let Some(first) = rest.next() {
+            if let Some(refusal) = self.admit(auth, &first).err().or_else(|| reply_budget.as_ref()?.refusal())
+            {
+                replies.push(refusal);
+                continue;
+            }
+            let keyspace_index = self.databases.index(first.database());
+            let mut chunk = vec![first];
+            while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, auth, next)) {
+                chunk.push(next);
+            }
+            let chunk_len = chunk.len();
+            match self.execute_in(keyspace_index, Request::Commands(chunk)).await {
+                Ok(Response::Replies(mut some)) => {
+                    if rest.peek().is_some() {
+                        let reply_budget =
+                            reply_budget.get_or_insert_with(|| self.store.rules.reply_budget());
+                        some.iter_mut().for_each(|reply| reply_budget.keep(reply));
+                    }
+                    let are_all = some.len() == chunk_len;
+                    replies.extend(some);
+                    if !are_all {
+                        break;
+                    }
+                }
+                Ok(_) => unreachable!("commands have replies"),
+                Err(failure) => {
+                    // Earlier commands are done, and later ones are not started.
+                    replies.resize(count, failure.reply());
+                    break;
+                }
+            }
+        }
+        Ok(Response::Replies(replies))
+    }
+
+    /// Executes commands that take effect atomically, which must be in one keyspace.
+    async fn execute_transaction(
+        &mut self,
+        auth: &Auth,
+        watched: Vec<Watched>,
+        commands: Vec<Command>,
+    ) -> Result<Response, CommandFailure> {
+        if let Some(refusal) = commands.iter().find_map(|command| self.admit(auth, command).err()) {
+            return Ok(Response::Replies(vec![refusal]));
+        }
+        let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
+        let mut keyspace_indexes = databases.map(|database| self.databases.index(database));
+        let keyspace_index = keyspace_indexes.next().unwrap_or(self.databases.index(0));
+        if keyspace_indexes.any(|other| other != keyspace_index) {
+            let text = "ERR a transaction cannot use databases of different keyspaces";
+            return Ok(Response::Replies(vec![Reply::error(text)]));
+        }
+        let growth =
+            commands.iter().filter(|command| command.spec().may_take_memory()).map(Command::len_bytes).sum();
+        if let Some(keyspace) = self.databases.keyspaces.get(keyspace_index).filter(|_| growth > 0) {
+            let admitted = keyspace
+                .admit_growth(growth)
+                .inspect_err(|_| keyspace.count_refusals(RefusalCause::Quota, 1));
+            admitted.map_err(CommandFailure::OverQuota)?;
+        }
+        self.execute_in(keyspace_index, Request::Transaction { watched, commands }).await
+    }
+}
+
+/// Adds the quota to an error that names only `maxmemory`, as in Redis. Clients recognize its beginning.
+fn name_quota(reply: &mut Reply, quota_bytes: u64) {
+    if let Reply::Error(text) = reply
+        && text.ends_with(b"'maxmemory'.")
+    {
+        let advice =
+            format!(" The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes");
+        *text = [&text[..], advice.as_bytes()].concat().into();
+    }
+}
+
+/// The request's name in the slow log.
+fn name(request: &Request) -> &'static str {
+    match request {
+        Request::Commands(commands) => commands.first().map_or("", |command| command.spec().name),
+        Request::Transaction { .. } => "exec",
+        _ => "other",
+    }
+}
+
+impl Session for RedisSession {
+    fn user(&self) -> Option<&str> {
+        let users = self.store.rules.local_view();
+        let login = self.login().filter(|_| self.identity.user(users.auth()).is_some());
+        if users.auth().is_enabled() { login.map(|login| &*login.user) } else { Some(ANYBODY) }
+    }
+
+    fn login(&self) -> Option<&Login> {
+        self.identity.login.as_ref()
+    }
+
+    fn permit(&self, command: &Command) -> Result<(), CommandFailure> {
+        self.identity.permit(self.store.rules.local_view().auth(), &self.databases, command)
+    }
+
+    fn may_administer(&self) -> bool {
+        let users = self.store.rules.local_view();
+        !users.auth().is_enabled() || self.identity.user(users.auth()).is_some_and(User::is_root)
+    }
+
+    fn may_dump(&self, database: u16) -> bool {
+        // The dump is of the keyspace that has the database now.
+        let users = self.store.rules.local_view();
+        let databases = self.store.databases(&self.databases.homes);
+        self.identity.has(users.auth(), &databases, databases.get(database), |rights| rights.has_all(false))
+    }
+
+    fn is_tenant(&self) -> bool {
+        self.identity.user(self.store.rules.local_view().auth()).is_some_and(User::is_tenant)
+    }
+
+    fn homes(&self) -> Homes {
+        self.databases.homes.clone()
+    }
+
+    fn first_database(&self) -> u16 {
+        self.databases.first()
+    }
+
+    async fn enter(&mut self, keyspace: &str) -> Result<(), CommandFailure> {
+        // This comes first, so that the response is the same whether or not the keyspace exists.
+        let users = self.store.rules.local_view();
+        let handle = &self.store.handle;
+        let by = self
+            .user()
+            .map(|name| By::User { name: name.to_owned(), auth_revision: users.auth().revision() });
+        let permitted =
+            users.permit_with(users.auth(), by.as_ref(), access::scope(handle, keyspace), &[Need::Admitted]);
+        permitted.map_err(|_| CommandFailure::KeyspaceNotPermitted)?;
+        if handle.find_keyspace(keyspace).await?.is_none_or(|found| found.data() != Data::Redis) {
+            return Err(RequestFailure::NoKeyspace.into());
+        }
+        self.move_to(&Homes::new([keyspace.to_owned()].into()));
+        Ok(())
+    }
+
+    async fn use_channels(&mut self, database: u16) -> Result<GroupId, CommandFailure> {
+        self.follow_catalog();
+        if self.databases.get(database).is_none() {
+            self.store.handle.sync_catalog().await?;
+            self.follow_catalog();
+        }
+        let id = self.databases.get(database).ok_or(RequestFailure::NoKeyspace)?.id();
+        if !self.has_rights(id, |rights| !rights.is_empty()) {
+            return Err(CommandFailure::ChannelNotPermitted);
+        }
+        self.check_quotas(self.databases.index(database), 1).await
+    }
+
+    fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
+        let is_denial = |text: &Bytes| text.starts_with(b"NOPERM") || text.starts_with(b"NOAUTH");
+        let kind = match name {
+            _ if matches!(reply, Some(Reply::Error(text)) if is_denial(text)) => AuditKind::Refusal,
+            "client|pause" | "client|unpause" | "config|set" | "monitor" => AuditKind::Change,
+            "client|kill" | "sync" => AuditKind::Keyspace,
+            _ => return,
+        };
+        self.store.handle.audit().record(kind, || {
+            let settings = arguments.iter().skip(2).step_by(2).filter(|_| name == "config|set");
+            let event = self.audit_event(
+                &name.replace('|', " "),
+                database,
+                settings.map(|name| audit_name(name)).collect(),
+            );
+            AuditEvent { outcome: audit::outcome_of(reply.unwrap_or(&Reply::OK)), ..event }
+        });
+    }
+
+    fn may_subscribe(&self, topic: &Topic) -> bool {
+        self.has_rights(topic.keyspace, |rights| rights.may_subscribe(topic))
+    }
+
+    fn may_publish(&self, message: &Message) -> bool {
+        self.has_rights(message.keyspace, |rights| rights.may_write(&message.channel))
+    }
+
+    fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address> {
+        let is_current = self.databases.generation == self.store.handle.generation();
+        let newest = (!is_current).then(|| self.store.databases(&self.databases.homes));
+        let keyspace = newest.as_ref().unwrap_or(&self.databases).get(database)?.route(key);
+        let may_be_stale = keyspace.level() != Level::Linearizable || self.max_staleness.is_some();
+        if is_read && may_be_stale {
+            return None;
+        }
+        let leader = keyspace.status().borrow().leader;
+        let Some(leader) = leader else { return self.store.address_beyond_minority(&keyspace) };
+        (leader != self.store.handle.node_id()).then(|| self.store.address(leader)).flatten()
+    }
+
+    fn list_only_own_shards(&mut self, is_limited: bool) {
+        self.lists_only_own_shards = is_limited;
+    }
+
+    async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {
+        let view = self.store.rules.local_view();
+        let auth = view.auth();
+        if !auth.is_enabled() {
+            return Err(AuthFailure::NotRequired);
+        }
+        let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
+            return Err(AuthFailure::Wrong);
+        };
+        let hash = auth.user(name).and_then(|user| user.password_hash.clone());
+        let claimed = Claim { user: name, address: self.address, attempts: &self.login_attempts };
+        match self.store.passwords.matches(claimed, password.to_owned(), hash, PASSWORD_TIMEOUT).await {
+            Ok(true) => {
+                let identity = Identity::of(auth, name);
+                let homes = identity.homes(auth);
+                // Idle connections of a tenant count, too.
+                if let Some(home) =
+                    self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
+                    && let Err(quota) = home.admit(&mut self.permits, 0)
+                {
+                    home.pace_refusal(1).await;
+                    return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
+                }
+                self.identity = identity;
+                self.move_to(&homes);
+                Ok(())
+            }
+            Ok(false) => {
+                // An unknown name may be a password in the wrong field.
+                let user = auth.user(name).map(|_| name.to_owned());
+                tracing::info!(user, "login failed: wrong password");
+                let keyspace = None;
+                let outcome = "WRONGPASS".to_owned();
+                let event =
+                    || AuditEvent { user, keyspace, outcome, ..self.audit_event("auth", 0, Vec::new()) };
+                self.store.handle.audit().record(AuditKind::Refusal, event);
+                Err(AuthFailure::Wrong)
+            }
+            Err(_) => Err(AuthFailure::CommandFailure(RequestFailure::Overloaded.into())),
+        }
+    }
+
+    async fn wait_for_replicas(&mut self, database: u16, copies: usize, timeout: Option<Duration>) -> usize {
+        let keyspace_index = self.databases.index(database);
+        let until = timeout.map(|timeout| Instant::now() + timeout);
+        loop {
+            let left = until.map(|until| until.saturating_duration_since(Instant::now()));
+            let Some(keyspace) = self.databases.keyspaces.get(keyspace_index) else { return 0 };
+            let copied = keyspace.wait_for_replicas(self.seen.position(keyspace_index), copies, left).await;
+            let is_over = left.is_some_and(|left| left.is_zero()) || keyspace.level().has_leader();
+            match copied {
+                Ok(copied) if copied >= copies || is_over => return copied,
+                Ok(_) => {}
+                Err(_) => return 0,
+            }
+        }
+    }
+
+    fn quorum(&mut self) -> &mut Quorum {
+        &mut self.quorum
+    }
+
+    fn max_staleness(&mut self) -> &mut Option<Duration> {
+        &mut self.max_staleness
+    }
+
+    async fn token(&mut self) -> Result<Bytes, CommandFailure> {
+        self.follow_catalog();
+        let seen = self.seen.for_token(&self.databases.keyspaces).await?;
+        Ok(Bytes::copy_from_slice(seen.token(self.store.handle.cluster_id()).as_bytes()))
+    }
+
+    fn resume(&mut self, token: &[u8]) -> Result<(), Reply> {
+        let seen = Seen::decode(token, self.store.handle.cluster_id());
+        self.resume_from(&seen.map_err(|bad| Reply::error(format!("ERR {bad}")))?);
+        Ok(())
+    }
+
+    async fn execute(&mut self, mut request: Request) -> Result<Response, CommandFailure> {
+        if let Request::Commands(commands) | Request::Transaction { commands, .. } = &mut request
+            && self.store.handle.disk_is_low()
+        {
+            commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
+        }
+        if let Request::Requeue { command, .. } = &request {
+            // This needs no permission: the user may have lost it, and must not keep what was taken.
+            return self.send(self.databases.index(command.database()), request).await;
+        }
+        while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
+            tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
+        }
+        self.follow_catalog();
+        if self.needs_catalog(&request) {
+            Box::pin(self.update_catalog(&request)).await?;
+        }
+        let view = self.store.rules.local_view();
+        let auth = view.auth();
+        match request {
+            Request::Commands(commands) => self.execute_commands(auth, commands).await,
+            Request::Watch(keys) => {
+                self.may_watch(auth, keys.iter().map(|(database, key)| (*database, key)))?;
+                let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
+                self.execute_in(keyspace_index, Request::Watch(keys)).await
+            }
+            Request::Transaction { watched, commands } => {
+                self.may_watch(auth, watched.iter().map(|watched| (watched.database, &watched.key)))?;
+                self.execute_transaction(auth, watched, commands).await
+            }
+            Request::Requeue { .. } => unreachable!("it was executed above"),
+        }
+    }
+}
+
+/// Converts a failure to the client's error. `may_be_ahead`: the node may lack what the session has seen.
+fn explain(
+    failure: RequestFailure,
+    keyspace: &Keyspace,
+    is_read: bool,
+    requested: Option<Duration>,
+    may_be_ahead: bool,
+) -> CommandFailure {
+    let max_staleness = requested.or(keyspace.max_staleness().filter(|_| is_read));
+    let lacks_leader = |shard: Keyspace| shard.status().borrow().leader.is_none();
+    let has_no_leader = || keyspace.level().has_leader() && keyspace.shards().any(lacks_leader);
+    match (failure, max_staleness) {
+        (
+            RequestFailure::NotApplied | RequestFailure::NoLeader | RequestFailure::NoMajority,
+            Some(max_staleness),
+        ) => CommandFailure::TooStale { max_staleness },
+        (RequestFailure::NoKeyspace, _) => CommandFailure::KeyspaceReplaced,
+        (RequestFailure::NotApplied, _) if may_be_ahead => CommandFailure::BehindSession,
+        (RequestFailure::NotApplied, _) if has_no_leader() => RequestFailure::NoLeader.into(),
+        (failure, _) => failure.into(),
+    }
+}
+
+/// Converts between the versions of a keyspace and those that the connection keeps. So they match no version in another
+/// keyspace, and `EXEC` fails after a swap.
+fn bind(watched: &mut [Watched], keyspace: GroupId) {
+    watched.iter_mut().for_each(|watched| watched.epoch ^= u64::from(keyspace.0) << 32);
+}
+
+/// Waits for the response to a blocking command, which ends when its keyspace is dropped or swapped.
+async fn until_replaced(
+    store: &Inner,
+    client: u64,
+    keyspace: &Keyspace,
+    mut response: impl Future<Output = Result<RoutedResponse, RequestFailure>> + Unpin,
+) -> Result<RoutedResponse, RequestFailure> {
+    tokio::select! {
+        biased;
+        response = &mut response => return response,
+        () = keyspace.retired() => store.waiting.unblock(client),
+    };
+    // The shards of a purged keyspace do not respond.
+    let response = tokio::time::timeout(store.handle.timing().request_timeout(), response).await;
+    response.unwrap_or(Err(RequestFailure::NoKeyspace))
+}

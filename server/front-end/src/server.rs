@@ -1,0 +1,321 @@
+//! The state that all connections of a front end share.
+
+use crate::access::{Tokens, rights};
+use crate::budget::{Budget, Inbox, Outbox, Requests};
+use crate::client::{Client, Clients};
+use crate::command_keys::CommandKeys;
+use crate::connections::Connection;
+use crate::counters::{Counters, Method};
+use crate::flag::Flag;
+use crate::leadership::Leadership;
+use crate::limits::NodeLimits;
+use crate::options::ServerOptions;
+use crate::overviews::Overviews;
+use crate::passwords::{Claim, Passwords};
+use crate::redis::RedisStore;
+use crate::renewals::Renewals;
+use crate::sagas::NodeRecordStore;
+use crate::slow_log::SlowLog;
+use crate::tls::PeerIdentity;
+use quorate_archive::driver::{Bucket, Settings};
+use quorate_driver::{Handle, Keyspace, RequestOptions, Timing};
+use quorate_kv::{Command, Envelope};
+use quorate_membership::ClusterVersion;
+use quorate_node::ShardStatus;
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
+use quorate_types::{Lock, LogIndex, Term};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{AbortHandle, JoinSet};
+
+/// Maximum number of concurrent backups. Further ones are rejected.
+const SNAPSHOTS_MAX: usize = 2;
+/// Maximum number of calls that wait for a lock or an election, or observe one. Further ones are rejected.
+const WAITING_MAX: usize = 10_000;
+
+/// Each connection has a copy with its own client.
+#[derive(Clone)]
+pub struct Server {
+    pub handle: Handle,
+    pub options: Arc<ServerOptions>,
+    pub counters: Arc<Counters>,
+    /// Memory for large reads.
+    pub reads: Budget,
+    /// Memory for other single responses.
+    pub responses: Budget,
+    /// Memory for the messages of streams.
+    messages: Budget,
+    /// Memory for requests that do not arrive at once.
+    requests: Requests,
+    /// Memory for requests that are large when they are decoded.
+    pub decoded: Budget,
+    /// Memory for large responses of services.
+    pub records: Budget,
+    /// Memory for writes in progress.
+    pub writes: Budget,
+    pub(crate) slow: Arc<SlowLog>,
+    /// The client. Before there is a connection, this is a placeholder.
+    pub client: Arc<Client>,
+    clients: Arc<Clients>,
+    /// The client's connection. It counts as long as this exists.
+    pub connection: Arc<Connection>,
+    /// The client's address.
+    pub address: IpAddr,
+    pub tokens: Arc<Tokens>,
+    pub(crate) passwords: Arc<Passwords>,
+    /// A permit for each concurrent backup.
+    pub(crate) snapshots: Arc<Semaphore>,
+    /// A permit for each call that may wait for its turn.
+    pub waiting: Arc<Semaphore>,
+    pub idempotency: Arc<quorate_idempotency::Keys>,
+    pub command_keys: Arc<CommandKeys>,
+    pub limits: Arc<NodeLimits>,
+    pub overviews: Arc<Overviews>,
+    /// The bucket that restores read, with its connections.
+    pub bucket: Arc<Mutex<Option<OpenBucket>>>,
+    /// The keyspaces with Redis data.
+    pub redis: RedisStore,
+    default: Arc<Served>,
+    /// Access it with [`Server::keyspaces`].
+    keyspaces: Arc<Mutex<Keyspaces>>,
+    stopping: watch::Sender<bool>,
+}
+
+type OpenBucket = (Settings, Arc<Bucket>);
+
+/// A [generation](Handle::generation), and its keyspaces with etcd keys by name.
+type Keyspaces = (u64, Arc<BTreeMap<String, Arc<Served>>>);
+
+/// A keyspace with the state of this front end.
+pub struct Served {
+    pub keyspace: Keyspace,
+    pub leadership: Arc<Leadership>,
+    pub(crate) renewals: Renewals,
+    status: watch::Receiver<ShardStatus>,
+    /// Whether this front end is raising an alarm.
+    is_raising: AtomicBool,
+    /// The task that updates `leadership`.
+    observer: AbortHandle,
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.observer.abort();
+    }
+}
+
+/// Dropped when the alarm is active or could not be raised.
+struct AlarmGuard<'a>(&'a AtomicBool);
+
+impl Drop for AlarmGuard<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+impl Server {
+    /// A front end of `handle`'s node. `tasks` gets its background tasks.
+    pub fn new(handle: Handle, options: ServerOptions, tasks: &mut JoinSet<()>) -> Arc<Self> {
+        let default = Arc::new(Served::new(handle.default_keyspace(), handle.timing()));
+        let keyspaces = BTreeMap::from([(DEFAULT_KEYSPACE.to_owned(), default.clone())]);
+        let reads = Budget::new(options.read_budget_len_bytes);
+        let responses = Budget::new(options.response_budget_len_bytes);
+        let messages = Budget::new(options.response_budget_len_bytes);
+        let writes = Budget::new(options.write_budget_len_bytes);
+        let requests = Requests::new(options.request_budget_len_bytes);
+        let decoded = Budget::new(options.request_budget_len_bytes);
+        let records = Budget::new(options.response_budget_len_bytes);
+        let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
+        let waiting = Arc::new(Semaphore::new(WAITING_MAX));
+        let stopping = watch::Sender::new(false);
+        let counters = options.counters.clone();
+        let slow = Arc::new(SlowLog::new(options.slow_call));
+        let clients = Arc::new(Clients::new(&options));
+        let address = Ipv4Addr::UNSPECIFIED.into();
+        let client = clients.of(&PeerIdentity(None), address);
+        let tokens = Arc::new(Tokens::new(&options.auth));
+        let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
+        let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(&handle))));
+        let command_keys = Arc::new(CommandKeys::new(&handle));
+        let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
+        tasks.spawn(redis.clone().measure_for_caches(options.memory.clone()));
+        Arc::new(Server {
+            handle,
+            options: Arc::new(options),
+            counters,
+            reads,
+            responses,
+            messages,
+            requests,
+            decoded,
+            records,
+            writes,
+            slow,
+            client,
+            clients,
+            connection: Arc::new(Connection::none()),
+            address,
+            tokens,
+            passwords,
+            snapshots,
+            waiting,
+            idempotency,
+            command_keys,
+            overviews: Arc::default(),
+            bucket: Arc::default(),
+            limits: Arc::default(),
+            redis,
+            default,
+            keyspaces: Arc::new(Mutex::new((0, Arc::new(keyspaces)))),
+            stopping,
+        })
+    }
+
+    /// This server for a connection from an address.
+    pub fn at(&self, address: IpAddr) -> Arc<Self> {
+        Arc::new(Server { address, ..self.clone() })
+    }
+
+    /// This server for the client of a new connection.
+    pub fn for_peer(&self, peer: &PeerIdentity, connection: Connection) -> Arc<Self> {
+        let client = self.clients.of(peer, self.address);
+        Arc::new(Server { client, connection: Arc::new(connection), ..self.clone() })
+    }
+
+    /// The memory of requests and unread responses, by purpose.
+    pub fn held_len_bytes(&self) -> [(&'static str, u64); 5] {
+        [
+            ("reads", self.reads.held_len_bytes()),
+            ("responses", self.responses.held_len_bytes() + self.records.held_len_bytes()),
+            ("streams", self.messages.held_len_bytes()),
+            ("requests", self.requests.held_len_bytes() + self.decoded.held_len_bytes()),
+            ("writes", self.writes.held_len_bytes()),
+        ]
+    }
+
+    /// The memory budget for streams to this client.
+    pub(crate) fn outbox(&self) -> Outbox {
+        self.messages.outbox(self.client.id, self.connection.clone())
+    }
+
+    /// The maximum length of a message for this method.
+    pub fn message_len_max_bytes(&self, method: Method) -> usize {
+        self.options.receive_limit_len_bytes().min(rights::message_len_max_bytes(method))
+    }
+
+    /// The memory budget for requests of this client.
+    pub fn inbox(&self) -> Inbox {
+        self.requests.inbox(self.client.id, self.connection.clone())
+    }
+
+    /// The keyspace of requests that do not select one.
+    pub fn default_keyspace(&self) -> &Arc<Served> {
+        &self.default
+    }
+
+    /// The active cluster version, as far as this node has applied the log.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.default_keyspace().keyspace.local_view().members().version
+    }
+
+    /// The keyspaces with etcd keys by name, as of the newest catalog on this node.
+    pub fn keyspaces(&self) -> Arc<BTreeMap<String, Arc<Served>>> {
+        let mut known = self.keyspaces.hold();
+        let generation = self.handle.generation();
+        if known.0 != generation {
+            let served = |keyspace: Keyspace| {
+                let name = keyspace.name().to_owned();
+                let kept = known
+                    .1
+                    .get(&name)
+                    .filter(|served| served.keyspace.id() == keyspace.id() && !served.keyspace.is_retired());
+                (name, kept.cloned().unwrap_or_else(|| Arc::new(Served::new(keyspace, self.handle.timing()))))
+            };
+            let all = self
+                .handle
+                .keyspaces()
+                .filter(|keyspace| keyspace.data() == Data::Keys)
+                .map(served)
+                .collect();
+            *known = (generation, Arc::new(all));
+        }
+        known.1.clone()
+    }
+
+    /// The client of this connection tries to log in as `user`.
+    pub(crate) fn claim<'a>(&'a self, user: &'a str) -> Claim<'a> {
+        Claim { user, address: self.address, attempts: &self.connection.login_attempts }
+    }
+
+    /// Raised when the server must stop.
+    pub fn stopping(&self) -> Flag {
+        Flag::of(&self.stopping)
+    }
+
+    /// Stops connections and streams.
+    pub fn stop(&self) {
+        self.stopping.send_replace(true);
+    }
+}
+
+impl Served {
+    /// Starts its tasks. They end when it is dropped.
+    fn new(keyspace: Keyspace, timing: Timing) -> Self {
+        let leadership = Arc::new(Leadership::new());
+        let status = keyspace.status();
+        let (renewals, gathering) = Renewals::new(keyspace.clone());
+        tokio::spawn(gathering);
+        let following = leadership.clone();
+        let seen = status.clone();
+        let observer = tokio::spawn(async move { following.follow(seen, &timing).await }).abort_handle();
+        Served { keyspace, leadership, renewals, status, is_raising: AtomicBool::new(false), observer }
+    }
+
+    /// Raises an alarm and waits until it is active, unless another call is doing this. If it fails, the next rejected
+    /// write tries again.
+    pub(crate) async fn raise_once(&self, alarm: Command, options: RequestOptions) {
+        if self.is_raising.swap(true, Ordering::Acquire) {
+            return;
+        }
+        let _raising = AlarmGuard(&self.is_raising);
+        if let Err(failure) = self.keyspace.execute(Envelope::by_node(alarm), options).await {
+            tracing::warn!(
+                keyspace = self.keyspace.name(),
+                error = %failure, "cannot raise the NOSPACE alarm yet"
+            );
+        }
+    }
+
+    /// Role, leader and indexes.
+    pub fn status(&self) -> ShardStatus {
+        self.status.borrow().clone()
+    }
+
+    /// The newest term that this node knows.
+    pub fn term(&self) -> Term {
+        self.status.borrow().term
+    }
+
+    /// Whether the group has or ever had a leader.
+    pub fn has_begun(&self) -> bool {
+        self.has_leader() || self.status.borrow().applied > LogIndex(0)
+    }
+
+    pub fn has_leader(&self) -> bool {
+        self.status.borrow().leader.is_some()
+    }
+
+    /// Waits for a leader. False if there has been none for too long.
+    pub(crate) async fn leader_is_known(&self) -> bool {
+        let mut status = self.status.clone();
+        let mut leaderless = self.leadership.leaderless();
+        tokio::select! {
+            biased;
+            found = status.wait_for(|status| status.leader.is_some()) => found.is_ok(),
+            () = leaderless.raised() => false,
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! `/v1/backup`: the settings of the continuous backup, and what `quorate backup` needs for a restore. Only for root.
+//!
+//! That command reads the objects through a node, so it needs no access to the bucket. It restores them in its own
+//! memory, and sends the result to a new keyspace.
+
+use super::catalog::{authenticate, parse, unavailable};
+use crate::copy::{self, CopyError};
+use axum::extract::Request;
+use http::StatusCode;
+use http::request::Parts;
+use quorate_archive::ObjectError;
+use quorate_archive::driver::{Bucket, BucketError, Destination, Settings};
+use quorate_driver::{AuditEvent, AuditKind, Keyspace, RequestOptions, audit_name, without_client};
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::server::Server;
+use quorate_front_end::{admission, audit};
+use quorate_http::{
+    ErrorCode, Operation, Parameter, Response, Routes, Topic, json_error, json_response, response,
+};
+use quorate_kv::{Command, Envelope};
+use quorate_node::declaration::{DEFAULT_GROUP, Data};
+use quorate_redis_data::ENTRY_LEN_MAX_BYTES;
+use quorate_types::codec::Codec;
+use quorate_types::{Bytes, GroupId, Lock};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+const SETTINGS_LEN_MAX_BYTES: usize = 8 << 10;
+/// With less, objects would be deleted while a restore reads them.
+const KEEP_MIN_S: u32 = 30;
+/// The maximum number of kept snapshots of a keyspace without a leader. Each manifest lists them.
+const SNAPSHOTS_MAX: u32 = 20_000;
+const BINARY: &str = "application/octet-stream";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Action {
+    GetBackup,
+    EnableBackup,
+    DisableBackup,
+    GetBackupManifest,
+    GetBackupObject,
+    LoadRestoredData,
+}
+
+pub(crate) const ROUTES: Routes<Action> = Routes {
+    topic: Topic {
+        name: "Backups",
+        page: "operating/backups.md",
+        schemas: &[("Backup", "{url: string | null, keep_s: integer, interval_s: integer, encrypted: boolean, unix_ms: integer}")],
+        errors: &[ErrorCode::Conflict],
+    },
+    table: &[
+        (Action::GetBackup, Operation::new("GET", "/v1/backup", "Get the settings of the continuous backup").responses(&[(200, "Backup")])),
+        (
+            Action::EnableBackup,
+            Operation::new("POST", "/v1/backup/enable", "Start the continuous backup, or change its settings")
+                .body(
+                    "{destination: {url: string, endpoint?: string | null, region?: string | null, access_key_id?: string \
+                     | null, secret_access_key?: string | null, key?: string | null}, keep_s: 30..4294967295, interval_s: \
+                     1..4294967295}",
+                    r#"{"destination": {"url": "s3://backups/production"}, "keep_s": 604800, "interval_s": 3600}"#,
+                )
+                .responses(&[(200, "Backup")])
+                .errors(&[ErrorCode::Interrupted]),
+        ),
+        (
+            Action::DisableBackup,
+            Operation::new("POST", "/v1/backup/disable", "Stop the continuous backup; its objects stay")
+                .responses(&[(200, "Backup")])
+                .errors(&[ErrorCode::Interrupted]),
+        ),
+        (
+            Action::GetBackupManifest,
+            Operation::new("GET", "/v1/backup/manifest", "Read the list of objects, for `quorate backup`").responses(&[(200, "bytes")]),
+        ),
+        (
+            Action::GetBackupObject,
+            Operation::new("GET", "/v1/backup/objects/{name*}", "Read an object, for `quorate backup`")
+                .parameters(&[Parameter::path("name", "shards/1/0.log", "The name of the object")])
+                .responses(&[(200, "bytes")]),
+        ),
+        (
+            Action::LoadRestoredData,
+            Operation::new("POST", "/v1/backup/load", "Write restored data to a keyspace, for `quorate backup`")
+                .parameters(&[Parameter::query("id", "0..4294967295", "The id of the keyspace").required("7")])
+                .body("bytes", "")
+                .responses(&[(200, "{}")])
+                .errors(&[ErrorCode::KeyspaceNotFound, ErrorCode::Interrupted, ErrorCode::OutOfSpace]),
+        ),
+    ],
+};
+
+/// The body of `POST /v1/backup/enable`. The fields are those of [`Settings`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupRequest {
+    pub destination: Destination,
+    pub keep_s: u32,
+    pub interval_s: u32,
+}
+
+/// The settings without their secrets.
+#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+pub struct BackupInfo {
+    /// `None` without a continuous backup.
+    pub url: Option<String>,
+    pub keep_s: u32,
+    pub interval_s: u32,
+    pub encrypted: bool,
+    /// The time of the cluster, in milliseconds since 1970.
+    pub unix_ms: i64,
+}
+
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let server = &*server;
+    let (mut parts, body) = request.into_parts();
+    require_root(server, &parts, "use backups").await?;
+    let uri = parts.uri.clone();
+    let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
+    Ok(Page(match action {
+        Action::GetBackup => info(server),
+        Action::EnableBackup => {
+            let request = parse(&body_of(&mut parts, body, SETTINGS_LEN_MAX_BYTES).await?)?;
+            store(server, &parts, Some(claim(server, request).await?)).await?
+        }
+        Action::DisableBackup => store(server, &parts, None).await?,
+        Action::GetBackupManifest => {
+            let bucket = bucket(server)?;
+            bucket.check_claim().await.map_err(|error| failed(&error))?;
+            response(
+                StatusCode::OK,
+                BINARY,
+                bucket.read_manifests().await.map_err(|error| failed(&error))?.encoded(),
+            )
+        }
+        Action::GetBackupObject => object(server, &parts, &arguments.text("name")).await?,
+        Action::LoadRestoredData => {
+            let to = destination(server, arguments.query.value("id"))?;
+            let limit = if to.data() == Data::Keys {
+                2 * server.options.receive_limit_len_bytes()
+            } else {
+                ENTRY_LEN_MAX_BYTES
+            };
+            match without_client(copy::load(&to, body_of(&mut parts, body, limit).await?)).await {
+                Ok(()) => json_response(StatusCode::OK, &serde_json::json!({})),
+                Err(CopyError::Failed(failure)) => json_error(ErrorCode::Interrupted, &failure.to_string()),
+                Err(CopyError::Refused(text)) => json_error(ErrorCode::Conflict, &text),
+            }
+        }
+    }))
+}
+
+/// Checks with the newest users that the client has the role root.
+pub(super) async fn require_root(server: &Server, parts: &Parts, purpose: &str) -> Result<(), Page> {
+    authenticate(server, parts).await?;
+    server.handle.sync_catalog().await.map_err(unavailable)?;
+    authenticate(server, parts).await?;
+    if !admission::is_root(server, &parts.headers, &parts.extensions) {
+        let text = format!("permission denied: only a user with the role root can {purpose}");
+        return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
+    }
+    Ok(())
+}
+
+fn info(server: &Server) -> Response {
+    let none = BackupInfo { unix_ms: server.handle.unix_ms(), ..BackupInfo::default() };
+    let info =
+        server.handle.backup_settings().map(|Settings { destination, keep_s, interval_s, .. }| BackupInfo {
+            url: Some(destination.url),
+            keep_s,
+            interval_s,
+            encrypted: destination.key.is_some(),
+            ..none
+        });
+    json_response(StatusCode::OK, &info.unwrap_or(none))
+}
+
+async fn claim(
+    server: &Server,
+    BackupRequest { destination, keep_s, interval_s }: BackupRequest,
+) -> Result<Settings, Response> {
+    let handle = &server.handle;
+    let interval_min_s = keep_s.div_ceil(SNAPSHOTS_MAX);
+    if keep_s < KEEP_MIN_S {
+        return Err(json_error(
+            ErrorCode::InvalidRequest,
+            &format!("keep moments for at least {KEEP_MIN_S} s"),
+        ));
+    } else if interval_s < interval_min_s {
+        let text = format!(
+            "too many snapshots: use an interval of at least {interval_min_s} s, or keep them for a shorter time"
+        );
+        return Err(json_error(ErrorCode::InvalidRequest, &text));
+    } else if handle.data_dir().is_none() {
+        let text = "a continuous backup needs nodes with data directories: use `quorate snapshot save`";
+        return Err(json_error(ErrorCode::Conflict, text));
+    }
+    // Clusters with the same token and names have the same id, but other bootstrap ids.
+    let cluster = format!(
+        "{}-{:x}",
+        handle.cluster_id(),
+        handle.default_keyspace().local_view().members().bootstrap_id
+    );
+    let id = Bucket::claim(&destination, &cluster).await.map_err(|error| failed(&error))?;
+    Ok(Settings { destination, id, keep_s, interval_s, enabled_ms: handle.unix_ms() })
+}
+
+async fn store(server: &Server, parts: &Parts, settings: Option<Settings>) -> Result<Response, Response> {
+    let action = if settings.is_some() { "enable backup" } else { "disable backup" };
+    let targets = settings.iter().map(|settings| audit_name(settings.destination.url.as_bytes())).collect();
+    let event = admission::audit_event(server, &parts.headers, &parts.extensions, action);
+    let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
+    let stored = settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
+    let default = server.handle.default_keyspace();
+    let envelope = Envelope::by_node(Command::BackupSettings(stored.into()));
+    let done = default.execute(envelope, RequestOptions::default()).await;
+    done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?;
+    audited.end(Some(audit::OK.to_owned()));
+    Ok(info(server))
+}
+
+fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {
+    let off = || json_error(ErrorCode::Conflict, "the cluster has no continuous backup");
+    let settings = server.handle.backup_settings().ok_or_else(off)?;
+    let mut open = server.bucket.hold();
+    let bucket = match open.take().filter(|(known, _)| *known == settings) {
+        Some((_, bucket)) => bucket,
+        None => Arc::new(Bucket::new(&settings.destination, settings.id).map_err(|error| failed(&error))?),
+    };
+    *open = Some((settings, bucket.clone()));
+    Ok(bucket)
+}
+
+/// The body is an optional content. It is absent if the object is missing, and empty if it is damaged.
+async fn object(server: &Server, parts: &Parts, name: &str) -> Result<Response, Response> {
+    let content = match bucket(server)?.get(name).await {
+        Err(ObjectError::Unreachable(text)) => return Err(json_error(ErrorCode::Conflict, &text)),
+        Err(ObjectError::Missing) => None,
+        content => Some(content.unwrap_or_default()),
+    };
+    if name.ends_with("-0.snapshot") {
+        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "read backup");
+        let targets = vec![audit_name(name.as_bytes())];
+        let outcome = "started".to_owned();
+        server.handle.audit().record(AuditKind::Keyspace, || AuditEvent { targets, outcome, ..event });
+    }
+    Ok(response(StatusCode::OK, BINARY, Bytes::from(content.encoded())))
+}
+
+/// The keyspace with this id, if it can take restored data.
+fn destination(server: &Server, id: Option<&str>) -> Result<Keyspace, Response> {
+    let id = id.and_then(|id| id.parse().ok()).map(GroupId);
+    let id = id.ok_or_else(|| json_error(ErrorCode::InvalidRequest, "`id` must be the id of a keyspace"))?;
+    let found = server.handle.hosted_keyspace(id).filter(|found| id != DEFAULT_GROUP && !found.is_retired());
+    let found = found
+        .ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, "the keyspace does not exist any more"))?;
+    if server.handle.disk_is_low() {
+        Err(json_error(
+            ErrorCode::OutOfSpace,
+            "a disk of the cluster is almost full: free space, and try again",
+        ))
+    } else if found.data() == Data::Redis && server.options.memory.is_full() {
+        Err(json_error(ErrorCode::OutOfSpace, "the node has no memory for the restored data: use --to-file"))
+    } else {
+        Ok(found)
+    }
+}
+
+fn failed(error: &BucketError) -> Response {
+    let code = if matches!(error, BucketError::Invalid(_)) {
+        ErrorCode::InvalidRequest
+    } else {
+        ErrorCode::Conflict
+    };
+    json_error(code, &error.to_string())
+}

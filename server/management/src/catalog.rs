@@ -1,0 +1,606 @@
+//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `split`, `drop`, `undrop`, `swap`
+//! and `copy`.
+//!
+//! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
+//! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
+//! change that needs all of them.
+
+pub(crate) mod routes;
+
+pub(super) use routes::ROUTES;
+
+use crate::copy::{self, CopyError, CopyMode, CopyRequest};
+use axum::extract::Request;
+use http::StatusCode;
+use http::request::Parts;
+use quorate_driver::{
+    AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name, without_client,
+};
+use quorate_front_end::admission::{self, Visitor};
+use quorate_front_end::audit;
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::server::Server;
+use quorate_http::{ErrorCode, Response, json_error, json_response};
+use quorate_kv::{By, Need, Scope};
+use quorate_membership::{Members, Usage};
+use quorate_node::declaration::{
+    Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
+};
+use routes::Action;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a split waits for current reports of the replicas. Members renew theirs each second.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a dropped keyspace keeps its data by default.
+const KEEP_S: u64 = 24 * 3600;
+const KEEP_MAX_S: u64 = 30 * KEEP_S;
+const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
+/// In this time, a continuous backup gets the last writes of a dropped keyspace.
+const BACKUP_KEEP_S: u64 = 10;
+/// The position of a copy contains a key.
+const COPY_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
+
+/// The response to `GET /v1/keyspaces`.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct KeyspaceList {
+    /// Those that serve clients, sorted by name.
+    pub keyspaces: Vec<KeyspaceInfo>,
+    /// Those that are being created or were dropped, oldest first.
+    pub hidden: Vec<KeyspaceInfo>,
+}
+
+/// One keyspace in the catalog.
+#[derive(Clone, Serialize, Deserialize, Debug)]
+pub struct KeyspaceInfo {
+    pub name: String,
+    pub level: Level,
+    pub data: Data,
+    /// The numbers with which Redis clients select it. Without any, they reach it by its name or as their home.
+    pub databases: Vec<u16>,
+    /// It stays with the data in a swap, and is never used again.
+    pub id: u32,
+    pub state: KeyspacePhase,
+    /// The Unix time in seconds at which it is purged, if it is dropped or being created.
+    pub until_s: Option<u64>,
+    pub declaration: Keyspace,
+    /// The numbers of its shards.
+    pub shards: Vec<usize>,
+    /// The one of them that a split is still creating.
+    pub splitting: Option<u8>,
+    /// The members that do not have the newest catalog yet.
+    pub behind: Vec<String>,
+    /// The members without which its last change is not complete.
+    pub awaited: Vec<String>,
+}
+
+/// [`KeyspaceState`] without its times.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(rename_all = "lowercase")]
+pub enum KeyspacePhase {
+    Creating,
+    Serving,
+    Dropped,
+    Purged,
+}
+
+impl KeyspaceList {
+    fn of(list: &Members) -> Result<KeyspaceList, Response> {
+        let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| refused(&error.into()))?;
+        let behind = list.unconfirmed(list.catalog.version).map(|id| list.present[&id].name.clone());
+        let behind: Vec<String> = behind.collect();
+        let selected =
+            (0..DATABASES_MAX).filter_map(|number| Some((number, declarations.selected(number)?.id)));
+        let selected: Vec<_> = selected.collect();
+        let describe = |keyspace: &Keyspace, state| {
+            let (state, until_s) = match state {
+                KeyspaceState::Creating { until_s } => (KeyspacePhase::Creating, Some(until_s)),
+                KeyspaceState::Serving => (KeyspacePhase::Serving, None),
+                KeyspaceState::Dropped { until_s } => (KeyspacePhase::Dropped, Some(until_s)),
+                KeyspaceState::Purged => (KeyspacePhase::Purged, None),
+            };
+            KeyspaceInfo {
+                name: keyspace.name.clone(),
+                level: keyspace.level,
+                data: keyspace.data,
+                databases: selected
+                    .iter()
+                    .filter(|(_, id)| *id == keyspace.id)
+                    .map(|selection| selection.0)
+                    .collect(),
+                id: keyspace.id.0,
+                state,
+                until_s,
+                declaration: keyspace.clone(),
+                shards: keyspace.shard_set().iter().collect(),
+                splitting: keyspace.splitting,
+                behind: behind.clone(),
+                awaited: awaited_members(list, keyspace.id),
+            }
+        };
+        Ok(KeyspaceList {
+            keyspaces: declarations
+                .iter()
+                .map(|keyspace| describe(keyspace, KeyspaceState::Serving))
+                .collect(),
+            hidden: declarations
+                .hidden()
+                .iter()
+                .map(|hidden| describe(&hidden.keyspace, hidden.state))
+                .collect(),
+        })
+    }
+
+    /// Only the keyspaces that a client may see.
+    fn seen_by(mut self, server: &Server, visitor: &Visitor) -> KeyspaceList {
+        if let Visitor::Tenant(name) = visitor {
+            let users = server.default_keyspace().keyspace.local_view();
+            let by = By::User { name: name.clone(), auth_revision: users.auth().revision() };
+            let is_admitted = |keyspace: &KeyspaceInfo| {
+                let scope = Scope { keyspace: &keyspace.name, is_shared: false };
+                users.permit_with(users.auth(), Some(&by), scope, &[Need::Admitted]).is_ok()
+            };
+            self.keyspaces.retain(is_admitted);
+            self.hidden.retain(is_admitted);
+        }
+        self
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &KeyspaceInfo> {
+        self.keyspaces.iter().chain(self.hidden.iter().rev())
+    }
+
+    /// The keyspace that serves this name, or else the newest hidden one that has it.
+    ///
+    /// # Errors
+    /// [`ChangeRefusal::NotFound`].
+    pub fn named(&self, name: &str) -> Result<&KeyspaceInfo, ChangeRefusal> {
+        self.iter().find(|keyspace| keyspace.name == name).ok_or_else(|| not_found(name))
+    }
+}
+
+/// It needs a majority only if it must be fresh.
+async fn list(server: &Server, visitor: &Visitor, is_fresh: bool) -> Result<Page, Page> {
+    let list = if is_fresh {
+        fresh(server).await?
+    } else {
+        KeyspaceList::of(server.handle.default_keyspace().local_view().members())?
+    };
+    Ok(Page(json_response(StatusCode::OK, &list.seen_by(server, visitor))))
+}
+
+/// With `keeps_rights`, homes and permissions may name the keyspace already.
+async fn create(
+    server: &Server,
+    parts: &Parts,
+    list: &KeyspaceList,
+    keyspace: Keyspace,
+    keeps_rights: bool,
+) -> Result<Page, Page> {
+    if !keeps_rights && list.keyspaces.iter().all(|listed| listed.name != keyspace.name) {
+        check_no_heirs(server, &keyspace.name)?;
+    }
+    let audited = begin_audit(server, parts, "create", &keyspace.name, vec![keyspace.line()]);
+    report(audited, described(server, server.handle.create_keyspace(&keyspace).await))
+}
+
+/// Rights name their keyspace, so those of a dropped one would open the next one with this name.
+fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
+    let view = server.handle.default_keyspace().local_view();
+    let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));
+    let roles = view
+        .auth()
+        .roles()
+        .filter(|(_, role)| role.permissions.iter().any(|permission| permission.keyspace == name));
+    let heirs =
+        users.map(|(user, _)| format!("user {user}")).chain(roles.map(|(role, _)| format!("role {role}")));
+    let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
+    if heirs.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "keyspace {name:?} was not created, because these still have rights for its name: {heirs}. Remove them with \
+         `quorate user` and `quorate role`, or keep them with `quorate keyspace create --keep-rights`"
+    );
+    Err(json_error(ErrorCode::Conflict, &text))
+}
+
+/// Handles a request whose path starts with `/v1/keyspaces`.
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let uri = request.uri().clone();
+    let found = ROUTES.find(routed(request.method()), &uri);
+    let server = &server;
+    let (mut parts, body) = request.into_parts();
+    let visitor = authenticate(server, &parts).await?;
+    let (action, arguments) = found?;
+    let name = &*arguments.text("keyspace");
+    let query = &arguments.query;
+    let id = query.value("id").map(str::parse::<u32>).transpose();
+    let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
+    if action == Action::ListKeyspaces {
+        return list(server, &visitor, query.has("fresh")).await;
+    } else if action == Action::GetKeyspace {
+        let list = fresh(server).await?.seen_by(server, &visitor);
+        return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
+    }
+    let list = authorize(server, &parts).await?;
+    let limit = if action == Action::CopyKeyspace { COPY_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES };
+    let body = body_of(&mut parts, body, limit).await?;
+    if action == Action::CreateKeyspace {
+        return create(server, &parts, &list, parse(&body)?, query.has("keep_rights")).await;
+    } else if action == Action::CopyKeyspace {
+        return Ok(Page(copy(server, &parts, target, &parse(&body)?).await?));
+    }
+    let mut settings = parse::<Map<String, Value>>(&body)?;
+    // Only in a change of settings does `null` differ from a missing field.
+    settings.retain(|_, value| !value.is_null() || action == Action::AlterKeyspace);
+    let settings = settings.into_iter().map(|(name, value)| format!("{name}={value}"));
+    let verb = uri.path().rsplit('/').next().unwrap_or_default();
+    let audited = begin_audit(server, &parts, verb, name, settings.collect());
+    let info = match action {
+        Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
+        Action::SplitKeyspace => split(server, target, parse(&body)?).await,
+        Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
+        Action::UndropKeyspace => undrop(server, &list, name, parse(&body)?).await,
+        Action::SwapKeyspace => swap(server, target, parse(&body)?).await,
+        Action::ListKeyspaces | Action::GetKeyspace | Action::CreateKeyspace | Action::CopyKeyspace => {
+            unreachable!("they have their response")
+        }
+    };
+    report(audited, info)
+}
+
+/// One step of a copy into the keyspace `to`.
+async fn copy(
+    server: &Server,
+    parts: &Parts,
+    to: Target<'_>,
+    request: &CopyRequest,
+) -> Result<Response, Response> {
+    let find = |target: Target<'_>| {
+        let found = server.handle.keyspace(target.name).ok_or_else(|| refused(&not_found(target.name)))?;
+        let is_meant = target.id.is_none_or(|id| id == found.id().0);
+        is_meant.then_some(found).ok_or_else(|| refused(&ChangeRefusal::Overtaken))
+    };
+    let from = find(Target { name: &request.from, id: request.from_id })?;
+    let to = find(to)?;
+    if request.mode == CopyMode::Copy && request.position.is_none() {
+        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "copy keyspace");
+        let keyspace = Some(to.name().to_owned());
+        let targets = vec![format!("from {}", from.name())];
+        let event = || AuditEvent { keyspace, targets, outcome: "started".to_owned(), ..event };
+        server.handle.audit().record(AuditKind::Keyspace, event);
+    }
+    match without_client(copy::step(&server.handle, &from, &to, request)).await {
+        Ok(response) => Ok(json_response(StatusCode::OK, &response)),
+        Err(CopyError::Failed(failure)) => Err(json_error(ErrorCode::Interrupted, &failure.to_string())),
+        Err(CopyError::Refused(text)) => Err(json_error(ErrorCode::Conflict, &text)),
+    }
+}
+
+fn begin_audit(
+    server: &Server,
+    parts: &Parts,
+    action: &str,
+    name: &str,
+    targets: Vec<String>,
+) -> audit::Pending {
+    let event =
+        admission::audit_event(server, &parts.headers, &parts.extensions, &format!("{action} keyspace"));
+    let keyspace = Some(audit_name(name.as_bytes()));
+    audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { keyspace, targets, ..event })
+}
+
+/// The keyspace that a request means. With an id, a request that is late or repeated cannot change another one.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    name: &'a str,
+    id: Option<u32>,
+}
+
+impl Target<'_> {
+    fn find(self, declarations: &Declarations) -> Result<&Keyspace, ChangeRefusal> {
+        let keyspace = declarations.get(self.name).ok_or_else(|| not_found(self.name))?;
+        if self.id.is_none_or(|id| id == keyspace.id.0) {
+            Ok(keyspace)
+        } else {
+            Err(ChangeRefusal::Overtaken)
+        }
+    }
+}
+
+async fn alter(
+    server: &Server,
+    target: Target<'_>,
+    settings: &Map<String, Value>,
+) -> Result<KeyspaceInfo, Response> {
+    // Whether the settings can be read does not depend on the old ones.
+    let renamed = patched(&Keyspace::plain(target.name, Data::Keys), settings);
+    if renamed.map_err(|error| invalid(&format!("invalid settings: {error}")))?.name != target.name {
+        return Err(invalid("`name` cannot be altered: `quorate keyspace swap` exchanges two names"));
+    }
+    let change = |declarations: &Declarations| {
+        let keyspace = patched(target.find(declarations)?, settings).map_err(|_| ChangeRefusal::Overtaken)?;
+        Ok(Change::Alter { keyspace })
+    };
+    described(server, server.handle.change_keyspace(change).await)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SplitOptions {
+    shard: Option<u8>,
+}
+
+/// Begins to split a shard in the middle; by default the largest one.
+async fn split(
+    server: &Arc<Server>,
+    target: Target<'_>,
+    SplitOptions { shard }: SplitOptions,
+) -> Result<KeyspaceInfo, Response> {
+    let declarations = server.handle.declarations();
+    let name = target.name;
+    let keyspace = target.find(&declarations).map_err(|error| refused(&error))?;
+    let shards = keyspace.shard_set();
+    let list = server.handle.default_keyspace().local_view().members().clone();
+    let size = |shard: &usize| {
+        let len_bytes = list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
+        (len_bytes.max(Usage::LEN_MIN_BYTES), shards.buckets(*shard).len(), Reverse(*shard))
+    };
+    let is_meant = |candidate: &usize| shard.is_none_or(|shard| *candidate == usize::from(shard));
+    let largest = shards
+        .iter()
+        .filter(is_meant)
+        .filter(|candidate| shards.middle(*candidate).is_some())
+        .max_by_key(size);
+    let Some((parent, at)) = largest.and_then(|shard| Some((shard, shards.middle(shard)?))) else {
+        return Err(invalid(&match shard {
+            Some(shard) if !shards.contains(shard.into()) => format!(
+                "keyspace {name:?} has no shard {shard}: `quorate keyspace show {name}` lists its shards"
+            ),
+            _ => "a shard with only 64 hash slots cannot be split".to_owned(),
+        }));
+    };
+    if server.handle.disk_is_low() {
+        let text = "a disk of the cluster is almost full, so nothing was split: free space, and try again";
+        return Err(json_error(ErrorCode::OutOfSpace, text));
+    }
+    if let Some(limit) = keyspace.eviction().filter(|_| keyspace.may_split()) {
+        let needed = split_needs_bytes(server, keyspace, parent).await;
+        if needed > limit.max_memory_bytes {
+            let mib = needed.div_ceil(1 << 20);
+            let text = format!(
+                "shard {parent} was not split: each half would get half of its memory limit, and one has more data than \
+                 that. Raise the maxmemory or quota_bytes of keyspace {name:?} to at least {mib}mb, or give fewer keys the \
+                 same {{tag}}"
+            );
+            return Err(json_error(ErrorCode::Conflict, &text));
+        }
+    }
+    let change = |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
+    described(server, server.handle.change_keyspace(change).await)
+}
+
+/// The memory limit that the keyspace needs if `parent` splits, as its replicas report it.
+async fn split_needs_bytes(server: &Arc<Server>, keyspace: &Keyspace, parent: usize) -> u64 {
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
+    loop {
+        let collected = crate::monitor::collect_within(server, Duration::ZERO).await;
+        let reports = collected.others.iter().chain([&collected.own]);
+        let mut needed = 0;
+        let mut are_current = true;
+        for report in reports.filter_map(|node| node.keyspace(&keyspace.name)) {
+            let shard = report.shards.iter().find(|shard| shard.number as usize == parent);
+            if let Some(replica) = shard.and_then(|shard| shard.replica.as_ref()) {
+                needed = needed.max(replica.split_needs_bytes);
+                let has_all_splits =
+                    report.split.is_none() && report.shards.len() == keyspace.shard_set().len();
+                are_current &= has_all_splits && report.declaration.eviction().is_some();
+            }
+        }
+        // A report from before the last split describes other halves. During a split, the next one is refused anyway.
+        if are_current || keyspace.splitting.is_some() || Instant::now() >= deadline {
+            return needed;
+        }
+        tokio::time::sleep(REPORTS_TIMEOUT / 10).await;
+    }
+}
+
+/// `was` with other settings. Null stands for the default of a setting.
+fn patched(was: &Keyspace, settings: &Map<String, Value>) -> serde_json::Result<Keyspace> {
+    let mut all: Map<String, Value> = serde_json::from_value(serde_json::to_value(was)?)?;
+    all.extend(settings.clone());
+    // The other settings accept null, and an unknown one must be refused.
+    let has_default = |name: &str| matches!(name, "durability" | "data" | "other_databases" | "read_only");
+    all.retain(|name, value| !(value.is_null() && has_default(name)));
+    serde_json::from_value(all.into())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DropOptions {
+    keep_s: Option<u64>,
+}
+
+async fn drop_keyspace(
+    server: &Server,
+    list: &KeyspaceList,
+    Target { name, id }: Target<'_>,
+    DropOptions { keep_s }: DropOptions,
+) -> Result<KeyspaceInfo, Response> {
+    let mut keep_s = keep_s.unwrap_or(KEEP_S);
+    if keep_s > KEEP_MAX_S {
+        return Err(invalid("a dropped keyspace keeps its data for at most 30 days: choose a shorter time"));
+    }
+    let found = list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
+    let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
+    let target = Target { name, id: Some(info.id) };
+    let id = info.declaration.id;
+    let was_serving = info.state == KeyspacePhase::Serving;
+    if info.state == KeyspacePhase::Creating {
+        return Err(refused(&ChangeRefusal::BeingCreated { name: info.name }));
+    } else if was_serving {
+        keep_s = keep_s.max(server.handle.backup_settings().map_or(0, |_| BACKUP_KEEP_S));
+        let until_s = server.handle.unix_s() + keep_s;
+        let change =
+            |all: &Declarations| target.find(all).map(|_| Change::Drop { name: name.into(), until_s });
+        let changed = server.handle.change_keyspace(change).await;
+        info = current(server, changed)?.unwrap_or_else(|| purged(info));
+    }
+    if keep_s > 0 || info.state == KeyspacePhase::Purged {
+        return Ok(info);
+    }
+    match server.handle.change_keyspace(|_| Ok(Change::Purge { id })).await {
+        // Its time is over, so the leader purges it, or has just done so.
+        Err(_) if was_serving => Ok(info),
+        changed => Ok(current(server, changed)?.unwrap_or_else(|| purged(info))),
+    }
+}
+
+/// A keyspace that has left the catalog, because no member serves it any more.
+fn purged(was: KeyspaceInfo) -> KeyspaceInfo {
+    KeyspaceInfo { state: KeyspacePhase::Purged, until_s: None, databases: vec![], awaited: vec![], ..was }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UndropOptions {}
+
+async fn undrop(
+    server: &Server,
+    list: &KeyspaceList,
+    name: &str,
+    UndropOptions {}: UndropOptions,
+) -> Result<KeyspaceInfo, Response> {
+    if list.keyspaces.iter().any(|keyspace| keyspace.name == name) {
+        let text = format!("keyspace {name:?} serves clients, so no dropped keyspace can get this name");
+        return Err(json_error(ErrorCode::Conflict, &text));
+    }
+    described(server, server.handle.change_keyspace(|_| Ok(Change::Undrop { name: name.into() })).await)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SwapOptions {
+    other: String,
+}
+
+/// The id is that of the keyspace that has the name afterwards, so a repeated request does not swap back.
+async fn swap(
+    server: &Server,
+    Target { name, id }: Target<'_>,
+    SwapOptions { other }: SwapOptions,
+) -> Result<KeyspaceInfo, Response> {
+    if id.is_none() {
+        return Err(invalid("a swap needs `?id=` with the id of the other keyspace"));
+    }
+    let change = |declarations: &Declarations| match (Target { name, id }).find(declarations) {
+        Ok(swapped) if name != other => Ok(Change::Alter { keyspace: swapped.clone() }),
+        _ => {
+            Target { name: &other, id }.find(declarations)?;
+            Ok(Change::Swap { name: name.into(), other: other.clone() })
+        }
+    };
+    described(server, server.handle.change_keyspace(change).await)
+}
+
+pub(super) async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
+    match admission::visitor(server, &parts.headers, &parts.extensions).await {
+        Visitor::Stranger => Err(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED)),
+        visitor => Ok(visitor),
+    }
+}
+
+/// Checks that the client is root according to the newest users, and returns the newest catalog.
+async fn authorize(server: &Server, parts: &Parts) -> Result<KeyspaceList, Response> {
+    let list = server.handle.sync_catalog().await.map_err(unavailable)?;
+    authenticate(server, parts).await?;
+    if !admission::is_root(server, &parts.headers, &parts.extensions) {
+        let text = "permission denied: only a user with the role root can change keyspaces";
+        return Err(json_error(ErrorCode::PermissionDenied, text));
+    }
+    KeyspaceList::of(&list)
+}
+
+async fn fresh(server: &Server) -> Result<KeyspaceList, Response> {
+    KeyspaceList::of(&*server.handle.sync_catalog().await.map_err(unavailable)?)
+}
+
+/// An empty body stands for an object without fields.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
+    let json = serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
+    let parsed = json.and_then(|fields| serde_json::from_value(fields.into()));
+    parsed.map_err(|error| invalid(&format!("invalid request: {error}")))
+}
+
+/// The state of a keyspace after a change; `None` if it is gone.
+fn current(server: &Server, changed: Result<Changed, ChangeError>) -> Result<Option<KeyspaceInfo>, Response> {
+    let Changed { id, version, .. } = changed.map_err(|error| failed(&error))?;
+    let view = server.handle.default_keyspace().local_view();
+    if view.members().catalog.version < version {
+        return Err(failed(&RequestFailure::TimedOut.into()));
+    }
+    Ok(KeyspaceList::of(view.members())?.iter().find(|keyspace| keyspace.id == id.0).cloned())
+}
+
+fn described(server: &Server, changed: Result<Changed, ChangeError>) -> Result<KeyspaceInfo, Response> {
+    current(server, changed)?.ok_or_else(|| refused(&ChangeRefusal::Overtaken))
+}
+
+fn report(audited: audit::Pending, info: Result<KeyspaceInfo, Response>) -> Result<Page, Page> {
+    audited.end(Some(
+        info.as_ref().map_or_else(|refusal| refusal.status().to_string(), |_| audit::OK.to_owned()),
+    ));
+    let info = info?;
+    Ok(Page(json_response(
+        if info.awaited.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED },
+        &info,
+    )))
+}
+
+fn not_found(name: &str) -> ChangeRefusal {
+    ChangeRefusal::NotFound { name: name.to_owned() }
+}
+
+fn invalid(text: &str) -> Response {
+    json_error(ErrorCode::InvalidRequest, text)
+}
+
+pub(super) fn unavailable(failure: RequestFailure) -> Response {
+    let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
+    json_error(ErrorCode::Unavailable, &text)
+}
+
+fn refused(refusal: &ChangeRefusal) -> Response {
+    use quorate_node::declaration::DeclarationError::{DeclaredTwice, SelectedTwice};
+    let code = match refusal {
+        ChangeRefusal::Invalid(DeclaredTwice { .. } | SelectedTwice { .. })
+        | ChangeRefusal::Exists { .. }
+        | ChangeRefusal::BeingCreated { .. }
+        | ChangeRefusal::Overtaken
+        | ChangeRefusal::Splitting { .. }
+        | ChangeRefusal::BoundaryExists { .. }
+        | ChangeRefusal::Unconfirmed { .. }
+        | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
+        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
+        ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
+        _ => ErrorCode::InvalidRequest,
+    };
+    json_error(code, &refusal.to_string())
+}
+
+fn failed(error: &ChangeError) -> Response {
+    let code = match error {
+        ChangeError::Refused(refusal) => return refused(refusal),
+        ChangeError::Failed(failure) if failure.may_be_done() => ErrorCode::OutcomeUnknown,
+        ChangeError::Failed(_) => ErrorCode::Unavailable,
+        ChangeError::DiskIsLow => ErrorCode::OutOfSpace,
+        _ => ErrorCode::Conflict,
+    };
+    json_error(code, &error.to_string())
+}

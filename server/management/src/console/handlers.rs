@@ -1,0 +1,142 @@
+//! The console's files, and the overview that it shows: `/console/`, `/v1/overview` and `/v1/overview/stream`.
+//!
+//! The pages contain no data, so everybody gets them. They send the token of the user in a header, so no other page can
+//! use the session.
+
+use super::overview::Overview;
+use crate::monitor;
+use futures_util::stream;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use quorate_front_end::admission::{self, Visitor};
+use quorate_front_end::extract::{Node, Observer, Page};
+use quorate_front_end::grpc::Body;
+use quorate_front_end::overviews::EncodedOverview;
+use quorate_front_end::request_body::RequestBody;
+use quorate_front_end::server::Server;
+use quorate_http::{JSON, response, text_response};
+use quorate_types::Bytes;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PREFIX: &str = "/console/";
+pub const STREAM: &str = "/v1/overview/stream";
+/// The header of the console's requests. They do not count as load, but their refusals count.
+pub const MARKER: &str = "quorate-console";
+const EVENT_STREAM: &str = "text/event-stream";
+
+/// The time between two states in a stream.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Scripts and styles come only from this node, and no other page can contain this one.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+     img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// A browser that opens the address of the node gets the console. Other clients expect etcd's response.
+pub(crate) async fn root(Node(server): Node, headers: HeaderMap) -> Page {
+    let accepts = headers.get(header::ACCEPT).and_then(|accepts| accepts.to_str().ok());
+    if !server.options.console || !accepts.is_some_and(|accepts| accepts.contains("text/html")) {
+        return Page::not_found();
+    }
+    let mut response = text_response(StatusCode::SEE_OTHER, "the console is at /console/\n");
+    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static(PREFIX));
+    Page(response)
+}
+
+pub(crate) async fn files(Node(server): Node, uri: Uri) -> Page {
+    if server.options.console { Page(file(uri.path())) } else { Page::not_found() }
+}
+
+/// A file of the console.
+fn file(path: &str) -> Response<Bytes> {
+    let Some(file) = path.strip_prefix(PREFIX).and_then(crate::console::page) else {
+        return Page::not_found().0;
+    };
+    let mut response = response(StatusCode::OK, file.content_type, file.text);
+    let headers = response.headers_mut();
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::CACHE_CONTROL, "no-cache"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// The overview as JSON in one line. It is built once for each collection of statuses.
+async fn newest(server: &Arc<Server>, is_root: bool) -> Bytes {
+    let mut kept = server.overviews.0.lock().await;
+    let collected = monitor::collect(server).await;
+    let encoded = match kept.take().filter(|encoded| encoded.at == collected.at) {
+        Some(encoded) => encoded,
+        None => {
+            let encode = move |server: &Server| {
+                let mut overview = Overview::of(&server.handle, &collected);
+                let for_root = monitor::json(&overview);
+                let for_others =
+                    if overview.hide_keys() { monitor::json(&overview) } else { for_root.clone() };
+                EncodedOverview { at: collected.at, for_root, for_others }
+            };
+            monitor::blocking(server, encode).await
+        }
+    };
+    let EncodedOverview { for_root, for_others, .. } = kept.insert(encoded);
+    if is_root { for_root.clone() } else { for_others.clone() }
+}
+
+pub(crate) async fn overview(Observer(server): Observer, parts: Parts) -> Page {
+    let is_root = admission::is_root(&server, &parts.headers, &parts.extensions);
+    Page(response(StatusCode::OK, JSON, newest(&server, is_root).await))
+}
+
+/// An endless response with the overview once per second, as server-sent events. It ends when the user may no longer
+/// see it.
+pub fn stream(server: Arc<Server>, request: &Request<RequestBody>) -> Response<Body> {
+    let credentials = (request.headers().clone(), request.extensions().clone());
+    let begin = (server, credentials, false);
+    let events = stream::unfold(begin, async |(server, credentials, has_begun)| {
+        if has_begun {
+            let mut stopping = server.stopping();
+            tokio::select! {
+                () = tokio::time::sleep(INTERVAL) => {}
+                () = stopping.raised() => return None,
+            }
+            if admission::observer(&server, &credentials.0, &credentials.1).await != Visitor::Operator {
+                return None;
+            }
+        }
+        let is_root = admission::is_root(&server, &credentials.0, &credentials.1);
+        let overview = newest(&server, is_root).await;
+        let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
+        Some((Ok::<_, Infallible>(Frame::data(event)), (server, credentials, true)))
+    });
+    let mut response = Response::new(Body::Generated(Box::pin(StreamBody::new(events))));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PREFIX, file};
+    use http::StatusCode;
+
+    #[test]
+    fn pages_load_only_files_that_exist() {
+        let page = file(PREFIX);
+        assert_eq!(page.status(), StatusCode::OK);
+        assert_eq!(page.headers()["content-type"], "text/html; charset=utf-8");
+        let text = str::from_utf8(page.body()).expect("it is text");
+        let links = text.split(['"', '\'']).filter(|text| text.ends_with(".js") || text.ends_with(".css"));
+        let links: Vec<&str> = links.collect();
+        assert_eq!(links, ["style.css", "console.css", "overview.js"]);
+        assert!(links.iter().all(|link| file(&format!("{PREFIX}{link}")).status() == StatusCode::OK));
+        assert!(file("/console/guide.md").body().starts_with(b"# Health"));
+        assert_eq!(file("/console/../secret").status(), StatusCode::NOT_FOUND);
+    }
+}

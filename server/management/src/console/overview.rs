@@ -1,0 +1,241 @@
+//! The overview of a cluster: its health, what clients got in the last minutes, and the resources of its nodes.
+
+use super::info::Info;
+use super::timeline::{self, Lane, Role, Served};
+use quorate_driver::Handle;
+use quorate_front_end::monitor_state::Collected;
+use quorate_health::status::{DiskStatus, MemoryStatus};
+use quorate_health::{Health, NodeHealth};
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// The length of the timeline.
+const WINDOW_S: u64 = 600;
+/// The timeline of a cluster that has just started is shorter, but not shorter than this.
+const SHORTEST_S: u64 = 60;
+/// The number of points of a chart.
+const POINTS: u64 = 60;
+/// Current latencies cover this period.
+const RECENT_S: u64 = 5;
+const EVENTS_MAX: usize = 50;
+
+/// The state of the cluster, as one node knows it.
+#[derive(Serialize, Debug)]
+pub(crate) struct Overview {
+    /// The name of the node that knows it.
+    node: String,
+    health: Health,
+    timeline: Timeline,
+    /// In the order of those in `health`.
+    keyspaces: Vec<KeyspaceRow>,
+    /// In the order of those in `health`.
+    nodes: Vec<NodeRow>,
+    /// Newest first.
+    events: Vec<Event>,
+}
+
+#[derive(Serialize, Debug)]
+struct Timeline {
+    from: u64,
+    to: u64,
+    nodes: Vec<Lane<Role>>,
+    keyspaces: Vec<Lane<Served>>,
+}
+
+#[derive(Serialize, Debug)]
+struct KeyspaceRow {
+    name: String,
+    /// Requests per second in equal intervals of the last ten minutes, oldest first.
+    rates: Vec<u64>,
+    median_us: u64,
+    p99_us: u64,
+    /// How old a read can be. Only in sequential keyspaces.
+    staleness_us: Option<u64>,
+}
+
+#[derive(Serialize, Debug)]
+struct NodeRow {
+    name: String,
+    /// These three are `None` if its status has not arrived.
+    version: Option<String>,
+    memory: Option<MemoryStatus>,
+    disk: Option<DiskStatus>,
+    /// From this node; `None` for this node itself.
+    round_trip_us: Option<u64>,
+    clock_ahead_ms: Option<i64>,
+}
+
+#[derive(Serialize, PartialEq, Eq, Debug)]
+struct Event {
+    at: u64,
+    text: String,
+}
+
+impl Overview {
+    /// The overview of the last ten minutes. The samples of other nodes arrive a few seconds after the first call.
+    pub(crate) fn of(node: &Handle, collected: &Collected) -> Overview {
+        let health = collected.health.clone();
+        let info = Info::of(node, &health, WINDOW_S);
+        let timeline = Timeline::of(&info);
+        Overview {
+            node: collected.own.name.clone(),
+            events: events(&timeline),
+            keyspaces: info.keyspaces.iter().map(|name| keyspace_row(&info, name)).collect(),
+            nodes: health.nodes.iter().map(|node| node_row(collected, node)).collect(),
+            health,
+            timeline,
+        }
+    }
+
+    /// Removes the names of keys, which only root may see. Returns whether there were any.
+    pub(crate) fn hide_keys(&mut self) -> bool {
+        let has_keys = self.health.findings.iter().any(|finding| finding.key.is_some());
+        self.health.hide_keys();
+        has_keys
+    }
+}
+
+impl Timeline {
+    fn of(info: &Info) -> Timeline {
+        let oldest = info.history.values().filter_map(|samples| samples.first());
+        let first_s = oldest.map(|sample| sample.unix_s).min().unwrap_or(info.now_s);
+        Timeline {
+            from: first_s.clamp(info.now_s.saturating_sub(WINDOW_S), info.now_s.saturating_sub(SHORTEST_S)),
+            to: info.now_s,
+            nodes: timeline::nodes(info),
+            keyspaces: timeline::keyspaces(info),
+        }
+    }
+}
+
+fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
+    let start_s = info.now_s.saturating_sub(WINDOW_S) + 1;
+    let step_s = WINDOW_S / POINTS;
+    let mut rates = vec![0; POINTS as usize];
+    let mut median = Duration::ZERO;
+    let mut p99 = Duration::ZERO;
+    let mut staleness = None;
+    for (second, sample) in timeline::samples(info, name) {
+        if let Some(point) = second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
+        {
+            *point += sample.succeeded + sample.refused;
+        }
+        // The newest samples of other nodes may not be here yet.
+        if second + RECENT_S >= info.now_s && second < info.now_s {
+            median = median.max(sample.median);
+            p99 = p99.max(sample.p99);
+            // An idle replica does not confirm how recent it is.
+            staleness = staleness.max(sample.staleness.filter(|_| sample.succeeded > 0));
+        }
+    }
+    rates.iter_mut().for_each(|requests| *requests /= step_s);
+    let us = |time: Duration| time.as_micros() as u64;
+    KeyspaceRow {
+        name: name.to_owned(),
+        rates,
+        median_us: us(median),
+        p99_us: us(p99),
+        staleness_us: staleness.map(us),
+    }
+}
+
+fn node_row(collected: &Collected, node: &NodeHealth) -> NodeRow {
+    let status = collected.others.iter().chain([&collected.own]).find(|status| status.node_id == node.id);
+    let seen = collected.own.members.iter().find(|member| member.id == node.id && !member.is_suspected);
+    NodeRow {
+        name: node.name.clone(),
+        version: status.map(|status| status.version.clone()),
+        memory: status.map(|status| status.memory.clone()),
+        disk: status.map(|status| status.disk.clone()),
+        round_trip_us: seen.and_then(|member| member.round_trip_us),
+        clock_ahead_ms: seen.and_then(|member| member.clock_ahead_ms),
+    }
+}
+
+/// What changed in the timeline, newest first.
+fn events(timeline: &Timeline) -> Vec<Event> {
+    let mut events = Vec::new();
+    for lane in &timeline.nodes {
+        for (position, span) in lane.spans.iter().enumerate() {
+            let before = position.checked_sub(1).map(|before| &lane.spans[before].kind);
+            let text = match (&span.kind, before) {
+                (Role::Down, _) => format!("{} does not respond", lane.name),
+                (_, None) => continue,
+                (Role::Leader { leads }, before) => {
+                    let led = if let Some(Role::Leader { leads }) = before { &leads[..] } else { &[] };
+                    let new: Vec<&str> =
+                        leads.iter().filter(|name| !led.contains(name)).map(String::as_str).collect();
+                    match new[..] {
+                        [] => continue,
+                        _ => format!("{} leads {}", lane.name, new.join(", ")),
+                    }
+                }
+                (Role::Follower, Some(Role::Down)) => format!("{} responds again", lane.name),
+                (Role::Follower, _) => continue,
+            };
+            events.push(Event { at: span.from, text });
+        }
+    }
+    for lane in &timeline.keyspaces {
+        // No request is refused before a node has started.
+        for span in lane.spans.iter().skip(1).filter(|span| span.kind == Served::Refused) {
+            let text = match span.to - span.from {
+                _ if span.to > timeline.to => format!("{} refuses requests", lane.name),
+                1 => format!("{} refused requests for up to a second", lane.name),
+                seconds => format!("{} refused requests for {seconds} s", lane.name),
+            };
+            events.push(Event { at: span.from, text });
+        }
+    }
+    events.sort_by_key(|event| Reverse(event.at));
+    events.truncate(EVENTS_MAX);
+    events
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Event, Timeline, events, keyspace_row};
+    use crate::console::info::tests::{info, keyspace, sample};
+    use quorate_driver::KeyspaceSample;
+    use std::time::Duration;
+
+    #[test]
+    fn the_overview_says_what_happened() {
+        let leads = KeyspaceSample { leads: 1, ..keyspace("orders") };
+        let fails = KeyspaceSample { refused: 4, ..keyspace("orders") };
+        let follows = || [keyspace("orders")];
+        let info = info(&[
+            (
+                1,
+                vec![
+                    sample(1, follows()),
+                    sample(2, [fails]),
+                    sample(3, [leads.clone()]),
+                    sample(4, [leads.clone()]),
+                ],
+            ),
+            (2, vec![sample(1, [leads]), sample(4, follows())]),
+        ]);
+        let expect = [(3, "n1 leads orders"), (2, "orders refused requests for up to a second")];
+        assert_eq!(
+            events(&Timeline::of(&info)),
+            expect.map(|(at, text)| Event { at, text: text.to_owned() })
+        );
+    }
+
+    #[test]
+    fn rates_and_latencies_are_recent() {
+        let busy = |succeeded, p99| {
+            let p99 = Duration::from_millis(p99);
+            KeyspaceSample { succeeded, p99, staleness: Some(2 * p99), ..keyspace("orders") }
+        };
+        let of_node =
+            |rate| (1001..=1100).map(|second| sample(second, [busy(rate, 1 + second % 10)])).collect();
+        let row = keyspace_row(&info(&[(1, of_node(10)), (2, of_node(20))]), "orders");
+        assert_eq!(
+            (row.p99_us, row.staleness_us, row.rates[59], row.rates[0]),
+            (10_000, Some(20_000), 30, 0)
+        );
+    }
+}

@@ -1,0 +1,38 @@
+//! What a node serves to operators: health, status, metrics, the console, and changes of keyspaces and backups.
+//!
+//! **Invariant.** No request for data passes through this crate, so a release build spends little time on it. An
+//! `async fn` is compiled in the crate that awaits it, so only boxed futures leave this one.
+
+#![forbid(unsafe_code)]
+#![expect(clippy::result_large_err, reason = "an error is the response for the client")]
+
+mod audit_log;
+mod backup;
+mod catalog;
+pub mod console;
+mod copy;
+mod health;
+mod locks;
+mod metrics;
+mod monitor;
+mod recovery;
+mod repair;
+pub mod routes;
+mod status;
+mod vars;
+
+pub use backup::{BackupInfo, BackupRequest};
+pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
+pub use copy::{CopyMode, CopyPosition, CopyRequest, CopyResponse};
+pub use metrics::METRICS;
+pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
+
+use quorate_front_end::server::Server;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// Adds the tasks that observe a node and drive repairs. Of several ports of a node, only one runs them.
+pub fn start(server: &Arc<Server>, tasks: &mut JoinSet<()>) {
+    tasks.spawn(monitor::observe(server.clone()));
+    tasks.spawn(repair::run(server.clone()));
+}

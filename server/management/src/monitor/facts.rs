@@ -1,0 +1,210 @@
+//! The status of this node, without the fields that need a memory.
+
+use super::keyspaces;
+use super::names::Names;
+use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
+use quorate_front_end::counters::Method;
+use quorate_front_end::grpc::Code;
+use quorate_front_end::sagas::Sagas;
+use quorate_front_end::server::Server;
+use quorate_health::status::{
+    BackupStatus, CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceBackup, KeyspaceStatus,
+    MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus,
+};
+use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
+use quorate_membership::{Members, Withheld};
+use quorate_node::RefusalCause;
+use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
+use quorate_redis_server::Store;
+use quorate_types::Lock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// A member is suspected if it has no route for this long. The failure detector is slow on a node that is cut off.
+const UNREACHABLE: Duration = Duration::from_secs(4);
+
+fn ms(duration: Duration) -> u64 {
+    duration.as_millis() as u64
+}
+
+pub(super) fn status(server: &Server) -> NodeStatus {
+    let handle = &server.handle;
+    let options = &server.options;
+    let members = handle.members();
+    let names = Names::new(&members);
+    let default = server.default_keyspace().keyspace.local_view();
+    let certificates = options.certificates.iter().filter_map(|(port, acceptor)| {
+        Some(CertificateStatus { port: (*port).to_owned(), expires_unix_s: acceptor.expires_at()?.as_secs() })
+    });
+    let failure = handle.failure().borrow().as_ref().map(ToString::to_string);
+    let of_keyspace = |keyspace: Keyspace| keyspaces::status(handle, &keyspace, default.members(), &names);
+    NodeStatus {
+        name: handle.name().to_owned(),
+        node_id: handle.node_id().to_string(),
+        cluster_id: handle.cluster_id().to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster_version: server.cluster_version().0,
+        unix_s: handle.unix_s(),
+        uptime_ms: ms(handle.uptime()),
+        failure,
+        awaited_members: names.all(handle.awaited_members()),
+        cut_off_ms: handle.cut_off_for().map(ms),
+        repair_after_ms: handle.repair_after().map(ms),
+        access_control: default.auth().is_enabled()
+            || options.gate.as_ref().is_some_and(|gate| gate.is_closed()),
+        redis_address: handle.redis_address(handle.node_id()).filter(|address| !address.is_empty()),
+        pause: handle.pubsub().pause_left(false).map(|left| PauseStatus {
+            left_ms: ms(left),
+            has_reads: handle.pubsub().pause_left(true).is_some(),
+        }),
+        is_exposed: options.monitor.is_exposed.get() == Some(&true),
+        members: of_members(server, members, default.members(), &names),
+        keyspaces: handle.keyspaces().map(of_keyspace).collect(),
+        dropped_shards: keyspaces::dropped_shards(handle),
+        disk: disk(handle),
+        memory: memory(server),
+        connections: ConnectionStatus {
+            open: options.connections.open() as u64,
+            max: options.connections.max() as u64,
+            open_files_max: Process::current().open_file_limit(),
+        },
+        certificates: certificates.collect(),
+        sagas: options.sagas.as_ref().map(sagas).unwrap_or_default(),
+        backup: handle.backup_progress().map(backup),
+        ..NodeStatus::default()
+    }
+}
+
+fn backup(progress: BackupProgress) -> BackupStatus {
+    let of_keyspace = |(name, progress): (String, KeyspaceProgress)| {
+        let seconds = |ms: i64| ms.max(0).unsigned_abs() / 1000;
+        let restorable =
+            progress.windows.first().zip(progress.windows.last()).map(|(first, last)| Restorable {
+                from_unix_s: seconds(first.from_ms + 999),
+                until_unix_s: seconds(last.until_ms),
+                gap_end_unix_s: (first != last).then_some(seconds(last.from_ms + 999)),
+            });
+        KeyspaceBackup { name, shards: progress.shards, restorable, due_unix_s: seconds(progress.due_ms) }
+    };
+    BackupStatus {
+        error: progress.error,
+        keyspaces: progress.keyspaces.into_iter().map(of_keyspace).collect(),
+    }
+}
+
+fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Names) -> Vec<MemberStatus> {
+    let handle = &server.handle;
+    let withheld = server.options.monitor.withheld.hold().clone();
+    let health = handle.member_health();
+    let clocks_ahead_ms = handle.clocks_ahead_ms();
+    let shutdowns = handle.member_shutdowns();
+    let traffic = handle.meters().traffic.by_peer();
+    let links = handle.links();
+    let of_member = |member: Member| {
+        let link = links.get(&member.id);
+        let round_trip_us =
+            traffic.get(&member.id).map(|traffic| traffic.round_trip_us.load(Ordering::Relaxed));
+        MemberStatus {
+            id: member.id.to_string(),
+            name: names.of(member.id),
+            has_started: !member.name.is_empty(),
+            peer_address: member.peer_address().to_owned(),
+            weight: member.weight.max(1),
+            is_learner: member.is_learner,
+            supported_cluster_version: member.version.0,
+            is_suspected: health.get(&member.id).is_some_and(|health| health.state != MemberState::Alive)
+                || link.is_some_and(|link| link.via.is_none() && link.silent_for >= UNREACHABLE),
+            is_dead: list.dead.contains(&member.id),
+            repair_withheld: withheld.get(&member.id).map(|reason| match reason {
+                Withheld::Outage => RepairWithheld::Outage,
+                Withheld::AfterOutage => RepairWithheld::AfterOutage,
+                Withheld::TooFewNodes => RepairWithheld::TooFewNodes,
+                Withheld::NoRoom(id) => RepairWithheld::NoRoom { node: names.of(*id) },
+            }),
+            silent_ms: link.map_or(0, |link| ms(link.silent_for)),
+            via: link.and_then(|link| link.via).map(|id| names.of(id)),
+            shut_down_ms: shutdowns.get(&member.id).copied().map(ms),
+            round_trip_us: round_trip_us.filter(|us| *us > 0),
+            clock_ahead_ms: clocks_ahead_ms.get(&member.id).copied(),
+            client_urls: member.client_urls,
+            region: Some(member.region).filter(|region| !region.is_empty()),
+        }
+    };
+    let mut all: Vec<MemberStatus> = members.into_iter().map(of_member).collect();
+    all.sort_by(|left, right| left.name.cmp(&right.name));
+    all
+}
+
+fn disk(handle: &Handle) -> DiskStatus {
+    let free = handle.free_space();
+    DiskStatus {
+        free_bytes: free.map(|free| free.len_bytes),
+        reserve_bytes: free.map_or(0, |free| free.reserve_len_bytes),
+        log_len_bytes: handle.log_counters().disk_len_bytes,
+        syncing_ms: ms(handle.meters().pressure.syncing_for()),
+        ..DiskStatus::default()
+    }
+}
+
+fn memory(server: &Server) -> MemoryStatus {
+    let limit = &server.options.memory;
+    // Otherwise, only requests measure it.
+    limit.poll(|| server.redis.usage());
+    MemoryStatus {
+        resident_bytes: Process::current().memory().ok().map(|memory| memory.resident_bytes),
+        limit_bytes: machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min(),
+        max_bytes: Some(limit.max()).filter(|max| *max > 0),
+        is_full: limit.is_full(),
+    }
+}
+
+fn sagas(sagas: &Sagas) -> SagaStatus {
+    let counters = sagas.counters();
+    let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    SagaStatus {
+        driven: read(&counters.driven),
+        late: read(&counters.late),
+        needing_operator: read(&counters.stuck),
+        lost_replies: counters.lost_replies.recent(),
+        failed_reads: counters.failed_reads.recent(),
+    }
+}
+
+/// The counters for the keyspaces in `status`. The catalog may have changed since then.
+pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
+    let refused = server.options.connections.take_refused() as usize;
+    server.default_keyspace().keyspace.count_refusals(RefusalCause::Connections, refused);
+    let of_keyspace = |reported: &KeyspaceStatus| match server.handle.keyspace(&reported.name) {
+        Some(keyspace) if keyspace.id() == reported.declaration.id => KeyspaceCounters {
+            requests: keyspace.request_counts(),
+            refusals: keyspace.take_refusals(),
+            sampled_keys: keyspace.take_sampled_keys(),
+        },
+        _ => KeyspaceCounters { requests: vec![0; reported.shards.len()], ..KeyspaceCounters::default() },
+    };
+    let syncs = server.handle.meters().log_sync.counted();
+    let mut handled = server.counters.all_handled();
+    let backups = handled.find(|(method, code, _)| (*method, *code) == (Method::Snapshot, Code::Ok));
+    Counters {
+        syncs: syncs.count,
+        sync_us: syncs.sum.as_micros() as u64,
+        backups: backups.map_or(0, |(_, _, count)| count),
+        keyspaces: status.keyspaces.iter().map(of_keyspace).collect(),
+    }
+}
+
+/// Finds out in the background whether other machines can reach this node's client URLs.
+pub(super) fn resolve_exposure(server: &Server) {
+    let monitor = server.options.monitor.clone();
+    let me = server.handle.node_id();
+    let own = server.handle.members().into_iter().filter(|member| member.id == me);
+    let mut urls = server.options.advertise_client_urls.clone();
+    urls.extend(own.flat_map(|member| member.client_urls));
+    let resolve = move || {
+        let mut addresses =
+            urls.iter().filter_map(|url| Some(url.split_once("://")?.1.trim_end_matches('/')));
+        let _ = monitor.is_exposed.set(addresses.any(is_exposed));
+    };
+    // A runtime would wait for it at the exit. Without a thread, the node counts as not exposed.
+    let _ = std::thread::Builder::new().name("resolver".to_owned()).spawn(resolve);
+}

@@ -1,0 +1,109 @@
+//! Observes this node once per second, and collects the statuses of all members for readers.
+//!
+//! **Invariant:** it decides nothing; [`quorate_health`] does. Members are asked at most once per [`KEPT_FOR`], however
+//! many readers there are, and not at all without readers.
+
+mod facts;
+mod keyspaces;
+mod names;
+
+use quorate_front_end::monitor_state::Collected;
+use quorate_front_end::server::Server;
+use quorate_health::{Change, Finding, NodeStatus, assess};
+use quorate_types::{Bytes, Lock};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::time::MissedTickBehavior;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const KEPT_FOR: Duration = Duration::from_secs(1);
+
+/// Observes the node until it is dropped, unless another port does so.
+pub(crate) async fn observe(server: Arc<Server>) {
+    let monitor = server.options.monitor.clone();
+    let _observing = monitor.observing.lock().await;
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    facts::resolve_exposure(&server);
+    loop {
+        ticks.tick().await;
+        blocking(&server, observe_once).await;
+    }
+}
+
+fn observe_once(server: &Server) {
+    let mut status = facts::status(server);
+    let counters = facts::take_counters(server, &status);
+    let changes = server.options.monitor.tracker.hold().observe(&mut status, counters);
+    for change in changes {
+        match change {
+            Change::Began(Finding { kind, severity, problem, .. }) => {
+                tracing::info!(
+                    kind = kind.name(),
+                    severity = severity.name(),
+                    problem,
+                    "a finding has begun"
+                );
+            }
+            Change::Ended(Finding { kind, subject, .. }) => {
+                let node = subject.node;
+                let keyspace = subject.keyspace;
+                tracing::info!(kind = kind.name(), node, keyspace, "a finding has ended");
+            }
+        }
+    }
+    let encoded = OnceLock::new();
+    server.handle.publish_status(Arc::new(move || encoded.get_or_init(|| json(&status)).clone()));
+}
+
+fn current(server: &Server) -> NodeStatus {
+    let mut status = facts::status(server);
+    server.options.monitor.tracker.hold().complete(&mut status);
+    status
+}
+
+/// The status of this node at this moment.
+pub(crate) async fn status(server: &Arc<Server>) -> NodeStatus {
+    blocking(server, current).await
+}
+
+/// The statuses of the other members, and the health that follows. They need neither a leader nor a majority.
+pub(crate) async fn collect(server: &Arc<Server>) -> Arc<Collected> {
+    collect_within(server, KEPT_FOR).await
+}
+
+/// The same, unless they are older than `max_age`.
+pub(crate) async fn collect_within(server: &Arc<Server>, max_age: Duration) -> Arc<Collected> {
+    let mut newest = server.options.monitor.collected.lock().await;
+    if let Some(collected) = newest.as_ref().filter(|collected| collected.at.elapsed() < max_age) {
+        return collected.clone();
+    }
+    let encoded = server.handle.member_statuses().await;
+    let collected = blocking(server, move |server| {
+        let mut all: Vec<NodeStatus> =
+            encoded.iter().filter_map(|json| serde_json::from_slice(json).ok()).collect();
+        all.push(current(server));
+        let health = assess(&all, &[]);
+        let own = all.pop().expect("it was added");
+        Collected { at: Instant::now(), own, others: all, health }
+    });
+    newest.insert(Arc::new(collected.await)).clone()
+}
+
+pub(crate) fn json(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("it has only text and numbers").into()
+}
+
+/// Runs work that reads files, or takes long in a large cluster.
+pub(crate) async fn blocking<T: Send + 'static>(
+    server: &Arc<Server>,
+    work: impl FnOnce(&Server) -> T + Send + 'static,
+) -> T {
+    let server = server.clone();
+    match tokio::task::spawn_blocking(move || work(&server)).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime shuts down, and drops this task.
+        Err(_) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,257 @@
+//! `/v1/recovery`: one round of `quorate recover`. Only for root. [`Recovery::plan`] decides.
+
+use super::backup::require_root;
+use super::catalog::parse;
+use axum::extract::Request;
+use http::StatusCode;
+use http::request::Parts;
+use quorate_driver::{AuditEvent, AuditKind, Member, RecoveryReport};
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::server::Server;
+use quorate_front_end::{admission, audit};
+use quorate_http::{ErrorCode, Operation, Response, Routes, Topic, json_error, json_response};
+use quorate_kv::Refusal;
+use quorate_membership::{MemberRefusal, Members};
+use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
+use quorate_node::forced_recovery::{INDEX_GAP, Obstacle, Plan, Recovery, Verdict};
+use quorate_types::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const REQUEST_LEN_MAX_BYTES: usize = 8 << 10;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Action {
+    RecoverShards,
+}
+
+pub(crate) const ROUTES: Routes<Action> = Routes {
+    topic: Topic { name: "Recovery", page: "operating/repair.md", schemas: &[], errors: &[ErrorCode::Conflict] },
+    table: &[(
+        Action::RecoverShards,
+        Operation::new("POST", "/v1/recovery", "Plan the recovery of shards, or take its next step, for `quorate recover`")
+            .body("{lost: [string], allow_empty?: boolean, execute?: boolean}", r#"{"lost": []}"#)
+            .responses(&[(
+                200,
+                "{lost: [string], is_fenced: boolean, shards: [{keyspace: string, shard: integer, outcome: string, node: \
+                 string | null, keys: integer}], transactions: [{keyspace: string, shard: integer, coordinator: integer, \
+                 keys: [string]}]}",
+            )])
+            .errors(&[ErrorCode::Interrupted]),
+    )],
+};
+
+#[derive(Clone, Serialize, Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub struct RecoveryRequest {
+    /// Names or ids.
+    pub lost: Vec<String>,
+    #[serde(default)]
+    pub allow_empty: bool,
+    /// Without it, nothing is changed.
+    #[serde(default)]
+    pub execute: bool,
+}
+
+/// The state before this round.
+#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+pub struct RecoveryPlan {
+    /// The names of the nodes that are not recorded as lost yet.
+    pub lost: Vec<String>,
+    /// Whether all other nodes reject the lost ones.
+    pub is_fenced: bool,
+    pub shards: Vec<AffectedShard>,
+    /// Those that involve one of `shards`. Only without `execute`.
+    pub transactions: Vec<OpenTransaction>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub struct AffectedShard {
+    pub keyspace: String,
+    pub shard: u32,
+    pub outcome: ShardOutcome,
+    /// The node with the copy that it continues from, and the number of keys there.
+    pub node: Option<String>,
+    pub keys: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum ShardOutcome {
+    Elects,
+    Continues,
+    NoCopy,
+    /// It needs no leader, and the lost nodes were enough to acknowledge a write.
+    Merges,
+}
+
+/// A prepared transaction, with its first keys in `shard`.
+#[derive(Clone, Serialize, Deserialize, Debug)]
+pub struct OpenTransaction {
+    pub keyspace: String,
+    pub shard: u32,
+    pub coordinator: u32,
+    pub keys: Vec<String>,
+}
+
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let server = &*server;
+    let (mut parts, body) = request.into_parts();
+    require_root(server, &parts, "recover shards").await?;
+    ROUTES.find(routed(&parts.method), &parts.uri)?;
+    let request: RecoveryRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
+    let list = server.handle.default_keyspace().local_view().members().clone();
+    let recovery = Recovery {
+        lost: resolve(&list, &request.lost)?,
+        allows_empty: request.allow_empty,
+        index_gap: INDEX_GAP,
+    };
+    let reports = server.handle.recovery_reports(!request.execute).await;
+    let groups = reports.iter().map(|(id, report)| (*id, report.groups.clone())).collect();
+    let plan = recovery.plan(&list, &groups).map_err(|obstacle| refusal(&list, obstacle))?;
+    let new = &recovery.lost - &list.lost;
+    let lost = new.iter().map(|id| name(&list, *id)).collect();
+    let mut shown = RecoveryPlan { lost, is_fenced: plan.is_fenced, ..RecoveryPlan::default() };
+    for keyspace in server.handle.declarations().hosted() {
+        shown.add_shards(keyspace, &list, &new, &plan, &reports);
+        shown.add_transactions(keyspace, &plan, &reports);
+    }
+    if request.execute && (plan.command.is_some() || !plan.orders.is_empty()) {
+        execute(server, &parts, plan, &shown).await?;
+    }
+    Ok(Page(json_response(StatusCode::OK, &shown)))
+}
+
+async fn execute(server: &Server, parts: &Parts, plan: Plan, shown: &RecoveryPlan) -> Result<(), Response> {
+    let members = shown.lost.iter().map(|name| format!("member {name}"));
+    let targets = members.chain(plan.orders.iter().map(|order| format!("group {}", order.group))).collect();
+    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "recover");
+    let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
+    if let Some(command) = plan.command {
+        let done = server.handle.default_keyspace().execute_own(command).await;
+        if let Err(refusal) =
+            done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?
+        {
+            let text = match refusal {
+                Refusal::Members(MemberRefusal::LastReplica) => {
+                    "only these nodes have a shard of a causal or eventual keyspace: add --allow-empty to give it up".to_owned()
+                }
+                other => quorate_front_end::error::refusal(other).message().to_owned(),
+            };
+            audited.end(Some(text.clone()));
+            return Err(json_error(ErrorCode::Conflict, &text));
+        }
+    }
+    plan.orders.into_iter().for_each(|order| server.handle.order_recovery(order));
+    audited.end(Some(audit::OK.to_owned()));
+    Ok(())
+}
+
+/// A name means the present member that has it, or else all removed ones.
+fn resolve(list: &Members, names: &[String]) -> Result<BTreeSet<NodeId>, Response> {
+    let mut ids = BTreeSet::new();
+    for given in names {
+        let find = |members: &BTreeMap<NodeId, Member>| {
+            let is_meant =
+                |id: &NodeId| name(list, *id) == *given || u64::from_str_radix(given, 16) == Ok(id.0);
+            Some(members.keys().copied().filter(is_meant).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())
+        };
+        let unknown = || {
+            let text = format!("no member has the name or id {given:?}: `quorate member list` shows them");
+            json_error(ErrorCode::Conflict, &text)
+        };
+        ids.extend(find(&list.present).or_else(|| find(&list.removed)).ok_or_else(unknown)?);
+    }
+    Ok(ids)
+}
+
+fn name(list: &Members, id: NodeId) -> String {
+    let member = list.present.get(&id).or_else(|| list.removed.get(&id));
+    member
+        .filter(|member| !member.name.is_empty())
+        .map_or_else(|| id.to_string(), |member| member.name.clone())
+}
+
+fn refusal(list: &Members, obstacle: Obstacle) -> Response {
+    let text = match obstacle {
+        Obstacle::Responds(id) => {
+            format!("{} responds, so it is not lost: leave it out, or turn it off", name(list, id))
+        }
+        Obstacle::Silent(id) if list.removed.contains_key(&id) => format!(
+            "a shard needs the vote of the removed member {} ({id}): start it, or turn it off and name it, too",
+            name(list, id)
+        ),
+        Obstacle::Silent(id) => {
+            format!(
+                "{} does not respond or has failed, and may have newer data: restart it, or name it, too",
+                name(list, id)
+            )
+        }
+        Obstacle::NoMajority(group) => format!(
+            "the keyspace with the id {group} has etcd keys and no majority: follow \
+             docs/operating/members.md#recover-from-a-lost-majority"
+        ),
+    };
+    json_error(ErrorCode::Conflict, &text)
+}
+
+impl RecoveryPlan {
+    fn add_shards(
+        &mut self,
+        keyspace: &Keyspace,
+        list: &Members,
+        lost: &BTreeSet<NodeId>,
+        plan: &Plan,
+        reports: &BTreeMap<NodeId, RecoveryReport>,
+    ) {
+        let writes =
+            if keyspace.level == Level::Causal { 1 } else { keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM) };
+        for group in keyspace.shards() {
+            let replicas =
+                list.replicas.get(&group).into_iter().flat_map(|placement| placement.replicas.current.keys());
+            let lost_replicas = replicas.filter(|id| lost.contains(id)).count();
+            let (outcome, node) = match plan.shards.get(&group) {
+                Some(Verdict::Elects) => (ShardOutcome::Elects, None),
+                Some(Verdict::ContinuesFrom(node)) => (ShardOutcome::Continues, Some(*node)),
+                Some(Verdict::NoCopy) => (ShardOutcome::NoCopy, None),
+                None if lost_replicas >= writes.into() => (ShardOutcome::Merges, None),
+                None => continue,
+            };
+            self.shards.push(AffectedShard {
+                keyspace: keyspace.name.clone(),
+                shard: group.0 - keyspace.id.0,
+                outcome,
+                node: node.map(|id| name(list, id)),
+                keys: node.and_then(|id| reports[&id].keys.get(&group).copied()).unwrap_or(0),
+            });
+        }
+    }
+
+    fn add_transactions(
+        &mut self,
+        keyspace: &Keyspace,
+        plan: &Plan,
+        reports: &BTreeMap<NodeId, RecoveryReport>,
+    ) {
+        let is_forced = |number: u32| {
+            plan.shards
+                .get(&GroupId(keyspace.id.0 + number))
+                .is_some_and(|verdict| *verdict != Verdict::Elects)
+        };
+        for group in keyspace.shards() {
+            let lists = reports
+                .values()
+                .filter_map(|report| Some((report.groups.get(&group)?.last, report.prepared.get(&group)?)));
+            for prepared in lists.max_by_key(|(last, _)| *last).into_iter().flat_map(|(_, all)| all) {
+                let shard = group.0 - keyspace.id.0;
+                let coordinator = prepared.coordinator as u32;
+                if is_forced(shard) || is_forced(coordinator) {
+                    let keyspace = keyspace.name.clone();
+                    let keys = prepared.keys.clone();
+                    self.transactions.push(OpenTransaction { keyspace, shard, coordinator, keys });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The routes of this crate.
+
+mod pages;
+
+pub use crate::catalog::routes::ROUTES as CATALOG;
+
+use crate::console::handlers as console;
+use crate::{audit_log, backup, catalog, health, locks, metrics, recovery, status, vars};
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::routing::{MethodRouter, any, get};
+use futures_util::future::BoxFuture;
+use http::StatusCode;
+use pages::Action;
+use quorate_front_end::extract::{Authenticated, Node, Page};
+use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
+use quorate_front_end::slow_log;
+use quorate_http::{JSON, Section, method_not_allowed, response};
+use quorate_types::Bytes;
+
+/// The tables that select the handlers below `/v1`.
+#[must_use]
+pub fn sections() -> Vec<Section> {
+    vec![
+        catalog::ROUTES.section(),
+        backup::ROUTES.section(),
+        recovery::ROUTES.section(),
+        pages::ROUTES.section(),
+    ]
+}
+
+/// All routes except those of [`catalog()`]. A path that ends with `*` is a prefix. `description` returns the OpenAPI
+/// description of the node.
+pub fn all(description: fn() -> Bytes) -> Vec<(&'static str, MethodRouter)> {
+    let pages =
+        pages::ROUTES.table.iter().map(|(action, operation)| (operation.path, page_of(*action, description)));
+    let others = [
+        ("/v1/backup", any(backup::respond)),
+        ("/v1/backup/*", any(backup::respond)),
+        ("/v1/recovery", any(recovery::respond)),
+        ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
+        ("/health", page(health::health)),
+        ("/livez", page(health::live)),
+        ("/livez/*", page(health::live)),
+        ("/readyz", page(health::ready)),
+        ("/readyz/*", page(health::ready)),
+        ("/metrics", page(metrics::page)),
+        ("/version", page(version)),
+        ("/", page(console::root)),
+        ("/console/*", page(console::files)),
+    ];
+    pages.chain(others).collect()
+}
+
+/// Handles a request for a route in [`CATALOG`]. They share their prefix with the routes for data.
+pub fn catalog(node: Node, request: Request) -> BoxFuture<'static, Result<Page, Page>> {
+    Box::pin(catalog::respond(node, request))
+}
+
+/// The route for unknown paths outside `/v1`.
+pub fn not_found() -> MethodRouter {
+    page(async || Page::not_found())
+}
+
+fn page_of(action: Action, description: fn() -> Bytes) -> MethodRouter {
+    match action {
+        Action::GetHealth => page(status::health),
+        Action::GetStatus => page(status::own),
+        Action::ListStatuses => page(status::all),
+        // `console::stream` takes the `GET` requests of authenticated clients before they get here.
+        Action::GetOverview | Action::StreamOverview => page(console::overview),
+        Action::ListLocks => page(locks::locks),
+        Action::ListSlowRequests => {
+            page(async |Authenticated(server)| json(slow_log::recent_json(&server.handle)))
+        }
+        Action::ListAuditEvents => page(audit_log::recent),
+        Action::GetDescription => page(move || async move { json(description()) }),
+    }
+}
+
+/// A route for `GET` and `HEAD`.
+fn page<T: 'static>(handler: impl Handler<T, ()>) -> MethodRouter {
+    get(handler).fallback(other_method)
+}
+
+/// A closure in [`page`] would be compiled once for each handler.
+async fn other_method() -> Page {
+    Page(method_not_allowed(&["GET", "HEAD"]))
+}
+
+fn json(text: impl Into<Bytes>) -> Page {
+    Page(response(StatusCode::OK, JSON, text))
+}
+
+async fn version(Node(server): Node) -> Page {
+    json(format!(
+        r#"{{"etcdserver":"{COMPATIBILITY_VERSION}","etcdcluster":"{COMPATIBILITY_LEVEL}","storage":"{COMPATIBILITY_LEVEL}","quorate":"{}","cluster_version":{}}}"#,
+        env!("CARGO_PKG_VERSION"),
+        server.cluster_version()
+    ))
+}
