@@ -79,7 +79,7 @@ impl Members {
         placed: &mut [(GroupId, BTreeSet<NodeId>)],
         role: Role,
         movable: Movable,
-        can_hold: impl Fn(GroupId, NodeId) -> bool,
+        can_hold: &dyn Fn(GroupId, NodeId) -> bool,
     ) {
         let mut holders = BTreeMap::new();
         for Candidate { node, region, weight } in candidates {

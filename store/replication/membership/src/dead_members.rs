@@ -38,7 +38,7 @@ impl Members {
         &self,
         candidates: &[Candidate],
         shards: &[Shard],
-        can_hold: impl Fn(GroupId, NodeId) -> bool,
+        can_hold: &dyn Fn(GroupId, NodeId) -> bool,
     ) -> Vec<Candidate> {
         let spread = |shard: &Shard, candidates: &[Candidate]| {
             let holders = || candidates.iter().filter(|candidate| can_hold(shard.group, candidate.node));

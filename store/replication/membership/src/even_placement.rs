@@ -54,11 +54,11 @@ impl Utilization {
     }
 }
 
-struct Shares<'a, F> {
+struct Shares<'a> {
     candidates: BTreeMap<NodeId, &'a Candidate>,
     /// The number of shards that each member holds.
     loads: BTreeMap<NodeId, u64>,
-    can_hold: F,
+    can_hold: &'a dyn Fn(GroupId, NodeId) -> bool,
     /// Different for each keyspace, so that the extra shards do not always go to the same members.
     keyspace: u32,
 }
@@ -67,7 +67,7 @@ struct Shares<'a, F> {
 pub(crate) fn place_evenly(
     candidates: &[Candidate],
     shards: &mut [Shard],
-    can_hold: impl Fn(GroupId, NodeId) -> bool,
+    can_hold: &dyn Fn(GroupId, NodeId) -> bool,
 ) {
     let candidates: BTreeMap<NodeId, &Candidate> =
         candidates.iter().map(|candidate| (candidate.node, candidate)).collect();
@@ -84,7 +84,7 @@ pub(crate) fn place_evenly(
     while !shards.iter().any(|shard| shard.is_measured) && members.move_one(shards) {}
 }
 
-impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
+impl Shares<'_> {
     /// How full a member is halfway between its present number of shards and one more, or one less.
     fn utilization(&self, node: NodeId, with_one_more: bool) -> Utilization {
         let twice = 2 * self.loads[&node];
@@ -232,10 +232,10 @@ mod tests {
     fn place(weights: &[u16], replication_factor: usize) -> Vec<usize> {
         let candidates = candidates(weights, 1);
         let mut shards = shards(32, replication_factor);
-        place_evenly(&candidates, &mut shards, |_, _| true);
+        place_evenly(&candidates, &mut shards, &|_, _| true);
         assert!(shards.iter().all(|shard| shard.nodes.len() == replication_factor.min(candidates.len())));
         let placed = shards.clone();
-        place_evenly(&candidates, &mut shards, |_, _| true);
+        place_evenly(&candidates, &mut shards, &|_, _| true);
         assert_eq!(shards, placed, "nothing moves without a reason");
         loads(&candidates, &shards)
     }
@@ -258,11 +258,11 @@ mod tests {
     #[test]
     fn only_as_many_replicas_move_as_must() {
         let mut shards = shards(128, 3);
-        place_evenly(&candidates(&[1; 3], 1), &mut shards, |_, _| true);
+        place_evenly(&candidates(&[1; 3], 1), &mut shards, &|_, _| true);
         for count in 4..30 {
             let before = shards.clone();
             let candidates = candidates(&vec![1; count], 1);
-            place_evenly(&candidates, &mut shards, |_, _| true);
+            place_evenly(&candidates, &mut shards, &|_, _| true);
             let moved: usize =
                 before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
             assert!(moved <= 3 * 128 / count + 1, "{moved} moved to member {count}");
@@ -271,7 +271,7 @@ mod tests {
         }
         let before = shards.clone();
         let remaining = &candidates(&[1; 29], 1)[1..];
-        place_evenly(remaining, &mut shards, |_, _| true);
+        place_evenly(remaining, &mut shards, &|_, _| true);
         let lost = before.iter().filter(|shard| shard.nodes.contains(&NodeId(1))).count();
         let moved: usize = before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
         assert_eq!(moved, lost, "only the replicas of the removed member move");
@@ -282,7 +282,7 @@ mod tests {
         let mut shards = shards(32, 3);
         for (count, regions) in [(4, 2), (5, 3), (9, 3), (7, 5)] {
             let candidates = candidates(&vec![1; count], regions);
-            place_evenly(&candidates, &mut shards, |_, _| true);
+            place_evenly(&candidates, &mut shards, &|_, _| true);
             for shard in &shards {
                 let in_regions: BTreeSet<u64> = shard.nodes.iter().map(|node| node.0 % regions).collect();
                 assert_eq!(in_regions.len() as u64, regions.min(3), "{shard:?}");
@@ -290,7 +290,7 @@ mod tests {
         }
         assert_eq!(
             loads(&candidates(&[1; 9], 3), &{
-                place_evenly(&candidates(&[1; 9], 3), &mut shards, |_, _| true);
+                place_evenly(&candidates(&[1; 9], 3), &mut shards, &|_, _| true);
                 shards.clone()
             })
             .into_iter()
@@ -303,7 +303,7 @@ mod tests {
     fn members_that_cannot_hold_a_shard_get_none() {
         let candidates = candidates(&[1; 4], 1);
         let mut shards = shards(32, 2);
-        place_evenly(&candidates, &mut shards, |group, node| node != NodeId(4) || group.0 % 2 == 0);
+        place_evenly(&candidates, &mut shards, &|group, node| node != NodeId(4) || group.0 % 2 == 0);
         assert!(shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4))));
         assert_eq!(loads(&candidates, &shards), [16; 4]);
     }

@@ -103,14 +103,14 @@ impl Members {
             .into_iter()
             .map(|(group, replication_factor, now)| (group, Some(replication_factor), nodes(now)))
             .collect();
-        let mut placed = self.place(candidates, groups, |_, _| true);
-        self.balance(candidates, &mut placed, Role::Replica, movable, |_, _| true);
+        let mut placed = self.place(candidates, groups, &|_, _| true);
+        self.balance(candidates, &mut placed, Role::Replica, movable, &|_, _| true);
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
             placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
         let leader = |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
         let can_lead = |group, node| placed[&group].contains(&node);
-        let mut leaders = self.place(candidates, placed.keys().map(leader).collect(), can_lead);
-        self.balance(candidates, &mut leaders, Role::Leader, movable, can_lead);
+        let mut leaders = self.place(candidates, placed.keys().map(leader).collect(), &can_lead);
+        self.balance(candidates, &mut leaders, Role::Leader, movable, &can_lead);
         let placement = |(group, leader): (GroupId, BTreeSet<NodeId>)| {
             let leader = leader.first().copied().expect("each group has members, and one of them can lead");
             (

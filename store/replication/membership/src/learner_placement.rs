@@ -28,7 +28,7 @@ impl Members {
                 .iter()
                 .zip(counts)
                 .map(|((group, now), count)| (*group, Some(count), now.learners.clone()));
-            for (group, nodes) in self.place(learners, groups.collect(), |_, _| true) {
+            for (group, nodes) in self.place(learners, groups.collect(), &|_, _| true) {
                 placed.entry(group).or_default().extend(nodes);
             }
         }

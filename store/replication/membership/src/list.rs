@@ -109,7 +109,7 @@ impl Members {
         }
         let new = groups.iter().filter(|group| !self.replicas.contains_key(group));
         let new = new.map(|group| (*group, replication_factor, BTreeSet::new())).collect();
-        for (group, nodes) in self.place(&candidates, new, |_, _| true) {
+        for (group, nodes) in self.place(&candidates, new, &|_, _| true) {
             self.replicas.insert(group, Placement::new(nodes));
         }
         for group in groups {
@@ -128,7 +128,7 @@ impl Members {
         let lost =
             lost.map(|(group, placement)| (*group, placement.replication_factor, BTreeSet::new())).collect();
         let can_hold = |_, node| node != id;
-        let placed = self.place(&self.candidates(), lost, can_hold);
+        let placed = self.place(&self.candidates(), lost, &can_hold);
         if placed.iter().any(|(_, nodes)| nodes.is_empty()) {
             return false;
         }
@@ -149,7 +149,7 @@ impl Members {
         let all = self.replicas.iter().map(|(group, placement)| (*group, target(placement)));
         let all =
             all.map(|(group, (replication_factor, nodes))| (group, replication_factor, nodes)).collect();
-        let placed = self.place(&self.candidates(), all, |_, _| true);
+        let placed = self.place(&self.candidates(), all, &|_, _| true);
         for (group, nodes) in placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
             let placement = self.replicas.get_mut(&group).expect("it was there");
             placement.move_to(&nodes, |node| self.removed.contains_key(&node));
@@ -162,7 +162,7 @@ impl Members {
         &self,
         candidates: &[Candidate],
         groups: Vec<(GroupId, Option<u8>, BTreeSet<NodeId>)>,
-        can_hold: impl Fn(GroupId, NodeId) -> bool,
+        can_hold: &dyn Fn(GroupId, NodeId) -> bool,
     ) -> Vec<(GroupId, BTreeSet<NodeId>)> {
         let shard = |(group, replication_factor, nodes): (GroupId, Option<u8>, _)| Shard {
             group,
@@ -175,7 +175,7 @@ impl Members {
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
         let same_keyspace = |left: &Shard, right: &Shard| keyspace(left.group) == keyspace(right.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
-            place_evenly(&self.without_dead(candidates, shards, &can_hold), shards, &can_hold);
+            place_evenly(&self.without_dead(candidates, shards, can_hold), shards, can_hold);
         }
         shards.into_iter().map(|shard| (shard.group, shard.nodes)).collect()
     }

@@ -293,6 +293,13 @@ pub(crate) fn function(
     name: &'static str,
     run: impl Fn(&Lua, &Arguments<'_>) -> Results + Send + 'static,
 ) -> mlua::Result<Function> {
+    boxed_function(lua, name, Box::new(run))
+}
+
+type Native = Box<dyn Fn(&Lua, &Arguments<'_>) -> Results + Send>;
+
+/// mlua's wrapper of a function is large. Without a type parameter, it is compiled once.
+fn boxed_function(lua: &Lua, name: &'static str, run: Native) -> mlua::Result<Function> {
     let budget = Budget::of(lua);
     lua.create_function(move |lua, values: MultiValue| {
         let all = copied(values, &budget);
