@@ -1,6 +1,7 @@
 //! Encodings that follow from a list of fields.
 
 use crate::codec::{Codec, DecodeError, Reader, Write, encode_list};
+use crate::ordering::CollectMap;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -254,7 +255,7 @@ impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        input.list(Codec::decode).map(BTreeMap::from_iter)
+        Ok(input.list(Codec::decode)?.into_iter().collect_map())
     }
 }
 

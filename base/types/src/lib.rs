@@ -21,6 +21,7 @@ mod id;
 pub mod layout;
 mod lock;
 mod named_enum;
+mod ordering;
 mod rng;
 mod shard_set;
 mod time;
@@ -39,6 +40,7 @@ pub use id::{
     Term,
 };
 pub use lock::Lock;
+pub use ordering::{CollectMap, SharedSort};
 pub use rng::Rng;
 pub use shard_set::{BUCKETS, ShardSet};
 pub use time::Time;

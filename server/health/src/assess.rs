@@ -8,6 +8,7 @@ use crate::rules;
 use crate::status::NodeStatus;
 use crate::text::{counted, list};
 use crate::tolerance::tolerance;
+use quorate_types::SharedSort;
 use std::cmp::Reverse;
 
 /// The health of a cluster, from the statuses of any of its nodes. The newest status of each node counts. `unreached`
@@ -22,7 +23,7 @@ pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
     for finding in &mut findings {
         finding.since_unix_s = finding.since_unix_s.or_else(|| onset(&cluster, finding));
     }
-    findings.sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
+    findings.shared_sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
     let nodes = cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
     let keyspaces = keyspaces.iter().map(|keyspace| of_keyspace(&cluster, keyspace, &findings)).collect();
     summarized(cluster.unix_s, findings, nodes, keyspaces)

@@ -6,6 +6,7 @@ use crate::assess::assess;
 use crate::cluster::{DOWN_MS, STARTING_MS, is_cut_off};
 use crate::finding::{Finding, Kind, Severity};
 use crate::status::{KeyLoad, KeyspaceStatus, NodeStatus, Onset, RefusalCause, RefusalStatus};
+use quorate_types::CollectMap;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
@@ -166,7 +167,7 @@ impl Tracker {
     }
 
     fn positions(&self) -> BTreeMap<&Identity, usize> {
-        self.keyspaces.iter().zip(0..).collect()
+        self.keyspaces.iter().zip(0..).collect_map()
     }
 
     /// Adapts the past to other keyspaces. The counters of a new one start at their current values.
@@ -202,7 +203,7 @@ impl Tracker {
             .iter()
             .filter_map(|keyspace| Some((keyspace.declaration.id.0, keyspace.split?.new_shard)));
         self.splits =
-            splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect();
+            splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect_map();
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
             self.last_backup_unix_s = Some(status.unix_s);
         }

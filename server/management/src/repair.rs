@@ -5,7 +5,7 @@ use quorate_driver::MemberState;
 use quorate_front_end::server::Server;
 use quorate_health::NodeStatus;
 use quorate_membership::{Capacity, MemberCommand, Members, Repair};
-use quorate_types::{GroupId, Lock, NodeId, Time};
+use quorate_types::{CollectMap, GroupId, Lock, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,5 +69,5 @@ fn capacities<'a>(
             sizes.chain(status.dropped_shards.iter().map(|(group, len_bytes)| (GroupId(*group), *len_bytes)));
         Some((*id, Capacity { free_bytes: status.room_bytes(), shard_bytes: sizes.collect() }))
     };
-    statuses.filter_map(capacity).collect()
+    statuses.filter_map(capacity).collect_map()
 }

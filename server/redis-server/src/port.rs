@@ -7,6 +7,7 @@ use crate::monitors::Monitors;
 use crate::statistics::Statistics;
 use bytes::Bytes;
 use quorate_redis_data::pubsub::ScriptMonitor;
+use quorate_types::SharedSort;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -96,7 +97,7 @@ impl Port {
         // The numbers change concurrently, so each one is read only once.
         let held = |connected: Arc<Connected>| (connected.held_len_bytes.load(Ordering::Relaxed), connected);
         let mut all: Vec<(usize, Arc<Connected>)> = self.clients.all().into_iter().map(held).collect();
-        all.sort_by_key(|(held_len_bytes, _)| *held_len_bytes);
+        all.shared_sort_by_key(|(held_len_bytes, _)| *held_len_bytes);
         let max = self.held_len_max_bytes();
         let mut left = all.iter().map(|(held, _)| held).sum::<usize>();
         while left > max

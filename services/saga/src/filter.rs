@@ -3,6 +3,7 @@
 use crate::json::Json;
 use crate::keys::{ENDED, RUNNING};
 use crate::record::{Saga, Status};
+use quorate_types::SharedSort;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -167,7 +168,7 @@ impl Summary {
     pub fn groups(&self) -> Vec<Group<'_>> {
         let mut groups: Vec<Group<'_>> =
             self.0.iter().map(|(kind, count)| Group { count: *count, kind }).collect();
-        groups.sort_by_key(|group| Reverse(group.count));
+        groups.shared_sort_by_key(|group| Reverse(group.count));
         groups
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::record::{Saga, Status};
 use crate::step::{StepRecord, StepState};
+use quorate_types::SharedSort;
 
 /// An event with its time after the saga's creation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,7 +34,7 @@ impl Saga {
             };
             events.push((ended_at_ms, text));
         }
-        events.sort_by_key(|(at_ms, _)| *at_ms);
+        events.shared_sort_by_key(|(at_ms, _)| *at_ms);
         let moment = |(at_ms, text): (u64, String)| Moment {
             after_ms: at_ms.saturating_sub(self.created_at_ms),
             text,

@@ -5,6 +5,7 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_columns;
 use quorate_driver::{AuditKind, AuditRecord};
+use quorate_types::SharedSort;
 
 /// Show who changed users, rights, members, keyspaces or settings, flushed, or was refused
 #[derive(clap::Args, Debug)]
@@ -41,7 +42,7 @@ impl Args {
                 && fits(&self.by, event.user.as_deref())
                 && fits(&self.connection.keyspace, event.keyspace.as_deref())
         });
-        records.sort_by(|left, right| left.time.cmp(&right.time));
+        records.shared_sort_by(|left, right| left.time.cmp(&right.time));
         let records = records.split_off(records.len().saturating_sub(self.last));
         if self.json {
             records.iter().for_each(|record| println!("{}", serde_json::json!(record)));

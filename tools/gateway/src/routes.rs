@@ -12,7 +12,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use quorate_client::Client;
 use quorate_idempotency::{IdempotencyLayer, Keys};
 use quorate_resilience::driver::Coalescer;
-use quorate_types::Bytes;
+use quorate_types::{Bytes, CollectMap, SharedSort};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -148,7 +148,8 @@ impl Table {
                 None => Arc::new(Route::new(config, upstream, client)?),
             });
         }
-        routes.sort_by_key(|route| (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len())));
+        routes
+            .shared_sort_by_key(|route| (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len())));
         let access_log = match &config.access_log {
             AccessLogConfig::Off => None,
             AccessLogConfig::Events => Some(AccessLog::Events),
@@ -158,7 +159,7 @@ impl Table {
             }
         };
         let access_log = access_log.map(Arc::new);
-        let health = health.collect();
+        let health = health.collect_map();
         let tunnel_timeout = Duration::from_secs(config.websocket_idle_s.get().into());
         Ok(Table { upstreams, health, store, routes, access_log, tunnel_timeout })
     }

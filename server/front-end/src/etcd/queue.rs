@@ -24,7 +24,7 @@ use quorate_kv::{
     OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, ReadError, SortOrder, SortTarget,
     TxnRequest, View,
 };
-use quorate_types::{Bytes, LeaseId, LogIndex, Revision};
+use quorate_types::{Bytes, LeaseId, LogIndex, Revision, SharedSort};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -141,7 +141,7 @@ pub fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadError> {
             }
         }
     }
-    queues.values_mut().for_each(|clients| clients.sort_by_key(|client| client.create_revision));
+    queues.values_mut().for_each(|clients| clients.shared_sort_by_key(|client| client.create_revision));
     Ok(queues)
 }
 

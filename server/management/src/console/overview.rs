@@ -6,6 +6,7 @@ use quorate_driver::Handle;
 use quorate_front_end::monitor_state::Collected;
 use quorate_health::status::{DiskStatus, MemoryStatus};
 use quorate_health::{Health, NodeHealth};
+use quorate_types::SharedSort;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -188,7 +189,7 @@ fn events(timeline: &Timeline) -> Vec<Event> {
             events.push(Event { at: span.from, text });
         }
     }
-    events.sort_by_key(|event| Reverse(event.at));
+    events.shared_sort_by_key(|event| Reverse(event.at));
     events.truncate(EVENTS_MAX);
     events
 }

@@ -9,7 +9,7 @@ use quorate_kv::{
     Command, Copied, Cost, Envelope, KeyRange, KeyValue, RangeRequest, RangeResponse, ReadError, Refusal,
     View,
 };
-use quorate_types::{Bytes, LeaseId, Revision};
+use quorate_types::{Bytes, CollectMap, LeaseId, Revision};
 use std::collections::BTreeMap;
 
 const PAGE_KEYS: i64 = 512;
@@ -68,7 +68,7 @@ fn differences(
         pages.iter().filter(|page| page.more).filter_map(|page| Some(page.kvs.last()?.key.clone())).min();
     let [wanted, found] = pages
         .map(|page| page.kvs.into_iter().filter(|pair| last.as_ref().is_none_or(|last| pair.key <= last)));
-    let mut found: BTreeMap<Bytes, KeyValue> = found.map(|pair| (pair.key.clone(), pair)).collect();
+    let mut found: BTreeMap<Bytes, KeyValue> = found.map(|pair| (pair.key.clone(), pair)).collect_map();
     for pair in wanted {
         step.result.keys += 1;
         if found.remove(&pair.key).as_ref() != Some(&pair) {

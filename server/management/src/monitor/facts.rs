@@ -16,7 +16,7 @@ use quorate_membership::{Members, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::Store;
-use quorate_types::Lock;
+use quorate_types::{Lock, SharedSort};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Nam
         }
     };
     let mut all: Vec<MemberStatus> = members.into_iter().map(of_member).collect();
-    all.sort_by(|left, right| left.name.cmp(&right.name));
+    all.shared_sort_by(|left, right| left.name.cmp(&right.name));
     all
 }
 

@@ -6,6 +6,7 @@
 
 use quorate_http::{HttpClient, Signer};
 use quorate_tls::{Identity, TlsOptions};
+use quorate_types::SharedSort;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -140,7 +141,7 @@ fn parse(text: &str, dir: &Path) -> Result<Vec<(HostPattern, Arc<Credentials>)>,
         Ok((host.parse()?, Arc::new(credentials)))
     };
     let mut by_host: Vec<(HostPattern, _)> = tables.into_iter().map(table).collect::<Result<_, String>>()?;
-    by_host.sort_by_key(|(pattern, _)| (pattern.host.is_none(), pattern.port.is_none()));
+    by_host.shared_sort_by_key(|(pattern, _)| (pattern.host.is_none(), pattern.port.is_none()));
     Ok(by_host)
 }
 

@@ -12,7 +12,7 @@ use crate::writer::ShardWriter;
 use quorate_membership::{CatalogEntry, KeyspaceState, Members};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
-use quorate_types::{GroupId, Rng, Term};
+use quorate_types::{GroupId, Rng, SharedSort, Term};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -253,7 +253,7 @@ impl Archiver {
     fn store_logs(&mut self, out: &mut Vec<Effect>) {
         let room = SEGMENTS_MAX.saturating_sub(self.running(|purpose| matches!(purpose, Purpose::Log(..))));
         let mut writers: Vec<_> = self.writers.iter_mut().collect();
-        writers.sort_by_key(|(_, writer)| {
+        writers.shared_sort_by_key(|(_, writer)| {
             (!writer.has_segment(), writer.history().spans.last().map(|span| span.until_ms))
         });
         let jobs = writers.into_iter().filter_map(|(group, writer)| {

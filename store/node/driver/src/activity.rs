@@ -7,7 +7,7 @@ use crate::meters::Activity;
 use quorate_node::RefusalCause;
 use quorate_redis_data::Response;
 use quorate_resp::Reply;
-use quorate_types::{Bytes, Lock, RequestFailure, Time};
+use quorate_types::{Bytes, CollectMap, Lock, RequestFailure, Time};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
@@ -112,7 +112,7 @@ impl Keyspace {
     #[must_use]
     pub fn take_refusals(&self) -> BTreeMap<RefusalCause, u64> {
         let counts = self.activity().refusals.iter().map(|count| count.swap(0, Ordering::Relaxed));
-        RefusalCause::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect()
+        RefusalCause::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0).collect_map()
     }
 
     /// The shards and keys of a random part of the requests since the last call.

@@ -8,7 +8,7 @@
 //! **Invariant:** a line reaches the operating system before the client gets its response, or it is counted in the
 //! field `lost` of the next one. The log has no field for values or passwords.
 
-use quorate_types::Lock;
+use quorate_types::{Lock, SharedSort};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -176,7 +176,7 @@ impl AuditLog {
             let lines = tail.split(|byte| *byte == b'\n');
             records.extend(lines.filter_map(|line| serde_json::from_slice::<AuditRecord>(line).ok()));
         }
-        records.sort_by(|left, right| left.time.cmp(&right.time));
+        records.shared_sort_by(|left, right| left.time.cmp(&right.time));
         Ok(records)
     }
 }

@@ -3,7 +3,7 @@
 //! **Invariant:** the result is advice. No guarantee depends on it.
 
 use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState, Message};
-use quorate_types::{NodeId, Time};
+use quorate_types::{CollectMap, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl HealthMonitor {
             phi_thousandths: self.detector.phi_thousandths(now, id),
             silence: self.detector.silence(now, id),
         };
-        self.members.iter().filter(|id| **id != self.me).map(|id| (*id, health(*id))).collect()
+        self.members.iter().filter(|id| **id != self.me).map(|id| (*id, health(*id))).collect_map()
     }
 }
 

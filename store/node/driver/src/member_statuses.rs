@@ -6,7 +6,7 @@ use crate::monitoring::{Message, STATUS_LIFETIME, StatusSource};
 use quorate_membership::failure_detector::MemberState;
 use quorate_node::PeerMessage;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{Bytes, Lock, NodeId, Time};
+use quorate_types::{Bytes, CollectMap, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl Handle {
     pub fn member_shutdowns(&self) -> BTreeMap<NodeId, Duration> {
         let now = self.inner.clock.now();
         let state = self.inner.shared.monitoring.state.hold();
-        state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect()
+        state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect_map()
     }
 
     pub(crate) fn responding_members(&self) -> BTreeSet<NodeId> {

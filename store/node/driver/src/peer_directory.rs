@@ -6,7 +6,7 @@ use crate::config::NodeConfig;
 use crate::member_health::MemberHealth;
 use quorate_membership::failure_detector::MemberState;
 use quorate_membership::{GroupNeeds, KnownMembers, Member, Members};
-use quorate_types::{ClusterId, Lock, NodeId};
+use quorate_types::{ClusterId, CollectMap, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -93,7 +93,7 @@ impl PeerDirectory {
     pub fn new(me: NodeId, members: &[Member], is_new: bool) -> Self {
         let state = Peers {
             known: KnownMembers::new(me, members.to_vec(), is_new),
-            configured: members.iter().map(|member| (member.id, member.clone())).collect(),
+            configured: members.iter().map(|member| (member.id, member.clone())).collect_map(),
             join: Vec::new(),
             introduced: BTreeMap::new(),
             connected: BTreeSet::new(),
@@ -185,7 +185,7 @@ impl PeerDirectory {
             addresses.extend(more);
             (id, addresses)
         });
-        addresses.filter(|(_, addresses)| !addresses.is_empty()).collect()
+        addresses.filter(|(_, addresses)| !addresses.is_empty()).collect_map()
     }
 
     /// The addresses of `id` in the list and in the start options.

@@ -15,7 +15,7 @@
 
 use quorate_membership::Members;
 use quorate_redis_data::UnixMs;
-use quorate_types::{NodeId, Time, bug};
+use quorate_types::{CollectMap, NodeId, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ impl WallClocks {
     /// Sets the members of the cluster.
     pub fn set_members(&mut self, list: &Members) {
         let others = list.present.keys().copied().filter(|id| *id != self.me);
-        self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect();
+        self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect_map();
     }
 
     /// The other members.
@@ -134,7 +134,7 @@ impl WallClocks {
     pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         let common_ms = self.common_epoch_ms();
         let known = self.others.iter().filter_map(|(id, reading)| Some((*id, reading.as_ref()?.epoch_ms)));
-        let mut all: BTreeMap<NodeId, i64> = known.collect();
+        let mut all: BTreeMap<NodeId, i64> = known.collect_map();
         if !all.is_empty() {
             all.insert(self.me, self.own_epoch_ms);
         }

@@ -12,7 +12,7 @@ use crate::fan_out::{FanOut, Outcome, Scope, ShardCommands};
 use crate::shard_map::ShardMap;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
-use quorate_types::{RequestFailure, bug};
+use quorate_types::{CollectMap, RequestFailure, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, ready};
 
@@ -55,7 +55,7 @@ impl Batch {
         };
         Batch {
             fan_out,
-            queues: split.into_iter().map(queue).collect(),
+            queues: split.into_iter().map(queue).collect_map(),
             shards: context.shards(),
             continued: None,
         }

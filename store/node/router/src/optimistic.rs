@@ -30,7 +30,7 @@ use crate::interface::Effect;
 use crate::{plan, script_search};
 use quorate_redis_data::{Command, DryRun, LockId, Refusal, ShardRequest, ShardResponse, Watched};
 use quorate_resp::Reply;
-use quorate_types::{Bytes, RequestFailure, Time, bug};
+use quorate_types::{Bytes, CollectMap, RequestFailure, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
@@ -224,7 +224,7 @@ impl Optimistic {
 
     fn read(&self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
         let versions: BTreeMap<(u16, &Bytes), &Watched> =
-            self.versions.iter().map(|version| ((version.database, &version.key), version)).collect();
+            self.versions.iter().map(|version| ((version.database, &version.key), version)).collect_map();
         let mut is_unchanged = self
             .watched
             .iter()

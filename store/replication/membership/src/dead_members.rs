@@ -5,7 +5,7 @@
 
 use crate::even_placement::{Candidate, Shard};
 use crate::list::Members;
-use quorate_types::{GroupId, NodeId, bug};
+use quorate_types::{GroupId, NodeId, SharedSort, bug};
 use std::collections::BTreeSet;
 
 impl Members {
@@ -47,7 +47,7 @@ impl Members {
         };
         // If one of them must stay, it is the one that has the data.
         let mut dead: Vec<NodeId> = self.dead.iter().copied().collect();
-        dead.sort_by_key(|id| shards.iter().filter(|shard| shard.nodes.contains(id)).count());
+        dead.shared_sort_by_key(|id| shards.iter().filter(|shard| shard.nodes.contains(id)).count());
         let mut kept = candidates.to_vec();
         for id in dead {
             let others: Vec<Candidate> = kept.iter().filter(|other| other.node != id).cloned().collect();

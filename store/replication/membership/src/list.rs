@@ -6,7 +6,7 @@ use crate::member::Member;
 use crate::usage::Usage;
 use crate::version::{ClusterVersion, TooOld};
 use quorate_leaderless::Placement;
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{CollectMap, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The list as of some log entry.
@@ -70,7 +70,7 @@ impl Members {
     /// A list of initial members.
     #[must_use]
     pub fn of(members: impl IntoIterator<Item = Member>, bootstrap_id: u64) -> Members {
-        let present = members.into_iter().map(|member| (member.id, member)).collect();
+        let present = members.into_iter().map(|member| (member.id, member)).collect_map();
         Members { present, bootstrap_id, ..Members::default() }
     }
 

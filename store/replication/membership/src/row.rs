@@ -16,7 +16,7 @@ use crate::codec::{attributes, put_attributes};
 use crate::list::{InitialVoters, Members};
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::layout::some;
-use quorate_types::{Bytes, GroupId, NodeId};
+use quorate_types::{Bytes, CollectMap, GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// The key prefix of all rows of the list. No other row has it.
@@ -85,7 +85,7 @@ impl Members {
             .chain(cluster)
             .chain(keyspaces)
             .chain(catalog)
-            .collect()
+            .collect_map()
     }
 
     /// The list that has these rows.

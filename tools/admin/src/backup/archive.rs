@@ -18,6 +18,7 @@ use quorate_node::declaration::{
 use quorate_redis_data::UnixMs;
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{Engine, MemoryTables, TableError, Tables};
+use quorate_types::SharedSort;
 use quorate_types::codec::decode_whole;
 use std::cell::Cell;
 use std::io::Write;
@@ -159,7 +160,7 @@ impl<'a> Archive<'a> {
             // Only the catalog knows when a name has changed hands.
             let catalog = (all.len() > 1).then(|| self.catalog(at_ms)).transpose()?;
             let id = catalog.and_then(|catalog| Some(catalog.get(name)?.id));
-            all.sort_by_key(|keyspace| Some(keyspace.declaration.id) == id);
+            all.shared_sort_by_key(|keyspace| Some(keyspace.declaration.id) == id);
         } else {
             all.truncate(1);
         }

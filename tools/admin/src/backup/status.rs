@@ -7,6 +7,7 @@ use quorate_archive::{ArchivedKeyspace, Window};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_columns, print_json};
 use quorate_health::text::{bytes, time};
+use quorate_types::SharedSort;
 use serde_json::json;
 
 /// Show which moments can be restored
@@ -34,7 +35,7 @@ impl Args {
 pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String]) -> Result<(), Failure> {
     let info = &archive.info;
     let mut keyspaces = archive.manifest.keyspaces().collect::<Vec<_>>();
-    keyspaces.sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
+    keyspaces.shared_sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
     let lost: Vec<&String> =
         archive.manifest.shards.values().flat_map(|history| history.lost.values()).collect();
     for name in &lost {

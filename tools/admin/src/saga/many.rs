@@ -6,6 +6,7 @@ use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_saga::Json;
+use quorate_types::SharedSort;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -113,7 +114,7 @@ pub(super) async fn count(api: &Api, filter: &str) -> Result<Value, Failure> {
         }
     }
     let mut groups: Vec<(u64, Value)> = counts.into_values().collect();
-    groups.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+    groups.shared_sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     let total: u64 = groups.iter().map(|(count, _)| count).sum();
     let group = |(count, mut kind): (u64, Value)| {
         kind["count"] = count.into();

@@ -17,8 +17,7 @@ use quorate_check::history::Value;
 use quorate_redis_data::{Command, Request as RedisRequest, Response, SESSION_LOST, Watched};
 use quorate_resp::Reply;
 use quorate_router::RoutedResponse;
-use quorate_types::Bytes;
-use std::collections::BTreeMap;
+use quorate_types::{Bytes, CollectMap};
 
 /// The pending request of a call.
 #[derive(Debug)]
@@ -479,7 +478,7 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
                 let Reply::Array(elements) = reply else { panic!("{reply:?} is not a list") };
                 (*list, SeenList::of(elements.iter().map(|element| value(element).to_string()).collect()))
             });
-            End::done(mops(reads, appends, Some(&lists.collect::<BTreeMap<_, _>>())))
+            End::done(mops(reads, appends, Some(&lists.collect_map())))
         }
         (call, replies) => panic!("{call:?} got the replies {replies:?}"),
     }

@@ -6,7 +6,7 @@
 use super::choice::{Range, banded, within};
 use crate::scenario::{Alteration, ChangeKind, Keyspace, KeyspaceChange, Scenario};
 use quorate_node::declaration::Level;
-use quorate_types::Rng;
+use quorate_types::{Rng, SharedSort};
 
 const SPLITS: Range = (1, 5);
 /// How long before a fault a split is requested.
@@ -64,6 +64,6 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
             change,
         });
     }
-    catalog.sort_by_key(|change| change.at_us);
+    catalog.shared_sort_by_key(|change| change.at_us);
     scenario.note += "; shards split";
 }

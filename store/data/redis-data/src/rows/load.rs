@@ -12,7 +12,7 @@ use crate::value::Body;
 use bytes::Bytes;
 use quorate_table::{Read, TableError};
 use quorate_types::codec::{DecodeError, Reader};
-use quorate_types::{BUCKETS, bug};
+use quorate_types::{BUCKETS, CollectMap, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
@@ -97,7 +97,7 @@ impl Loading {
         Loading {
             filter,
             buckets: pages.buckets(),
-            owners: owners.collect(),
+            owners: owners.collect_map(),
             databases: databases.iter().map(|incarnation| Keys::new(*incarnation)).collect(),
             gone: BTreeSet::new(),
         }

@@ -36,8 +36,8 @@ use extent::Extent;
 use format::{BLOCK_BYTES, BatchId};
 use group::GroupLog;
 use quorate_consensus::raft::{LogWrite, Retention};
-use quorate_types::bug;
 use quorate_types::{ClusterId, GroupId, LogIndex, NodeId};
+use quorate_types::{CollectMap, bug};
 use segment::Segment;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -153,8 +153,12 @@ impl Wal {
         active.file.write_at(replayed.last_batch.offset, &replayed.last_batch.bytes)?;
         segment::sync(active.file.as_ref())?;
         disk.sync_dir(dir)?;
-        let groups =
-            replayed.recovered.groups.iter().map(|(id, group)| (*id, GroupLog::restored(group))).collect();
+        let groups = replayed
+            .recovered
+            .groups
+            .iter()
+            .map(|(id, group)| (*id, GroupLog::restored(group)))
+            .collect_map();
         let mut wal = Wal {
             disk,
             dir: dir.to_path_buf(),

@@ -29,9 +29,9 @@ use super::usage::Usage;
 use super::{WalError, WalOptions};
 use crate::disk::{Disk, DiskError, DiskFile};
 use quorate_consensus::raft::{CompactedTerms, Entry, HardState, SnapshotMeta};
-use quorate_types::bug;
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex};
+use quorate_types::{CollectMap, bug};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
@@ -124,7 +124,7 @@ pub(super) fn replay(
     let last = last.expect("there is a segment");
     let truncated_tail = last.check_tail()?;
     let terms = |(id, log): (&GroupId, &mut GroupReplay)| (*id, std::mem::take(&mut log.compacted_terms));
-    let compacted_terms = logs.groups.iter_mut().map(terms).collect();
+    let compacted_terms = logs.groups.iter_mut().map(terms).collect_map();
     let groups = logs.finish(&last)?;
     Ok(Replayed {
         recovered: Recovered { groups, compacted_terms, truncated_tail, created: false },

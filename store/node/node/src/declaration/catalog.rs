@@ -2,7 +2,7 @@
 
 use super::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
 use quorate_membership::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{CollectMap, GroupId, NodeId, SharedSort};
 use std::collections::BTreeMap;
 
 /// A keyspace that the catalog lists, but that serves no clients.
@@ -86,7 +86,7 @@ impl Declarations {
         let mut all = self.clone();
         let mut ignored = Vec::new();
         let mut declared: Vec<&Keyspace> = file.iter().collect();
-        declared.sort_by_key(|keyspace| keyspace.id);
+        declared.shared_sort_by_key(|keyspace| keyspace.id);
         for keyspace in declared {
             let is_valid = match all.keyspaces.get_mut(&keyspace.name) {
                 // A file that says nothing about the default keyspace has it, too.
@@ -97,7 +97,7 @@ impl Declarations {
             ignored.extend((!is_valid).then(|| keyspace.name.clone()));
         }
         let keyspaces: BTreeMap<_, _> =
-            all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect();
+            all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect_map();
         (CatalogChange { version: self.version, keyspaces, first_candidate }, ignored)
     }
 }

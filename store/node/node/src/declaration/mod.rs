@@ -51,7 +51,7 @@ pub use quorate_membership::KeyspaceState;
 pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS};
 
 use quorate_membership::Catalog;
-use quorate_types::{GroupId, ShardSet};
+use quorate_types::{GroupId, ShardSet, SharedSort};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -316,7 +316,7 @@ impl Declarations {
         if keyspaces.iter().any(|keyspace| keyspace.name == DEFAULT_KEYSPACE) {
             declared.keyspaces.clear();
         }
-        keyspaces.sort_by(|left, right| left.name.cmp(&right.name));
+        keyspaces.shared_sort_by(|left, right| left.name.cmp(&right.name));
         for keyspace in keyspaces {
             declared.add(keyspace)?;
         }

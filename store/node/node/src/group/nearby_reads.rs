@@ -12,7 +12,7 @@ use crate::proximity::Proximity;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisMessage, RedisRequest, RedisResponse};
 use quorate_membership::Members;
 use quorate_redis_data::ShardRequest;
-use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug};
+use quorate_types::{GroupId, NodeId, RequestFailure, SharedSort, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl NearbyReads {
         self.proximity.set_regions(list, me);
         let others = list.present.keys().filter(|id| **id != me && placement.contains(**id));
         self.replicas = others.map(|id| (*id, Time(0))).collect();
-        self.replicas.sort_by_key(|(id, _)| id.0.wrapping_sub(me.0));
+        self.replicas.shared_sort_by_key(|(id, _)| id.0.wrapping_sub(me.0));
     }
 
     /// How many reads wait for a replica.

@@ -12,7 +12,7 @@ use crate::input::Effect;
 use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::Members;
-use quorate_types::{LogIndex, NodeId, Term, Time, bug};
+use quorate_types::{CollectMap, LogIndex, NodeId, Term, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Group {
         let placement = list.placement(self.id);
         let ids = list.present.keys().filter(|_| placement.is_some());
         let last_contact = |id: &NodeId| (*id, self.non_members.nodes.get(id).copied().flatten());
-        self.non_members.nodes = ids.map(last_contact).collect();
+        self.non_members.nodes = ids.map(last_contact).collect_map();
         self.non_members.removed = list.removed.keys().copied().filter(|_| placement.is_some()).collect();
         self.non_members.placed_on =
             placement.map(|placement| Configuration::of_voters(placement.nodes.iter().copied().collect()));

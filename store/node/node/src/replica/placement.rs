@@ -11,7 +11,7 @@ use crate::coverage_points;
 use crate::input::Effect;
 use quorate_leaderless::{self as leaderless, Durability, Epoch, Leaderless, Placement, Recovered, Replicas};
 use quorate_membership::Members;
-use quorate_types::{NodeId, Time, bug};
+use quorate_types::{NodeId, SharedSort, Time, bug};
 
 impl Replica {
     /// The member list says which nodes store the data.
@@ -106,6 +106,6 @@ fn others(placement: &Placement, list: &Members, me: NodeId) -> Vec<NodeId> {
     let region = |node: &NodeId| list.present.get(node).map(|member| &member.region);
     let keeps_alone = staying.is_empty() && replicas.current.contains_key(&me);
     let mut others = if staying.is_empty() && !keeps_alone { leaving } else { staying };
-    others.sort_by_key(|node| (region(node) != region(&me), node.0.wrapping_sub(me.0)));
+    others.shared_sort_by_key(|node| (region(node) != region(&me), node.0.wrapping_sub(me.0)));
     others
 }

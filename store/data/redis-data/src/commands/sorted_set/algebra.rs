@@ -13,6 +13,7 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
+use quorate_types::SharedSort;
 use rustc_hash::FxBuildHasher;
 use std::borrow::Cow;
 
@@ -157,7 +158,7 @@ impl<'a> Combination<'a> {
         }
         if operation != Operation::Diff {
             // The order of additions matters for the last digits.
-            found.sources.sort_by_key(|(source, _)| source.len());
+            found.sources.shared_sort_by_key(|(source, _)| source.len());
         }
         Ok(found)
     }
