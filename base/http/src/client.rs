@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use quorate_tls::{TlsError, TlsOptions, unix_path};
+use quorate_types::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,14 +55,16 @@ impl HttpClient {
     ///
     /// # Errors
     /// [`HttpError`]. After the timeout, the service may have carried out the request.
-    pub async fn send(
+    pub fn send(
         &self,
         request: Request,
         timeout: Duration,
         body_len_max_bytes: usize,
-    ) -> Result<Response, HttpError> {
-        let late = |_| HttpError::Lost(format!("no response within {timeout:?}"));
-        tokio::time::timeout(timeout, self.exchange(request, body_len_max_bytes)).await.map_err(late)?
+    ) -> BoxFuture<'_, Result<Response, HttpError>> {
+        Box::pin(async move {
+            let late = |_| HttpError::Lost(format!("no response within {timeout:?}"));
+            tokio::time::timeout(timeout, self.exchange(request, body_len_max_bytes)).await.map_err(late)?
+        })
     }
 
     async fn exchange(&self, request: Request, body_len_max_bytes: usize) -> Result<Response, HttpError> {

@@ -46,6 +46,10 @@ pub use shard_set::{BUCKETS, ShardSet};
 pub use time::Time;
 pub use trace::{SpanId, TraceContext, TraceId};
 
+/// A future that is compiled once. An `async fn` is compiled in each crate that awaits it, together with all that it
+/// awaits. So a function with much behind it, such as the client of a protocol, returns this to other crates.
+pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 // The macro `bug!` looks for a module with this name.
 #[cfg(test)]
 use bug::tests as bugs;

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
+use tokio_util::either::Either;
 
 /// Maximum number of open calls on a connection; etcd has no limit.
 const MAX_STREAMS: u32 = 1 << 16;
@@ -132,18 +133,21 @@ async fn connection(
     if !spoke {
         return;
     }
-    let Some(handshakes) = handshakes else {
-        return serve_connection(server.for_peer(&PeerIdentity(None), permit), socket, PeerIdentity(None))
-            .await;
+    // With one type for both kinds of streams, the HTTP server is compiled once.
+    let (stream, peer) = match handshakes {
+        None => (Either::Left(socket), PeerIdentity(None)),
+        Some(handshakes) => {
+            let shaken = tokio::select! {
+                shaken = handshakes.accept(socket) => shaken,
+                () = stopping.raised() => return,
+            };
+            match shaken {
+                Ok((stream, peer)) => (Either::Right(Box::new(stream)), peer),
+                Err(error) => return tracing::debug!(%error, "refused a connection"),
+            }
+        }
     };
-    let shaken = tokio::select! {
-        shaken = handshakes.accept(socket) => shaken,
-        () = stopping.raised() => return,
-    };
-    match shaken {
-        Ok((stream, peer)) => serve_connection(server.for_peer(&peer, permit), stream, peer).await,
-        Err(error) => tracing::debug!(%error, "refused a connection"),
-    }
+    serve_connection(server.for_peer(&peer, permit), stream, peer).await;
 }
 
 /// Serves a connection until it ends or the server stops. `server` belongs to this connection.

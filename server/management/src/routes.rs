@@ -9,14 +9,13 @@ use crate::{audit_log, backup, catalog, health, locks, metrics, recovery, status
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::routing::{MethodRouter, any, get};
-use futures_util::future::BoxFuture;
 use http::StatusCode;
 use pages::Action;
 use quorate_front_end::extract::{Authenticated, Node, Page};
 use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use quorate_front_end::slow_log;
 use quorate_http::{JSON, Section, method_not_allowed, response};
-use quorate_types::Bytes;
+use quorate_types::{BoxFuture, Bytes};
 
 /// The tables that select the handlers below `/v1`.
 #[must_use]

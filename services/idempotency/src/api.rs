@@ -9,7 +9,7 @@ use crate::response::Fields;
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
 use http::StatusCode;
 use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
-use quorate_record_store::RecordStoreError;
+use quorate_record_store::{RecordStore, RecordStoreError};
 use quorate_types::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -55,44 +55,46 @@ struct Repeated {
 
 /// Handles a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
 /// that may not read the records learns only whether it may run the request.
-pub async fn respond(keys: &Keys, request: &Request, may_read: bool) -> Response {
-    let (action, arguments) = match ROUTES.find(request.method(), request.uri()) {
-        Ok(found) => found,
-        Err(refusal) => return refusal,
-    };
-    let scope = &*arguments.text("scope");
-    let body = request.body();
-    if scope.len() > KEY_LEN_MAX_BYTES {
-        return json_error(
-            ErrorCode::InvalidRequest,
-            &format!("a scope has up to {KEY_LEN_MAX_BYTES} bytes"),
-        );
-    }
-    let Some(key) = key_of(request.headers()) else { return Problem::NoKey.buffered() };
-    let invalid =
-        |error: serde_json::Error| json_error(ErrorCode::InvalidRequest, &format!("invalid body: {error}"));
-    match action {
-        Action::BeginAttempt => match serde_json::from_slice::<Begin>(body) {
-            Ok(begin) if begin.fingerprint.len() > KEY_LEN_MAX_BYTES => {
-                let text = format!("a fingerprint has up to {KEY_LEN_MAX_BYTES} bytes: send a hash");
-                json_error(ErrorCode::InvalidRequest, &text)
-            }
-            Ok(begin) if !begin.times().is_valid() => {
-                let text =
-                    "`timeout_s` can be up to 3840 (64 minutes), and `retention_s` up to 2764800 (32 days)";
-                json_error(ErrorCode::InvalidRequest, text)
-            }
-            Ok(begin) => self::begin(keys, scope, &key, &begin, may_read).await,
-            Err(error) => invalid(error),
-        },
-        Action::FinishAttempt => match serde_json::from_slice::<Finish>(body) {
-            Ok(finish) if finish.attempt.scope == scope && finish.attempt.key == key => {
-                self::finish(keys, finish).await
-            }
-            Ok(_) => json_error(ErrorCode::InvalidRequest, "the attempt belongs to another key"),
-            Err(error) => invalid(error),
-        },
-    }
+pub fn respond<'a>(keys: &'a Keys, request: &'a Request, may_read: bool) -> BoxFuture<'a, Response> {
+    Box::pin(async move {
+        let (action, arguments) = match ROUTES.find(request.method(), request.uri()) {
+            Ok(found) => found,
+            Err(refusal) => return refusal,
+        };
+        let scope = &*arguments.text("scope");
+        let body = request.body();
+        if scope.len() > KEY_LEN_MAX_BYTES {
+            return json_error(
+                ErrorCode::InvalidRequest,
+                &format!("a scope has up to {KEY_LEN_MAX_BYTES} bytes"),
+            );
+        }
+        let Some(key) = key_of(request.headers()) else { return Problem::NoKey.buffered() };
+        let invalid = |error: serde_json::Error| {
+            json_error(ErrorCode::InvalidRequest, &format!("invalid body: {error}"))
+        };
+        match action {
+            Action::BeginAttempt => match serde_json::from_slice::<Begin>(body) {
+                Ok(begin) if begin.fingerprint.len() > KEY_LEN_MAX_BYTES => {
+                    let text = format!("a fingerprint has up to {KEY_LEN_MAX_BYTES} bytes: send a hash");
+                    json_error(ErrorCode::InvalidRequest, &text)
+                }
+                Ok(begin) if !begin.times().is_valid() => {
+                    let text = "`timeout_s` can be up to 3840 (64 minutes), and `retention_s` up to 2764800 (32 days)";
+                    json_error(ErrorCode::InvalidRequest, text)
+                }
+                Ok(begin) => self::begin(keys, scope, &key, &begin, may_read).await,
+                Err(error) => invalid(error),
+            },
+            Action::FinishAttempt => match serde_json::from_slice::<Finish>(body) {
+                Ok(finish) if finish.attempt.scope == scope && finish.attempt.key == key => {
+                    self::finish(keys, finish).await
+                }
+                Ok(_) => json_error(ErrorCode::InvalidRequest, "the attempt belongs to another key"),
+                Err(error) => invalid(error),
+            },
+        }
+    })
 }
 
 async fn begin(keys: &Keys, scope: &str, key: &str, begin: &Begin, may_read: bool) -> Response {

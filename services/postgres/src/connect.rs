@@ -1,6 +1,7 @@
 //! Connects to a server, with or without TLS.
 
 use quorate_tls::{Connector, DialledStream, HandshakeError, TlsError, TlsOptions};
+use quorate_types::BoxFuture;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -139,19 +140,25 @@ pub(crate) async fn is_responding(config: &Config, tls: &TlsOptions) -> bool {
     }
 }
 
-async fn dial(
-    config: &Config,
-    tls: &TlsOptions,
-) -> Result<Result<Connection, tokio_postgres::Error>, TlsError> {
-    Ok(if config.get_ssl_mode() == SslMode::Require {
-        let connector = Connector::new(tls, NO_ALPN)?;
-        let dialed = config.connect(MakeTls(connector)).await;
-        dialed
-            .map(|(client, connection)| Connection { client, task: tokio::spawn(connection).abort_handle() })
-    } else {
-        let dialed = config.clone().ssl_mode(SslMode::Disable).connect(NoTls).await;
-        dialed
-            .map(|(client, connection)| Connection { client, task: tokio::spawn(connection).abort_handle() })
+fn dial<'a>(
+    config: &'a Config,
+    tls: &'a TlsOptions,
+) -> BoxFuture<'a, Result<Result<Connection, tokio_postgres::Error>, TlsError>> {
+    Box::pin(async move {
+        Ok(if config.get_ssl_mode() == SslMode::Require {
+            let connector = Connector::new(tls, NO_ALPN)?;
+            let dialed = config.connect(MakeTls(connector)).await;
+            dialed.map(|(client, connection)| Connection {
+                client,
+                task: tokio::spawn(connection).abort_handle(),
+            })
+        } else {
+            let dialed = config.clone().ssl_mode(SslMode::Disable).connect(NoTls).await;
+            dialed.map(|(client, connection)| Connection {
+                client,
+                task: tokio::spawn(connection).abort_handle(),
+            })
+        })
     })
 }
 

@@ -14,6 +14,7 @@ use self::redis::RedisTarget;
 use crate::schedule::{Aggregate, Event, Outcome};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_tls::TlsOptions;
+use quorate_types::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,12 +89,14 @@ impl Target {
     }
 
     /// Publishes one event, or as many of one aggregate as the receiver takes at once.
-    pub async fn publish(&self, batch: &[Arc<Event>]) -> Outcome {
-        match &self.0 {
-            Kind::Http(target) => target.post(target.url(), &batch[0]).await.0,
-            Kind::Kafka(target) => target.publish(batch).await,
-            Kind::Redis(target) => target.publish(batch).await,
-        }
+    pub fn publish<'a>(&'a self, batch: &'a [Arc<Event>]) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            match &self.0 {
+                Kind::Http(target) => target.post(target.url(), &batch[0]).await.0,
+                Kind::Kafka(target) => target.publish(batch).await,
+                Kind::Redis(target) => target.publish(batch).await,
+            }
+        })
     }
 }
 

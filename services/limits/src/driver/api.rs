@@ -16,7 +16,7 @@ use quorate_http::{
 };
 use quorate_idempotency::api::failed;
 use quorate_record_store::{Commit, RecordStore, Write};
-use quorate_types::Bytes;
+use quorate_types::{BoxFuture, Bytes};
 use serde_json::json;
 use std::time::Duration;
 
@@ -62,30 +62,39 @@ pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
 }
 
 /// Reads or changes the rules of a domain. The caller has checked that the client may do so.
-pub async fn rules(record_store: &dyn RecordStore, domain: &str, request: &Request) -> Response {
-    let key = format!("{KEYS}{domain}");
-    let write = match *request.method() {
-        Method::GET => {
-            return match record_store.get(&key).await {
-                Ok(Some(rules)) => response(StatusCode::OK, JSON, [&*rules.value, b"\n"].concat()),
-                Ok(None) => no_rules(),
-                Err(error) => failed(&error),
-            };
-        }
-        Method::PUT => match Rules::parse(&String::from_utf8_lossy(request.body())) {
-            Ok(rules) if rules.domain.as_ref().is_some_and(|name| name != domain) => {
-                return json_error(ErrorCode::InvalidRequest, "the rules name another domain than the path");
+pub fn rules<'a>(
+    record_store: &'a dyn RecordStore,
+    domain: &'a str,
+    request: &'a Request,
+) -> BoxFuture<'a, Response> {
+    Box::pin(async move {
+        let key = format!("{KEYS}{domain}");
+        let write = match *request.method() {
+            Method::GET => {
+                return match record_store.get(&key).await {
+                    Ok(Some(rules)) => response(StatusCode::OK, JSON, [&*rules.value, b"\n"].concat()),
+                    Ok(None) => no_rules(),
+                    Err(error) => failed(&error),
+                };
             }
-            Ok(rules) => Write::Put { key, value: Bytes::from(json!(rules).to_string()), lease: None },
-            Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
-        },
-        Method::DELETE => Write::Delete { key },
-        _ => return method_not_allowed(&["DELETE", "GET", "PUT"]),
-    };
-    match record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
-        Ok(_) => json_response(StatusCode::OK, &json!({})),
-        Err(error) => failed(&error),
-    }
+            Method::PUT => match Rules::parse(&String::from_utf8_lossy(request.body())) {
+                Ok(rules) if rules.domain.as_ref().is_some_and(|name| name != domain) => {
+                    return json_error(
+                        ErrorCode::InvalidRequest,
+                        "the rules name another domain than the path",
+                    );
+                }
+                Ok(rules) => Write::Put { key, value: Bytes::from(json!(rules).to_string()), lease: None },
+                Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
+            },
+            Method::DELETE => Write::Delete { key },
+            _ => return method_not_allowed(&["DELETE", "GET", "PUT"]),
+        };
+        match record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
+            Ok(_) => json_response(StatusCode::OK, &json!({})),
+            Err(error) => failed(&error),
+        }
+    })
 }
 
 /// The response if a domain has no rules.

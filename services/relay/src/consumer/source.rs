@@ -7,6 +7,7 @@ use super::stream::Stream;
 use crate::redis::RedisServer;
 use crate::target::TargetError;
 use quorate_tls::TlsOptions;
+use quorate_types::BoxFuture;
 
 /// A topic of Kafka, or a stream of a Redis server.
 pub struct Source(Kind);
@@ -45,16 +46,18 @@ impl Source {
     }
 
     /// All partitions from this number on. There can be more of them later.
-    pub async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
-        match &self.0 {
-            Kind::Kafka(topic) => {
-                Ok(topic.partitions(from).await?.into_iter().map(Partition::Kafka).collect())
+    pub fn partitions(&self, from: usize) -> BoxFuture<'_, Result<Vec<Partition>, Failure>> {
+        Box::pin(async move {
+            match &self.0 {
+                Kind::Kafka(topic) => {
+                    Ok(topic.partitions(from).await?.into_iter().map(Partition::Kafka).collect())
+                }
+                Kind::Stream(server, key) if from == 0 => {
+                    Ok(vec![Partition::Stream(Stream::new(server.clone(), key.clone()))])
+                }
+                Kind::Stream(..) => Ok(Vec::new()),
             }
-            Kind::Stream(server, key) if from == 0 => {
-                Ok(vec![Partition::Stream(Stream::new(server.clone(), key.clone()))])
-            }
-            Kind::Stream(..) => Ok(Vec::new()),
-        }
+        })
     }
 }
 
@@ -73,11 +76,13 @@ impl Partition {
     }
 
     /// The position before the first message, or after the last one.
-    pub async fn start(&mut self, after_last: bool) -> Result<String, Failure> {
-        match self {
-            Partition::Kafka(partition) => partition.start(after_last).await,
-            Partition::Stream(stream) => stream.start(after_last).await,
-        }
+    pub fn start(&mut self, after_last: bool) -> BoxFuture<'_, Result<String, Failure>> {
+        Box::pin(async move {
+            match self {
+                Partition::Kafka(partition) => partition.start(after_last).await,
+                Partition::Stream(stream) => stream.start(after_last).await,
+            }
+        })
     }
 
     /// What the last read has skipped.
@@ -97,10 +102,12 @@ impl Partition {
     }
 
     /// The next messages. Waits for a moment if there are none.
-    pub async fn read(&mut self, from: &str) -> Result<Vec<Message>, Failure> {
-        match self {
-            Partition::Kafka(partition) => partition.read(from).await,
-            Partition::Stream(stream) => stream.read(from).await,
-        }
+    pub fn read<'a>(&'a mut self, from: &'a str) -> BoxFuture<'a, Result<Vec<Message>, Failure>> {
+        Box::pin(async move {
+            match self {
+                Partition::Kafka(partition) => partition.read(from).await,
+                Partition::Stream(stream) => stream.read(from).await,
+            }
+        })
     }
 }

@@ -14,7 +14,7 @@ use quorate_http::{ErrorCode, Query, Request, Response, json_error, json_respons
 use quorate_idempotency::{Problem, api, fingerprint, optional_key_of};
 use quorate_record_store::Freshness;
 use quorate_trace::{SpanKind, TRACEPARENT};
-use quorate_types::TraceContext;
+use quorate_types::{BoxFuture, TraceContext};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -37,8 +37,8 @@ const ANY_NAME: &str = "DEFINITION";
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Handles a request whose path starts with [`PATH`], if the [client](Sagas::for_client) has the right.
-pub async fn respond(sagas: &Sagas, request: &Request) -> Response {
-    route(sagas, request).await.unwrap_or_else(|refusal| refusal)
+pub fn respond<'a>(sagas: &'a Sagas, request: &'a Request) -> BoxFuture<'a, Response> {
+    Box::pin(async move { route(sagas, request).await.unwrap_or_else(|refusal| refusal) })
 }
 
 async fn route(sagas: &Sagas, request: &Request) -> Result<Response, Response> {

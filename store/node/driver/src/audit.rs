@@ -15,7 +15,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The default size of all files of one kind.
 pub const AUDIT_LEN_BYTES: u64 = 32 << 20;
@@ -123,7 +123,10 @@ impl AuditLog {
             open.lost += 1;
             return;
         }
-        let mut event = event();
+        self.write(dir, now, kind, &mut open, event());
+    }
+
+    fn write(&self, dir: &Path, now: Duration, kind: AuditKind, open: &mut OpenFile, mut event: AuditEvent) {
         if event.targets.len() > TARGETS_MAX {
             let more = event.targets.drain(TARGETS_MAX..).count();
             event.targets.push(format!("and {more} more"));
@@ -132,7 +135,7 @@ impl AuditLog {
         let record = AuditRecord { time: rfc3339(now), node: self.node.clone(), kind, event, lost };
         let mut line = serde_json::to_vec(&record).expect("it has only texts and numbers");
         line.push(b'\n');
-        if let Err(error) = self.append(dir, kind, &mut open, &line) {
+        if let Err(error) = self.append(dir, kind, open, &line) {
             open.lost = lost.unwrap_or(0) + 1;
             if open.lost.is_power_of_two() {
                 tracing::warn!(%error, lost = open.lost, dir = %dir.display(), "cannot write the audit log");
@@ -186,7 +189,7 @@ fn paths(dir: &Path, kind: AuditKind) -> [PathBuf; 2] {
     [".1", ""].map(|age| dir.join(format!("{}{age}.jsonl", kind.name())))
 }
 
-fn rfc3339(unix: std::time::Duration) -> String {
+fn rfc3339(unix: Duration) -> String {
     let at = time::OffsetDateTime::UNIX_EPOCH + unix;
     let (year, month, day) = at.to_calendar_date();
     let (hour, minute, second, ms) = at.to_hms_milli();

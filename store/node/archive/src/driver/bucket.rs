@@ -12,7 +12,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
 use quorate_types::codec::{Codec, decode_whole};
-use quorate_types::{Bytes, Lock, NodeId, layout};
+use quorate_types::{BoxFuture, Bytes, Lock, NodeId, layout};
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -122,40 +122,49 @@ impl Bucket {
     ///
     /// # Errors
     /// [`BucketError`].
-    pub async fn open(destination: &Destination) -> Result<Bucket, BucketError> {
-        let mut bucket = Bucket::new(destination, 0)?;
-        bucket.adopt(&bucket.read_claim().await?)?;
-        Ok(bucket)
+    pub fn open(destination: &Destination) -> BoxFuture<'_, Result<Bucket, BucketError>> {
+        Box::pin(async move {
+            let mut bucket = Bucket::new(destination, 0)?;
+            bucket.adopt(&bucket.read_claim().await?)?;
+            Ok(bucket)
+        })
     }
 
     /// Reserves a destination for `cluster`, unless that has it already. Returns the id of the backup.
     ///
     /// # Errors
     /// [`BucketError`]. No existing backup was changed.
-    pub async fn claim(destination: &Destination, cluster: &str) -> Result<u64, BucketError> {
-        let mut bucket = Bucket::new(destination, xxhash_rust::xxh3::xxh3_64(&seal::random()))?;
-        match bucket.read_claim().await {
-            Err(BucketError::NoBackup(url)) if !bucket.manifest_names().await?.is_empty() => {
-                return Err(BucketError::OtherCluster(url));
+    pub fn claim<'a>(
+        destination: &'a Destination,
+        cluster: &'a str,
+    ) -> BoxFuture<'a, Result<u64, BucketError>> {
+        Box::pin(async move {
+            let mut bucket = Bucket::new(destination, xxhash_rust::xxh3::xxh3_64(&seal::random()))?;
+            match bucket.read_claim().await {
+                Err(BucketError::NoBackup(url)) if !bucket.manifest_names().await?.is_empty() => {
+                    return Err(BucketError::OtherCluster(url));
+                }
+                Err(BucketError::NoBackup(_)) => bucket.write_claim(cluster).await?,
+                found => drop(found?),
             }
-            Err(BucketError::NoBackup(_)) => bucket.write_claim(cluster).await?,
-            found => drop(found?),
-        }
-        let claim = bucket.read_claim().await?;
-        if claim.cluster != cluster {
-            return Err(BucketError::OtherCluster(bucket.url));
-        }
-        bucket.adopt(&claim)?;
-        for name in CLAIMS {
-            if bucket.read_copy(name).await.is_err() {
-                bucket
-                    .call(
-                        bucket.store.put(&bucket.path(name), UNSEALED.close(CLAIM, &claim.encoded()).into()),
-                    )
-                    .await?;
+            let claim = bucket.read_claim().await?;
+            if claim.cluster != cluster {
+                return Err(BucketError::OtherCluster(bucket.url));
             }
-        }
-        Ok(claim.id)
+            bucket.adopt(&claim)?;
+            for name in CLAIMS {
+                if bucket.read_copy(name).await.is_err() {
+                    bucket
+                        .call(
+                            bucket
+                                .store
+                                .put(&bucket.path(name), UNSEALED.close(CLAIM, &claim.encoded()).into()),
+                        )
+                        .await?;
+                }
+            }
+            Ok(claim.id)
+        })
     }
 
     async fn write_claim(&self, cluster: &str) -> Result<(), BucketError> {
@@ -207,9 +216,11 @@ impl Bucket {
     ///
     /// # Errors
     /// [`BucketError`]; the same for all other methods.
-    pub async fn check_claim(&self) -> Result<(), BucketError> {
-        let is_ours = self.read_claim().await?.id == self.seal.id;
-        if is_ours { Ok(()) } else { Err(BucketError::OtherCluster(self.url.clone())) }
+    pub fn check_claim(&self) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(async move {
+            let is_ours = self.read_claim().await?.id == self.seal.id;
+            if is_ours { Ok(()) } else { Err(BucketError::OtherCluster(self.url.clone())) }
+        })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -259,16 +270,23 @@ impl Bucket {
     }
 
     /// `content` must include the last result of [`Bucket::read_manifests`], because it replaces abandoned manifests.
-    pub async fn write_manifest(&self, node: NodeId, slot: u64, content: Bytes) -> Result<(), BucketError> {
-        let name = format!("{MANIFESTS}/{node}-{slot:016x}");
-        let abandoned = std::mem::take(&mut *self.abandoned.hold());
-        self.check_claim().await?;
-        self.put(&name, content).await?;
-        for other in abandoned.iter().filter(|other| **other != name) {
-            // Another node may have been faster. Otherwise, the next read finds it again.
-            let _ = self.call(self.store.delete(&self.path(other))).await;
-        }
-        Ok(())
+    pub fn write_manifest(
+        &self,
+        node: NodeId,
+        slot: u64,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<(), BucketError>> {
+        Box::pin(async move {
+            let name = format!("{MANIFESTS}/{node}-{slot:016x}");
+            let abandoned = std::mem::take(&mut *self.abandoned.hold());
+            self.check_claim().await?;
+            self.put(&name, content).await?;
+            for other in abandoned.iter().filter(|other| **other != name) {
+                // Another node may have been faster. Otherwise, the next read finds it again.
+                let _ = self.call(self.store.delete(&self.path(other))).await;
+            }
+            Ok(())
+        })
     }
 
     /// With the Unix times of their last changes, in seconds.
@@ -283,43 +301,50 @@ impl Bucket {
     }
 
     /// The merged manifests of all nodes, and the names of manifests and claims that are damaged or missing.
-    pub async fn read_manifests(&self) -> Result<(Manifest, Vec<String>), BucketError> {
-        let mut merged = Manifest::default();
-        let mut damaged = Vec::new();
-        let names = self.manifest_names().await?;
-        let read = |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
-        let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
-        while let Some((object, name)) = objects.next().await {
-            let Some(object) = object? else { continue };
-            match self.seal.open(&name, object.into()).and_then(|content| decode_whole(content).ok()) {
-                Some(manifest) => merged.merge(manifest),
-                None => damaged.push(name),
+    pub fn read_manifests(&self) -> BoxFuture<'_, Result<(Manifest, Vec<String>), BucketError>> {
+        Box::pin(async move {
+            let mut merged = Manifest::default();
+            let mut damaged = Vec::new();
+            let names = self.manifest_names().await?;
+            let read = |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
+            let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
+            while let Some((object, name)) = objects.next().await {
+                let Some(object) = object? else { continue };
+                match self.seal.open(&name, object.into()).and_then(|content| decode_whole(content).ok()) {
+                    Some(manifest) => merged.merge(manifest),
+                    None => damaged.push(name),
+                }
             }
-        }
-        for name in CLAIMS {
-            let is_lost =
-                matches!(self.read_copy(name).await, Err(BucketError::NoBackup(_) | BucketError::Damaged(_)));
-            damaged.extend(is_lost.then(|| name.to_owned()));
-        }
-        let mut missing = merged.recent_slots(ABANDONED_S * 1000 / 2);
-        missing.retain(|slot| names.iter().all(|(name, _)| slot_of(name) != Some(*slot)));
-        damaged.extend(missing.iter().map(|slot| format!("{MANIFESTS}/*-{slot:016x}")));
-        let newest_s = names.iter().map(|(_, at_s)| *at_s).max().unwrap_or_default();
-        let abandoned = names.into_iter().filter(|(_, at_s)| *at_s < newest_s - ABANDONED_S);
-        *self.abandoned.hold() = abandoned.map(|(name, _)| name).collect();
-        Ok((merged, damaged))
+            for name in CLAIMS {
+                let is_lost = matches!(
+                    self.read_copy(name).await,
+                    Err(BucketError::NoBackup(_) | BucketError::Damaged(_))
+                );
+                damaged.extend(is_lost.then(|| name.to_owned()));
+            }
+            let mut missing = merged.recent_slots(ABANDONED_S * 1000 / 2);
+            missing.retain(|slot| names.iter().all(|(name, _)| slot_of(name) != Some(*slot)));
+            damaged.extend(missing.iter().map(|slot| format!("{MANIFESTS}/*-{slot:016x}")));
+            let newest_s = names.iter().map(|(_, at_s)| *at_s).max().unwrap_or_default();
+            let abandoned = names.into_iter().filter(|(_, at_s)| *at_s < newest_s - ABANDONED_S);
+            *self.abandoned.hold() = abandoned.map(|(name, _)| name).collect();
+            Ok((merged, damaged))
+        })
     }
 
     /// Deletes the objects in the folder of `before` that sort before it.
-    pub async fn delete(&self, before: &str) -> Result<(), BucketError> {
-        let folder = self.path(before.rsplit_once('/').unwrap_or_default().0);
-        let end = self.path(before);
-        let names = self.store.list(Some(&folder)).map_ok(|object| object.location);
-        let deleted =
-            self.store.delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());
-        // Another node can delete the same objects.
-        let deleted = deleted.filter(|result| future::ready(!matches!(result, Err(Error::NotFound { .. }))));
-        self.call(deleted.try_for_each(|_| future::ok(()))).await
+    pub fn delete<'a>(&'a self, before: &'a str) -> BoxFuture<'a, Result<(), BucketError>> {
+        Box::pin(async move {
+            let folder = self.path(before.rsplit_once('/').unwrap_or_default().0);
+            let end = self.path(before);
+            let names = self.store.list(Some(&folder)).map_ok(|object| object.location);
+            let deleted =
+                self.store.delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());
+            // Another node can delete the same objects.
+            let deleted =
+                deleted.filter(|result| future::ready(!matches!(result, Err(Error::NotFound { .. }))));
+            self.call(deleted.try_for_each(|_| future::ok(()))).await
+        })
     }
 }
 
