@@ -1,23 +1,31 @@
-//! Starts servers on this machine: processes, their free ports, and a PostgreSQL for tests.
+//! Starts servers on this machine: clusters of real nodes ([`Launcher`]), a PostgreSQL, and other processes.
 //!
 //! It is only for tests: whatever goes wrong ends the test with a panic.
 
 #![forbid(unsafe_code)]
 
+mod clock;
+mod cluster;
+mod disk;
+mod interrupt;
+mod launcher;
+mod links;
+mod node;
+mod ports;
 mod postgres;
 mod process;
+mod setup;
 mod skip;
+mod supervisor;
 
+pub use clock::ClockOffsets;
+pub use cluster::Cluster;
+pub use disk::SmallDisk;
+pub use interrupt::enable_ctrl_c_for_children;
+pub use launcher::Launcher;
+pub use node::Node;
+pub use ports::{Addresses, free_address, free_port, free_ports};
 pub use postgres::postgres_database;
 pub use process::Process;
-pub use quorate_os::free_port;
 pub use skip::skip;
-
-/// Returns a free address on loopback.
-///
-/// # Panics
-/// If there is none.
-#[must_use]
-pub fn free_address() -> String {
-    format!("127.0.0.1:{}", free_port().expect("a free port"))
-}
+pub use supervisor::Supervisor;

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "what cannot continue has failed, and the place says why")]
 
+use crate::interrupt::enable_ctrl_c_for_children;
 use std::fs::{File, read};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 /// How much of its log a failed test shows.
 const SHOWN_LOG_LINES: usize = 30;
+
+/// Runs a command that must succeed, and returns its standard output.
+pub(crate) fn succeed(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
 
 /// A running process. It is killed when this is dropped, or when the test itself is killed.
 pub struct Process {
@@ -51,6 +59,7 @@ impl Process {
     /// # Panics
     /// If it does not start.
     pub fn start(command: &mut Command, log: &Path) -> Process {
+        enable_ctrl_c_for_children();
         let file = File::options().create(true).append(true).open(log).unwrap();
         let seen_bytes = file.metadata().unwrap().len() as usize;
         command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
@@ -107,6 +116,12 @@ impl Process {
         assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success(), "{line}");
     }
 
+    /// Kills it, and does not wait.
+    pub(crate) fn send_kill(&mut self) {
+        // This fails only if it has already exited.
+        let _ = self.child.kill();
+    }
+
     /// Sends `SIGTERM`, and waits until it has exited.
     ///
     /// # Panics
@@ -132,8 +147,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // This fails only if it has already exited.
-        let _ = self.child.kill();
+        self.send_kill();
         self.watchdog = None;
         let _ = self.child.wait();
         if std::thread::panicking() {
@@ -148,10 +162,24 @@ impl Drop for Process {
 
 #[cfg(test)]
 mod tests {
-    use super::Process;
+    use super::{Process, succeed};
     use std::os::unix::process::ExitStatusExt;
     use std::path::Path;
     use std::process::Command;
+
+    #[test]
+    fn ctrl_c_arrives() {
+        let process = Process::start(Command::new("sleep").arg("100"), Path::new("/dev/null"));
+        process.signal("INT");
+        assert_eq!(process.wait().signal(), Some(2));
+    }
+
+    #[test]
+    fn ctrl_c_arrives_in_the_background_of_a_script() {
+        let script = r#""$0" --exact process::tests::ctrl_c_arrives & wait $!"#;
+        let report = succeed(Command::new("sh").args(["-c", script]).arg(std::env::current_exe().unwrap()));
+        assert!(report.contains("1 passed"), "{report}");
+    }
 
     #[test]
     fn a_process_dies_with_its_test() {

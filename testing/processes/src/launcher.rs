@@ -1,0 +1,105 @@
+//! The options of a cluster of real nodes.
+
+use crate::cluster::Cluster;
+use crate::ports::Addresses;
+use crate::setup::{Options, Setup};
+use std::path::Path;
+
+/// Describes a cluster, and starts it.
+///
+/// By default, it has three nodes on free ports of loopback, and a temporary directory that is deleted with it.
+#[derive(Clone)]
+#[must_use]
+pub struct Launcher {
+    count: usize,
+    options: Options,
+}
+
+impl Launcher {
+    /// The nodes run this `quorate` binary.
+    pub fn new(program: impl AsRef<Path>) -> Launcher {
+        Launcher { count: 3, options: Options { program: program.as_ref().to_owned(), ..Options::default() } }
+    }
+
+    /// The nodes run etcd, for comparisons. It does not print when it is ready, so use [`Launcher::prepare`]. Only the
+    /// options for nodes, directory, addresses, flags and disks work with it.
+    pub fn etcd(program: impl AsRef<Path>) -> Launcher {
+        let mut launcher = Launcher::new(program);
+        launcher.options.is_etcd = true;
+        launcher
+    }
+
+    /// Sets the number of initial members.
+    pub fn nodes(mut self, count: usize) -> Launcher {
+        self.count = count;
+        self
+    }
+
+    /// Puts data and logs into this directory, where they stay afterwards.
+    pub fn dir(mut self, dir: impl AsRef<Path>) -> Launcher {
+        self.options.dir = Some(dir.as_ref().to_owned());
+        self
+    }
+
+    /// Chooses the addresses for each position, in place of free ones.
+    pub fn addresses(mut self, addresses: fn(usize) -> Addresses) -> Launcher {
+        self.options.addresses = Some(addresses);
+        self
+    }
+
+    /// Adds flags for all nodes.
+    pub fn flags(mut self, flags: &[impl AsRef<str>]) -> Launcher {
+        self.options.flags.extend(flags.iter().map(|flag| flag.as_ref().to_owned()));
+        self
+    }
+
+    /// Appends to the configuration file of all nodes. Settings must come before keyspaces.
+    pub fn config(mut self, toml: &str) -> Launcher {
+        self.options.config.push_str(toml);
+        self
+    }
+
+    /// Turns on TLS for all ports, with a certificate from `quorate init`. Clients must trust [`Cluster::ca_file`].
+    pub fn tls(mut self) -> Launcher {
+        self.options.has_tls = true;
+        self
+    }
+
+    /// Turns on access control. At first, `root` is the only user.
+    pub fn users(mut self, root_password: &str) -> Launcher {
+        self.options.root_password = Some(root_password.to_owned());
+        self
+    }
+
+    /// Allows [`Cluster::cut`] and [`Cluster::isolate`]. The nodes then use no TLS among themselves.
+    pub fn cuttable_links(mut self) -> Launcher {
+        self.options.has_cuttable_links = true;
+        self
+    }
+
+    /// Allows [`Node::set_clocks`](crate::Node::set_clocks). This needs Linux.
+    pub fn movable_clocks(mut self) -> Launcher {
+        self.options.has_movable_clocks = true;
+        self
+    }
+
+    /// Gives each node a [`SmallDisk`](crate::SmallDisk) of this size. This needs root.
+    pub fn small_disks(mut self, len_bytes: u64) -> Launcher {
+        self.options.disk_len_bytes = Some(len_bytes);
+        self
+    }
+
+    /// Creates the cluster, but starts no node. A test can change single nodes first.
+    #[must_use]
+    pub fn prepare(&self) -> Cluster {
+        Cluster::new(Setup::create(self.options.clone()), self.count)
+    }
+
+    /// Starts the cluster, and waits until all nodes serve clients.
+    #[must_use]
+    pub fn start(&self) -> Cluster {
+        let mut cluster = self.prepare();
+        cluster.start_all();
+        cluster
+    }
+}
