@@ -76,6 +76,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             _ => Err("a command block failed; see above".to_owned()),
         };
     }
+    quorate_processes::enable_ctrl_c_for_children();
     for path in documents(root)? {
         let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         if only.is_empty() || only.contains(&name) {
