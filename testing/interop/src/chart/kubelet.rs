@@ -235,7 +235,9 @@ fn is_ready(pod: &Value, container: &Value) -> bool {
 }
 
 fn was_ready(pod: &Value) -> bool {
-    items(&pod["status"]["conditions"]).iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
+    items(&pod["status"]["conditions"])
+        .iter()
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
 /// The DNS names of the pods that each Service selects.

@@ -49,7 +49,8 @@ pub struct Only {
 impl Only {
     /// Whether the selection includes this cell.
     pub fn takes(&self, fault: Fault, workload: Workload) -> bool {
-        self.fault.is_none_or(|own| own == fault) && self.workload.is_none_or(|own| own == workload)
+        self.fault.is_none_or(|chosen| chosen == fault)
+            && self.workload.is_none_or(|chosen| chosen == workload)
     }
 }
 

@@ -155,7 +155,7 @@ fn matches(pattern: &str, finding: &Finding) -> bool {
 }
 
 fn has_words(text: &str, words: &str) -> bool {
-    words.split(' ').all(|word| text.split(' ').any(|own| own == word))
+    words.split(' ').all(|word| text.split(' ').any(|found| found == word))
 }
 
 /// Such as `link-broken warning node=n1 peer=n2`.

@@ -55,7 +55,7 @@ fn speed(session: &mut Session<'_>, system: System, name: &str) -> Result<(), St
         let before_us = cpu_us(&pids)?;
         let report = report(limited(&programs.etcd_load).args(arguments))?;
         let cpu = (cpu_us(&pids)? - before_us) / number(&report, "/requests")?;
-        record(session, [load, name], &report, "", cpu)?;
+        record(session, load, name, &report, "", cpu)?;
     }
     let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     for request in ["put", "get"] {
@@ -71,7 +71,7 @@ fn speed(session: &mut Session<'_>, system: System, name: &str) -> Result<(), St
         ]);
         let report = without_errors(report(&mut command)?)?;
         let load = format!("{request}, 256 in flight, `quorate bench`");
-        record(session, [&load, name], &report, "/latency", number(&report, "/server/cpu_us_per_op")?)?;
+        record(session, &load, name, &report, "/latency", number(&report, "/server/cpu_us_per_op")?)?;
     }
     Ok(())
 }
@@ -79,7 +79,8 @@ fn speed(session: &mut Session<'_>, system: System, name: &str) -> Result<(), St
 /// `latency` is the JSON pointer to the percentiles.
 fn record(
     session: &mut Session<'_>,
-    [load, name]: [&str; 2],
+    load: &str,
+    name: &str,
     report: &Value,
     latency: &str,
     cpu_us: f64,
@@ -87,7 +88,7 @@ fn record(
     let ms = |name| number(report, &format!("{latency}/{name}")).map(|us| us / 1e3);
     let rate = number(report, "/per_second")?;
     let values = [(THROUGHPUT, rate), (P50, ms("p50_us")?), (P99, ms("p99_us")?), (CPU, cpu_us)];
-    session.record(["etcd", load, name], &values);
+    session.record("etcd", load, name, &values);
     Ok(())
 }
 
@@ -115,7 +116,7 @@ fn failover(session: &mut Session<'_>, system: System, name: &str, load: &str) -
     if gap_ms > 0.9 * remaining?.as_secs_f64() * 1e3 {
         return Err("writes did not resume well before the end of the load".to_owned());
     }
-    session.record(["failover", load, name], &[(GAP, gap_ms)]);
+    session.record("failover", load, name, &[(GAP, gap_ms)]);
     Ok(())
 }
 
@@ -125,7 +126,7 @@ fn memory(session: &mut Session<'_>, system: System, name: &str) -> Result<(), S
     fill(session, &servers, keys)?;
     let full = resident_bytes(&servers.pids())?;
     let values = [(PER_ITEM, (full - empty) / keys as f64), (RESIDENT, full / MIB), (EMPTY, empty / MIB)];
-    session.record(["etcd-memory", "etcd keys", name], &values);
+    session.record("etcd-memory", "etcd keys", name, &values);
     Ok(())
 }
 

@@ -25,7 +25,7 @@ fn writes(results: &Results) -> Option<String> {
     Some(format!(
         "- **etcd writes:** {} times the throughput of etcd {} (three nodes each, sharing {} cores; 256 puts in \
          flight from Rust's `etcd-client`).",
-        ratio(results, ["etcd", MANY_PUTS, ETCD, THROUGHPUT])?,
+        ratio(results, "etcd", MANY_PUTS, ETCD, THROUGHPUT)?,
         results.facts().get("etcd version")?,
         results.facts().get("cores")?,
     ))
@@ -69,7 +69,7 @@ fn extremes(results: &Results, section: &str) -> Option<String> {
 }
 
 /// Quorate's median divided by the peer's.
-fn ratio(results: &Results, [section, load, peer, metric]: [&str; 4]) -> Option<String> {
+fn ratio(results: &Results, section: &str, load: &str, peer: &str, metric: &str) -> Option<String> {
     let median = |server| Some(results.summary([section, load, server, metric])?.median);
     Some(readable(median(QUORATE)? / median(peer)?))
 }

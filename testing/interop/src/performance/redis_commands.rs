@@ -26,21 +26,37 @@ const LIMITER: &str = "local count = redis.call('GET', KEYS[1]); \
     if redis.call('INCR', KEYS[1]) == 1 then redis.call('EXPIRE', KEYS[1], ARGV[2]) end; \
     return 1";
 
-/// The name, the command, the connections to each server, and the commands in a pipeline.
-type Load = (&'static str, &'static [&'static str], u32, u32);
+/// One command that the benchmark repeats.
+#[derive(Clone, Copy)]
+struct Load {
+    name: &'static str,
+    command: &'static [&'static str],
+    /// The connections to each server.
+    connections: u32,
+    /// The commands in a pipeline.
+    pipeline: u32,
+}
 
 const LOADS: [Load; 9] = [
-    ("`GET`", GET, 50, 1),
-    ("`GET`, pipelined", GET, 50, 16),
-    ("`SET`, 1 connection", SET, 1, 1),
-    (PLAIN_SET, SET, 50, 1),
-    ("`SET`, pipelined", SET, 50, 16),
-    ("`ZREVRANK`, pipelined", ZREVRANK, 50, 16),
-    ("`ZADD`", ZADD, 50, 1),
-    (PIPELINED_ZADD, ZADD, 50, 16),
-    ("Lua script", &["EVAL", LIMITER, "1", "limit:__rand_int__", "1000", "60"], 50, 1),
+    Load { name: "`GET`", command: GET, connections: 50, pipeline: 1 },
+    Load { name: "`GET`, pipelined", command: GET, connections: 50, pipeline: 16 },
+    Load { name: "`SET`, 1 connection", command: SET, connections: 1, pipeline: 1 },
+    Load { name: PLAIN_SET, command: SET, connections: 50, pipeline: 1 },
+    Load { name: "`SET`, pipelined", command: SET, connections: 50, pipeline: 16 },
+    Load { name: "`ZREVRANK`, pipelined", command: ZREVRANK, connections: 50, pipeline: 16 },
+    Load { name: "`ZADD`", command: ZADD, connections: 50, pipeline: 1 },
+    Load { name: PIPELINED_ZADD, command: ZADD, connections: 50, pipeline: 16 },
+    Load {
+        name: "Lua script",
+        command: &["EVAL", LIMITER, "1", "limit:__rand_int__", "1000", "60"],
+        connections: 50,
+        pipeline: 1,
+    },
 ];
-const SHARD_LOADS: [Load; 2] = [(PLAIN_SET, SET, 16, 1), ("`SET`, pipelined", SET, 16, 16)];
+const SHARD_LOADS: [Load; 2] = [
+    Load { name: PLAIN_SET, command: SET, connections: 16, pipeline: 1 },
+    Load { name: "`SET`, pipelined", command: SET, connections: 16, pipeline: 16 },
+];
 const MEMBERS_PER_COMMAND: u64 = 1000;
 
 /// The commands that create a sorted set with random scores.
@@ -69,7 +85,7 @@ pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), St
                 add_keys(session, &server, SET, session.scale.redis_keys())?;
                 for load in LOADS {
                     let values = benchmark(session, &server, load, session.scale.redis_requests)?;
-                    session.record([section, load.0, name], &values);
+                    session.record(section, load.name, name, &values);
                 }
                 Ok(())
             })?;
@@ -98,7 +114,7 @@ fn sharded(session: &mut Session<'_>, shards: u32, name: &str) -> Result<(), Str
     for load in SHARD_LOADS {
         let [throughput, _, _, cpu] = benchmark(session, &servers, load, None)?;
         let resident = (RESIDENT, resident_bytes(&servers.pids())? / MIB);
-        session.record(["shards", load.0, name], &[throughput, cpu, resident]);
+        session.record("shards", load.name, name, &[throughput, cpu, resident]);
     }
     Ok(())
 }
@@ -128,7 +144,7 @@ fn add_keys(
         other => Err(format!("unexpected reply to DBSIZE: {other:?}")),
     };
     let before = size()?;
-    let mut generator = generator(session, address, [1, 1000], keys);
+    let mut generator = generator(session, address, 1, 1000, keys);
     output(generator.args(["--sequential", "-n", &keys.to_string()]).args(command))?;
     let added = size()? - before;
     if added == keys as i64 { Ok(()) } else { Err(format!("{added} keys were added instead of {keys}")) }
@@ -138,14 +154,15 @@ fn add_keys(
 fn benchmark(
     session: &Session<'_>,
     servers: &RedisServers,
-    (_, command, connections, pipeline): Load,
+    load: Load,
     requests: Option<u64>,
 ) -> Result<[(&'static str, f64); 4], String> {
+    let Load { command, connections, pipeline, .. } = load;
     let range = if command[1] == "board" { session.scale.items } else { session.scale.redis_keys() };
     let before_us = cpu_us(&servers.pids())?;
     let reports = thread::scope(|scope| {
         let run = |(seed, address): (usize, &SocketAddr)| {
-            let mut generator = generator(session, *address, [connections, pipeline], range);
+            let mut generator = generator(session, *address, connections, pipeline, range);
             match requests {
                 Some(requests) => generator.args(["-n", &requests.to_string()]),
                 None => generator.args(["--duration", "1"]),
@@ -171,7 +188,8 @@ fn benchmark(
 fn generator(
     session: &Session<'_>,
     address: SocketAddr,
-    [connections, pipeline]: [u32; 2],
+    connections: u32,
+    pipeline: u32,
     range: u64,
 ) -> Command {
     let mut command = limited(&session.programs.valkey_benchmark);

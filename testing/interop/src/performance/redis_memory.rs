@@ -21,19 +21,38 @@ const LOADED_IDLE: Duration = Duration::from_secs(20);
 const DELETED_IDLE: Duration = Duration::from_secs(60);
 const PIPELINE: usize = 1000;
 
-/// The name, the number of keys, the command, and the arguments for each of its elements. `#` stands for the eight
-/// digits of the key, and `@` for the number of the element.
-type DataSet = (&'static str, u64, &'static str, &'static str, usize);
+/// Keys of one type and size.
+struct DataSet {
+    name: &'static str,
+    keys: u64,
+    command: &'static str,
+    /// The arguments for each element. `#` stands for the eight digits of the key, and `@` for the element's number.
+    element: &'static str,
+    /// The elements of each key.
+    count: usize,
+}
 
 const DATA_SETS: [DataSet; 8] = [
-    ("string of 16 bytes", 2_000_000, "SET", "abcdefgh#", 1),
-    ("the same with a time to live", 2_000_000, "SET", "abcdefgh# PX 1#", 1),
-    ("hash of 10 fields", 600_000, "HSET", "field@ v@#", 10),
-    ("list of 10", 600_000, "RPUSH", "v@#", 10),
-    ("set of 10", 600_000, "SADD", "v@#", 10),
-    ("sorted set of 10", 600_000, "ZADD", "@ v@#", 10),
-    ("hash of 1,000 fields", 4_000, "HSET", "field@ v@#", 1000),
-    ("list of 1,000", 10_000, "RPUSH", "v@#", 1000),
+    DataSet { name: "string of 16 bytes", keys: 2_000_000, command: "SET", element: "abcdefgh#", count: 1 },
+    DataSet {
+        name: "the same with a time to live",
+        keys: 2_000_000,
+        command: "SET",
+        element: "abcdefgh# PX 1#",
+        count: 1,
+    },
+    DataSet { name: "hash of 10 fields", keys: 600_000, command: "HSET", element: "field@ v@#", count: 10 },
+    DataSet { name: "list of 10", keys: 600_000, command: "RPUSH", element: "v@#", count: 10 },
+    DataSet { name: "set of 10", keys: 600_000, command: "SADD", element: "v@#", count: 10 },
+    DataSet { name: "sorted set of 10", keys: 600_000, command: "ZADD", element: "@ v@#", count: 10 },
+    DataSet {
+        name: "hash of 1,000 fields",
+        keys: 4_000,
+        command: "HSET",
+        element: "field@ v@#",
+        count: 1000,
+    },
+    DataSet { name: "list of 1,000", keys: 10_000, command: "RPUSH", element: "v@#", count: 1000 },
 ];
 
 /// Prints a table.
@@ -52,11 +71,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (valkey, dir) =
         (conda::install(root, conda::VALKEY)?.join("valkey-server"), root.join("target/redis-memory"));
     let mut all = Vec::new();
-    for data in DATA_SETS.iter().filter(|data| filter.is_none_or(|part| data.0.contains(part))) {
+    for data in DATA_SETS.iter().filter(|data| filter.is_none_or(|part| data.name.contains(part))) {
         // Lists need a leader.
         for name in ["Valkey", "linearizable", "causal"]
             .into_iter()
-            .filter(|name| (*name, data.2) != ("causal", "RPUSH"))
+            .filter(|name| (*name, data.command) != ("causal", "RPUSH"))
         {
             let dir = dir.join(all.len().to_string());
             let server = match name {
@@ -77,18 +96,19 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     };
     let empty = phase("starting", Duration::from_secs(2), &|_, _| Ok(()))?;
     let half =
-        phase("loading the first half", LOADED_IDLE, &|data, server| send(server, data, 0..data.1 / 2))?;
+        phase("loading the first half", LOADED_IDLE, &|data, server| send(server, data, 0..data.keys / 2))?;
     let full = phase("loading the second half", LOADED_IDLE, &|data, server| {
-        send(server, data, data.1 / 2..data.1)
+        send(server, data, data.keys / 2..data.keys)
     })?;
-    let deleted =
-        phase("deleting", DELETED_IDLE, &|data, server| send(server, &("", 0, "DEL", "", 0), 0..data.1))?;
+    let deleted = phase("deleting", DELETED_IDLE, &|data, server| {
+        send(server, &DataSet { name: "", keys: 0, command: "DEL", element: "", count: 0 }, 0..data.keys)
+    })?;
     println!(
         "| data | server | bytes per key | times Valkey's | `used_memory_dataset` per key | MiB with all keys | MiB left after deleting |"
     );
     println!("|---|---|---:|---:|---:|---:|---:|");
     let mut valkey_bytes = 0.0;
-    for (at, ((data, keys, ..), name, _)) in all.iter().enumerate() {
+    for (at, (DataSet { name: data, keys, .. }, name, _)) in all.iter().enumerate() {
         let [bytes, counted] =
             [full[at].0 - half[at].0, full[at].1 - half[at].1].map(|sum| sum / (keys / 2) as f64);
         let is_first = *name == "Valkey";
@@ -102,11 +122,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 }
 
 /// Sends the command for each of these keys.
-fn send(
-    server: &RedisServers,
-    (.., command, element, count): &DataSet,
-    keys: Range<u64>,
-) -> Result<(), String> {
+fn send(server: &RedisServers, data: &DataSet, keys: Range<u64>) -> Result<(), String> {
+    let DataSet { command, element, count, .. } = data;
     let elements = (0..*count).map(|at| element.replace('@', &at.to_string()));
     let template = [format!("{command} key:#")].into_iter().chain(elements).collect::<Vec<_>>().join(" ");
     let mut connection = Connection::open(server.addresses()[0], Protocol::Resp2);

@@ -116,7 +116,7 @@ impl<'a> Session<'a> {
     }
 
     /// Adds the values of metrics for a section, a load and a server.
-    pub fn record(&mut self, [section, load, server]: [&str; 3], values: &[(&str, f64)]) {
+    pub fn record(&mut self, section: &str, load: &str, server: &str, values: &[(&str, f64)]) {
         for (metric, value) in values {
             self.results.add([section, load, server, metric], *value);
         }

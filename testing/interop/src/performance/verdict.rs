@@ -68,7 +68,7 @@ fn cell(loads: &[(&str, f64)], total: Option<usize>, has_factors: bool) -> Strin
     if let Some(total) = total {
         return format!("{} of {total} loads{}", loads.len(), factor("up to ", most));
     }
-    loads.iter().map(|(load, own)| format!("{load}{}", factor("", *own))).collect::<Vec<_>>().join("; ")
+    loads.iter().map(|(load, ratio)| format!("{load}{}", factor("", *ratio))).collect::<Vec<_>>().join("; ")
 }
 
 /// Compares Quorate with the best other server. The factor is the larger median divided by the smaller one.
