@@ -20,6 +20,7 @@ mod faults;
 mod gateway_speed;
 mod health;
 mod kafka;
+mod launcher;
 mod libraries;
 mod namespaces;
 mod openapi;
@@ -78,6 +79,10 @@ const COMMANDS: [(&str, Run); 29] = [
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().unwrap_or_default();
+    if name == launcher::SERVE {
+        launcher::serve();
+        return ExitCode::SUCCESS;
+    }
     let Some((_, run)) = COMMANDS.iter().find(|(known, _)| *known == name) else {
         COMMANDS.iter().for_each(|(name, _)| println!("{name}"));
         return ExitCode::from(u8::from(name != "help"));

@@ -1,9 +1,9 @@
 //! `cargo xtask backup`: continuous backups to Garage, an S3 server. `trial.py` starts the servers.
 
 use crate::cluster::empty_dir;
+use crate::launcher;
 use crate::libraries::Libraries;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use xtask::{binary, conda, steps};
 
 /// # Errors
@@ -15,7 +15,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     };
     let dir = root.join("target/backup/run");
     empty_dir(&dir)?;
-    let mut python = Command::new(
+    let mut python = launcher::python(
+        root,
         Libraries::install(&root.join("target/backup/libraries"), &["redis==6.4.0"], &[])?.python(),
     );
     python.arg(root.join("testing/interop/src/backup/trial.py"));

@@ -6,7 +6,6 @@ import json
 import os
 import random
 import secrets
-import socket
 import statistics
 import subprocess
 import threading
@@ -14,7 +13,9 @@ import time
 from datetime import datetime, timezone
 from pathlib import Path
 
+import launcher
 import redis
+from launcher import free_port
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -24,13 +25,6 @@ for program in ["quorate", "garage", "benchmark"]:
     parser.add_argument(program)
 parser.add_argument("--only", choices=["faults", "gap", "speed"])
 options = parser.parse_args()
-
-
-def free_port():
-    # The system gives higher ports to outgoing connections, also while a killed server is down.
-    for port in PORTS:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
 
 
 def run(*command, check=True):
@@ -68,12 +62,6 @@ class Server:
         self.process.kill()
         self.process.wait()
 
-    def cpu_ticks(self):
-        return sum(map(int, Path(f"/proc/{self.process.pid}/stat").read_text().split()[13:15]))
-
-    def memory_mib(self):
-        return int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") >> 20
-
 
 def start_s3(name):
     port, rpc, key, secret = free_port(), free_port(), "GK" + secrets.token_hex(12), secrets.token_hex(32)
@@ -99,17 +87,16 @@ def start_s3(name):
     return server
 
 
-class Cluster:
+class Cluster(launcher.Cluster):
     def __init__(self, token, count=3, flags=(), restore=()):
-        self.ports, self.nodes = [free_port() for _ in range(count)], []
-        self.endpoints = [f"127.0.0.1:{free_port()}" for _ in range(count)]
-        members = ",".join(f"n{at}=127.0.0.1:{free_port()}" for at in range(count))
-        for at in range(count):
-            node = ["--name", f"n{at}", "--data", f"{token}-{at}", "--cluster", members, "--cluster-token", token]
+        super().__init__(options.quorate, token, count, ["--cluster-token", token, *flags])
+        stack.callback(self.close)
+        self.endpoints = [node.endpoint for node in self.nodes]
+        for node in self.nodes:
             if restore:
-                run(options.quorate, "backup", "restore-cluster", *restore, *node)
-            listen = ["--listen-client", self.endpoints[at], "--listen-redis", f"127.0.0.1:{self.ports[at]}"]
-            self.nodes.append(Server(f"{token}-{at}", options.quorate, "serve", *node, *listen, *flags))
+                member = ["--name", node.name, "--data", node.data, "--cluster", node.members, "--cluster-token", token]
+                run(options.quorate, "backup", "restore-cluster", *restore, *member)
+            node.spawn()
         until(lambda: all(self.client("redis", at).dbsize() >= 0 for at in range(count)))
 
     def run(self, line, check=True):
@@ -122,7 +109,7 @@ class Cluster:
 
         return redis.Redis(
             "127.0.0.1",
-            self.ports[at],
+            self.nodes[at].redis_port,
             socket_timeout=20,
             retry=Retry(NoBackoff(), 0),
             redis_connect_func=lambda connection: (connection.on_connect(), select(connection)),
@@ -168,7 +155,7 @@ def faults(s3):
         time.sleep(random.uniform(3, 5))
         cluster.nodes[step % 3].kill()
         time.sleep(3)
-        cluster.nodes[step % 3].start()
+        cluster.nodes[step % 3].spawn()
     stop.set()
     for worker in workers:
         worker.join()
@@ -219,16 +206,16 @@ def gap(s3):
 def speed(_):
     cluster, enable = Cluster("speed"), "backup enable s3://backups/speed --key-file key"
 
-    def cpu_ticks(command, load):
+    def cpu_s(command, load):
         cluster.run(command)
         time.sleep(1)
-        before = sum(node.cpu_ticks() for node in cluster.nodes)
-        run(options.benchmark, "-p", cluster.ports[0], "-t", "set", "-r", 10_000, "-d", 100, "-q", *load.split())
+        before = sum(node.cpu_s() for node in cluster.nodes)
+        run(options.benchmark, "-p", cluster.nodes[0].redis_port, "-t", "set", "-r", 10_000, "-d", 100, "-q", *load.split())
         time.sleep(5)
-        return sum(node.cpu_ticks() for node in cluster.nodes) - before
+        return sum(node.cpu_s() for node in cluster.nodes) - before
 
     for name, load in [("50 clients", "-n 100000"), ("pipelines", "-n 1000000 -P 32")]:
-        ratios = [cpu_ticks(enable, load) / cpu_ticks("backup disable", load) for _ in range(3)]
+        ratios = [cpu_s(enable, load) / cpu_s("backup disable", load) for _ in range(3)]
         spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
         print(f"speed: CPU time of SET with a backup, {name}: {statistics.median(ratios):.2f} times ({spread})")
     cluster.fill(10**9)
@@ -245,7 +232,6 @@ def speed(_):
     print(f"speed: 1 GB in {keys} keys is restored to three nodes in {time.monotonic() - started:.0f} s")
 
 
-PORTS = iter(range(random.randrange(15_000, 30_000), 32_000))
 Path("key").write_text(secrets.token_hex(32))
 for part in [faults, gap, speed]:
     if options.only in (None, part.__name__):

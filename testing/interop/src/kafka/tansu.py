@@ -7,7 +7,6 @@ Each message has a number. In the end, the consumers must have exactly what libr
 import atexit
 import itertools
 import json
-import socket
 import sqlite3
 import subprocess
 import sys
@@ -15,6 +14,7 @@ import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import launcher
 import redis
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -26,8 +26,7 @@ TIMEOUT_S = 180
 
 quorate, tansu, directory, database, redis_port = sys.argv[1:]
 data = redis.Redis(port=int(redis_port), decode_responses=True)
-with socket.create_server(("127.0.0.1", 0)) as probe:
-    address = "127.0.0.1:%d" % probe.getsockname()[1]
+address = f"127.0.0.1:{launcher.free_port()}"
 settings = {"bootstrap.servers": address, "log_level": 0}
 url = f"kafka://{address}/{TOPIC}"
 numbers = itertools.count()

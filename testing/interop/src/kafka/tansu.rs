@@ -1,10 +1,10 @@
 //! `cargo xtask kafka --tansu`: the relay and the consumer with a real broker. `tansu.py` has the scenario.
 
 use super::LIBRARY;
-use super::nodes::Nodes;
 use crate::cluster::empty_dir;
+use crate::launcher;
 use crate::libraries::Libraries;
-use quorate_processes::postgres_database;
+use quorate_processes::{Launcher, postgres_database};
 use std::path::Path;
 use std::process::Command;
 use xtask::{packages, steps};
@@ -33,10 +33,10 @@ pub(super) fn run(root: &Path, binary: &Path) -> Result<(), String> {
     packages::need(&["postgresql"])?;
     let data = dir.join("data");
     empty_dir(&data)?;
-    let cluster = Nodes::start(binary, &data.join("nodes"), &[])?;
+    let cluster = Launcher::new(binary).dir(data.join("nodes")).start();
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
     let binary = std::path::absolute(binary).map_err(|error| error.to_string())?;
-    let mut scenario = Command::new(libraries.python());
+    let mut scenario = launcher::python(root, libraries.python());
     scenario.arg(root.join("testing/interop/src/kafka/tansu.py")).args([binary, tansu, data]);
-    steps::run(scenario.args([&database, &cluster.ports[0]]))
+    steps::run(scenario.args([&database, &cluster[0].addresses.redis_socket().port().to_string()]))
 }

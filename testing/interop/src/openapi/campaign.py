@@ -1,4 +1,4 @@
-"""Runs schemathesis against a node from `quorate init`, with TLS and users, and against sidecars.
+"""Runs schemathesis against a node with TLS and users, and against sidecars.
 
 It writes its files to the current directory. No response may have status 500, or differ from the description.
 """
@@ -9,7 +9,8 @@ import contextlib
 import json
 import random
 import re
-import socket
+import secrets
+import shutil
 import ssl
 import subprocess
 import sys
@@ -18,6 +19,7 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
+import launcher
 from openapi_spec_validator import validate
 
 CHECKS = [
@@ -52,11 +54,6 @@ stack = contextlib.ExitStack()
 failed = []
 # Whether each operation has ever succeeded. If not, the type of its response was not compared.
 succeeded = {}
-
-
-def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return f"127.0.0.1:{server.getsockname()[1]}"
 
 
 def start(log, ready, *arguments):
@@ -129,28 +126,18 @@ def prepare(url, headers={}):
     call(f"{url}/v1/limits/api", {"descriptors": rules}, headers, "PUT")
 
 
-def start_node():
-    subprocess.run([options.quorate, "init", "--dir", ".", "127.0.0.1"], check=True, stdout=subprocess.DEVNULL)
-    address, peer = free_address(), free_address()
-    arguments = {
-        "config": "n1/quorate.toml",
-        "data": "n1/data",
-        "cert-file": "n1/node.pem",
-        "key-file": "n1/node-key.pem",
-        "peer-secret-file": "n1/peer-secret",
-        "initial-root-password-file": "n1/root-password",
-        "cluster": f"n1={peer}",
-        "listen-peer": peer,
-        "listen-client": address,
-        "listen-redis": free_address(),
-        "listen-metrics": free_address(),
-    }
-    start("node.log", "ready: ", "serve", *(f"--{name}={value}" for name, value in arguments.items()))
-    return address
+def start_node(password):
+    """Returns the address of the node. Its authority is in `ca.pem`."""
+    cluster = launcher.Cluster(options.quorate, "node", nodes=1, tls=True, root_password=password)
+    stack.callback(cluster.close)
+    cluster.start_all()
+    shutil.copy(cluster.ca_file, "ca.pem")
+    return cluster.nodes[0].endpoint
 
 
 def main():
-    address, password = start_node(), Path("root-password").read_text().strip()
+    password = secrets.token_hex(32)
+    address = start_node(password)
     url = f"https://{address}"
 
     def log_in(name):
@@ -186,7 +173,7 @@ def main():
     stores = {"etcd": ["--endpoints", address, "--cacert", "ca.pem", "--user", f"root:{password}"]}
     stores |= {"PostgreSQL": ["--database", options.database]} if options.database else {}
     for name, store in stores.items():
-        sidecar = free_address()
+        sidecar = f"127.0.0.1:{launcher.free_port()}"
         start(f"{name}.log", "are served at", "sidecar", "--listen", sidecar, "--saga-hosts", "none.invalid", *store)
         prepare(f"http://{sidecar}")
         attack(f"sidecar on {name}", f"http://{sidecar}", [])

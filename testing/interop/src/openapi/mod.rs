@@ -2,10 +2,10 @@
 //! responses with their OpenAPI descriptions. `campaign.py` starts the servers.
 
 use crate::cluster::empty_dir;
+use crate::launcher;
 use crate::libraries::Libraries;
 use quorate_processes::postgres_database;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use xtask::{binary, steps};
 
 const PACKAGES: [&str; 2] = ["schemathesis==4.32.5", "openapi-spec-validator==0.9.0"];
@@ -22,7 +22,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let dir = root.join("target/openapi/run");
     empty_dir(&dir)?;
     let libraries = Libraries::install(&root.join("target/openapi/libraries"), &PACKAGES, &[])?;
-    let mut python = Command::new(libraries.python());
+    let mut python = launcher::python(root, libraries.python());
     python.arg(root.join("testing/interop/src/openapi/campaign.py"));
     python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
     python.args(postgres_database().map(|url| format!("--database={url}")));

@@ -91,7 +91,7 @@ def settled():
     for client in clients:
         if client.done():
             raise RuntimeError("a client has stopped") from client.exception()
-    if stopped := [node.name for node in cluster.nodes if node.process.poll() is not None]:
+    if stopped := [node.name for node in cluster.nodes if node.has_exited()]:
         raise RuntimeError(f"{stopped} have stopped")
     keyspace, sizes = cluster.keyspace(), {node.name: 0 for node in cluster.nodes}
     assert keyspace["splitting"] is None and not keyspace["uncounted_shards"], keyspace
@@ -111,7 +111,7 @@ flags = f"--redis-followers redirect --heartbeat-ms 250 --election-ms 1000 --rep
 with Cluster(options.quorate, *flags.split()) as cluster:
     cluster.start(f'replicas = 3\nsplit_bytes = "{options.split_mib}mb"')
     assert len(cluster.keyspace()["shards"]) == 1
-    port, pool = cluster.nodes[0].port, ThreadPoolExecutor(8)
+    port, pool = cluster.nodes[0].redis_port, ThreadPoolExecutor(8)
     cluster.callback(is_over.set)
     configuration = glide.GlideClusterClientConfiguration([glide.NodeAddress("127.0.0.1", port)], request_timeout=10_000)
     clients = [pool.submit(transfer_and_append, process) for process in range(4)]
@@ -129,7 +129,7 @@ with Cluster(options.quorate, *flags.split()) as cluster:
     until(settled, 600)
     victim = until(cluster.leader)
     cluster.nodes.remove(victim)
-    victim.process.kill()
+    victim.kill()
     report(f"killed {victim.name}")
     until(settled, 900)
 

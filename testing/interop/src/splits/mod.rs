@@ -1,9 +1,9 @@
 //! `cargo xtask growth` and `cargo xtask split-speed`: shards that split, with real processes. The scripts start them.
 
 use crate::cluster::empty_dir;
+use crate::launcher;
 use crate::libraries::Libraries;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use xtask::{binary, packages, steps};
 
 const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.6.0"];
@@ -29,8 +29,8 @@ fn run(root: &Path, script: &str, arguments: &[String]) -> Result<(), String> {
     };
     let dir = root.join("target/splits");
     empty_dir(&dir.join(script))?;
-    let mut python = Command::new(Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?.python());
-    python.arg("-Bu").arg(root.join(format!("testing/interop/src/splits/{script}.py")));
+    let mut python = launcher::python(root, Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?.python());
+    python.arg(root.join(format!("testing/interop/src/splits/{script}.py")));
     python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
     steps::run(python.args(options).env("NODE_PATH", dir.join("node_modules")).current_dir(dir.join(script)))
 }

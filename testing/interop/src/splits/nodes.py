@@ -3,28 +3,18 @@
 import contextlib
 import json
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
 import urllib.request
-from pathlib import Path
 
+import launcher
 import redis
 
-# The system gives higher ports to outgoing connections.
-PORTS = iter(range(random.randrange(10_000, 30_000), 32_000))
 VALUE_BYTES = 1000
 signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-
-
-def free_port():
-    for port in PORTS:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
 
 
 def run(*command):
@@ -54,7 +44,7 @@ class Client:
             with contextlib.suppress(redis.ResponseError):
                 connection.read_response()
 
-        self.connection = redis.Connection("127.0.0.1", node.port, socket_timeout=20, protocol=2, redis_connect_func=forward)
+        self.connection = redis.Connection("127.0.0.1", node.redis_port, socket_timeout=20, protocol=2, redis_connect_func=forward)
 
     def send(self, *commands):
         """Sends a pipeline, and returns its last reply. Raises its first error."""
@@ -66,19 +56,6 @@ class Client:
             raise
 
 
-class Node:
-    def __init__(self, number):
-        self.name, self.port = f"n{number}", free_port()
-        self.endpoint, self.peer = (f"127.0.0.1:{free_port()}" for _ in range(2))
-
-    def get(self, path):
-        return json.load(urllib.request.urlopen(f"http://{self.endpoint}{path}", timeout=20))
-
-    def cpu_s(self):
-        ticks = Path(f"/proc/{self.process.pid}/stat").read_text().split()[13:15]
-        return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
-
-
 class Cluster(contextlib.ExitStack):
     """Its Redis clients get the linearizable keyspace `data`."""
 
@@ -88,34 +65,32 @@ class Cluster(contextlib.ExitStack):
         self.push(lambda error, *_: None if error else shutil.rmtree(name))
 
     def start(self, settings):
-        Path(f"{self.name}.toml").write_text(f'[[keyspace]]\nname = "data"\nlevel = "linearizable"\ndata = "redis"\n{settings}')
-        nodes = [Node(number) for number in (1, 2, 3)]
-        for node in nodes:
-            self.serve(node, "--config", f"{self.name}.toml", "--cluster", ",".join(f"{of.name}={of.peer}" for of in nodes))
-        until(lambda: [Client(node).send(["DBSIZE"]) for node in nodes])
+        config = f'[[keyspace]]\nname = "data"\nlevel = "linearizable"\ndata = "redis"\n{settings}'
+        self.launched = launcher.Cluster(self.quorate, self.name, flags=self.flags, config=config)
+        self.callback(self.launched.close)
+        self.launched.start_all()
+        # A trial removes the nodes that it has killed from this copy.
+        self.nodes = list(self.launched.nodes)
+        until(lambda: [Client(node).send(["DBSIZE"]) for node in self.nodes])
 
     def spawn(self, name, *command):
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=open(f"{name}.log", "a"), stderr=subprocess.STDOUT)
         self.callback(lambda: (process.kill(), process.wait()))
         return process
 
-    def serve(self, node, *flags):
-        listen = ["--listen-client", node.endpoint, "--listen-redis", f"127.0.0.1:{node.port}"]
-        own = ["--name", node.name, "--data", f"{self.name}/{node.name}", "--until-stdin-closes"]
-        node.process = self.spawn(f"{self.name}-{node.name}", self.quorate, "serve", *own, *listen, *flags, *self.flags)
-        self.nodes.append(node)
-
     def add(self):
-        node = Node(len(self.nodes) + 1)
+        node = self.launched.add()
         until(lambda: self.run("member", "add", f"http://{node.peer}"))
-        self.serve(node, "--cluster", f"{node.name}={node.peer}", "--join", self.nodes[0].peer)
+        node.spawn()
+        self.nodes.append(node)
         until(lambda: Client(node).send(["DBSIZE"]))
 
     def run(self, *command):
         return run(self.quorate, *command, "--endpoints", ",".join(node.endpoint for node in self.nodes))
 
     def keyspace(self):
-        return next(one for one in self.nodes[0].get("/v1/health")["keyspaces"] if one["name"] == "data")
+        health = json.load(urllib.request.urlopen(f"http://{self.nodes[0].endpoint}/v1/health", timeout=20))
+        return next(keyspace for keyspace in health["keyspaces"] if keyspace["name"] == "data")
 
     def leader(self):
         name = self.keyspace()["shards"][0]["leader"]

@@ -31,7 +31,7 @@ def cpu():
         time.sleep(4)
 
         def cost_us(cluster, command, pipeline):
-            port, requests = until(cluster.leader).port, options.requests * min(pipeline, 5)
+            port, requests = until(cluster.leader).redis_port, options.requests * min(pipeline, 5)
             before_s = sum(node.cpu_s() for node in cluster.nodes)
             run("redis-benchmark", "-p", port, "-t", command, "-P", pipeline, "-n", requests, "-r", 100_000, "-d", 100)
             # Rows are written within a second.
@@ -44,8 +44,8 @@ def cpu():
             orders = (list(clusters)[:: -1 if number % 2 else 1] for number in range(options.rounds))
             started = ({name: pool.submit(cost_us, clusters[name], command, pipeline) for name in order} for order in orders)
             rounds = [{name: load.result() for name, load in loads.items()} for loads in started]
-            plain, sharded = (statistics.median(of[name] for of in rounds) for name in clusters)
-            low, median, high = statistics.quantiles(of["sharded"] / of["plain"] - 1 for of in rounds)
+            plain, sharded = (statistics.median(costs[name] for costs in rounds) for name in clusters)
+            low, median, high = statistics.quantiles(costs["sharded"] / costs["plain"] - 1 for costs in rounds)
             print(f"| {command} | {pipeline} | {plain:.1f} | {sharded:.1f} | {median:+.1%} ({low:+.1%} to {high:+.1%}) |")
         assert len(clusters["sharded"].keyspace()["shards"]) == 1
 

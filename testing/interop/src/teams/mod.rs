@@ -2,10 +2,10 @@
 
 use crate::cluster::empty_dir;
 use crate::etcd_programs::kubernetes;
+use crate::launcher;
 use crate::libraries::Libraries;
 use crate::redis_packages::jobs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use xtask::{binary, conda, packages, steps};
 
 const USAGE: &str = "usage: cargo xtask teams programs|flood|idle [--binary FILE]
@@ -27,7 +27,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (dir, libraries) = (root.join("target/teams/run"), root.join("target/teams/libraries"));
     empty_dir(&dir)?;
     packages::need(&["redis-server", "redis-tools", "ca-certificates"])?;
-    let mut python = Command::new("python3");
+    let mut python = launcher::python(root, "python3");
     python.arg(root.join("testing/interop/src/teams/trials.py")).arg(trial);
     python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
     if trial == "programs" {

@@ -1,17 +1,11 @@
 """Several teams on one cluster. Arguments: the trial, the program, and the directory of Kubernetes' programs."""
-import atexit, json, os, socket, ssl, statistics, subprocess, sys, time, urllib.request
+import atexit, json, ssl, statistics, subprocess, sys, time, urllib.request
 from pathlib import Path
+
+import launcher
 
 TRIAL, QUORATE = sys.argv[1:3]
 IDLE_KEYSPACES = 500
-
-
-def free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
 
 
 def start(name, *line):
@@ -45,28 +39,22 @@ def certificate(name):
         *f"-addext subjectAltName=IP:127.0.0.1 -keyout {name}.key -out {name}.pem".split(), *signed)
 
 
-class Cluster:
+class Cluster(launcher.Cluster):
     """Three nodes with access control."""
 
     def __init__(self, has_tls=False):
-        ports = free_ports(9)
-        self.clients, self.redis, peers = ports[:3], ports[3:6], ports[6:]
         flags, self.tls = [], []
         if has_tls:
+            # The teams log in with certificates, so the trial has its own authority.
             for name in ["ca", "node", "root"]:
                 certificate(name)
             flags = "--cert-file node.pem --key-file node.key --trusted-ca-file ca.pem --client-cert-auth".split()
             self.tls = "--cacert ca.pem --cert root.pem --key root.key".split()
-        members = ",".join(f"n{at}=127.0.0.1:{port}" for at, port in enumerate(peers))
-        self.nodes = [
-            start(f"n{at}", QUORATE, "serve", "--name", f"n{at}", "--cluster", members, "--bcrypt-cost", 4, *flags,
-                  "--listen-client", f"127.0.0.1:{self.clients[at]}", "--listen-redis", f"127.0.0.1:{self.redis[at]}")
-            for at in range(3)
-        ]
-        self.urls = [f"http{'s' * has_tls}://127.0.0.1:{port}" for port in self.clients]
-        retry(lambda: self.root("keyspace show redis"))
-        self.root("user add root:pw --role root")
-        self.root("user enable")
+        super().__init__(QUORATE, "nodes", flags=flags, root_password="pw")
+        atexit.register(self.close)
+        self.start_all()
+        self.redis = [node.redis_port for node in self.nodes]
+        self.urls = [f"http{'s' * has_tls}://{node.endpoint}" for node in self.nodes]
 
     def root(self, line):
         return run(QUORATE, *line.split(), "--user", "root:pw", "--endpoints", ",".join(self.urls), *self.tls)
@@ -79,7 +67,7 @@ class Cluster:
 
 def api_server(cluster, team, compaction):
     """Starts an API server, and returns a function that sends it a request."""
-    [port] = free_ports(1)
+    port = launcher.free_port()
     start(f"api-{team}", Path(sys.argv[3]) / "kube-apiserver", *f"""
         --etcd-servers={','.join(cluster.urls)} --etcd-cafile=ca.pem --etcd-certfile={team}.pem --etcd-keyfile={team}.key
         --etcd-compaction-interval={compaction} --secure-port={port} --bind-address=127.0.0.1 --cert-dir=api-{team}
@@ -182,9 +170,7 @@ def idle():
     def measure():
         """The largest share of a core, memory in MiB and number of threads among the nodes."""
         def read(node):
-            fields = Path(f"/proc/{node.pid}/stat").read_text().rsplit(")", 1)[1].split()
-            seconds = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-            return seconds, int(fields[21]) * os.sysconf("SC_PAGESIZE") / 2**20, int(fields[17])
+            return node.cpu_s(), node.memory_mib(), node.threads()
         time.sleep(15)
         before = [read(node) for node in cluster.nodes]
         time.sleep(15)
