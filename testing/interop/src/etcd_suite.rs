@@ -39,8 +39,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     packages::need(&["protobuf-compiler", "libprotobuf-dev", "etcd-client"])?;
     let suite = source::fetch(&dir)?;
     cases::need_complete_table(&suite)?;
-    let launcher = scene::launcher(binary, &dir)?;
-    let plain = Stage { launcher: &launcher, data: dir.join("data"), certificates: None };
+    let hosts = scene::hosts_file(&dir)?;
+    let plain =
+        Stage { binary: &binary, hosts: hosts.as_deref(), data: dir.join("data"), certificates: None };
     perform(&plain, &suite, &dir)?;
     println!("the same with TLS");
     let certificates = Certificates::make(&dir.join("certificates"))?;
@@ -56,7 +57,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 fn perform(stage: &Stage<'_>, suite: &Path, dir: &Path) -> Result<(), String> {
     steps::run(&mut cargo_test(suite, dir, &["--no-run"]))?;
     for scene in Scene::ALL {
-        if scene == Scene::FourthComes && !stage.launcher.has_own_hosts() {
+        if scene == Scene::FourthComes && stage.hosts.is_none() {
             println!(
                 "skipped, because this process may not create a mount namespace with host names for its nodes: {scene:?}"
             );

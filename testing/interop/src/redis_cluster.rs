@@ -6,17 +6,12 @@
 
 use crate::cluster::empty_dir;
 use crate::process::status;
-use quorate_processes::{Process, free_address};
-use quorate_types::Lock;
+use quorate_processes::{Launcher, Supervisor};
 use serde_json::Value;
-use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 use xtask::binary;
 
@@ -118,10 +113,10 @@ impl Endpoint {
         let Endpoint::Started(cluster) = self else { return Ok(()) };
         let count = cluster.addresses.len();
         let is_chosen = |position| round.is_multiple_of(2) || position == (round / 2 + 1) % count;
-        let mut nodes = cluster.nodes.hold();
+        let mut nodes = cluster.nodes.cluster();
         let mut chosen: Vec<_> = nodes.iter_mut().enumerate().filter(|(at, _)| is_chosen(*at)).collect();
-        chosen.iter_mut().for_each(|(_, node)| node.process = None);
-        chosen.iter_mut().for_each(|(_, node)| node.start());
+        chosen.iter_mut().for_each(|(_, node)| node.kill());
+        chosen.iter_mut().for_each(|(_, node)| node.spawn());
         drop(nodes);
         cluster.wait_until_ready()
     }
@@ -135,28 +130,6 @@ impl Endpoint {
     }
 }
 
-struct Node {
-    command: Command,
-    log: PathBuf,
-    process: Option<Process>,
-    exited_at: Option<Instant>,
-}
-
-impl Node {
-    fn start(&mut self) {
-        self.process = Some(Process::start(&mut self.command, &self.log));
-        self.exited_at = None;
-    }
-
-    fn restart_if_due(&mut self) {
-        if self.process.as_mut().is_some_and(Process::has_exited)
-            && self.exited_at.get_or_insert_with(Instant::now).elapsed() >= DOWNTIME
-        {
-            self.start();
-        }
-    }
-}
-
 /// Nodes in separate processes. One that is killed starts again. All are stopped when this is dropped.
 pub struct RedisCluster {
     binary: PathBuf,
@@ -165,9 +138,7 @@ pub struct RedisCluster {
     addresses: Vec<SocketAddr>,
     /// The first node's address for `quorate status`.
     client_address: String,
-    nodes: Arc<Mutex<Vec<Node>>>,
-    /// The thread that restarts nodes. It ends when the sender is dropped.
-    supervisor: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+    nodes: Supervisor,
 }
 
 impl RedisCluster {
@@ -178,38 +149,17 @@ impl RedisCluster {
     pub fn start(binary: &Path, dir: &Path, kind: Kind, flags: &[&str]) -> Result<RedisCluster, String> {
         let (count, shards) = if kind == Kind::Sharded { (6, SHARDS) } else { (3, "") };
         empty_dir(dir)?;
-        let config = dir.join("keyspaces.toml");
-        let written = fs::write(&config, [KEYSPACE, shards].concat());
-        written.map_err(|source| format!("cannot write {}: {source}", config.display()))?;
-        let [peers, clients, redis] =
-            [(); 3].map(|()| (0..count).map(|_| free_address()).collect::<Vec<_>>());
-        let name = |position: usize| format!("n{}", position + 1);
-        let members: Vec<String> = (0..count).map(|at| format!("{}={}", name(at), peers[at])).collect();
-        let node = |at: usize| {
-            let mut command = Command::new(binary);
-            command.args(["serve", "--name", &name(at), "--cluster", &members.join(",")]);
-            command.args(["--listen-client", &clients[at], "--listen-redis", &redis[at]]);
-            command.args(["--weight", if at == 0 { "1" } else { HEAVY }]).args(TIMING).args(flags);
-            command.arg("--config").arg(&config).arg("--data").arg(dir.join(name(at)));
-            let log = dir.join(name(at)).with_extension("log");
-            let mut node = Node { command, log, process: None, exited_at: None };
-            node.start();
-            node
-        };
-        let nodes = Arc::new(Mutex::new((0..count).map(node).collect::<Vec<_>>()));
-        let (supervised, (stop, stopped)) = (nodes.clone(), mpsc::channel());
-        let supervisor = thread::spawn(move || {
-            while stopped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
-                supervised.hold().iter_mut().for_each(Node::restart_if_due);
-            }
-        });
+        let launcher = Launcher::new(binary).nodes(count).dir(dir).config(KEYSPACE).config(shards);
+        let mut nodes = launcher.flags(&TIMING).flags(flags).prepare();
+        for (at, node) in nodes.iter_mut().enumerate() {
+            node.flag("--weight", if at == 0 { "1" } else { HEAVY }).spawn();
+        }
         let cluster = RedisCluster {
             binary: binary.to_owned(),
             kind,
-            addresses: redis.iter().map(|address| address.parse().expect("it is an address")).collect(),
-            client_address: clients[0].clone(),
-            nodes,
-            supervisor: Some((stop, supervisor)),
+            addresses: nodes.iter().map(|node| node.addresses.redis_socket()).collect(),
+            client_address: nodes[0].addresses.client.clone(),
+            nodes: Supervisor::start(nodes, DOWNTIME),
         };
         cluster.wait_until_ready()?;
         Ok(cluster)
@@ -249,8 +199,9 @@ impl RedisCluster {
         self.kind == Kind::OneShard
             || status(&self.binary, &self.client_address).is_ok_and(|status| {
                 let mut keyspaces = status["keyspaces"].as_array().into_iter().flatten();
-                let shards =
-                    keyspaces.find(|of| of["name"] == "redis").and_then(|of| of["shards"].as_array());
+                let shards = keyspaces
+                    .find(|keyspace| keyspace["name"] == "redis")
+                    .and_then(|keyspace| keyspace["shards"].as_array());
                 shards.is_some_and(|shards| shards.iter().all(is_elsewhere))
             })
     }
@@ -260,20 +211,9 @@ impl RedisCluster {
     /// # Errors
     /// The log of such a node.
     pub fn check_logs(&self) -> Result<(), String> {
-        let has_panicked =
-            |node: &&Node| fs::read_to_string(&node.log).is_ok_and(|log| log.contains("panicked"));
-        let nodes = self.nodes.hold();
-        let panicked = nodes.iter().find(has_panicked);
-        panicked.map_or(Ok(()), |node| Err(format!("a node has panicked: see {}", node.log.display())))
-    }
-}
-
-impl Drop for RedisCluster {
-    fn drop(&mut self) {
-        if let Some((stop, supervisor)) = self.supervisor.take() {
-            drop(stop);
-            let _ = supervisor.join();
-        }
+        let nodes = self.nodes.cluster();
+        let panicked = nodes.iter().find(|node| node.log().contains("panicked"));
+        panicked.map_or(Ok(()), |node| Err(format!("a node has panicked: see {}", node.log_file().display())))
     }
 }
 

@@ -2,7 +2,7 @@
 //! scripts.
 
 use crate::libraries::Libraries;
-use quorate_processes::{Process, free_address};
+use quorate_processes::{Launcher, Process, free_address};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -75,15 +75,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let _ = fs::remove_dir_all(&data);
     fs::create_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
     let mut lab = Process::start(lab.args(["up", "--lab", "--port", port]).env("TMPDIR", &data), &log);
-    let (single, config) = (free_address(), data.join("keyspaces.toml"));
-    fs::write(&config, KEYSPACES).map_err(|error| format!("{}: {error}", config.display()))?;
-    let mut node = Command::new(&binary);
-    node.args(["serve", "--listen-client", &single, "--listen-redis", &free_address(), "--config"])
-        .arg(config);
-    let mut node = Process::start(node.arg("--data").arg(data.join("single")), &dir.join("single.log"));
+    let single = Launcher::new(&binary).nodes(1).dir(data.join("single")).config(KEYSPACES).start();
     lab.wait_for("The lab is ready");
-    node.wait_for("ready: ");
-    let urls = [format!("http://{address}/"), format!("http://{single}")];
+    let urls = [format!("http://{address}/"), format!("http://{}", single.endpoints())];
     let done = libraries.node(&root.join("testing/interop/src/console/browser.js"), &urls)?;
     print!("{done}");
     Ok(())

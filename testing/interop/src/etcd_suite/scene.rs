@@ -2,12 +2,12 @@
 
 use super::FOURTH;
 use super::secure::Certificates;
-use crate::cluster::{Cluster, Launcher, empty_dir};
-use quorate_processes::free_address;
+use crate::cluster::empty_dir;
+use quorate_processes::{Addresses, Launcher, Node};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use std::{fs, iter, thread};
+use std::{fs, thread};
 use xtask::steps;
 
 /// The address that the tests use.
@@ -53,7 +53,9 @@ impl Scene {
 
 /// Everything needed to start clusters.
 pub(super) struct Stage<'a> {
-    pub(super) launcher: &'a Launcher,
+    pub(super) binary: &'a Path,
+    /// The file that replaces `/etc/hosts` for the nodes, if this machine allows that.
+    pub(super) hosts: Option<&'a Path>,
     /// The data directory, which is emptied for each cluster.
     pub(super) data: PathBuf,
     /// The certificates, if the cluster uses TLS.
@@ -65,30 +67,36 @@ impl Stage<'_> {
     ///
     /// # Errors
     /// What failed.
-    pub(super) fn set(&self, scene: Scene) -> Result<Cluster, String> {
+    pub(super) fn set(&self, scene: Scene) -> Result<Vec<Node>, String> {
         empty_dir(&self.data)?;
-        let others = (1..MEMBERS).map(|_| free_address());
-        let addresses: Vec<String> = iter::once(ADDRESS.to_owned()).chain(others).collect();
-        let arguments = self.arguments();
-        let mut cluster = Cluster::start(self.launcher, &self.data, &addresses, &arguments);
+        let launcher =
+            Launcher::new(self.binary).nodes(MEMBERS).dir(&self.data).flags(&["--cluster-token", "xtask"]);
+        let tls = self.certificates.map(Certificates::of_a_node).unwrap_or_default();
+        let mut cluster = launcher.flags(&USERS).flags(&TIMEOUT).flags(&tls).prepare();
+        cluster[0].addresses.client = ADDRESS.to_owned();
+        cluster.iter_mut().for_each(|node| self.give_hosts(node));
+        cluster.start_all();
         self.make_root()?;
+        let mut nodes = cluster.into_nodes();
         match scene {
             Scene::Three => {}
-            Scene::FirstLeads => self.make_first_lead(&addresses)?,
+            Scene::FirstLeads => self.make_first_lead(&nodes)?,
             Scene::FourthComes => {
-                let client = free_address();
-                let listen = FOURTH_ADDRESS.replace(FOURTH, "127.0.0.1");
-                let own = ["--listen-client", &client, "--listen-peer", &listen];
-                let own = own.iter().map(|argument| (*argument).to_owned()).chain(arguments);
-                cluster.add(self.launcher, &self.data, FOURTH, FOURTH_ADDRESS, &own.collect::<Vec<_>>());
+                let addresses = Addresses { peer: FOURTH_ADDRESS.to_owned(), ..Addresses::free() };
+                let mut fourth = nodes[0].new_member(FOURTH, addresses);
+                fourth.listen_peer = FOURTH_ADDRESS.replace(FOURTH, "127.0.0.1");
+                self.give_hosts(&mut fourth);
+                fourth.spawn();
+                nodes.push(fourth);
             }
         }
-        Ok(cluster)
+        Ok(nodes)
     }
 
-    fn arguments(&self) -> Vec<String> {
-        let all = USERS.iter().chain(&TIMEOUT).map(|argument| (*argument).to_owned());
-        all.chain(self.certificates.map(Certificates::of_a_node).unwrap_or_default()).collect()
+    fn give_hosts(&self, node: &mut Node) {
+        if let Some(hosts) = self.hosts {
+            node.wrap(&with_hosts(hosts));
+        }
     }
 
     /// Creates the user that the suite expects.
@@ -99,15 +107,15 @@ impl Stage<'_> {
         Ok(())
     }
 
-    fn make_first_lead(&self, addresses: &[String]) -> Result<(), String> {
+    fn make_first_lead(&self, nodes: &[Node]) -> Result<(), String> {
         for _ in 0..MOVES_MAX {
             let (id, leader) = self.who_leads()?;
             if id == leader {
                 return Ok(());
             }
             // Only the leader can do this.
-            for address in addresses {
-                let moved = self.etcdctl(address).args(["move-leader", &id]).output();
+            for node in nodes {
+                let moved = self.etcdctl(&node.addresses.client).args(["move-leader", &id]).output();
                 moved.map_err(|source| format!("cannot run etcdctl: {source}"))?;
             }
             thread::sleep(MOVE_PAUSE);
@@ -136,13 +144,21 @@ impl Stage<'_> {
     }
 }
 
-/// Creates a launcher for nodes that can resolve the name of the fourth one.
+/// A command that runs its arguments in a mount namespace, where `hosts` replaces `/etc/hosts`.
+fn with_hosts(hosts: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#]).arg(hosts);
+    command
+}
+
+/// Writes a file with the name of the fourth node. Returns `None` if this process may not mount it.
 ///
 /// # Errors
 /// If a file could not be written.
-pub(super) fn launcher(binary: PathBuf, dir: &Path) -> Result<Launcher, String> {
+pub(super) fn hosts_file(dir: &Path) -> Result<Option<PathBuf>, String> {
     let hosts = dir.join("hosts");
     let text = format!("127.0.0.1 localhost\n127.0.0.1 {FOURTH}\n");
     fs::write(&hosts, text).map_err(|source| format!("cannot write {}: {source}", hosts.display()))?;
-    Ok(Launcher::new(binary).with_hosts(hosts))
+    let can_mount = with_hosts(&hosts).arg("true").output().is_ok_and(|output| output.status.success());
+    Ok(can_mount.then_some(hosts))
 }

@@ -5,15 +5,14 @@
 //! both directions and in one. The longest time between two successes of a client counts, also after the repair.
 
 use super::connection::Connection;
-use super::members::{DECLARATIONS, Members, REDIS_PORT, make_dirs};
-use super::network::{self, Link, address};
+use super::members::{Members, launcher};
+use super::network::{self, Link, REDIS_PORT, address};
 use super::system::Programs;
 use crate::cluster::{WITH_SHARDS, empty_dir};
 use crate::etcd::System;
 use crate::namespaces::{self, INSIDE};
 use quorate_client::{Client, Config};
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -68,11 +67,10 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
     namespaces::furnish()?;
     network::build(NODES)?;
     empty_dir(dir)?;
-    make_dirs(dir, NODES)?;
-    let written = fs::write(dir.join(DECLARATIONS), [WITH_SHARDS, "shards = 16\n"].concat());
-    written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
     let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
-    let members = Members::start(System::Quorate, &programs, dir, NODES, None)?;
+    let launcher =
+        launcher(System::Quorate, &programs).nodes(NODES).config(WITH_SHARDS).config("shards = 16\n");
+    let members = Members::start(launcher, &programs, dir);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
     tokio::task::LocalSet::new().block_on(&runtime, cut_all(&members))
@@ -84,9 +82,8 @@ async fn cut_all(members: &Members) -> Result<(), String> {
     println!(
         "| link | etcd waited | Redis waited | failed requests | waited after the repair |\n|---|---:|---:|---:|---:|"
     );
-    let pairs = || (0..NODES).flat_map(|one| (one + 1..NODES).map(move |other| (one, other)));
-    let cuts =
-        pairs().map(|(one, other)| vec![(one, other), (other, one)]).chain(pairs().map(|link| vec![link]));
+    let pairs = || (0..NODES).flat_map(|from| (from + 1..NODES).map(move |to| (from, to)));
+    let cuts = pairs().map(|(from, to)| vec![(from, to), (to, from)]).chain(pairs().map(|link| vec![link]));
     let mut longest = Duration::ZERO;
     for links in cuts.collect::<Vec<Vec<Link>>>() {
         network::partition(&links, NODES)?;

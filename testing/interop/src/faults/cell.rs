@@ -1,10 +1,9 @@
 //! One cell of the matrix: a new cluster, one workload, one fault, one verdict.
 
-use super::clock::Library;
 use super::disk::{self, SlowDisk};
 use super::fault::Fault;
 use super::judge::{Verdict, judge};
-use super::members::{DECLARATIONS, Members, make_dirs};
+use super::members::{Members, launcher};
 use super::network;
 use super::scene::Scene;
 use super::system::{self, Programs};
@@ -12,8 +11,9 @@ use super::workload::{Workload, carts};
 use crate::cluster::empty_dir;
 use crate::etcd::System;
 use quorate_client::Client;
+use quorate_processes::Launcher;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -81,6 +81,17 @@ impl Plan {
         }
     }
 
+    /// The cluster that the workload and the fault need.
+    fn launcher(&self, programs: &Programs) -> Launcher {
+        let keyspaces = if self.workload == Workload::Carts { carts::DECLARATIONS } else { "" };
+        let launcher = launcher(self.system, programs).nodes(self.fault.member_count()).config(keyspaces);
+        match self.fault {
+            Fault::ClockJump => launcher.movable_clocks(),
+            Fault::FullDisk => launcher.small_disks(disk::SMALL_DISK_LEN_BYTES),
+            _ => launcher,
+        }
+    }
+
     /// Runs it, with data and logs in `dir`; they are kept if something failed.
     ///
     /// # Errors
@@ -100,22 +111,14 @@ impl Plan {
         let dir =
             dir.join(format!("{}-{}-{}", system::name(self.system), self.fault.name(), self.workload.name()));
         empty_dir(&dir)?;
-        let disks = Disks::prepare(&dir, self.fault)?;
-        if self.workload == Workload::Carts {
-            let path = dir.join(DECLARATIONS);
-            fs::write(&path, carts::DECLARATIONS)
-                .map_err(|source| format!("cannot write {}: {source}", path.display()))?;
-        }
-        let clock = (self.fault == Fault::ClockJump).then(|| Library::compile(&dir)).transpose()?;
         network::partition(&[], self.fault.member_count())?;
-        let mut members = Members::start(self.system, programs, &dir, self.fault.member_count(), clock)?;
+        let mut members = Members::start(self.launcher(programs), programs, &dir);
         let leader = members.leader().await?;
         let scene =
             Arc::new(Scene::new(members.endpoints(), self.fault.lease_slack(), self.fault.only_partitions()));
         let ended = self.play(&scene, &mut members, leader, &programs.run_name).await?;
         let lost = members.lost();
         drop(members);
-        drop(disks);
 
         (cell.write_count, cell.longest_gap) = (scene.write_count(), ended.longest_gap);
         let history = scene.recorder().snapshot();
@@ -212,28 +215,4 @@ async fn use_up_space(client: Client) {
 struct Ended {
     outcome: Result<(), String>,
     longest_gap: Duration,
-}
-
-/// The directories of the members, on small disks if the fault needs that.
-struct Disks(Vec<PathBuf>);
-
-impl Disks {
-    fn prepare(dir: &Path, fault: Fault) -> Result<Disks, String> {
-        make_dirs(dir, fault.member_count())?;
-        let mut disks = Disks(Vec::new());
-        if fault == Fault::FullDisk {
-            for at in 0..fault.member_count() {
-                let disk = dir.join(format!("n{}", at + 1));
-                disk::mount_small(&disk)?;
-                disks.0.push(disk);
-            }
-        }
-        Ok(disks)
-    }
-}
-
-impl Drop for Disks {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|disk| disk::unmount(disk));
-    }
 }

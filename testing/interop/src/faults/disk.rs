@@ -3,65 +3,19 @@
 //! **Idea.** A small file system in memory for the data of each member fills up quickly. A slow disk is a real one
 //! whose operations per second the kernel limits, for a control group with one member; this works for any program.
 
-use crate::namespaces::run;
-use std::fs::{self, File};
-use std::io::Write as _;
+use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// Enough space for etcd's two preallocated log segments of 64 MB, and for what a cell writes to disks that are not
 /// full.
-const SMALL_DISK: &str = "size=384m";
-const BALLAST_CHUNK: usize = 1 << 20;
-const BALLAST: &str = "ballast";
+pub const SMALL_DISK_LEN_BYTES: u64 = 384 << 20;
 /// Control groups of block devices.
 const GROUPS: &str = "/sys/fs/cgroup/blkio";
 const GROUP_NAME: &str = "quorate-faults-";
 const LIMIT: &str = "blkio.throttle.write_iops_device";
 /// A sync takes one or two operations.
 pub const SLOW_WRITES_PER_SECOND: u32 = 15;
-
-/// Mounts a small file system on `dir`. It disappears with the namespace at the latest.
-///
-/// # Errors
-/// The error of `mount`.
-pub fn mount_small(dir: &Path) -> Result<(), String> {
-    run(Command::new("mount").args(["-t", "tmpfs", "-o", SMALL_DISK, "tmpfs"]).arg(dir))
-}
-
-/// Unmounts the file system.
-pub fn unmount(dir: &Path) {
-    if let Err(reason) = run(Command::new("umount").arg("--lazy").arg(dir)) {
-        eprintln!("{reason}");
-    }
-}
-
-/// Fills the file system of `dir` completely.
-///
-/// # Errors
-/// If it did not become full.
-pub fn fill(dir: &Path) -> Result<(), String> {
-    let path = dir.join(BALLAST);
-    let lost = |source: std::io::Error| format!("cannot fill {}: {source}", dir.display());
-    let mut file = File::create(path).map_err(lost)?;
-    let chunk = vec![0_u8; BALLAST_CHUNK];
-    loop {
-        match file.write(&chunk) {
-            Ok(_) => {}
-            Err(source) if source.kind() == std::io::ErrorKind::StorageFull => return Ok(()),
-            Err(source) => return Err(lost(source)),
-        }
-    }
-}
-
-/// Frees the space again.
-///
-/// # Errors
-/// The error of the file system.
-pub fn make_space(dir: &Path) -> Result<(), String> {
-    fs::remove_file(dir.join(BALLAST)).map_err(|source| format!("cannot free the disk space: {source}"))
-}
 
 /// Makes the writes of a process to one disk slow, until this is dropped.
 pub struct SlowDisk {

@@ -1,9 +1,9 @@
 //! Injects faults, and ends them.
 
-use super::clock::{self, Offsets};
 use super::disk::{self, SlowDisk};
 use super::members::Members;
 use super::network::{self, Link};
+use quorate_processes::ClockOffsets;
 use std::time::Duration;
 
 quorate_types::named! {
@@ -78,32 +78,32 @@ impl Fault {
         let mut active = Active { fault: self, target: leader, slow: None };
         let count = members.count();
         match self {
-            Fault::KillLeader => members.kill(leader),
+            Fault::KillLeader => members.nodes[leader].kill(),
             Fault::KillFollower => {
                 active.target = (leader + 1) % count;
-                members.kill(active.target);
+                members.nodes[active.target].kill();
             }
-            Fault::KillAll => (0..count).for_each(|at| members.kill(at)),
-            Fault::PauseLeader => members.signal(leader, "STOP")?,
+            Fault::KillAll => members.nodes.kill_all(),
+            Fault::PauseLeader => members.nodes[leader].pause(),
             Fault::PartitionLeader
             | Fault::PartitionRing
             | Fault::OneWayIn
             | Fault::OneWayOut
             | Fault::Bridge => network::partition(&self.blocked(leader, count), count)?,
             Fault::ClockJump => {
-                let offsets = Offsets { wall_ns: HOUR_NS, monotonic_ns: SKIP.as_nanos() as i64 };
-                clock::set(&members.clock_file(leader), offsets)?;
+                let offsets = ClockOffsets { wall_ns: HOUR_NS, monotonic_ns: SKIP.as_nanos() as i64 };
+                members.nodes[leader].set_clocks(offsets);
             }
             Fault::SlowDisk => {
-                let pid = members.pid(leader).ok_or("the leader is not running")?;
+                let pid = members.nodes[leader].pid().ok_or("the leader is not running")?;
                 active.slow = Some(SlowDisk::begin(
-                    &members.data_dir(leader),
+                    &members.nodes[leader].data,
                     pid,
                     run_name,
                     disk::SLOW_WRITES_PER_SECOND,
                 )?);
             }
-            Fault::FullDisk => disk::fill(&members.data_dir(leader))?,
+            Fault::FullDisk => members.nodes[leader].disk().fill(),
         }
         Ok(active)
     }
@@ -144,28 +144,26 @@ impl Active {
     /// # Errors
     /// If it could not be ended.
     pub fn end(self, members: &mut Members) -> Result<(), String> {
+        let target = &mut members.nodes[self.target];
         match self.fault {
-            Fault::KillLeader | Fault::KillFollower => members.restart(self.target),
-            Fault::KillAll => (0..members.count()).try_for_each(|at| members.restart(at)),
-            Fault::PauseLeader => members.signal(self.target, "CONT"),
+            Fault::KillLeader | Fault::KillFollower | Fault::KillAll => members.nodes.spawn_all(),
+            Fault::PauseLeader => target.resume(),
             Fault::PartitionLeader
             | Fault::PartitionRing
             | Fault::OneWayIn
             | Fault::OneWayOut
-            | Fault::Bridge => network::partition(&[], members.count()),
+            | Fault::Bridge => network::partition(&[], members.count())?,
             Fault::ClockJump => {
                 let monotonic_ns = (SKIP * SKIP_COUNT).as_nanos() as i64;
-                clock::set(&members.clock_file(self.target), Offsets { wall_ns: -HOUR_NS, monotonic_ns })
+                target.set_clocks(ClockOffsets { wall_ns: -HOUR_NS, monotonic_ns });
             }
-            Fault::SlowDisk => {
-                drop(self.slow);
-                Ok(())
-            }
+            Fault::SlowDisk => drop(self.slow),
             Fault::FullDisk => {
-                disk::make_space(&members.data_dir(self.target))?;
-                members.restart(self.target)
+                target.disk().make_space();
+                target.spawn();
             }
         }
+        Ok(())
     }
 }
 

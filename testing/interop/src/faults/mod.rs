@@ -10,7 +10,6 @@
 
 pub mod broken_link;
 mod cell;
-pub mod clock;
 mod connection;
 pub mod disk;
 mod fault;

@@ -5,6 +5,7 @@
 //! internally. A partition is a packet filter at the receiving member: packets are silently dropped, in one direction.
 
 use crate::namespaces::run;
+use quorate_processes::{Addresses, Cluster, Launcher};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -12,6 +13,7 @@ use std::process::{Command, Stdio};
 /// Private addresses, visible only in these namespaces.
 const PREFIX: &str = "10.77.0.";
 const CLIENTS: &str = "10.77.0.1/24";
+pub const REDIS_PORT: u16 = 6379;
 const FIRST_MEMBER: usize = 11;
 /// The packet filter table with the blocked links.
 const TABLE: &str = "faults";
@@ -22,6 +24,21 @@ pub type Link = (usize, usize);
 /// A member's address.
 pub fn address(at: usize) -> String {
     format!("{PREFIX}{}", FIRST_MEMBER + at)
+}
+
+/// Prepares a cluster whose members run in these namespaces, on the usual ports.
+pub fn prepare(launcher: Launcher) -> Cluster {
+    let addresses = |at| {
+        let host = address(at);
+        Addresses {
+            client: format!("{host}:2379"),
+            redis: format!("{host}:{REDIS_PORT}"),
+            peer: format!("{host}:2380"),
+        }
+    };
+    let mut cluster = launcher.addresses(addresses).prepare();
+    cluster.iter_mut().enumerate().for_each(|(at, node)| node.wrap(&within(at)));
+    cluster
 }
 
 /// Creates a command that runs in the namespace of a member.
@@ -69,7 +86,7 @@ pub fn partition(blocked: &[Link], count: usize) -> Result<(), String> {
 ///
 /// # Errors
 /// The error of `nft`.
-pub fn block_connections((from, to): Link) -> Result<(), String> {
+pub fn block_connections(from: usize, to: usize) -> Result<(), String> {
     let rules = format!(
         "add table ip {TABLE}; add chain ip {TABLE} input {{ type filter hook input priority 0; }}; \
          add rule ip {TABLE} input ip saddr {} tcp dport 2380 drop",

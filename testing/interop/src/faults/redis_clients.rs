@@ -4,7 +4,7 @@
 //! and ioredis each add elements to a set and increment a counter of a causal keyspace, on every member. Afterwards,
 //! all members must return the same to each client, and nothing that was acknowledged may be missing.
 
-use super::members::{DECLARATIONS, Members, make_dirs};
+use super::members::{Members, launcher};
 use super::network::{self, address};
 use super::system::Programs;
 use super::workload::carts;
@@ -105,12 +105,9 @@ fn test(root: &Path, libraries: &Path, quorate: PathBuf) -> Result<(), String> {
     network::build(MEMBERS)?;
     let dir = root.join("target/redis-partition");
     empty_dir(&dir)?;
-    make_dirs(&dir, MEMBERS)?;
-    let path = dir.join(DECLARATIONS);
-    let written = fs::write(&path, carts::DECLARATIONS);
-    written.map_err(|source| format!("cannot write {}: {source}", path.display()))?;
     let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
-    let members = Members::start(System::Quorate, &programs, &dir, MEMBERS, None)?;
+    let launcher = launcher(System::Quorate, &programs).nodes(MEMBERS).config(carts::DECLARATIONS);
+    let members = Members::start(launcher, &programs, &dir);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
         .map_err(|source| format!("cannot start the async runtime: {source}"))?

@@ -5,7 +5,7 @@
 //! Three nodes are added, two are removed, and then each one is killed and restarted. A step ends when all shards have
 //! a leader and none is moving. The clients check their replies all the time, and measure how long they wait.
 
-use super::members::{DECLARATIONS, Members, make_dirs};
+use super::members::{Members, launcher};
 use super::network;
 use super::system::Programs;
 use super::transfers::{self, Load};
@@ -14,7 +14,6 @@ use crate::etcd::System;
 use crate::namespaces::{self, INSIDE};
 use serde_json::Value;
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -64,11 +63,11 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
     namespaces::furnish()?;
     network::build(INITIAL + ADDED)?;
     empty_dir(dir)?;
-    make_dirs(dir, INITIAL + ADDED)?;
-    let written = fs::write(dir.join(DECLARATIONS), [TIMING, WITH_SHARDS, MANY_SHARDS].concat());
-    written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
     let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
-    let mut members = Members::start(System::Quorate, &programs, dir, INITIAL, None)?;
+    let launcher = launcher(System::Quorate, &programs)
+        .nodes(INITIAL)
+        .config(&[TIMING, WITH_SHARDS, MANY_SHARDS].concat());
+    let mut members = Members::start(launcher, &programs, dir);
     settle(&members)?;
 
     let load = Load::start(INITIAL + ADDED)?;
@@ -88,9 +87,10 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
     }
     for at in (0..INITIAL + ADDED).filter(|at| !REMOVED.contains(at)) {
         step(&format!("kill n{}", at + 1), &|members| {
-            members.kill(at);
+            members.nodes[at].kill();
             sleep(DOWNTIME);
-            members.restart(at)
+            members.nodes[at].spawn();
+            Ok(())
         })?;
     }
     load.finish()?;
@@ -103,7 +103,7 @@ fn remove(members: &mut Members, at: usize) -> Result<(), String> {
     let name = format!("n{}", at + 1);
     members.run(&["member", "remove", &name])?;
     wait(|| if members.lost().contains(&name) { Ok(()) } else { Err(format!("{name} still runs")) })?;
-    members.kill(at);
+    members.nodes[at].kill();
     Ok(())
 }
 

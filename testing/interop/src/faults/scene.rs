@@ -1,6 +1,6 @@
 //! The shared state of the clients of one cell.
 
-use super::members::REDIS_PORT;
+use super::network::REDIS_PORT;
 use quorate_check::history::{Pending, Recorder, Value};
 use quorate_client::{Client, Config, Error};
 use quorate_types::Lock;

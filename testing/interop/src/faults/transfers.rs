@@ -6,7 +6,7 @@
 //! at most the number of increments that were not refused.
 
 use super::connection::{Connection, number};
-use super::members::REDIS_PORT;
+use super::network::REDIS_PORT;
 use super::network::address;
 use quorate_resp::Reply;
 use quorate_types::{Lock, Rng};

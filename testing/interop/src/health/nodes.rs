@@ -5,16 +5,15 @@
 use super::api::{Api, PASSWORD, client, endpoint, pipeline};
 use super::load::Load;
 use crate::cluster::empty_dir;
-use crate::faults::clock::{self, Library, Offsets};
-use crate::faults::disk::{self, SlowDisk};
-use crate::faults::network::{self, address, within};
+use crate::faults::disk::{SMALL_DISK_LEN_BYTES, SlowDisk};
+use crate::faults::network::{self, address};
 use crate::namespaces::run;
 use crate::soak::nodes::{MIB, TIMING, disk_len_bytes};
 use crate::soak::values::value;
 use crate::soak::wait::until;
 use quorate_client::TlsOptions;
 use quorate_health::{Health, NodeState};
-use quorate_processes::Process;
+use quorate_processes::{ClockOffsets, Cluster, Launcher, SmallDisk};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 use std::fs;
@@ -60,18 +59,42 @@ impl Setup {
         reserve_mib: 32,
         on_disk: &[],
     };
+
+    fn launcher(&self, binary: &Path, dir: &Path) -> Launcher {
+        let mut launcher = Launcher::new(binary)
+            .nodes(self.count)
+            .dir(dir)
+            .config(TIMING)
+            .config(self.config)
+            .small_disks(SMALL_DISK_LEN_BYTES)
+            .flags(&["--cluster-token", "health", "--saga-hosts", "*"])
+            .flags(&["--disk-reserve-bytes", &(self.reserve_mib * MIB).to_string()]);
+        if self.on_disk.is_empty() {
+            // Small disks need small files.
+            launcher = launcher.flags(&["--segment-bytes", &MIB.to_string()]);
+        }
+        if self.has_own_clocks {
+            launcher = launcher.movable_clocks();
+        }
+        if self.is_secure {
+            launcher.users(PASSWORD).flags(&["--peer-auto-tls"])
+        } else {
+            launcher.flags(&["--trust-peer-network"])
+        }
+    }
 }
 
 /// A running cluster. Its processes are killed when this is dropped.
 pub struct Nodes {
-    /// A node reads it whenever it starts.
+    /// A node reads its region here whenever it starts.
     pub setup: Setup,
     pub api: Api,
     pub load: Load,
     binary: PathBuf,
     dir: PathBuf,
-    processes: Vec<Option<Process>>,
-    clock: Option<Library>,
+    /// It is mounted inside the disk of a node, so it is dropped before the cluster.
+    log_disk: Option<SmallDisk>,
+    cluster: Cluster,
     /// The authority, and the key of all nodes.
     keys: Option<(CertifiedIssuer<'static, KeyPair>, KeyPair)>,
     slow_disk: Option<SlowDisk>,
@@ -82,9 +105,8 @@ fn write(file: &Path, text: &str) -> Outcome {
     fs::write(file, text).map_err(|source| format!("cannot write {}: {source}", file.display()))
 }
 
-fn resize(disk: &Path, free_mib: u64) -> Outcome {
-    let size = format!("remount,size={}", disk_len_bytes(disk) + free_mib * MIB);
-    run(Command::new("mount").args(["-o", &size]).arg(disk))
+fn resize(disk: &SmallDisk, free_mib: u64) {
+    disk.resize(disk_len_bytes(disk.path()) + free_mib * MIB);
 }
 
 fn name(at: usize) -> String {
@@ -117,8 +139,8 @@ impl Nodes {
             load: Load::new(runtime.handle().clone()),
             binary: binary.to_owned(),
             dir: dir.to_owned(),
-            processes: (0..setup.count).map(|_| None).collect(),
-            clock: setup.has_own_clocks.then(|| Library::compile(dir)).transpose()?,
+            log_disk: None,
+            cluster: network::prepare(setup.launcher(binary, dir)),
             keys: None,
             slow_disk: None,
             runtime,
@@ -126,13 +148,10 @@ impl Nodes {
         if setup.is_secure {
             nodes.make_secrets()?;
         }
-        for at in 0..setup.count {
-            empty_dir(&nodes.disk(at))?;
-            if !setup.on_disk.contains(&at) {
-                disk::mount_small(&nodes.disk(at))?;
-            }
-            nodes.start(at)?;
+        for at in setup.on_disk {
+            nodes.cluster[*at].data = nodes.file(*at, "data");
         }
+        nodes.start_all()?;
         if setup.is_secure {
             nodes.log_in()?;
         }
@@ -216,54 +235,31 @@ impl Nodes {
     }
 
     pub fn start(&mut self, at: usize) -> Outcome {
-        let (own, config) = (address(at), self.dir.join(format!("{}.toml", name(at))));
-        write(&config, &[TIMING, self.setup.config].concat())?;
-        let members = (0..self.setup.count).map(|at| format!("{}={}:2380", name(at), address(at)));
-        let mut command = within(at);
-        command.arg(&self.binary).args(["serve", "--name", &name(at), "--config"]).arg(config);
-        command.args(["--listen-client", &endpoint(at), "--listen-redis", &format!("{own}:6379")]);
-        command.args(["--cluster", &members.collect::<Vec<_>>().join(","), "--cluster-token", "health"]);
-        command.args(["--disk-reserve-bytes", &(self.setup.reserve_mib * MIB).to_string()]);
-        command.args(["--saga-hosts", "*", "--data"]).arg(self.disk(at).join("data"));
-        if self.setup.on_disk.is_empty() {
-            // Small disks need small files.
-            command.args(["--segment-bytes", &MIB.to_string()]);
-        }
-        command.args(self.setup.regions.get(at).map(|region| format!("--region={region}")));
+        let certificate = self.file(at, "pem");
+        let node = &mut self.cluster[at];
+        node.flags = Vec::from_iter(self.setup.regions.get(at).map(|region| format!("--region={region}")));
         if self.setup.is_secure {
-            command
-                .arg("--cert-file")
-                .arg(self.file(at, "pem"))
-                .arg("--key-file")
-                .arg(self.dir.join("key.pem"));
-            command.arg("--initial-root-password-file").arg(self.dir.join("password"));
-            command.args(["--bcrypt-cost", "4", "--peer-auto-tls", "--peer-secret-file"]);
-            command.arg(self.dir.join("peer-secret"));
-        } else {
-            command.arg("--trust-peer-network");
+            // A trial chooses when a certificate expires, so it cannot use that of the launcher.
+            node.flag("--cert-file", certificate).flag("--key-file", self.dir.join("key.pem"));
+            node.flag("--peer-secret-file", self.dir.join("peer-secret"));
         }
-        if let Some(clock) = &self.clock {
-            clock.preload(&mut command, &self.file(at, "clock"))?;
-        }
-        self.processes[at] = Some(Process::start(&mut command, &self.file(at, "log")));
+        node.spawn();
         Ok(())
     }
 
     /// Starts all nodes that were stopped or killed.
     pub fn start_all(&mut self) -> Outcome {
         (0..self.setup.count)
-            .try_for_each(|at| if self.processes[at].is_none() { self.start(at) } else { Ok(()) })
+            .try_for_each(|at| if self.cluster[at].is_started() { Ok(()) } else { self.start(at) })
     }
 
     pub fn kill(&mut self, nodes: &[usize]) -> Outcome {
-        nodes
-            .iter()
-            .try_for_each(|at| self.processes[*at].take().map(drop).ok_or("it is not running".to_owned()))
+        nodes.iter().try_for_each(|at| self.pid(*at).map(|_| self.cluster[*at].kill()))
     }
 
     /// Shuts a node down cleanly.
     pub fn stop(&mut self, at: usize) -> Outcome {
-        let status = self.processes[at].take().ok_or("it is not running")?.terminate();
+        let status = self.cluster[at].terminate();
         if status.success() { Ok(()) } else { Err(format!("{} has ended with {status}", name(at))) }
     }
 
@@ -274,33 +270,37 @@ impl Nodes {
 
     /// Kills all nodes, and deletes their data.
     pub fn wipe(&mut self) -> Outcome {
-        self.processes.fill_with(|| None);
-        (0..self.setup.count).try_for_each(|at| empty_dir(&self.disk(at).join("data")))
+        self.cluster.kill_all();
+        self.cluster.iter().try_for_each(|node| empty_dir(&node.data))
     }
 
     /// Resizes the file system of a node, so that this much is free.
     pub fn leave_free(&self, at: usize, mib: u64) -> Outcome {
-        resize(&self.disk(at), mib)
+        resize(self.cluster[at].disk(), mib);
+        Ok(())
     }
 
     /// Moves the log of a node to a file system of its own.
     pub fn separate_log(&mut self, at: usize) -> Outcome {
         self.stop(at)?;
-        let (log, copy) = (self.log_dir(at), self.disk(at).join("copy"));
+        let log = self.cluster[at].data.join("log");
+        let copy = self.cluster[at].disk().path().join("copy");
         run(Command::new("cp").arg("-a").arg(&log).arg(&copy))?;
-        disk::mount_small(&log)?;
+        self.log_disk = Some(SmallDisk::mount(&log, SMALL_DISK_LEN_BYTES));
         run(Command::new("cp").arg("-aT").arg(&copy).arg(&log))?;
         self.start(at)?;
         self.settle()
     }
 
-    pub fn leave_free_for_log(&self, at: usize, mib: u64) -> Outcome {
-        resize(&self.log_dir(at), mib)
+    /// Resizes the file system of [`Nodes::separate_log`].
+    pub fn leave_free_for_log(&self, mib: u64) -> Outcome {
+        resize(self.log_disk.as_ref().ok_or("no log has a disk of its own")?, mib);
+        Ok(())
     }
 
     /// Slows down the disk of one node, or of none.
     pub fn slow_down(&mut self, at: Option<usize>) -> Outcome {
-        let begin = |at| SlowDisk::begin(&self.disk(at), self.pid(at)?, "health", SLOW_WRITES_PER_SECOND);
+        let begin = |at| SlowDisk::begin(&self.dir, self.pid(at)?, "health", SLOW_WRITES_PER_SECOND);
         self.slow_disk = at.map(begin).transpose()?;
         Ok(())
     }
@@ -310,7 +310,8 @@ impl Nodes {
     }
 
     pub fn set_clock_ahead(&self, at: usize, ahead: Duration) -> Outcome {
-        clock::set(&self.file(at, "clock"), Offsets { wall_ns: ahead.as_nanos() as i64, monotonic_ns: 0 })
+        self.cluster[at].set_clocks(ClockOffsets { wall_ns: ahead.as_nanos() as i64, monotonic_ns: 0 });
+        Ok(())
     }
 
     pub fn back_up(&self) -> Outcome {
@@ -340,25 +341,16 @@ impl Nodes {
         let (authority, key) = keys.map_err(|error| error.to_string())?;
         write(&self.dir.join("ca.pem"), &authority.pem())?;
         write(&self.dir.join("key.pem"), &key.serialize_pem())?;
-        write(&self.dir.join("password"), PASSWORD)?;
         write(&self.dir.join("peer-secret"), &"0123456789abcdef".repeat(4))?;
         self.keys = Some((authority, key));
         (0..self.setup.count).try_for_each(|at| self.certify(at, 365 * DAY))
     }
 
     fn pid(&self, at: usize) -> Result<u32, String> {
-        self.processes[at].as_ref().map(Process::id).ok_or_else(|| format!("{} is not running", name(at)))
-    }
-
-    fn disk(&self, at: usize) -> PathBuf {
-        self.dir.join(name(at))
-    }
-
-    fn log_dir(&self, at: usize) -> PathBuf {
-        self.disk(at).join("data/log")
+        self.cluster[at].pid().ok_or_else(|| format!("{} is not running", name(at)))
     }
 
     fn file(&self, at: usize, extension: &str) -> PathBuf {
-        self.disk(at).with_extension(extension)
+        self.dir.join(name(at)).with_extension(extension)
     }
 }

@@ -83,12 +83,12 @@ pub static FAULTS: &[Fault] = &[
         name: "log-fails",
         setup: Setup { reserve_mib: 0, ..Setup::THREE },
         prepare: |nodes| nodes.separate_log(2).and_then(|()| nodes.lead_from_first()),
-        cause: |nodes| nodes.leave_free_for_log(2, 0).and_then(|()| nodes.put(20, 100_000)),
+        cause: |nodes| nodes.leave_free_for_log(0).and_then(|()| nodes.put(20, 100_000)),
         findings: &["node-failed critical node=n3"],
         related: &["disk-almost-full node=n3", "node-down node=n3"],
         repair: |nodes| {
             nodes.kill(&[2])?;
-            nodes.leave_free_for_log(2, FREE_MIB)?;
+            nodes.leave_free_for_log(FREE_MIB)?;
             nodes.start(2)
         },
         ..BASE
@@ -133,7 +133,7 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "link-to-leader",
         prepare: |nodes| nodes.lead_from_first(),
-        cause: |_| block_connections((1, 0)),
+        cause: |_| block_connections(1, 0),
         findings: &["link-broken warning node=n2 peer=n1"],
         repair: |_| partition(&[], 3),
         ..BASE
@@ -141,7 +141,7 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "link-from-leader",
         prepare: |nodes| nodes.lead_from_first(),
-        cause: |_| block_connections((0, 1)),
+        cause: |_| block_connections(0, 1),
         findings: &["link-broken warning node=n1 peer=n2"],
         repair: |_| partition(&[], 3),
         ..BASE

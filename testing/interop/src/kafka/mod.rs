@@ -9,20 +9,18 @@
 //! **Invariants.** In the end, each player has exactly the sum of their scores. All events of a player are in the
 //! partition that a Java client would choose. Each saga has ended as its reply says.
 
-mod nodes;
 mod tansu;
 
-use crate::cluster::{empty_dir, signal};
+use crate::cluster::empty_dir;
 use crate::libraries::Libraries;
 use crate::process::output;
-use nodes::Nodes;
-use quorate_processes::{Process, postgres_database};
+use quorate_processes::{Launcher, Process, Supervisor, postgres_database};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
 use quorate_types::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::{File, read_to_string, write};
+use std::fs::{File, write};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -44,6 +42,8 @@ const SCORES: usize = 1_000;
 const SAGAS: usize = 4;
 /// After each half of the scores.
 const PAUSE: Duration = Duration::from_millis(400);
+/// How long a killed node stays down.
+const DOWNTIME: Duration = Duration::from_secs(5);
 
 /// Runs the test with the program given with `--binary`, or with one that it builds.
 ///
@@ -69,10 +69,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (credentials, [user, password]) = (data.join("credentials.toml"), LOGIN);
     write(&credentials, format!("['*']\ncacert = 'tls/ca.pem'\nuser = '{user}'\npassword = '{password}'"))
         .map_err(|error| error.to_string())?;
-    let cluster =
-        Nodes::start(&binary, &data.join("nodes"), &["--saga-credentials", &credentials.to_string_lossy()])?;
+    let launcher = Launcher::new(&binary).dir(data.join("nodes"));
+    let cluster = launcher.flags(&["--saga-credentials", &credentials.to_string_lossy()]).start();
+    let nodes = Supervisor::start(cluster, DOWNTIME);
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
-    let mut pipeline = Pipeline { binary, data, database, brokers, cluster };
+    let mut pipeline = Pipeline { binary, data, database, brokers, nodes };
     pipeline.sql(&output(Command::new(&pipeline.binary).args(["relay", "--print-sql"]))?)?;
     pipeline.command(&["LB.CREATE", "weekly", "MERGE", "sum"]);
     pipeline.define_saga()?;
@@ -128,7 +129,7 @@ struct Pipeline {
     /// The URL of the database.
     database: String,
     brokers: Brokers,
-    cluster: Nodes,
+    nodes: Supervisor,
 }
 
 impl Pipeline {
@@ -138,7 +139,7 @@ impl Pipeline {
 
     /// Executes a Redis command on a node that is not killed last.
     fn command(&self, args: &[&'static str]) -> Reply {
-        let address = format!("127.0.0.1:{}", self.cluster.ports[1]).parse().expect("it is an address");
+        let address = self.nodes.cluster()[1].addresses.redis_socket();
         let args: Vec<Bytes> = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
         Connection::open(address, Protocol::Resp2).send_request(&args)
     }
@@ -159,7 +160,8 @@ impl Pipeline {
     }
 
     fn consumer(&self, more: &[&str]) -> Process {
-        let nodes: Vec<String> = self.cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let nodes: Vec<String> =
+            self.nodes.cluster().iter().map(|node| node.addresses.redis.clone()).collect();
         let to = format!("redis://{}", nodes.join(","));
         // A relay that was killed publishes some events again.
         let command = ["LB.ADD", "weekly", "ONCE", "{header.id}", "{value.score}", "{value.player}"];
@@ -168,7 +170,7 @@ impl Pipeline {
     }
 
     fn saga(&self, arguments: &[&str]) -> Result<String, String> {
-        let connection = ["--endpoints", &self.cluster.endpoints];
+        let connection = ["--endpoints", &self.nodes.cluster().endpoints()];
         output(Command::new(&self.binary).arg("saga").args(arguments).args(connection))
     }
 
@@ -234,10 +236,7 @@ impl Pipeline {
                     consumer = self.consumer(&[]);
                 }
                 _ => {
-                    let file = self.data.join(format!("nodes/n{lost}/pid"));
-                    let pid =
-                        read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-                    signal(pid.trim().parse().map_err(|_| "a process ID must be a number")?, "KILL")?;
+                    self.nodes.cluster()[lost - 1].signal("KILL");
                     self.brokers.send_request(&format!("up {lost}"))?;
                 }
             }

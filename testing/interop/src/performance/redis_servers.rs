@@ -1,7 +1,7 @@
 //! Starts servers for Redis clients: Quorate, Valkey or Redis.
 
 use crate::cluster::empty_dir;
-use quorate_processes::{Process, free_address};
+use quorate_processes::{Cluster, Launcher, Process, free_address};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -18,8 +18,14 @@ pub enum Durability {
 
 /// Running servers; they are stopped when this is dropped.
 pub struct RedisServers {
-    processes: Vec<Process>,
+    processes: Processes,
     addresses: Vec<SocketAddr>,
+}
+
+enum Processes {
+    /// Valkey or Redis.
+    Peer(Process),
+    Quorate(Cluster),
 }
 
 impl RedisServers {
@@ -39,7 +45,7 @@ impl RedisServers {
         }
         let mut process = Process::start(&mut command, &dir.join("log"));
         process.wait_for("Ready to accept connections");
-        Ok(RedisServers { processes: vec![process], addresses: vec![address] })
+        Ok(RedisServers { processes: Processes::Peer(process), addresses: vec![address] })
     }
 
     /// Starts one node of Quorate, with empty data in `dir`.
@@ -83,21 +89,15 @@ impl RedisServers {
         dir: &Path,
     ) -> Result<Self, String> {
         empty_dir(dir)?;
-        let config = dir.join("keyspaces.toml");
-        let written = std::fs::write(&config, format!("{KEYSPACE}{settings}"));
-        written.map_err(|source| format!("cannot write {}: {source}", config.display()))?;
-        let members: Vec<String> = (0..nodes).map(|at| format!("n{at}={}", free_address())).collect();
-        let addresses: Vec<SocketAddr> = (0..nodes).map(|_| free_socket()).collect();
-        let start = |(at, address): (usize, &SocketAddr)| {
-            let (name, mut command) = (format!("n{at}"), Command::new(binary));
-            command.args(["serve", "--name", &name, "--cluster", &members.join(",")]).args(flags);
-            command.args(["--listen-client", &free_address(), "--listen-redis", &address.to_string()]);
-            command.arg("--config").arg(&config).arg("--data").arg(dir.join(&name));
-            Process::start(&mut command, &dir.join(format!("{name}.log")))
-        };
-        let mut processes: Vec<Process> = addresses.iter().enumerate().map(start).collect();
-        processes.iter_mut().for_each(|process| drop(process.wait_for("ready")));
-        Ok(RedisServers { processes, addresses })
+        let cluster = Launcher::new(binary)
+            .nodes(nodes)
+            .dir(dir)
+            .config(KEYSPACE)
+            .config(settings)
+            .flags(flags)
+            .start();
+        let addresses = cluster.iter().map(|node| node.addresses.redis_socket()).collect();
+        Ok(RedisServers { processes: Processes::Quorate(cluster), addresses })
     }
 
     /// One address for each server.
@@ -106,7 +106,10 @@ impl RedisServers {
     }
 
     pub fn pids(&self) -> Vec<u32> {
-        self.processes.iter().map(Process::id).collect()
+        match &self.processes {
+            Processes::Peer(process) => vec![process.id()],
+            Processes::Quorate(cluster) => cluster.pids(),
+        }
     }
 }
 

@@ -3,11 +3,11 @@
 
 use super::programs::build;
 use super::session::{MIB, cpu_us, resident_bytes};
-use crate::cluster::{Cluster, Launcher, empty_dir, signal};
+use crate::cluster::{empty_dir, signal};
 use http::Request;
 use http_body_util::Full;
 use quorate_http::HttpClient;
-use quorate_processes::free_address;
+use quorate_processes::{Launcher, free_address};
 use quorate_types::{Bytes, Lock};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -51,13 +51,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     };
     let (binary, dir) = (binary.map_or_else(|| build(root, "release"), Ok)?, root.join("target/saga-timers"));
     empty_dir(&dir)?;
-    let addresses = [(); 3].map(|()| free_address());
-    let cluster = Cluster::start(
-        &Launcher::new(binary),
-        &dir,
-        &addresses,
-        &["--listen-redis".to_owned(), "127.0.0.1:0".to_owned()],
-    );
+    let cluster = Launcher::new(binary).dir(&dir).start();
+    let addresses = std::array::from_fn(|at| cluster[at].addresses.client.clone());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

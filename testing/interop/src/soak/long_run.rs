@@ -45,7 +45,7 @@ struct Run<'a> {
 /// # Errors
 /// The checks that failed.
 pub async fn run(binary: &Path, dir: &Path, length: Duration) -> Result<(), String> {
-    let setup = Setup::new(binary, dir, load::KEYSPACES, &[])?;
+    let setup = Setup::new(binary, dir, load::KEYSPACES, &[]);
     let mut nodes = setup.start::<3>().await?;
     let clients = Clients::new(nodes.iter().map(|node| node.addresses.clone()).collect());
     let loads = load::start(&clients).await?;
@@ -105,7 +105,7 @@ impl Run<'_> {
         self.begin_absence(node, label);
         node.stop(Some(signal)).await?;
         sleep(DOWNTIME).await;
-        node.start();
+        node.spawn();
         node.caught_up().await?;
         self.measure_from_now(node);
         Ok(())

@@ -3,11 +3,12 @@
 use super::wait::until;
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Config, Routing};
-use quorate_processes::{Process, free_address};
+pub use quorate_processes::Addresses;
+use quorate_processes::Launcher;
 use std::fs;
+use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 pub const MIB: u64 = 1 << 20;
 /// The nodes share the cores with each other and with the clients. With the default timeouts, a busy machine would
@@ -41,20 +42,16 @@ pub fn connect<'a>(endpoints: impl IntoIterator<Item = &'a String>) -> Client {
 
 /// The configuration that all nodes of a cluster share.
 pub struct Setup {
-    binary: PathBuf,
+    launcher: Launcher,
     /// Has the configuration and the logs, and `data/` with the data directories.
     dir: PathBuf,
-    flags: Vec<String>,
 }
 
 impl Setup {
-    /// Writes the configuration with these declarations of keyspaces to `dir`.
-    pub fn new(binary: &Path, dir: &Path, keyspaces: &str, flags: &[&str]) -> Result<Setup, String> {
-        let written = fs::create_dir_all(dir.join("data"))
-            .and_then(|()| fs::write(dir.join("quorate.toml"), [TIMING, keyspaces].concat()));
-        written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
-        let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Ok(Setup { binary: binary.to_owned(), dir: dir.to_owned(), flags })
+    /// A cluster in `dir` with these declarations of keyspaces.
+    pub fn new(binary: &Path, dir: &Path, keyspaces: &str, flags: &[&str]) -> Setup {
+        let launcher = Launcher::new(binary).dir(dir).config(TIMING).config(keyspaces);
+        Setup { launcher: launcher.flags(&["--cluster-token", "soak"]).flags(flags), dir: dir.to_owned() }
     }
 
     /// The directory that contains all data directories.
@@ -64,12 +61,8 @@ impl Setup {
 
     /// Starts a new cluster, and waits until all nodes serve clients.
     pub async fn start<const N: usize>(&self) -> Result<[Node; N], String> {
-        let addresses: [Addresses; N] = std::array::from_fn(|_| Addresses::free());
-        let members = addresses.iter().enumerate().map(|(at, own)| format!("n{}={}", at + 1, own.peer));
-        let members = members.collect::<Vec<_>>().join(",");
-        let nodes = std::array::from_fn(|at| {
-            self.spawn(&format!("n{}", at + 1), addresses[at].clone(), &["--cluster", &members])
-        });
+        let mut prepared = self.launcher.clone().nodes(N).prepare().into_nodes();
+        let nodes = std::array::from_fn(|_| self.spawn(prepared.remove(0)));
         for node in &nodes {
             node.caught_up().await?;
         }
@@ -94,44 +87,34 @@ impl Setup {
             found.map(|member| member.id).ok_or_else(|| format!("{added:?}"))
         });
         let id = id.await?;
-        let flags = ["--cluster", &format!("{name}={advertised}"), "--join", &member.addresses.peer];
-        Ok((self.spawn(name, addresses, &flags), id))
+        let mut node = member.new_member(name, Addresses { peer: advertised.to_owned(), ..addresses });
+        node.listen_peer = addresses.peer;
+        Ok((self.spawn(node), id))
     }
 
-    fn spawn(&self, name: &str, addresses: Addresses, flags: &[&str]) -> Node {
-        let (data, log) = (self.data_dir().join(name), self.dir.join(format!("{name}.log")));
-        let mut command = Command::new(&self.binary);
-        command.args(["serve", "--name", name, "--cluster-token", "soak", "--data"]).arg(&data);
-        command.args(["--listen-client", &addresses.client, "--listen-redis", &addresses.redis]);
-        command.args(["--listen-peer", &addresses.peer, "--config"]).arg(self.dir.join("quorate.toml"));
-        command.args(&self.flags).args(flags);
-        let process = Some(Process::start(&mut command, &log));
-        Node { name: name.to_owned(), addresses, data, log, command, process }
+    fn spawn(&self, mut node: quorate_processes::Node) -> Node {
+        // A run that passes deletes all data, but keeps the logs.
+        node.data = self.data_dir().join(&node.name);
+        node.spawn();
+        Node(node)
     }
 }
 
-/// Where a node listens.
-#[derive(Clone)]
-pub struct Addresses {
-    pub client: String,
-    pub redis: String,
-    pub peer: String,
-}
+/// A node of the launcher, with waits that do not block: the clients run on the same thread.
+pub struct Node(quorate_processes::Node);
 
-impl Addresses {
-    pub fn free() -> Addresses {
-        Addresses { client: free_address(), redis: free_address(), peer: free_address() }
+impl Deref for Node {
+    type Target = quorate_processes::Node;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 
-/// A node. Its process is killed when this is dropped.
-pub struct Node {
-    pub name: String,
-    pub addresses: Addresses,
-    pub data: PathBuf,
-    log: PathBuf,
-    command: Command,
-    process: Option<Process>,
+impl DerefMut for Node {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
 }
 
 impl Node {
@@ -140,32 +123,24 @@ impl Node {
         connect([&self.addresses.client])
     }
 
-    /// The process ID, unless the node was stopped.
-    pub fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(Process::id)
-    }
-
-    /// Starts a stopped node again.
-    pub fn start(&mut self) {
-        self.process = Some(Process::start(&mut self.command, &self.log));
-    }
-
     /// Sends `signal`, if there is one, and waits until the process has exited.
     pub async fn stop(&mut self, signal: Option<&str>) -> Result<(), String> {
-        let Some(mut process) = self.process.take() else { return Ok(()) };
+        if !self.is_started() {
+            return Ok(());
+        }
         if let Some(signal) = signal {
-            if process.has_exited() {
-                return Err(self.exit_message());
-            }
-            process.signal(signal);
+            self.check_alive()?;
+            self.signal(signal);
         }
         let goal = format!("{} exits", self.name);
-        until(&goal, async || process.has_exited().then_some(()).ok_or("it still runs")).await
+        until(&goal, async || self.has_exited().then_some(()).ok_or("it still runs")).await?;
+        self.wait();
+        Ok(())
     }
 
     /// Fails if the process has exited although it was not stopped.
     pub fn check_alive(&mut self) -> Result<(), String> {
-        if self.process.as_mut().is_some_and(Process::has_exited) { Err(self.exit_message()) } else { Ok(()) }
+        if self.has_exited() { Err(self.exit_message()) } else { Ok(()) }
     }
 
     /// Waits until the node serves a linearizable read. Then it has all earlier writes of the default keyspace.
@@ -184,7 +159,7 @@ impl Node {
 
     /// How many lines of its log contain all these parts.
     pub fn count_in_log(&self, parts: &[&str]) -> usize {
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        let log = self.log();
         log.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
     }
 
@@ -210,6 +185,6 @@ impl Node {
     }
 
     fn last_log_line(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default().lines().last().unwrap_or_default().to_owned()
+        self.log().lines().last().unwrap_or_default().to_owned()
     }
 }

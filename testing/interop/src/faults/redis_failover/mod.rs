@@ -4,7 +4,7 @@
 //! wait for list elements and subscribe (`clients.py`, `clients.js`). Then the leader is cut off from the other
 //! members, but not from the clients, or it is killed. Each client must work again, without help from the application.
 
-use super::members::{DECLARATIONS, Members, make_dirs};
+use super::members::{Members, launcher};
 use super::network::{self, address};
 use super::system::Programs;
 use crate::cluster::empty_dir;
@@ -15,7 +15,6 @@ use crate::process::output;
 use crate::redis_cluster::Target;
 use quorate_processes::Process;
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use xtask::interop::EXIT_SKIPPED;
@@ -75,12 +74,10 @@ fn test_all(root: &Path, quorate: PathBuf) -> Result<(), String> {
 fn test(root: &Path, programs: &Programs, followers: &str, fault: Fault) -> Result<(), String> {
     let dir = root.join(DIR).join("members");
     empty_dir(&dir)?;
-    make_dirs(&dir, MEMBERS)?;
     let settings = format!("redis-followers = \"{followers}\"\n{TIMING}{KEYSPACE}");
-    fs::write(dir.join(DECLARATIONS), settings)
-        .map_err(|source| format!("cannot write the settings: {source}"))?;
     network::partition(&[], MEMBERS)?;
-    let mut members = Members::start(System::Quorate, programs, &dir, MEMBERS, None)?;
+    let launcher = launcher(System::Quorate, programs).nodes(MEMBERS).config(&settings);
+    let mut members = Members::start(launcher, programs, &dir);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
         .map_err(|source| format!("cannot start the async runtime: {source}"))?
@@ -101,7 +98,7 @@ fn test(root: &Path, programs: &Programs, followers: &str, fault: Fault) -> Resu
     let clients =
         [start(libraries.join("environment/bin/python"), "clients.py"), start("node".into(), "clients.js")];
     match fault {
-        Fault::Killed => members.kill(leader),
+        Fault::Killed => members.nodes[leader].kill(),
         Fault::CutOff => {
             let others = (0..MEMBERS).filter(|other| *other != leader);
             network::partition(

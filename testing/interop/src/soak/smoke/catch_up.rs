@@ -21,11 +21,11 @@ const LINK_KB_PER_S: u64 = 2000;
 
 /// A member that missed much more than the log in memory gets only what it missed.
 pub async fn stopped_member_needs_no_snapshot(check: &Check<'_>) -> Result<(), String> {
-    let mut nodes = check.setup("", &[])?.start::<3>().await?;
+    let mut nodes = check.setup("", &[]).start::<3>().await?;
     let outcome = async {
         nodes[2].stop(Some("TERM")).await?;
         put_segments(&nodes[0].client(), "missed", MISSED_SEGMENTS).await?;
-        nodes[2].start();
+        nodes[2].spawn();
         nodes[2].caught_up().await?;
         let count = |line| nodes.iter().map(|node| node.count_in_log(&[line])).sum::<usize>();
         match count(SNAPSHOT_STARTED).max(count(SNAPSHOT_SENT)) {
@@ -41,7 +41,7 @@ pub async fn stopped_member_needs_no_snapshot(check: &Check<'_>) -> Result<(), S
 
 /// A new member behind a slow link gets one snapshot, although much more than the log in memory is written meanwhile.
 pub async fn new_member_needs_one_snapshot(check: &Check<'_>) -> Result<(), String> {
-    let setup = check.setup("", &[])?;
+    let setup = check.setup("", &[]);
     let mut nodes = Vec::from(setup.start::<1>().await?);
     let outcome = join(check, &setup, &mut nodes).await;
     unless_exited(&mut nodes, outcome)

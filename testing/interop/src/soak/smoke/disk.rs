@@ -4,13 +4,12 @@ use super::{
     BATCH_LEN_BYTES, BATCH_VALUES, Check, SEGMENT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,
     put_batch, put_segments, unless_exited,
 };
-use crate::namespaces;
 use crate::soak::nodes::{Node, disk_bound};
 use crate::soak::redis::{Redis, Request, request};
 use crate::soak::values::value;
 use crate::soak::wait::until;
 use quorate_client::{Client, Keys};
-use std::process::Command;
+use quorate_processes::SmallDisk;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -45,7 +44,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// Rewritten, deleted, expired and flushed data leaves the disk.
 pub async fn space_is_freed(check: &Check<'_>) -> Result<(), String> {
-    let mut nodes = check.setup(KEYSPACES, &[])?.start::<3>().await?;
+    let mut nodes = check.setup(KEYSPACES, &[]).start::<3>().await?;
     let outcome = async {
         rewrite(&nodes).await.map_err(|reason| format!("rewrites and Compact: {reason}"))?;
         remove_all(&nodes).await.map_err(|reason| format!("deletes, expiry and FLUSHALL: {reason}"))
@@ -112,9 +111,8 @@ async fn all_within_bound(nodes: &[Node], data_segments: u64) -> Result<(), Stri
 
 /// A full disk refuses writes, but accepts deletes and compactions. Afterwards, it accepts writes again.
 pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
-    let setup = check.setup("", &[])?;
-    let size = format!("size={}", SMALL_DISK_SEGMENTS * SEGMENT_LEN_BYTES);
-    namespaces::run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(setup.data_dir()))?;
+    let setup = check.setup("", &[]);
+    let _disk = SmallDisk::mount(&setup.data_dir(), SMALL_DISK_SEGMENTS * SEGMENT_LEN_BYTES);
     let mut nodes = setup.start::<1>().await?;
     let client = nodes[0].client();
     let outcome = async {
@@ -127,9 +125,7 @@ pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
         again.map(drop).map_err(|reason| format!("all keys were deleted and compacted, but {reason}"))
     };
     let outcome = outcome.await;
-    unless_exited(&mut nodes, outcome)?;
-    drop(nodes);
-    namespaces::run(Command::new("umount").arg(setup.data_dir()))
+    unless_exited(&mut nodes, outcome)
 }
 
 /// Writes until the node refuses. Returns the number of batches.

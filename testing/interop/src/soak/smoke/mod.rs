@@ -68,7 +68,7 @@ impl Check<'_> {
     }
 
     /// A cluster with small files and buffers.
-    fn setup(&self, keyspaces: &str, flags: &[&str]) -> Result<Setup, String> {
+    fn setup(&self, keyspaces: &str, flags: &[&str]) -> Setup {
         let segment = ["--segment-bytes", &SEGMENT_LEN_BYTES.to_string()];
         Setup::new(self.binary, &self.dir.join(self.name), keyspaces, &[&segment, flags].concat())
     }
