@@ -1,6 +1,6 @@
 //! A continuous backup in a directory, with users and a key: restores beside the original, damage, and a new cluster.
 
-use crate::cluster::{Cluster, FREE_ADDRESS};
+use crate::cluster::{Cluster, steady};
 use crate::process::{free_address, run, start};
 use crate::teams::{Redis, check, client, root};
 use quorate_client::pb;
@@ -18,13 +18,11 @@ fn json(cluster: &Cluster, line: &str) -> Value {
 
 #[tokio::test]
 async fn a_mistake_is_undone_and_a_cluster_is_restored() {
-    let mut cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS, "--bcrypt-cost", "4"]).await;
+    let mut cluster = Cluster::start(&steady().users("pw"));
     let dir = tempfile::tempdir().unwrap();
     let base = dir.path().to_str().unwrap();
     fs::write(dir.path().join("key"), KEY).unwrap();
     fs::write(dir.path().join("wrong"), KEY.to_uppercase()).unwrap();
-    root(&cluster, "user add root:pw --role root");
-    root(&cluster, "user enable");
     root(&cluster, "keyspace create shop --level linearizable");
     root(&cluster, "keyspace create carts --level causal --data redis");
     root(&cluster, "keyspace create jobs --level linearizable --data redis --shards 4");

@@ -1,6 +1,6 @@
 //! A cache stays writable when the process of a node reaches its memory limit first.
 
-use crate::process::{free_address, start, take_turn};
+use crate::cluster::{Cluster, launcher};
 use bytes::Bytes;
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
@@ -24,25 +24,13 @@ fn send_request(connection: &mut Connection, args: &[&str]) -> Reply {
 
 /// The small node is over its limit from the start. It leads the shards, or follows them without any client.
 fn check(is_small_preferred: bool) {
-    let (_turn, dir) = (take_turn(), tempfile::tempdir().unwrap());
-    let config = dir.path().join("quorate.toml");
-    std::fs::write(&config, format!("{KEYSPACE}leader_region = \"used\"")).unwrap();
-    let (members, redis) = (format!("used={},other={}", free_address(), free_address()), free_address());
-    let node = |name: &str, redis: &str, is_small: bool| {
-        let (data, clients, limit) =
-            (dir.path().join(name), free_address(), if is_small { "8mb" } else { "0" });
-        let own =
-            ["--name", name, "--region", name, "--data", data.to_str().unwrap(), "--redis-maxmemory", limit];
-        let all = ["serve", "--config", config.to_str().unwrap(), "--cluster", &members];
-        let ports = ["--listen-client", &clients, "--listen-redis", redis];
-        start(&[&all[..], &own, &ports].concat(), &data.with_extension("log"))
-    };
-    let mut nodes =
-        [node("used", &redis, is_small_preferred), node("other", &free_address(), !is_small_preferred)];
-    for node in &mut nodes {
-        node.wait_for("ready: ");
-    }
-    let mut connection = Connection::open(redis.parse().unwrap(), Protocol::Resp2);
+    let mut cluster =
+        Cluster::prepare(&launcher().nodes(2).config(KEYSPACE).config("leader_region = 'used'"));
+    let limit = |is_small| if is_small { "8mb" } else { "0" };
+    cluster[0].flag("--region", "used").flag("--redis-maxmemory", limit(is_small_preferred));
+    cluster[1].flag("--region", "other").flag("--redis-maxmemory", limit(!is_small_preferred));
+    cluster.start_all();
+    let mut connection = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
     let value = "v".repeat(VALUE_LEN_BYTES);
     let has_evicted_many = (0..ROUNDS_MAX).any(|round| {
         let key = round.to_string();

@@ -1,6 +1,6 @@
 //! Kills processes while clients work: no acknowledged write is lost, and the cluster stays available.
 
-use crate::cluster::{Cluster, NODES, others};
+use crate::cluster::{Cluster, NODES, launcher, others};
 use crate::load::Load;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +13,13 @@ const BEFORE: Duration = Duration::from_millis(300);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_are_killed_and_nothing_acknowledged_is_lost() {
     const KILLS: usize = 3;
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start(&launcher());
     let load = Load::start(&cluster, &[0, 1, 2]);
     for _ in 0..KILLS {
         sleep(BEFORE).await;
         let leader = cluster.leader().await;
         load.history().fault("kill", leader);
-        cluster.kill(leader);
+        cluster[leader].kill();
         load.more_writes().await;
         load.history().fault("restart", leader);
         cluster.start_all();
@@ -32,7 +32,7 @@ async fn leaders_are_killed_and_nothing_acknowledged_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_nodes_are_killed_at_once_and_nothing_acknowledged_is_lost() {
     const KILLS: usize = 2;
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start(&launcher());
     let load = Load::start(&cluster, &[0, 1, 2]);
     for _ in 0..KILLS {
         sleep(BEFORE).await;
@@ -50,7 +50,7 @@ async fn writes_go_on_soon_after_the_leader_is_killed() {
     const ROUNDS: usize = 7;
     /// Generous, because the machine may be busy. The usual value is printed, and is in the documentation.
     const MAX_GAP: Duration = Duration::from_secs(5);
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start(&launcher());
     let mut gaps = Vec::new();
     for _ in 0..ROUNDS {
         let leader = cluster.leader().await;
@@ -83,7 +83,7 @@ async fn gap_around_kill(cluster: &mut Cluster, leader: usize) -> Duration {
     });
     sleep(BEFORE).await;
     let killed_at = Instant::now();
-    cluster.kill(leader);
+    cluster[leader].kill();
     sleep(AFTER).await;
     // A busy machine may need longer until one of the survivors leads.
     let _ = cluster.leader().await;

@@ -1,6 +1,6 @@
 //! etcd's own command-line client, unmodified.
 
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, NODES, steady};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
@@ -57,13 +57,13 @@ impl Etcdctl {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcdctl_works_as_with_etcd() {
+#[test]
+fn etcdctl_works_as_with_etcd() {
     if !Etcdctl::is_installed() {
         quorate_processes::skip("etcdctl is not installed");
         return;
     }
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start(&steady());
     let etcdctl = Etcdctl::new(cluster.endpoints());
     keys(&etcdctl);
     transactions(&etcdctl);

@@ -1,8 +1,8 @@
 //! An event travels from an outbox through a cluster with TLS and users to a service that wants credentials.
 
+use crate::cluster::{Cluster, secured};
 use crate::pki::{Authority, CertificateOptions, side};
 use crate::process::{Process, quorate, take_turn};
-use crate::secured::SecuredNode;
 use http_body_util::Full;
 use prost::Message;
 use quorate_http::{Request, Signer};
@@ -11,7 +11,6 @@ use quorate_tls::{Acceptor, TlsOptions};
 use quorate_types::{Bytes, TraceContext};
 use std::collections::BTreeMap;
 use std::fs::{read_to_string, write};
-use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -24,17 +23,17 @@ pub const AMOUNT: &str = "12345678901234.5678";
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with the user `shop`, who has only the keys of the shop.
-fn node(dir: &Path) -> SecuredNode {
-    let node = SecuredNode::start(dir);
+fn start_cluster() -> Cluster {
+    let cluster = Cluster::start(&secured());
     for line in [
         "role add shop",
         "role grant shop readwrite --keyspace redis --prefix shop:",
         "role grant shop readwrite --keyspace redis --prefix consumer:shop:",
         &format!("user add shop:{PASSWORD} --role shop"),
     ] {
-        node.run(line);
+        cluster.run(line);
     }
-    node
+    cluster
 }
 
 /// A server that accepts all requests. Its response is also an empty message of gRPC.
@@ -81,11 +80,12 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     let _turn = take_turn();
     let Some(database) = quorate_processes::postgres_database() else { return };
     let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let (dir, node) = (dir.path(), node(dir.path()));
+    let dir = dir.path();
+    let cluster = start_cluster();
     let authority = Authority::new(dir, "pki");
     let server = side(Some(authority.issue("service", &CertificateOptions::default())), &authority);
     authority.issue("me", &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() });
-    let trusted = [dir.join("ca.pem"), authority.file].map(|file| read_to_string(file).unwrap()).concat();
+    let trusted = [cluster.ca_file(), authority.file].map(|file| read_to_string(file).unwrap()).concat();
     for (name, content) in [("trusted.pem", &trusted[..]), ("password", PASSWORD), ("key", SIGNING_KEY)] {
         write(dir.join(name), content).unwrap();
     }
@@ -103,7 +103,7 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
         let status = Process::start(&mut command, &dir.join("commands")).wait();
         assert!(status.success(), "{line}: {}", read_to_string(dir.join("commands")).unwrap());
     };
-    let redis = format!("rediss://shop:{{file:password}}@{}", node.redis);
+    let redis = format!("rediss://shop:{{file:password}}@{}", cluster[0].addresses.redis);
     let relay = |payload: &str, to: &str| {
         let insert = format!(
             "{} INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, traceparent)
@@ -135,7 +135,8 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     check_trace(&request, &spans(&exports), &["process", "process", "publish"]);
 
     // The relay logs in over HTTP. It sends the event twice, as after a crash.
-    let commands = format!("https://shop:{{file:password}}@{}/v1/keyspaces/redis/commands", node.client);
+    let commands =
+        format!("https://shop:{{file:password}}@{}/v1/keyspaces/redis/commands", cluster.endpoint(0));
     (0..2).for_each(|_| relay(r#"[["XADD", "shop:once", "*", "a", "1"]]"#, &commands));
     consume("once", "count", &format!("--post https://{service}/ {credentials}"));
     assert_eq!(requests.try_iter().count(), 1);

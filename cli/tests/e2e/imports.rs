@@ -1,27 +1,12 @@
 //! `quorate import` copies a running Redis or etcd, follows its changes, and ends with everything that the source has.
 
-use crate::process::{Process, free_address, run, start, take_turn};
+use crate::cluster::{Cluster, launcher};
+use crate::process::{run, start, take_turn, wait_until};
 use crate::redis_files::{fill, redis, send_request};
+use quorate_processes::Addresses;
 use quorate_redis_oracle::{Connection, Server};
 use quorate_resp::{Protocol, Reply};
 use std::path::Path;
-use std::time::Duration;
-
-/// A node of a new cluster. Returns its addresses for etcd and Redis clients.
-fn start_node(dir: &Path, name: &str) -> (Process, String, String) {
-    start_with(dir, name, &[])
-}
-
-fn start_with(dir: &Path, name: &str, flags: &[&str]) -> (Process, String, String) {
-    let [clients, peers, redis_clients] = [free_address(), free_address(), free_address()];
-    let data = dir.join(name).to_str().unwrap().to_owned();
-    let listen = ["--listen-client", &clients, "--listen-peer", &peers, "--listen-redis", &redis_clients];
-    let arguments =
-        ["serve", "--data", &data].into_iter().chain(listen).chain(flags.iter().copied()).collect::<Vec<_>>();
-    let mut process = start(&arguments, &dir.join(format!("{name}.log")));
-    process.wait_for("ready: node");
-    (process, clients, redis_clients)
-}
 
 #[test]
 fn redis_is_imported_while_it_changes() {
@@ -31,7 +16,8 @@ fn redis_is_imported_while_it_changes() {
         return;
     };
     fill(&mut source);
-    let (_node, clients, redis_clients) = start_node(dir.path(), "data");
+    let cluster = Cluster::start(&launcher().nodes(1));
+    let Addresses { client: clients, redis: redis_clients, .. } = cluster[0].addresses.clone();
     let url = format!("redis://{}", server.address());
     let import = ["import", &url, "--to", &redis_clients, "--follow"];
     let mut import = start(&import, &dir.path().join("import.log"));
@@ -88,23 +74,18 @@ fn start_cluster(dir: &Path) -> Option<[(Server, Connection); 2]> {
         let state = send_request(connection, "CLUSTER INFO");
         matches!(state, Reply::Bulk(info) if info.starts_with(b"cluster_state:ok"))
     };
-    let mut attempts = (0..600).inspect(|_| std::thread::sleep(Duration::from_millis(100)));
-    assert!(attempts.any(|_| nodes.iter_mut().all(is_ready)));
+    wait_until("the Redis cluster is ready", || nodes.iter_mut().all(is_ready));
     Some(nodes)
 }
 
 /// A node with the keyspace `carts`, which has eight shards, and a connection to it.
-fn start_sharded(dir: &Path) -> (Process, String, Connection) {
-    let config = dir.join("carts.toml");
-    std::fs::write(
-        &config,
-        "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 8\n",
-    )
-    .unwrap();
-    let (node, _, address) = start_with(dir, "sharded", &["--config", config.to_str().unwrap()]);
+fn start_sharded() -> (Cluster, String, Connection) {
+    let keyspace = "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 8\n";
+    let cluster = Cluster::start(&launcher().nodes(1).config(keyspace));
+    let address = cluster[0].addresses.redis.clone();
     let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
     send_request(&mut connection, "KEYSPACE carts");
-    (node, address, connection)
+    (cluster, address, connection)
 }
 
 #[test]
@@ -114,7 +95,7 @@ fn a_cluster_is_imported_into_shards() {
     let Some([(server, mut first), (_second, mut second)]) = start_cluster(dir.path()) else { return };
     send_request(&mut first, "RPUSH {b}list 1 2");
     send_request(&mut second, "SET {a}count 1 PXAT 4102444800000");
-    let (_node, address, mut ours) = start_sharded(dir.path());
+    let (_cluster, address, mut ours) = start_sharded();
     let url = format!("redis://{}", server.address());
     let arguments = ["import", &url, "--to", &address, "--keyspace", "carts", "--follow", "--replace"];
     let mut import = start(&arguments, &dir.path().join("import.log"));
@@ -164,7 +145,7 @@ fn current_servers_are_imported_into_shards() {
         ] {
             send_request(&mut source, line);
         }
-        let (_node, address, mut ours) = start_sharded(dir.path());
+        let (_cluster, address, mut ours) = start_sharded();
         let url = format!("redis://{}", server.address());
         let arguments = ["import", &url, "--to", &address, "--keyspace", "carts", "--follow"];
         let mut import = start(&arguments, &dir.path().join("import.log"));
@@ -211,9 +192,7 @@ fn current_servers_are_imported_into_shards() {
 
 #[test]
 fn types_that_quorate_lacks_are_named_before_anything_is_written() {
-    let _turn = take_turn();
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, address, mut ours) = start_sharded(dir.path());
+    let (_cluster, address, mut ours) = start_sharded();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../store/data/redis-data/fixtures/dumps/redis-8.8.rdb");
     let refused = run(&["snapshot", "load", file, "--to", &address, "--keyspace", "carts"]);
     let said = String::from_utf8_lossy(&refused.stderr);
@@ -225,8 +204,10 @@ fn types_that_quorate_lacks_are_named_before_anything_is_written() {
 fn etcd_is_imported_while_it_changes() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let ((_source, from, _), (_destination, to, _)) =
-        (start_node(dir.path(), "from"), start_node(dir.path(), "to"));
+    let source = Cluster::start(&launcher().nodes(1));
+    let destination = Cluster::start(&launcher().nodes(1));
+    let from = source.endpoints();
+    let to = destination.endpoints();
     let kv = |endpoint: &str, words: &[&str]| {
         let output = run(&[&["kv"], words, &["--endpoints", endpoint]].concat());
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()

@@ -1,6 +1,6 @@
 //! The JSON interface, as a shell uses it.
 
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, NODES, steady};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -47,13 +47,13 @@ impl Drop for OpenCall {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shell_speaks_json() {
+#[test]
+fn a_shell_speaks_json() {
     if Command::new("curl").arg("--version").output().is_err() {
         quorate_processes::skip("curl is not installed");
         return;
     }
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start(&steady());
     let [first, second, third]: [&str; NODES] = std::array::from_fn(|at| cluster.endpoint(at));
     keys(first, second);
     locks(first, second, third);

@@ -1,17 +1,12 @@
 //! Keyspaces are created, altered, dropped and swapped while a cluster runs, also while one node is down.
 
-use crate::cluster::{Cluster, FREE_ADDRESS, NODES, others};
-use crate::process::{quorate, run};
+use crate::cluster::{Cluster, NODES, launcher, others};
+use crate::process::{quorate, run, wait_until};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
 use serde_json::Value;
 use std::io::Write;
-use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs `quorate keyspace …` with this input, and checks how it ends. Returns what it has printed.
 fn answered(cluster: &Cluster, line: &str, input: &str, code: i32, expect: &str) -> String {
@@ -37,8 +32,7 @@ fn show(cluster: &Cluster, name: &str) -> Value {
 
 /// Sends a command to one database of a node. Returns the reply, or the error of `SELECT`.
 fn redis(cluster: &Cluster, at: usize, database: u16, line: &str) -> String {
-    let mut connection =
-        Connection::open(cluster.option(at, "--listen-redis").parse().unwrap(), Protocol::Resp2);
+    let mut connection = Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2);
     let mut send = |line: &str| {
         let arguments: Vec<bytes::Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
         connection.send_request(&arguments)
@@ -46,14 +40,6 @@ fn redis(cluster: &Cluster, at: usize, database: u16, line: &str) -> String {
     match send(&format!("SELECT {database}")) {
         selected if selected == Reply::OK => format!("{:?}", send(line)),
         refused => format!("{refused:?}"),
-    }
-}
-
-pub fn wait_until(what: &str, is_true: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_true() {
-        assert!(Instant::now() < deadline, "never true: {what}");
-        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -66,7 +52,7 @@ pub fn expect(cluster: &Cluster, at: usize, database: u16, line: &str, expect: &
 
 #[tokio::test]
 async fn keyspaces_change_while_the_cluster_runs() {
-    let mut cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS]).await;
+    let mut cluster = Cluster::start(&launcher());
     check(
         &cluster,
         "create catalog --level sequential --data redis --select 1",
@@ -85,7 +71,7 @@ async fn while_a_node_is_down(cluster: &mut Cluster) {
     let leader = cluster.leader().await;
     let down = others(leader)[0];
     let name = format!("n{}", down + 1);
-    cluster.kill(down);
+    cluster[down].kill();
     check(cluster, "create team --level linearizable --data redis --select 5", 0, &format!("again: {name}"));
     check(cluster, "create team --level linearizable --data redis --select 5", 0, "already exists");
     expect(cluster, leader, 5, "SET first one", "OK");
@@ -183,7 +169,7 @@ fn swap(cluster: &Cluster) {
 
 fn drop_and_undrop(cluster: &Cluster) {
     let id = show(cluster, "team")["id"].to_string();
-    let has_tables = |at| Path::new(cluster.option(at, "--data")).join("tables").join(&id).exists();
+    let has_tables = |at: usize| cluster[at].data.join("tables").join(&id).exists();
     answered(cluster, "drop team", "team\n", 0, "deleted in 24 h");
     check(cluster, "list", 0, "dropped, purged in 24 h");
     (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "Error"));
@@ -195,9 +181,9 @@ fn drop_and_undrop(cluster: &Cluster) {
     check(cluster, "undrop team", 1, "no dropped keyspace");
 }
 
-#[tokio::test]
-async fn a_keyspace_with_data_gets_replicas_and_splits() {
-    let cluster = &Cluster::with(&["--listen-redis", FREE_ADDRESS]).await;
+#[test]
+fn a_keyspace_with_data_gets_replicas_and_splits() {
+    let cluster = &Cluster::start(&launcher());
     let pairs: Vec<String> = (0..100).map(|key| format!("key{key} {key}")).collect();
     expect(cluster, 0, 0, &format!("MSET {}", pairs.join(" ")), "OK");
     for board in ["plain", "{tagged}", "spread SHARDS 4"] {

@@ -1,29 +1,18 @@
 //! Maintenance operations, as etcd's own command-line client sees them.
 
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, NODES, steady};
 use crate::etcdctl::Etcdctl;
-use std::time::{Duration, Instant};
+use crate::process::wait_until;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Polls until the condition holds.
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what} in time");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_store_says_so_and_mends_itself() {
+#[test]
+fn a_full_store_says_so_and_mends_itself() {
     if !Etcdctl::is_installed() {
         quorate_processes::skip("etcdctl is not installed");
         return;
     }
     let arguments =
         ["--quota-backend-bytes=100000", "--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"];
-    let cluster = Cluster::with(&arguments).await;
+    let cluster = Cluster::start(&steady().flags(&arguments));
     let etcdctl = Etcdctl::new(cluster.endpoints());
     let value = "v".repeat(20_000);
     for key in ["a", "b", "c", "d"] {

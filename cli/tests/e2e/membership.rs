@@ -1,76 +1,37 @@
 //! A cluster that grows from one to five, loses its first member, shrinks and replaces a dead member, while a client
 //! writes all the time. Its causal keyspace loses nothing either.
 
-use crate::process::{Process, Turn, free_address, run, start, take_turn};
-use quorate_client::{Client, Config, Keys, Routing, pb};
+use crate::cluster::{Cluster, launcher};
+use crate::process::{POLL_INTERVAL, TIMEOUT, run, wait_until};
+use quorate_client::{Client, Keys, pb};
+use quorate_processes::Node;
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
 use tokio::time::sleep;
 
 /// Generous, because the machine may be busy. The usual value is printed.
 const MAX_GAP: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const KEYSPACES: &str = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
 
-struct Member {
-    endpoint: String,
-    redis: String,
-    peer: String,
-    process: Option<Process>,
-}
-
 struct Growing {
-    members: BTreeMap<&'static str, Member>,
+    nodes: Cluster,
     /// How many elements there are in a set of the causal keyspace.
     in_cart: i64,
-    dir: TempDir,
-    _turn: Turn,
 }
 
 impl Growing {
-    fn new() -> Self {
-        let (dir, _turn) = (tempfile::tempdir().unwrap(), take_turn());
-        std::fs::write(dir.path().join("keyspaces.toml"), KEYSPACES).unwrap();
-        Growing { members: BTreeMap::new(), in_cart: 0, dir, _turn }
-    }
-
-    /// Starts a member. With `join`, it joins through the running members.
-    fn start(&mut self, name: &'static str, peer: String, join: bool) {
-        let (endpoint, redis) = (free_address(), free_address());
-        let (data, config) = (self.dir.path().join(name), self.dir.path().join("keyspaces.toml"));
-        let (cluster, others) = (format!("{name}={peer}"), self.peers().join(","));
-        let mut arguments = vec!["serve", "--name", name, "--data", data.to_str().unwrap()];
-        arguments.extend(["--listen-client", &endpoint, "--cluster", &cluster]);
-        arguments.extend(["--listen-redis", &redis, "--config", config.to_str().unwrap()]);
-        if join {
-            arguments.extend(["--join", &others]);
-        }
-        let mut process = start(&arguments, &self.dir.path().join(format!("{name}.log")));
-        process.wait_for("ready: ");
-        self.members.insert(name, Member { endpoint, redis, peer, process: Some(process) });
-    }
-
-    fn running(&self) -> impl Iterator<Item = (&&'static str, &Member)> {
-        self.members.iter().filter(|(_, member)| member.process.is_some())
-    }
-
-    fn peers(&self) -> Vec<String> {
-        self.running().map(|(_, member)| member.peer.clone()).collect()
-    }
-
-    fn endpoints(&self) -> String {
-        self.running().map(|(_, member)| member.endpoint.as_str()).collect::<Vec<_>>().join(",")
+    /// The positions of the members that run.
+    fn running(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|at| self.nodes[*at].is_started()).collect()
     }
 
     /// Runs `quorate member …`, and checks how it ends.
     fn member(&self, arguments: &[&str], succeeds: bool, expect: &str) {
-        let endpoints = self.endpoints();
+        let endpoints = self.nodes.started_endpoints();
         let output =
             run(&[&["member"], arguments, &["--endpoints", &endpoints, "--timeout", "20s"]].concat());
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -78,48 +39,40 @@ impl Growing {
     }
 
     /// Adds a member and starts it; waits until it votes.
-    async fn grow(&mut self, name: &'static str) {
-        let peer = free_address();
+    async fn grow(&mut self) {
+        let peer = self.nodes.add().addresses.peer.clone();
         self.member(&["add", &format!("http://{peer}")], true, "added member");
         self.member(&["add", &format!("https://{peer}/")], true, "was already added");
-        self.start(name, peer, true);
-        self.wait_until(name, |status| !status.is_learner && status.leader != 0).await;
+        self.nodes.last_mut().unwrap().start();
+        self.wait_until_newest_votes().await;
     }
 
     /// Removes a member, whose process then shuts down cleanly by itself.
-    fn shrink(&mut self, name: &'static str) {
+    fn shrink(&mut self, at: usize) {
+        let name = &self.nodes[at].name.clone();
         self.member(&["remove", name], true, "removed member");
-        let process = self.members.get_mut(name).unwrap().process.take().unwrap();
-        assert!(process.wait().success(), "{name} shuts down cleanly once it learns that it was removed");
+        assert!(
+            self.nodes[at].wait().success(),
+            "{name} shuts down cleanly once it learns that it was removed"
+        );
         self.member(&["remove", name], true, "was already removed");
     }
 
     /// Replaces a member with n6. The first command ends early, and the second one continues.
-    async fn replace(&mut self, dead: &'static str) {
-        let (peer, endpoints) = (free_address(), self.endpoints());
+    async fn replace(&mut self, dead: &str) {
+        let peer = self.nodes.add().addresses.peer.clone();
+        let endpoints = self.nodes.started_endpoints();
         let (new, same) = (format!("http://{peer}"), format!("https://{peer}/"));
-        let taken = format!("https://{}", self.peers()[0]);
+        let taken = format!("https://{}", self.nodes[self.running()[0]].addresses.peer);
         self.member(&["replace", dead, &taken], false, "is already a member");
         self.member(&["add", &taken], false, "is already a member");
         self.member(&["remove", "n7"], false, "no member has the name");
-        let interrupted = std::thread::spawn(move || {
-            run(&[
-                "member",
-                "replace",
-                dead,
-                &new,
-                "--wait",
-                "1ms",
-                "--endpoints",
-                &endpoints,
-                "--timeout",
-                "20s",
-            ])
-        });
+        let line = format!("member replace {dead} {new} --wait 1ms --endpoints {endpoints} --timeout 20s");
+        let interrupted = std::thread::spawn(move || run(&line.split(' ').collect::<Vec<_>>()));
         // It may be started before it is added: then it waits until it is a member.
-        self.start("n6", peer, true);
+        self.nodes.last_mut().unwrap().start();
         assert!(!interrupted.join().unwrap().status.success());
-        self.wait_until("n6", |status| !status.is_learner && status.leader != 0).await;
+        self.wait_until_newest_votes().await;
         self.member(&["replace", dead, &same, "--accept-lost-data"], true, "already added; continuing");
         self.member(&["replace", dead, &same], true, "was already removed");
         self.member(&["promote", "n6"], true, "already a voting member");
@@ -127,53 +80,39 @@ impl Growing {
 
     /// Adds something to the cart on each member that runs. A new one must have copied the data first.
     fn fill_cart(&mut self) {
-        for (name, member) in self.members.iter().filter(|(_, member)| member.process.is_some()) {
+        for member in self.nodes.started() {
             self.in_cart += 1;
             let added = cart_command(member, &format!("SADD cart {}", self.in_cart));
-            assert_eq!(added, Reply::Integer(1), "{name}");
+            assert_eq!(added, Reply::Integer(1), "{}", member.name);
         }
     }
 
     /// All members that run have the same cart.
     fn check_cart(&self) {
-        for (name, member) in self.running() {
-            let deadline = Instant::now() + TIMEOUT;
-            while cart_command(member, "SCARD cart") != Reply::Integer(self.in_cart) {
-                assert!(Instant::now() < deadline, "{name} lacks something");
-                std::thread::sleep(POLL_INTERVAL);
-            }
+        for member in self.nodes.started() {
+            wait_until(&format!("{} has the whole cart", member.name), || {
+                cart_command(member, "SCARD cart") == Reply::Integer(self.in_cart)
+            });
         }
     }
 
     fn client(&self) -> Client {
-        client_of(self.running().map(|(_, member)| member.endpoint.clone()))
+        self.nodes.client(&self.running(), CALL_TIMEOUT)
     }
 
-    async fn wait_until(&self, name: &str, is_so: impl Fn(&pb::StatusResponse) -> bool) {
-        let client = client_of([self.members[name].endpoint.clone()]);
+    async fn wait_until_newest_votes(&self) {
+        let client = self.nodes.client(&[self.nodes.len() - 1], CALL_TIMEOUT);
         let deadline = Instant::now() + TIMEOUT;
-        while !client.status().await.is_ok_and(|status| is_so(&status)) {
-            assert!(Instant::now() < deadline, "{name} does not get there");
+        while !client.status().await.is_ok_and(|status| !status.is_learner && status.leader != 0) {
+            assert!(Instant::now() < deadline, "the new member gets no vote");
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// The member that leads.
-    async fn leader(&self) -> &'static str {
-        let status = self.client().status().await.unwrap();
-        for (name, member) in self.running() {
-            let own = client_of([member.endpoint.clone()]).status().await.unwrap();
-            if own.header.is_some_and(|header| header.member_id == status.leader) {
-                return name;
-            }
-        }
-        panic!("the leader is one of those that run");
     }
 }
 
 /// Sends a command to a member's causal keyspace, and retries while the member copies the data.
-fn cart_command(member: &Member, line: &str) -> Reply {
-    let mut connection = Connection::open(member.redis.parse().unwrap(), Protocol::Resp2);
+fn cart_command(member: &Node, line: &str) -> Reply {
+    let mut connection = Connection::open(member.addresses.redis_socket(), Protocol::Resp2);
     let mut send_request = |line: &str| {
         connection
             .send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<bytes::Bytes>>())
@@ -185,13 +124,6 @@ fn cart_command(member: &Member, line: &str) -> Reply {
             reply => return reply,
         }
     }
-}
-
-fn client_of(endpoints: impl IntoIterator<Item = String>) -> Client {
-    let mut config = Config::new(endpoints);
-    config.routing = Routing::RoundRobin;
-    config.timeout = Duration::from_secs(10);
-    Client::connect(config).unwrap()
 }
 
 /// One client that writes unique keys, one after another, to any running member.
@@ -244,41 +176,41 @@ impl Writer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
-    let mut cluster = Growing::new();
-    cluster.start("n1", free_address(), false);
+    let mut cluster = Growing { nodes: Cluster::start(&launcher().nodes(1).config(KEYSPACES)), in_cart: 0 };
     let writer = Writer::start(&cluster);
-    for (name, what) in [("n2", "1 to 2"), ("n3", "2 to 3"), ("n4", "3 to 4"), ("n5", "4 to 5")] {
-        cluster.grow(name).await;
+    for what in ["1 to 2", "2 to 3", "3 to 4", "4 to 5"] {
+        cluster.grow().await;
         cluster.fill_cart();
         writer.go_on_with(&cluster, what).await;
     }
 
     // The leader leaves first: its clients wait for one election.
-    let leader = cluster.leader().await;
+    let leader = cluster.nodes.leader().await;
     cluster.shrink(leader);
     writer.go_on_with(&cluster, "5 to 4, without the leader").await;
-    let other = *cluster.running().next().unwrap().0;
+    let other = cluster.running()[0];
     cluster.shrink(other);
     cluster.fill_cart();
     writer.go_on_with(&cluster, "4 to 3").await;
 
     // A member dies, and one command replaces it.
-    let dead = *cluster.running().next().unwrap().0;
-    cluster.members.get_mut(dead).unwrap().process = None;
+    let dead = cluster.running()[0];
+    cluster.nodes[dead].kill();
     writer.go_on_with(&cluster, "a member dies").await;
-    cluster.replace(dead).await;
+    cluster.replace(&cluster.nodes[dead].name.clone()).await;
     writer.go_on_with(&cluster, "a dead member is replaced").await;
     cluster.fill_cart();
     cluster.check_cart();
 
     // A removal that would leave no quorum is refused: one of the two remaining members is down.
-    let names: Vec<&str> = cluster.running().map(|(name, _)| *name).collect();
-    assert_eq!(names.len(), 3);
-    cluster.members.get_mut(names[0]).unwrap().process = None;
+    let running = cluster.running();
+    assert_eq!(running.len(), 3);
+    cluster.nodes[running[0]].kill();
     // The failure is not detected at once: a removal at that very moment would be accepted.
+    cluster.nodes.leader().await;
     sleep(Duration::from_secs(1)).await;
-    let endpoints = cluster.endpoints();
-    let refused = || run(&["member", "remove", names[1], "--endpoints", &endpoints]);
+    let endpoints = cluster.nodes.started_endpoints();
+    let refused = || run(&["member", "remove", &cluster.nodes[running[1]].name, "--endpoints", &endpoints]);
     let deadline = Instant::now() + TIMEOUT;
     let message = loop {
         let output = refused();

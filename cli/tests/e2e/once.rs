@@ -1,6 +1,6 @@
 //! Lost responses: the client retries, and each write is applied once.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, steady};
 use quorate_client::{Client, Config};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +47,7 @@ fn is_response_to_lose(bytes: &[u8], lose: &AtomicBool) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start(&steady());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = Config::new([listener.local_addr().unwrap().to_string()]);
     config.timeout = Duration::from_secs(10);

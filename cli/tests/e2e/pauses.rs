@@ -1,7 +1,8 @@
 //! A leader that is paused for a while, and resumes believing that it still leads.
 
-use crate::cluster::{Cluster, NODES, others};
+use crate::cluster::{Cluster, NODES, launcher, others};
 use crate::load::Load;
+use crate::process::TIMEOUT;
 use quorate_client::pb::PutRequest;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -10,7 +11,8 @@ use tokio::time::sleep;
 const PAUSE: Duration = Duration::from_millis(2500);
 const LEASE_TTL_S: i64 = 2;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Short, so that a renewal that waits for the paused leader is repeated in time.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the old leader is watched after it has come back.
 const AFTER: Duration = Duration::from_millis(500);
 
@@ -25,14 +27,14 @@ async fn nor_does_one_that_reads_under_a_leader_lease() {
 }
 
 async fn check(arguments: &[&str]) {
-    let cluster = Cluster::with(arguments).await;
+    let cluster = Cluster::start(&launcher().flags(arguments));
     let old = cluster.leader().await;
-    let client = cluster.client(&others(old), CALL_TIMEOUT);
+    let client = cluster.client(&others(old), TIMEOUT);
     let lease = client.lease_grant(LEASE_TTL_S, 0).await.unwrap();
     assert_eq!(lease.ttl, LEASE_TTL_S, "the pause is longer than the lease's TTL");
     let leased = PutRequest { key: "leased".into(), lease: lease.id, ..Default::default() };
     client.put_with(leased).await.unwrap();
-    let mut keep_alive = client.keep_alive(lease.id);
+    let mut keep_alive = cluster.client(&others(old), RENEWAL_TIMEOUT).keep_alive(lease.id);
     let renewals = tokio::spawn(async move {
         loop {
             // Without a leader, a renewal may fail, but it must never report that the lease has expired.
@@ -47,12 +49,12 @@ async fn check(arguments: &[&str]) {
     let load = Load::start(&cluster, &others(old));
     load.more_reads(old).await;
     load.history().fault("pause", old);
-    cluster.pause(old);
+    cluster[old].pause();
     load.more_writes().await;
     sleep(PAUSE).await;
     load.more_writes().await;
     load.history().fault("resume", old);
-    cluster.resume(old);
+    cluster[old].resume();
     load.more_reads(old).await;
     sleep(AFTER).await;
     load.more_reads(old).await;
@@ -61,7 +63,7 @@ async fn check(arguments: &[&str]) {
     history.check(&cluster).await;
     assert!(!renewals.is_finished(), "every renewal got a response, or was repeated");
     for at in 0..NODES {
-        let client = cluster.client(&[at], CALL_TIMEOUT);
+        let client = cluster.client(&[at], TIMEOUT);
         assert!(
             client.get("leased").await.unwrap().is_some(),
             "node {at} has lost a key under a renewed lease"

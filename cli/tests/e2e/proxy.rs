@@ -1,8 +1,8 @@
 //! `quorate gateway` and Envoy's service, with a cluster that has TLS and users.
 
+use crate::cluster::{Cluster, secured};
 use crate::events::{TRACEPARENT, receiver, spans};
 use crate::process::{free_address, start, take_turn};
-use crate::secured::SecuredNode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, Full};
@@ -16,7 +16,6 @@ use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -73,8 +72,8 @@ fn send(address: &str, head: &str, headers: &str, body: &str) -> String {
 }
 
 /// A node with rules for the domain `shop-api`. The user `edge` may only count there, and use idempotency keys.
-fn store(dir: &Path) -> SecuredNode {
-    let node = SecuredNode::start(dir);
+fn store() -> Cluster {
+    let cluster = Cluster::start(&secured());
     for line in [
         r#"kv put limits/shop-api {"descriptors":[{"key":"user","rate_limit":{"unit":"day","requests_per_unit":2}}]}"#,
         "role add edge",
@@ -82,19 +81,21 @@ fn store(dir: &Path) -> SecuredNode {
         "role grant edge readwrite --prefix idempotency/",
         "user add edge:secret --role edge",
     ] {
-        node.run(line);
+        cluster.run(line);
     }
-    node
+    cluster
 }
 
 #[test]
 fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     let _turn = take_turn();
     let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let (node, clients) = (store(dir.path()), free_address());
+    let (cluster, clients) = (store(), free_address());
     let (service, count) = counting_service("201 Created");
     let (file, password) = (dir.path().join("gateway.toml"), dir.path().join("password"));
-    let (store, ca, password_file) = (&node.client, &node.ca, password.display());
+    let store = cluster.endpoint(0);
+    let ca = cluster.ca_file().display().to_string();
+    let password_file = password.display();
     let config = format!(
         r#"
         listen = "{clients}"
@@ -149,10 +150,9 @@ fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
 
 #[test]
 fn envoy_counts_with_a_password_and_its_own_limit() {
-    let _turn = take_turn();
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let node = store(dir.path());
-    let tls = TlsOptions { trusted_ca: Some(node.ca.clone().into()), ..TlsOptions::default() };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let cluster = store();
+    let tls = TlsOptions { trusted_ca: Some(cluster.ca_file()), ..TlsOptions::default() };
     let envoy = Pool::<Full<Bytes>>::new(Some(&tls), true, Duration::from_secs(30)).unwrap();
     // The code of the response, or else the status of gRPC.
     let call = async |login: &str, domain: &str, limit: Option<u32>| {
@@ -162,8 +162,10 @@ fn envoy_counts_with_a_password_and_its_own_limit() {
         let message =
             RateLimitRequest { domain: domain.to_owned(), descriptors, hits_addend: 0 }.encode_to_vec();
         let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-        let url =
-            format!("https://{}/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit", node.client);
+        let url = format!(
+            "https://{}/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit",
+            cluster.endpoint(0)
+        );
         let mut request = http::Request::post(url).header("content-type", "application/grpc");
         if !login.is_empty() {
             request = request.header("authorization", format!("Basic {}", STANDARD.encode(login)));

@@ -1,7 +1,9 @@
 //! Moves data from Redis to a node and back through dump files. Redis' own digest shows that nothing is lost.
 
-use crate::process::{Process, free_address, run, start, take_turn};
+use crate::cluster::{Cluster, launcher};
+use crate::process::{run, take_turn, wait_until};
 use bytes::Bytes;
+use quorate_processes::Addresses;
 use quorate_redis_oracle::{Connection, Server};
 use quorate_resp::{Protocol, Reply};
 use std::path::Path;
@@ -78,16 +80,9 @@ fn redis_data_comes_and_goes_by_files() {
     let groups = about_groups.map(|line| send_request(&mut theirs, line));
     send_request(&mut theirs, "SAVE");
 
-    let (clients, peers, redis_clients) = (free_address(), free_address(), free_address());
-    let (data, file) = (dir.path().join("data"), |name| dir.path().join(name).to_str().unwrap().to_owned());
-    let serve = ["serve", "--listen-client", &clients, "--listen-peer", &peers].into_iter().chain([
-        "--listen-redis",
-        &redis_clients,
-        "--data",
-        data.to_str().unwrap(),
-    ]);
-    let mut node = start(&serve.collect::<Vec<_>>(), &dir.path().join("log"));
-    node.wait_for("ready: node");
+    let cluster = Cluster::start(&launcher().nodes(1));
+    let Addresses { client: clients, redis: redis_clients, .. } = cluster[0].addresses.clone();
+    let file = |name| dir.path().join(name).to_str().unwrap().to_owned();
 
     let theirs = file("theirs.rdb");
     let load = |more: &[&str]| {
@@ -127,17 +122,15 @@ fn redis_data_comes_and_goes_by_files() {
 
 /// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for etcd and Redis
 /// clients.
-fn start_carts(dir: &Path, name: &str, level: &str) -> (Process, String, String) {
-    let [clients, peers, redis_clients] = [free_address(), free_address(), free_address()];
-    let path = |suffix: &str| dir.join([name, suffix].concat()).to_str().unwrap().to_owned();
-    let (config, data, log) = (path(".toml"), path(""), path(".log"));
+fn start_carts(name: &str, level: &str) -> (Cluster, String, String) {
     let declaration = format!("[[keyspace]]\nname = 'carts'\ndata = 'redis'\nselect = 2\nlevel = {level}\n");
-    std::fs::write(&config, declaration).unwrap();
-    let listen = ["--listen-client", &clients, "--listen-peer", &peers, "--listen-redis", &redis_clients];
-    let node = ["serve", "--name", name, "--data", &data, "--config", &config].into_iter().chain(listen);
-    let mut process = start(&node.collect::<Vec<_>>(), Path::new(&log));
-    process.wait_for("ready: node");
-    (process, clients, redis_clients)
+    let mut cluster = Cluster::prepare(&launcher().nodes(1).config(&declaration));
+    let Addresses { client, redis, peer } = cluster[0].addresses.clone();
+    // The ID of a replica follows from its name, and the data must move between different replicas.
+    cluster[0].name = name.to_owned();
+    cluster[0].members = format!("{name}={peer}");
+    cluster.start_all();
+    (cluster, client, redis)
 }
 
 fn open(address: &str) -> Connection {
@@ -151,13 +144,13 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let level = "'linearizable'\nshards = 8\ndurability = 'memory'";
-    let (_old, clients, address) = start_carts(dir.path(), "old", level);
-    let (_new, _, new_address) = start_carts(dir.path(), "new", level);
+    let (_old, clients, address) = start_carts("old", level);
+    let (_new, _, new_address) = start_carts("new", level);
     let (mut old, mut new) = (open(&address), open(&new_address));
     // Cross-shard transactions work once the node has reported which cluster version it supports.
     for connection in [&mut old, &mut new] {
         let set = ["MSET", "a", "0", "b", "0", "c", "0"].map(Bytes::from);
-        assert!((0..100_000).any(|_| connection.send_request(&set) == Reply::OK));
+        wait_until("a transaction succeeds", || connection.send_request(&set) == Reply::OK);
     }
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     for _ in 0..3 {
@@ -189,7 +182,7 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
 fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let (_old, clients, address) = start_carts(dir.path(), "old", "'causal'");
+    let (_old, clients, address) = start_carts("old", "'causal'");
     let mut old = open(&address);
     for line in ["SADD cart apple pear", "SREM cart pear", "INCRBY visits 3", "INCR visits", "ZADD top 5 ann"]
     {
@@ -198,7 +191,7 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     let saved = run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]);
     assert!(saved.status.success(), "{}", said(&saved));
-    let (_new, _, address) = start_carts(dir.path(), "new", "'causal'");
+    let (_new, _, address) = start_carts("new", "'causal'");
     let loaded = run(&["snapshot", "load", &file, "--to", &address]);
     assert!(loaded.status.success(), "{}", said(&loaded));
     let mut new = open(&address);
@@ -211,7 +204,7 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
 fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let (_old, clients, address) = start_carts(dir.path(), "old", "'linearizable'");
+    let (_old, clients, address) = start_carts("old", "'linearizable'");
     let mut old = open(&address);
     for line in ["SET a 1", "RPUSH l 1", "RPUSH m 1", "XADD s * f v", "HSETEX h EX 999 FIELDS 2 a 1 b 2"] {
         send_request(&mut old, line);
@@ -220,7 +213,7 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
     assert!(
         run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]).status.success()
     );
-    let (_new, _, address) = start_carts(dir.path(), "new", "'causal'");
+    let (_new, _, address) = start_carts("new", "'causal'");
     let refused = said(&run(&["snapshot", "load", &file, "--to", &address]));
     let parts =
         ["nothing was written", "2 lists, such as", "1 stream, such as s", "1 hash with fields that expire"];
@@ -228,9 +221,7 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
     let mut new = open(&address);
     assert_eq!(send_request(&mut new, "DBSIZE"), Reply::Integer(0));
     send_request(&mut new, "SET passing 1 PX 1");
-    let until = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while !format!("{:?}", send_request(&mut new, "INFO stats")).contains("expired_keys:1") {
-        assert!(std::time::Instant::now() < until, "the expired key is not counted");
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    wait_until("the expired key is counted", || {
+        format!("{:?}", send_request(&mut new, "INFO stats")).contains("expired_keys:1")
+    });
 }

@@ -1,9 +1,8 @@
 //! Shards of nodes that are gone for good.
 
-use crate::cluster::{Cluster, FREE_ADDRESS};
-use crate::keyspaces::{expect, wait_until};
-use crate::process::{quorate, run, survey, take_turn};
-use crate::secured::SecuredNode;
+use crate::cluster::{Cluster, ROOT_PASSWORD, launcher, secured};
+use crate::keyspaces::expect;
+use crate::process::{quorate, run, survey, wait_until};
 use quorate_health::{NodeState, ShardHealth};
 
 /// Runs a command without input, and checks how it ends.
@@ -14,9 +13,9 @@ fn check(cluster: &Cluster, line: &str, code: i32, expect: &str) {
     assert!(output.status.code() == Some(code) && text.contains(expect), "{line}: {}\n{text}", output.status);
 }
 
-fn shards(cluster: &Cluster, keyspace: &str) -> Vec<ShardHealth> {
+fn shards(cluster: &Cluster, name: &str) -> Vec<ShardHealth> {
     let keyspaces = survey(&cluster.endpoints()).health.keyspaces.into_iter();
-    keyspaces.filter(|of| of.name == keyspace).flat_map(|of| of.shards).collect()
+    keyspaces.filter(|keyspace| keyspace.name == name).flat_map(|keyspace| keyspace.shards).collect()
 }
 
 /// Waits until each shard has three replicas, and none on these nodes.
@@ -35,15 +34,15 @@ fn create(cluster: &Cluster, level: &str, database: u16) {
     check(cluster, &format!("keyspace create {level} {settings}"), 0, "created");
 }
 
-#[tokio::test]
-async fn the_shards_of_a_dead_node_are_copied_and_come_back() {
-    let mut cluster = Cluster::of(4, &["--listen-redis", FREE_ADDRESS, "--repair-after", "2s"]).await;
+#[test]
+fn the_shards_of_a_dead_node_are_copied_and_come_back() {
+    let mut cluster = Cluster::start(&launcher().nodes(4).flags(&["--repair-after", "2s"]));
     let (keyspaces, dead) = ([("linearizable", 1), ("eventual", 2)], ["n4".to_owned()]);
     for (level, database) in keyspaces {
         create(&cluster, level, database);
         (0..32).for_each(|key| expect(&cluster, 0, database, &format!("SET {key} kept"), "OK"));
     }
-    cluster.kill(3);
+    cluster[3].kill();
     for (level, database) in keyspaces {
         wait_for_replicas(&cluster, level, &dead);
         (0..32).for_each(|key| expect(&cluster, 1, database, &format!("GET {key}"), "kept"));
@@ -52,7 +51,7 @@ async fn the_shards_of_a_dead_node_are_copied_and_come_back() {
     cluster.start_all();
     for (level, _) in keyspaces {
         wait_until("n4 has shards again", || {
-            shards(&cluster, level).iter().any(|of| of.replicas.contains(&dead[0]))
+            shards(&cluster, level).iter().any(|shard| shard.replicas.contains(&dead[0]))
         });
     }
 }
@@ -60,9 +59,9 @@ async fn the_shards_of_a_dead_node_are_copied_and_come_back() {
 /// One key for each of eight shards.
 const KEYS: [&str; 8] = ["k2", "k12", "k3", "k13", "k0", "k10", "k1", "k11"];
 
-#[tokio::test]
-async fn shards_continue_from_a_stale_copy_or_empty() {
-    let mut cluster = Cluster::of(7, &["--listen-redis", FREE_ADDRESS, "--election-ms", "600"]).await;
+#[test]
+fn shards_continue_from_a_stale_copy_or_empty() {
+    let mut cluster = Cluster::start(&launcher().nodes(7).flags(&["--election-ms", "600"]));
     create(&cluster, "linearizable", 1);
     wait_for_replicas(&cluster, "linearizable", &[]);
     let placed = shards(&cluster, "linearizable");
@@ -70,8 +69,9 @@ async fn shards_continue_from_a_stale_copy_or_empty() {
         shard.replicas.iter().filter(|name| !lost.contains(name)).cloned().collect()
     };
     // One shard loses all its nodes, and another one two.
-    let mut pairs =
-        placed.iter().flat_map(|one| placed.iter().map(|other| (&one.replicas, left(other, &one.replicas))));
+    let mut pairs = placed
+        .iter()
+        .flat_map(|shard| placed.iter().map(|other| (&shard.replicas, left(other, &shard.replicas))));
     let (lost, stale) = pairs.find(|(_, left)| left.len() == 1).unwrap();
     let at = |name: &String| name[1..].parse::<usize>().unwrap() - 1;
     let client = (0..7).find(|node| !lost.iter().chain(&stale).any(|name| at(name) == *node)).unwrap();
@@ -82,19 +82,22 @@ async fn shards_continue_from_a_stale_copy_or_empty() {
     let recover = format!("recover {}", lost.join(" "));
     check(&cluster, &recover, 1, "responds, so it is not lost");
     wait_until("the copies are complete", || {
-        let statuses = survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|of| of.status);
-        statuses.filter_map(|of| Some(of.keyspace("linearizable")?.keys)).sum::<u64>() == 24
+        let statuses =
+            survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|endpoint| endpoint.status);
+        statuses.filter_map(|status| Some(status.keyspace("linearizable")?.keys)).sum::<u64>() == 24
     });
-    cluster.kill(at(&stale[0]));
+    cluster[at(&stale[0])].kill();
     set_all(&cluster, "new");
-    lost.iter().for_each(|name| cluster.kill(at(name)));
-    cluster.launch(at(&stale[0]));
+    lost.iter().for_each(|name| cluster[at(name)].kill());
+    cluster[at(&stale[0])].spawn();
     wait_until("exactly the shards with a majority work", || {
         let now = shards(&cluster, "linearizable");
-        now.iter().map(|of| of.accepts_writes).eq(placed.iter().map(|of| left(of, lost).len() > 1))
+        now.iter()
+            .map(|shard| shard.accepts_writes)
+            .eq(placed.iter().map(|shard| left(shard, lost).len() > 1))
     });
     let (file, _) = partial_backup(&cluster, at(&stale[0]), "linearizable", "all keys in the shards");
-    assert_eq!(count(&file, "new"), placed.iter().filter(|of| left(of, lost).len() > 1).count());
+    assert_eq!(count(&file, "new"), placed.iter().filter(|shard| left(shard, lost).len() > 1).count());
 
     check(&cluster, &format!("recover {}", lost[0]), 1, "may have newer data");
     check(&cluster, &format!("{recover} --dry-run"), 0, &format!("writes that had not reached {}", stale[0]));
@@ -103,13 +106,13 @@ async fn shards_continue_from_a_stale_copy_or_empty() {
     check(&cluster, &format!("{recover} --yes --allow-empty"), 0, "All shards work again");
     check(&cluster, &format!("{recover} --yes --allow-empty"), 0, "");
     wait_for_replicas(&cluster, "linearizable", lost);
-    (0..7).for_each(|node| cluster.kill(node));
-    (0..7).for_each(|node| cluster.launch(node));
+    cluster.kill_all();
+    cluster.spawn_all();
     wait_until("the lost nodes know it", || {
-        lost.iter().all(|name| cluster.log(at(name)).contains("declared this node lost"))
+        lost.iter().all(|name| cluster[at(name)].log().contains("declared this node lost"))
     });
     wait_for_replicas(&cluster, "linearizable", lost);
-    for (key, left) in KEYS.iter().zip(placed.iter().map(|of| left(of, lost))) {
+    for (key, left) in KEYS.iter().zip(placed.iter().map(|shard| left(shard, lost))) {
         let value = if left == stale { "old" } else { "new" };
         expect(&cluster, client, 1, &format!("GET {key}"), if left.is_empty() { "Null" } else { value });
     }
@@ -133,9 +136,9 @@ fn count(file: &[u8], value: &str) -> usize {
     file.windows(value.len()).filter(|bytes| *bytes == value.as_bytes()).count()
 }
 
-#[tokio::test]
-async fn the_last_of_three_nodes_saves_its_replicas() {
-    let mut cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS]).await;
+#[test]
+fn the_last_of_three_nodes_saves_its_replicas() {
+    let mut cluster = Cluster::start(&launcher());
     check(&cluster, "keyspace alter redis --replicas 3", 0, "altered");
     KEYS.iter().for_each(|key| expect(&cluster, 2, 0, &format!("SET {key} survivor"), "OK"));
     check(&cluster, "keyspace split redis --to 4", 0, "has 4 shards");
@@ -147,14 +150,15 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
     );
     expect(&cluster, 2, 5, "MSET a logged b logged", "OK");
     wait_until("the copies are complete", || {
-        let statuses = survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|of| of.status);
+        let statuses =
+            survey(&cluster.endpoints()).endpoints.into_iter().filter_map(|endpoint| endpoint.status);
         let shards = statuses
-            .flat_map(|of| of.keyspaces)
-            .filter(|of| of.declaration.replicas.is_some())
-            .flat_map(|of| of.shards);
+            .flat_map(|status| status.keyspaces)
+            .filter(|keyspace| keyspace.declaration.replicas.is_some())
+            .flat_map(|keyspace| keyspace.shards);
         shards.filter(|shard| shard.replica.as_ref().is_some_and(|replica| replica.keys == 2)).count() == 15
     });
-    (0..2).for_each(|node| cluster.kill(node));
+    (0..2).for_each(|node| cluster[node].kill());
     // The node does not know yet that the others are down.
     let dir = tempfile::tempdir().unwrap();
     let (file, endpoint) = (dir.path().join("whole.rdb"), cluster.endpoint(2));
@@ -162,11 +166,12 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
         run(&["snapshot", "save", file.to_str().unwrap(), "--keyspace", "whole", "--endpoints", endpoint]);
     assert!(file.with_extension("rdb.partial").exists(), "{output:?}");
     // The newest writes are only in its log.
-    cluster.kill(2);
-    cluster.launch(2);
+    cluster[2].kill();
+    cluster[2].spawn();
     wait_until("the node has applied its log", || {
-        let statuses = survey(cluster.endpoint(2)).endpoints.into_iter().filter_map(|of| of.status);
-        statuses.filter_map(|of| Some(of.keyspace("whole")?.keys)).eq([2])
+        let statuses =
+            survey(cluster.endpoint(2)).endpoints.into_iter().filter_map(|endpoint| endpoint.status);
+        statuses.filter_map(|status| Some(status.keyspace("whole")?.keys)).eq([2])
     });
     let (file, _) = partial_backup(&cluster, 2, "whole", "the newest writes in the shards [0]");
     assert_eq!(count(&file, "logged"), 2);
@@ -178,9 +183,9 @@ async fn the_last_of_three_nodes_saves_its_replicas() {
     check(&cluster, "recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
 }
 
-#[tokio::test]
-async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
-    let mut cluster = Cluster::of(5, &["--listen-redis", FREE_ADDRESS]).await;
+#[test]
+fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
+    let mut cluster = Cluster::start(&launcher().nodes(5));
     check(&cluster, "keyspace create causal --level causal --data redis --select 3", 0, "created");
     for (level, database) in [("linearizable", 1), ("eventual", 2)] {
         create(&cluster, level, database);
@@ -190,9 +195,11 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     let placed = ["linearizable", "eventual"].map(|name| shards(&cluster, name));
     let name = |at: usize| format!("n{}", at + 1);
     let share = |pair: &[usize; 2]| {
-        placed.iter().all(|all| all.iter().any(|of| pair.iter().all(|at| of.replicas.contains(&name(*at)))))
+        placed
+            .iter()
+            .all(|all| all.iter().any(|shard| pair.iter().all(|at| shard.replicas.contains(&name(*at)))))
     };
-    let pair = (0..5).flat_map(|one| (0..one).map(move |other| [one, other])).find(share).unwrap();
+    let pair = (0..5).flat_map(|node| (0..node).map(move |other| [node, other])).find(share).unwrap();
     let remove = format!("member remove {}", name(pair[0]));
     expect(
         &cluster,
@@ -201,13 +208,14 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
         &format!("SET large {}", "x".repeat(10_000)),
         "OK",
     );
-    cluster.kill(pair[0]);
+    cluster[pair[0]].kill();
     let dir = tempfile::tempdir().unwrap();
     let save = |name: &str| format!("snapshot save {} --keyspace {name}", dir.path().join(name).display());
     check(&cluster, &save("causal"), 0, "saved");
-    cluster.kill(pair[1]);
+    cluster[pair[1]].kill();
     wait_until("both are known to be down", || {
-        survey(&cluster.endpoints()).health.nodes.iter().filter(|of| of.state == NodeState::Down).count() == 2
+        survey(&cluster.endpoints()).health.nodes.iter().filter(|node| node.state == NodeState::Down).count()
+            == 2
     });
     for level in ["eventual", "causal"] {
         check(&cluster, &save(level), 1, ".partial lacks perhaps the newest writes");
@@ -218,7 +226,7 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     wait_until("a repair would count their size", || {
         survey(&cluster.endpoints())
             .statuses()
-            .flat_map(|of| &of.dropped_shards)
+            .flat_map(|status| &status.dropped_shards)
             .any(|shard| shard.1 >= 10_000)
     });
     check(&cluster, &remove, 1, "the dropped keyspace \"linearizable\"");
@@ -228,15 +236,21 @@ async fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
 
 #[test]
 fn only_root_can_recover() {
-    let (_turn, dir) = (take_turn(), tempfile::tempdir().unwrap());
-    let node = SecuredNode::start(dir.path());
-    node.run("user add ada:a-long-password");
-    for (user, expect) in [
-        ("ada:a-long-password", "permission denied"),
-        (&format!("root:{}", node.root_password), "n1 responds"),
-    ] {
-        let output =
-            run(&["recover", "n1", "--endpoints", &node.client, "--cacert", &node.ca, "--user", user]);
+    let cluster = Cluster::start(&secured());
+    cluster.run("user add ada:a-long-password");
+    for (user, expect) in
+        [("ada:a-long-password", "permission denied"), (&format!("root:{ROOT_PASSWORD}"), "n1 responds")]
+    {
+        let output = run(&[
+            "recover",
+            "n1",
+            "--endpoints",
+            cluster.endpoint(0),
+            "--cacert",
+            cluster.ca_file().to_str().unwrap(),
+            "--user",
+            user,
+        ]);
         assert!(String::from_utf8_lossy(&output.stderr).contains(expect), "{output:?}");
     }
 }

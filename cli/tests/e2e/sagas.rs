@@ -1,15 +1,15 @@
 //! An order passes the gateway, a saga, a relay and a consumer, in a cluster with TLS and users.
 
+use crate::cluster::{Cluster, secured};
 use crate::events::{AMOUNT, SIGNING_KEY, TIMEOUT, TRACEPARENT, check_signature, receiver, spans, with_tls};
 use crate::pki::{Authority, CertificateOptions, side};
 use crate::process::{Process, free_address, quorate, start, take_turn};
-use crate::secured::SecuredNode;
 use quorate_http::{HttpClient, Request};
 use quorate_tls::TlsOptions;
 use quorate_types::TraceContext;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{read_to_string, write};
+use std::fs::write;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -37,19 +37,24 @@ const ORDER: &str = r#"
     body = { paid = "{charge.amount}" }
 "#;
 
-fn node(dir: &Path, service: &str, collector: &str) -> SecuredNode {
-    let (redis, file) = (free_address(), dir.join("credentials.toml"));
+fn start_cluster(dir: &Path, service: &str, collector: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(&secured());
+    let redis = cluster[0].addresses.redis.clone();
+    let ca = cluster.ca_file();
+    let file = dir.join("credentials.toml");
     let credentials = format!(
         "['{service}']\nsecrets.token = 'open-sesame'\nsigning_key = '{SIGNING_KEY}'\ncacert = 'trusted.pem'\n\
          cert = 'services/client.pem'\nkey = 'services/client-key.pem'\n\
-         ['{redis}']\ncacert = 'cluster/ca.pem'\nuser = 'shop'\npassword = 'p@ss'"
+         ['{redis}']\ncacert = {ca:?}\nuser = 'shop'\npassword = 'p@ss'"
     );
     write(&file, credentials).unwrap();
     let hosts = format!("{service},{redis}");
-    let flags =
-        ["--saga-credentials", file.to_str().unwrap(), "--saga-hosts", &hosts, "--otlp-endpoint", collector];
-    let node = SecuredNode::start_with(&dir.join("cluster"), redis, &flags);
-    write(dir.join("order.toml"), ORDER.replace("SERVICE", service).replace("REDIS", &node.redis)).unwrap();
+    cluster[0]
+        .flag("--saga-credentials", file)
+        .flag("--saga-hosts", hosts)
+        .flag("--otlp-endpoint", collector)
+        .start();
+    write(dir.join("order.toml"), ORDER.replace("SERVICE", service).replace("REDIS", &redis)).unwrap();
     for line in [
         "role add shop",
         "role grant shop readwrite --keyspace redis --prefix shop:",
@@ -59,9 +64,9 @@ fn node(dir: &Path, service: &str, collector: &str) -> SecuredNode {
         "user add shop:p@ss --role shop",
         &format!("saga define {}", dir.join("order.toml").display()),
     ] {
-        node.run(line);
+        cluster.run(line);
     }
-    node
+    cluster
 }
 
 /// The names of the spans from that of a request up to the start of the trace.
@@ -83,9 +88,9 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     let [(collector, exports), (service, charges), (mailer, mails)] =
         [(); 3].map(|()| runtime.block_on(receiver()));
     std::fs::copy(&authority.file, dir.join("trusted.pem")).unwrap();
-    let node = node(dir, &runtime.block_on(with_tls(service, &server)), &collector);
+    let cluster = start_cluster(dir, &runtime.block_on(with_tls(service, &server)), &collector);
     let (front, config) = (free_address(), dir.join("gateway.toml"));
-    let upstream = format!("hosts = ['{}'], tls.ca = '{}'", node.client, node.ca);
+    let upstream = format!("hosts = ['{}'], tls.ca = '{}'", cluster.endpoint(0), cluster.ca_file().display());
     write(
         &config,
         format!("listen = '{front}'\nupstream.sagas = {{ {upstream} }}\n[[route]]\nupstream = 'sagas'"),
@@ -132,11 +137,11 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
         let mut command = quorate();
         command
             .args(line.split(' '))
-            .env("QUORATE_CACERT", &node.ca)
+            .env("QUORATE_CACERT", cluster.ca_file())
             .env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector);
         assert!(Process::start(&mut command, &dir.join("commands")).wait().success(), "{line}");
     };
-    let redis = format!("rediss://shop:p%40ss@{}", node.redis);
+    let redis = format!("rediss://shop:p%40ss@{}", cluster[0].addresses.redis);
     succeed(format!("relay {database} --until-empty --to {redis} --stream shop:payments"));
     let (status, record) = send(order("&wait=50"), input.clone());
     assert!(
@@ -154,8 +159,8 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     let expect = ["process", "saga step", "saga start", "gateway attempt", "gateway request"];
     let has_reply = |found: &BTreeMap<u64, (String, u64)>| {
         let name = |id: &u64| found.get(id).map(|(name, _)| name.as_str());
-        let is_reply = |(own, relay): &(String, u64)| {
-            own == "saga reply"
+        let is_reply = |(span, relay): &(String, u64)| {
+            span == "saga reply"
                 && name(relay) == Some("publish")
                 && name(&found[relay].1) == Some("saga step")
         };
@@ -167,7 +172,7 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
         found.extend(spans(&exports));
     }
     assert_eq!(ancestors(&charge, &found), expect[1..]);
-    let shown = [record, read_to_string(dir.join("cluster/log")).unwrap()].concat();
+    let shown = [record, cluster[0].log()].concat();
     assert!(["sesame", "p@ss", "p%40ss", "whsec_"].iter().all(|secret| !shown.contains(secret)), "{shown}");
 }
 
@@ -175,18 +180,18 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
 fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     let _turn = take_turn();
     let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let (redis, file) = (free_address(), dir.path().join("credentials.toml"));
-    write(&file, "['*']\ncacert = 'cluster/ca.pem'\nuser = 'shop'\npassword = 'pw'").unwrap();
-    let flags = ["--saga-credentials", file.to_str().unwrap()];
-    let node = SecuredNode::start_with(&dir.path().join("cluster"), redis, &flags);
-    node.run("user add shop:pw --role root");
-    let client = HttpClient::new(
-        TlsOptions { trusted_ca: Some(node.ca.clone().into()), ..TlsOptions::default() },
-        TIMEOUT,
-    );
+    let mut cluster = Cluster::prepare(&secured());
+    let ca = cluster.ca_file();
+    let file = dir.path().join("credentials.toml");
+    write(&file, format!("['*']\ncacert = {ca:?}\nuser = 'shop'\npassword = 'pw'")).unwrap();
+    cluster[0].flag("--saga-credentials", file).start();
+    cluster.run("user add shop:pw --role root");
+    let client =
+        HttpClient::new(TlsOptions { trusted_ca: Some(cluster.ca_file()), ..TlsOptions::default() }, TIMEOUT);
     let send_as = |token: &str, line: &str, body: &str| {
         let (method, path) = line.split_once(' ').unwrap();
-        let request = http::Request::builder().method(method).uri(format!("https://{}{path}", node.client));
+        let request =
+            http::Request::builder().method(method).uri(format!("https://{}{path}", cluster.endpoint(0)));
         let request = request.header("authorization", token).body(body.to_owned().into()).unwrap();
         let response = runtime.block_on(client.send(request, TIMEOUT, 1 << 20)).unwrap();
         assert!(response.status().is_success(), "{line}: {response:?}");
@@ -208,7 +213,7 @@ fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     let definition = format!(
         "saga.name = 'trial'\nstep = [{{ name = 'order', kind = 'wait', replies = 'rediss://{}?stream=orders' }},\n\
          {{ name = 'use', kind = 'wait', wait_s = '{{order.trial_s}}' }}]",
-        node.redis
+        cluster[0].addresses.redis
     );
     send("PUT /v1/sagas/definitions/trial", &definition);
     send("POST /v1/sagas/trial?id=t1", "{}");

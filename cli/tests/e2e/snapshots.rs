@@ -1,6 +1,6 @@
 //! A follower that was down for so long that the entries it missed are no longer in memory.
 
-use crate::cluster::{Cluster, NODES, others};
+use crate::cluster::{Cluster, NODES, others, steady};
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Keys};
 use std::time::Duration;
@@ -29,12 +29,12 @@ async fn a_follower_that_is_beyond_the_limit_of_the_log_gets_a_snapshot() {
 
 /// Lets a follower miss writes and catch up. Returns whether it got a snapshot.
 async fn catches_up_by_snapshot(arguments: &[&str]) -> bool {
-    let mut cluster = Cluster::with(arguments).await;
+    let mut cluster = Cluster::start(&steady().flags(arguments));
     let leader = cluster.leader().await;
     let away = others(leader)[0];
     let client = cluster.client(&others(away), CALL_TIMEOUT);
     client.put("data/before", value("data/before")).await.unwrap();
-    cluster.kill(away);
+    cluster[away].kill();
     write_all(&client).await;
     cluster.start_all();
     let accounts = cluster.settled().await;
@@ -42,11 +42,11 @@ async fn catches_up_by_snapshot(arguments: &[&str]) -> bool {
     let revisions: Vec<i64> =
         accounts.iter().map(|account| account.history.as_ref().unwrap().revision).collect();
     assert_eq!(revisions, [revisions[0]; NODES]);
-    let logs: String = (0..NODES).map(|at| cluster.log(at)).collect();
+    let logs: String = (0..NODES).map(|at| cluster[at].log()).collect();
     check_all(&cluster, away).await;
 
     // It has the data on its own disk, and takes part again.
-    cluster.kill(away);
+    cluster[away].kill();
     cluster.start_all();
     cluster.client(&[away], CALL_TIMEOUT).put("data/after", value("data/after")).await.unwrap();
     cluster.settled().await;

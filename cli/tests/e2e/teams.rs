@@ -1,6 +1,6 @@
 //! Teams with keyspaces of their own on a cluster of three: homes, scripts, quotas, copies and the audit log.
 
-use crate::cluster::{Cluster, FREE_ADDRESS};
+use crate::cluster::{Cluster, steady};
 use crate::process::{quorate, run};
 use quorate_client::{Client, Config, User, pb};
 use quorate_redis_oracle::Connection;
@@ -37,12 +37,12 @@ pub struct Redis(Connection);
 
 impl Redis {
     fn connect(cluster: &Cluster, at: usize) -> Redis {
-        Redis(Connection::open(cluster.option(at, "--listen-redis").parse().unwrap(), Protocol::Resp2))
+        Redis(Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2))
     }
 
     /// The node may need a moment to learn of the user.
     pub fn log_in(cluster: &Cluster, at: usize, user: &str) -> Redis {
-        Redis::log_in_at(cluster.option(at, "--listen-redis"), user)
+        Redis::log_in_at(&cluster[at].addresses.redis, user)
     }
 
     pub fn log_in_at(address: &str, user: &str) -> Redis {
@@ -76,7 +76,7 @@ pub fn client(cluster: &Cluster, user: &str) -> Client {
 
 #[tokio::test]
 async fn teams_share_a_cluster() {
-    let cluster = Cluster::with(&["--listen-redis", FREE_ADDRESS, "--bcrypt-cost", "4"]).await;
+    let cluster = Cluster::start(&steady().flags(&["--bcrypt-cost", "4"]));
     root(&cluster, "user add root:pw --role root");
     root(&cluster, "user enable");
     root(&cluster, "keyspace create shop --level linearizable --audit deletes");
@@ -193,7 +193,7 @@ fn copy_redis_data(cluster: &Cluster) {
         "HSET h a 1 b 2",
         "SADD s x y",
         "ZADD z 1.5 m",
-        "SET t 1 EX 1000",
+        "SET t 1 EX 99999",
         "LB.CREATE b",
         "LB.CREATE {b}",
         "LB.ADD {b} 5 ann",
@@ -236,7 +236,8 @@ fn copy_redis_data(cluster: &Cluster) {
     let Reply::Bulk(total) = shop.reply("GET n") else { panic!("there is no counter") };
     let total: i64 = str::from_utf8(&total).unwrap().parse().unwrap();
     assert!((one + two..=one + two + unknown_one + unknown_two).contains(&total), "{total} of {one} + {two}");
-    for (line, expect) in [("HGET h b", "2"), ("SCARD s", "2"), ("ZSCORE z m", "1.5"), ("TTL t", "Integer(9")]
+    for (line, expect) in
+        [("HGET h b", "2"), ("SCARD s", "2"), ("ZSCORE z m", "1.5"), ("TTL t", "Integer(99")]
     {
         shop.check(line, expect);
     }

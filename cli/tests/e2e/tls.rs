@@ -1,62 +1,51 @@
 //! Three nodes with mutual TLS among themselves and with their clients, tested with our client and with etcd's.
 
+use crate::cluster::{Cluster, NODES, steady};
 use crate::pki::{Authority, CertificateOptions};
-use crate::process::{Process, Turn, free_address, run, start, take_turn};
+use crate::process::{free_address, run, start, take_turn};
 use quorate_tls::Identity;
 use std::process::{Command, Output};
 use tempfile::TempDir;
 
-const NODES: usize = 3;
-
 struct Secured {
-    processes: Vec<Process>,
-    endpoints: String,
+    cluster: Cluster,
     /// The options of a valid client: authority, certificate and key.
     options: Vec<String>,
     clients: Authority,
     dir: TempDir,
-    _turn: Turn,
 }
 
 impl Secured {
     fn start() -> Self {
-        let turn = take_turn();
         let dir = tempfile::tempdir().unwrap();
         let clients = Authority::new(dir.path(), "clients");
         let peers = Authority::new(dir.path(), "peers");
-        let name = |at: usize| format!("n{}", at + 1);
-        let members: Vec<String> = (0..NODES).map(|at| format!("{}={}", name(at), free_address())).collect();
-        let endpoints: Vec<String> = (0..NODES).map(|_| free_address()).collect();
-        let start_node = |at: usize| {
-            let mut arguments = vec!["serve".to_owned()];
-            let mut flag = |name: &str, value: &str| arguments.extend([name.to_owned(), value.to_owned()]);
-            flag("--name", &name(at));
-            flag("--data", dir.path().join(name(at)).to_str().unwrap());
-            flag("--listen-client", &endpoints[at]);
-            flag("--cluster", &members.join(","));
-            let own = |authority: &Authority| authority.issue(&name(at), &CertificateOptions::default());
-            let Identity { cert, key } = own(&clients);
-            flag("--cert-file", cert.to_str().unwrap());
-            flag("--key-file", key.to_str().unwrap());
-            flag("--trusted-ca-file", clients.file.to_str().unwrap());
-            let Identity { cert, key } = own(&peers);
-            flag("--peer-cert-file", cert.to_str().unwrap());
-            flag("--peer-key-file", key.to_str().unwrap());
-            flag("--peer-trusted-ca-file", peers.file.to_str().unwrap());
-            flag("--peer-cert-allowed-cn", CertificateOptions::default().common_name);
-            arguments.extend(["--client-cert-auth", "--peer-client-cert-auth"].map(str::to_owned));
-            start(&arguments, &dir.path().join(name(at) + ".log"))
-        };
-        let mut processes: Vec<Process> = (0..NODES).map(start_node).collect();
-        processes.iter_mut().for_each(|process| drop(process.wait_for("ready: ")));
+        let certificate = CertificateOptions::default();
+        let mutual = [
+            "--client-cert-auth",
+            "--peer-client-cert-auth",
+            "--peer-cert-allowed-cn",
+            certificate.common_name,
+        ];
+        let mut cluster = Cluster::prepare(&steady().flags(&mutual));
+        for node in cluster.iter_mut() {
+            for (prefix, authority) in [("--", &clients), ("--peer-", &peers)] {
+                let Identity { cert, key } = authority.issue(&node.name, &certificate);
+                node.flag(&format!("{prefix}cert-file"), cert);
+                node.flag(&format!("{prefix}key-file"), key);
+                node.flag(&format!("{prefix}trusted-ca-file"), &authority.file);
+            }
+        }
+        cluster.start_all();
         let options = options(&clients, &clients.issue("client", &CertificateOptions::default()));
-        Secured { processes, endpoints: endpoints.join(","), options, clients, dir, _turn: turn }
+        Secured { cluster, options, clients, dir }
     }
 
     /// Our own client, with these options for TLS.
     fn quorate(&self, options: &[String], arguments: &[&str]) -> Output {
+        let endpoints = self.cluster.endpoints();
         let mut all: Vec<&str> = arguments.to_vec();
-        all.extend(["--endpoints", &self.endpoints]);
+        all.extend(["--endpoints", &endpoints]);
         all.extend(options.iter().map(String::as_str));
         run(&all)
     }
@@ -73,13 +62,13 @@ fn said(output: &Output) -> String {
 
 #[test]
 fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
-    let secured = Secured::start();
+    let mut secured = Secured::start();
     let good = &secured.options;
     let put = secured.quorate(good, &["kv", "put", "greeting", "hello", "--timeout", "20s"]);
     assert!(put.status.success(), "{}", said(&put));
     let get = secured.quorate(good, &["kv", "get", "greeting"]);
     assert!(said(&get).contains("hello"), "{}", said(&get));
-    let first = secured.endpoints.split(',').next().unwrap();
+    let first = secured.cluster.endpoint(0);
     let status =
         run(&[&["status", "--endpoints", first], &good.iter().map(String::as_str).collect::<Vec<_>>()[..]]
             .concat());
@@ -95,15 +84,15 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
         assert_eq!(get.status.code(), Some(3), "{bad:?}: {}", said(&get));
     }
     etcdctl(&secured);
-    for process in secured.processes {
-        assert!(process.terminate().success());
+    for node in secured.cluster.iter_mut() {
+        assert!(node.terminate().success());
     }
 }
 
 fn etcdctl(secured: &Secured) {
     let command = |arguments: &[&str]| {
         let endpoints: Vec<String> =
-            secured.endpoints.split(',').map(|endpoint| format!("https://{endpoint}")).collect();
+            secured.cluster.endpoints().split(',').map(|endpoint| format!("https://{endpoint}")).collect();
         let mut command = Command::new("etcdctl");
         command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoints.join(",")]).args(&secured.options);
         command.args(arguments).output()

@@ -45,6 +45,8 @@ fn clients_connect_over_sockets_beside_tcp() {
     assert!(run(&["kv", "get", "a", "--endpoints", &tcp]).status.success());
     if Etcdctl::is_installed() {
         Etcdctl::new(url.clone()).check(&["get", "a"], "a\n1\n");
+    } else {
+        quorate_processes::skip("etcdctl is not installed");
     }
 
     // Both kinds of Redis clients are in one list.

@@ -1,6 +1,6 @@
 //! `quorate up` and related commands, as a first-time user runs them.
 
-use crate::process::{self, Process, free_address, run, start, survey, take_turn};
+use crate::process::{self, Process, free_address, run, start, survey, take_turn, wait_until};
 use quorate_health::NodeStatus;
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -50,6 +50,11 @@ fn up(dir: &Path, arguments: &str) -> (Process, String) {
     (process, greeting)
 }
 
+/// An address for `up`, whose nodes also take the next ports. These tests ask for at most five nodes.
+fn first_address() -> String {
+    format!("127.0.0.1:{}", quorate_processes::free_ports(5).unwrap())
+}
+
 fn port(address: &str) -> &str {
     address.split_once(':').unwrap().1
 }
@@ -59,7 +64,7 @@ fn up_resumes_its_data_and_guards_it() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data").to_str().unwrap().to_owned();
-    let endpoint = free_address();
+    let endpoint = first_address();
     let arguments = format!("--port {} --data {data}", port(&endpoint));
     let keyspaces = dir.path().join("orders.toml");
     std::fs::write(&keyspaces, "[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n").unwrap();
@@ -70,7 +75,7 @@ fn up_resumes_its_data_and_guards_it() {
     printed(&format!("kv put greeting hello --endpoints {endpoint} --keyspace orders"));
     check_status(&endpoint);
 
-    refused(&format!("up --port {} --data {data}", port(&free_address())), "in use by another `quorate up`");
+    refused(&format!("up --port {} --data {data}", port(&first_address())), "in use by another `quorate up`");
     let beside = dir.path().join("beside");
     refused(
         &format!("up --port {} --data {}", port(&endpoint), beside.display()),
@@ -100,7 +105,7 @@ fn check_backup(endpoint: &str, dir: &Path) {
     let saved = printed_in(dir, &format!("snapshot save --all backup --json --endpoints {endpoint}"));
     let saved: Value = serde_json::from_str(&saved).unwrap();
     let names: Vec<&str> =
-        saved.as_array().unwrap().iter().filter_map(|one| one["keyspace"].as_str()).collect();
+        saved.as_array().unwrap().iter().filter_map(|file| file["keyspace"].as_str()).collect();
     assert_eq!(names, ["default", "orders", "redis"]);
     let node = format!("--data restored --cluster n1={peer} --cluster-token other");
     printed_in(dir, &format!("snapshot restore backup {node}"));
@@ -111,26 +116,21 @@ fn check_backup(endpoint: &str, dir: &Path) {
         "serve {node} --cluster-state existing --join {peer} --listen-client {client} --listen-redis {redis}"
     );
     let mut process = start(&serve.split(' ').collect::<Vec<_>>(), &dir.join("restored.log"));
-    process.wait_for("ready");
+    process.wait_for("ready: ");
     assert!(printed(&format!("kv get greeting --endpoints {client} --keyspace orders")).contains("hello"));
     assert!(printed(&format!("kv get place --endpoints {client}")).contains("here"));
     assert_eq!(redis_response(&redis, "SELECT 1\r\nGET k\r\n"), "+OK\r\n$1\r\nv\r\n+OK\r\n");
     let elsewhere = quorate(&format!("kv get greeting --endpoints {client}"));
     assert!(String::from_utf8_lossy(&elsewhere.stderr).contains("key 'greeting' does not exist"));
     let records_members = || survey(&client).statuses().any(|status| status.cluster_version > 0);
-    assert!((0..600).any(|_| records_members() || wait()), "without the list, members cannot be changed");
+    wait_until("the node records its members, so that they can be changed", records_members);
     assert!(process.terminate().success());
-}
-
-/// Waits a moment. Returns false.
-fn wait() -> bool {
-    std::thread::sleep(std::time::Duration::from_millis(50));
-    false
 }
 
 fn check_status(endpoint: &str) {
     let survey = survey(endpoint);
-    let nodes: Vec<&NodeStatus> = survey.endpoints.iter().filter_map(|of| of.status.as_ref()).collect();
+    let nodes: Vec<&NodeStatus> =
+        survey.endpoints.iter().filter_map(|endpoint| endpoint.status.as_ref()).collect();
     assert_eq!(nodes.len(), 3, "one endpoint leads to all nodes: {survey:#?}");
     let replicas = nodes.iter().filter_map(|node| node.keyspaces[0].shards[0].replica.as_ref());
     assert_eq!(replicas.filter(|replica| replica.is_leader()).count(), 1, "{survey:#?}");
@@ -161,8 +161,8 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("quorate-data").to_str().unwrap().to_owned();
-    // Three nodes take three ports from the first one on.
-    let [endpoint, _, _, redis] = std::array::from_fn(|_| free_address());
+    let endpoint = first_address();
+    let redis = first_address();
     let (mut process, _) = up(
         dir.path(),
         &format!("--processes --port {} --redis-port {} --data {data}", port(&endpoint), port(&redis)),
@@ -209,8 +209,8 @@ fn redis_response(node: &str, lines: &str) -> String {
 fn followers_may_send_redis_clients_to_the_leader() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    // Three nodes take three ports from the first one on.
-    let [endpoint, _, _, redis] = std::array::from_fn(|_| free_address());
+    let endpoint = first_address();
+    let redis = first_address();
     let ports = format!("--port {} --redis-port {}", port(&endpoint), port(&redis));
     let (process, greeting) = up(dir.path(), &format!("--ephemeral --redis-followers redirect {ports}"));
     let after = |line: &str| Some(line.split_once("Redis clients ")?.1.split(' ').next()?.to_owned());
