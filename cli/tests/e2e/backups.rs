@@ -145,7 +145,8 @@ fn restore_cluster(base: &str, at: &str) {
             said(format!("backup restore-cluster {base}/bucket --at {at} --key-file {base}/{key} {node}"));
         assert!(text.contains(expect), "{text}");
     }
-    let (clients, redis) = (free_address(), free_address());
+    let clients = free_address();
+    let redis = free_address();
     let serve = format!("serve {node} --listen-client {clients} --listen-redis {redis}");
     let mut process = start(&serve.split(' ').collect::<Vec<_>>(), Path::new(&format!("{base}/log")));
     process.wait_for("ready: ");

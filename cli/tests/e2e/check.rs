@@ -67,7 +67,8 @@ fn exit_codes_tell_how_it_ended() {
 #[test]
 fn the_worst_of_several_files_counts() {
     let dir = tempfile::tempdir().unwrap();
-    let (good, stale) = (file(&dir, "good.edn", GOOD), file(&dir, "stale.edn", STALE));
+    let good = file(&dir, "good.edn", GOOD);
+    let stale = file(&dir, "stale.edn", STALE);
     let (code, text) = code_and_text(&check(&[good.to_str().unwrap(), stale.to_str().unwrap()], ""));
     assert_eq!((code, text.lines().count()), (1, 2), "{text}");
 }

@@ -35,12 +35,14 @@ fn matrix() -> String {
 #[test]
 fn metrics_name_the_saturated_resource() {
     let _turn = take_turn();
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let write = |name: &str, text: String| {
         std::fs::write(dir.path().join(name), text).unwrap();
         dir.path().join(name).to_str().unwrap().to_owned()
     };
-    let (traces, metrics) = (write("traces", traces().to_string()), write("metrics", matrix()));
+    let traces = write("traces", traces().to_string());
+    let metrics = write("metrics", matrix());
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
     runtime.spawn(quorate_http::serve(listener, 0, |request| {

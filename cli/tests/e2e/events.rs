@@ -39,7 +39,8 @@ fn start_cluster() -> Cluster {
 /// A server that accepts all requests. Its response is also an empty message of gRPC.
 pub async fn receiver() -> (String, Receiver<Request>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, (sender, requests)) = (listener.local_addr().unwrap().to_string(), channel());
+    let address = listener.local_addr().unwrap().to_string();
+    let (sender, requests) = channel();
     tokio::spawn(quorate_http::serve(listener, 1 << 20, move |request| {
         drop(sender.send(request));
         std::future::ready(http::Response::new(Full::new(Bytes::from_static(&[0; 5]))))
@@ -79,7 +80,8 @@ pub fn spans(exports: &Receiver<Request>) -> BTreeMap<u64, (String, u64)> {
 fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     let _turn = take_turn();
     let Some(database) = quorate_processes::postgres_database() else { return };
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = dir.path();
     let cluster = start_cluster();
     let authority = Authority::new(dir, "pki");
@@ -89,8 +91,8 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     for (name, content) in [("trusted.pem", &trusted[..]), ("password", PASSWORD), ("key", SIGNING_KEY)] {
         write(dir.join(name), content).unwrap();
     }
-    let ((collector, exports), (service, requests)) =
-        (runtime.block_on(receiver()), runtime.block_on(receiver()));
+    let (collector, exports) = runtime.block_on(receiver());
+    let (service, requests) = runtime.block_on(receiver());
     let service = runtime.block_on(with_tls(service, &server));
     let succeed = |line: String| {
         let mut command = quorate();
@@ -145,7 +147,8 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
 }
 
 pub fn check_signature(request: &Request) {
-    let (headers, mut expect) = (request.headers(), Request::new(request.body().clone()));
+    let headers = request.headers();
+    let mut expect = Request::new(request.body().clone());
     let unix_s = headers["webhook-timestamp"].to_str().unwrap().parse().unwrap();
     SIGNING_KEY.parse::<Signer>().unwrap().sign(&mut expect, headers["webhook-id"].clone(), unix_s);
     assert_eq!(headers["webhook-signature"], expect.headers()["webhook-signature"]);

@@ -126,8 +126,8 @@ async fn write_until_it_fails(client: &Client, history: &History) -> String {
     let mut caller = history.caller("writer", client.clone());
     let mut has_failed = false;
     for number in 0..MAX_WRITES {
-        let (key, mut value) =
-            (format!("{RECORDED}{number:06}"), format!("{number:06}").repeat(VALUE_LEN_BYTES / 6 + 1));
+        let key = format!("{RECORDED}{number:06}");
+        let mut value = format!("{number:06}").repeat(VALUE_LEN_BYTES / 6 + 1);
         value.truncate(VALUE_LEN_BYTES);
         match caller.put(&key, &value).await {
             Err(error) if has_failed => return error.to_string(),

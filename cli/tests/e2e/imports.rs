@@ -132,7 +132,8 @@ fn current_servers_are_imported_into_shards() {
         ["XADD stream IDMP producer message * a 1", "XNACK stream group FATAL IDS 1 1-1", "DELEX gone"];
     for (server, own) in [(Server::reference(&[]), &of_redis[..]), (Server::valkey(), &["DELIFEQ gone 1"])] {
         let Some(server) = server else { continue };
-        let (dir, mut source) = (tempfile::tempdir().unwrap(), server.connect(Protocol::Resp2));
+        let dir = tempfile::tempdir().unwrap();
+        let mut source = server.connect(Protocol::Resp2);
         let fields: Vec<String> = (0..1_200).map(|number| format!("f{number} {number}")).collect();
         for line in [
             &format!("HSETEX large PXAT 4102444800000 FIELDS 1200 {}", fields.join(" ")),

@@ -114,7 +114,8 @@ fn refusals_change_nothing(cluster: &Cluster) {
 
 fn apply(cluster: &Cluster) {
     let dir = tempfile::tempdir().unwrap();
-    let (file, before) = (dir.path().join("node.toml"), check(cluster, "list --toml", 0, ""));
+    let file = dir.path().join("node.toml");
+    let before = check(cluster, "list --toml", 0, "");
     let with_file = |text: &str| {
         std::fs::write(&file, text).unwrap();
         format!("apply {}", file.display())

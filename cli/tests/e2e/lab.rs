@@ -38,7 +38,8 @@ impl Lab {
     fn wait_until(&self, what: &str, is_shown: impl Fn(&Value) -> bool) -> Value {
         let mut socket = TcpStream::connect(&self.address).unwrap();
         write!(socket, "GET /lab/stream HTTP/1.1\r\nHost: {}\r\n\r\n", self.address).unwrap();
-        let (started, mut last) = (Instant::now(), Value::Null);
+        let started = Instant::now();
+        let mut last = Value::Null;
         for line in BufReader::new(socket).lines() {
             if let Some(event) = line.unwrap().strip_prefix("data: ") {
                 last = serde_json::from_str(event).unwrap();

@@ -106,7 +106,8 @@ async fn write(mut caller: Caller, writer: usize, shared: Arc<Shared>) {
         if shared.stop.load(Ordering::SeqCst) {
             break;
         }
-        let (key, value) = (format!("{RECORDED}once/{writer}/{turn:08}"), format!("{writer}-{turn}"));
+        let key = format!("{RECORDED}once/{writer}/{turn:08}");
+        let value = format!("{writer}-{turn}");
         for (key, value) in [(key, value), (register(writer), turn.to_string())] {
             if caller.put(&key, &value).await.is_ok() {
                 shared.writes_done.fetch_add(1, Ordering::SeqCst);

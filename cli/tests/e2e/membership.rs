@@ -62,7 +62,8 @@ impl Growing {
     async fn replace(&mut self, dead: &str) {
         let peer = self.nodes.add().addresses.peer.clone();
         let endpoints = self.nodes.started_endpoints();
-        let (new, same) = (format!("http://{peer}"), format!("https://{peer}/"));
+        let new = format!("http://{peer}");
+        let same = format!("https://{peer}/");
         let taken = format!("https://{}", self.nodes[self.running()[0]].addresses.peer);
         self.member(&["replace", dead, &taken], false, "is already a member");
         self.member(&["add", &taken], false, "is already a member");
@@ -137,10 +138,14 @@ struct Writer {
 impl Writer {
     fn start(cluster: &Growing) -> Self {
         let client = Arc::new(tokio::sync::Mutex::new(cluster.client()));
-        let (stop, longest_gap_ms) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (own, stopped, gap) = (client.clone(), stop.clone(), longest_gap_ms.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let longest_gap_ms = Arc::new(AtomicU64::new(0));
+        let own = client.clone();
+        let stopped = stop.clone();
+        let gap = longest_gap_ms.clone();
         let task = tokio::spawn(async move {
-            let (mut done, mut last) = (Vec::new(), Instant::now());
+            let mut done = Vec::new();
+            let mut last = Instant::now();
             for number in 1_u64.. {
                 if stopped.load(Ordering::SeqCst) {
                     break;

@@ -15,7 +15,8 @@ const BUFFER_LEN_BYTES: usize = 16 << 10;
 /// connection.
 async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicBool>) {
     while let Ok((client, _)) = listener.accept().await {
-        let (server, lose) = (server.clone(), lose.clone());
+        let server = server.clone();
+        let lose = lose.clone();
         tokio::spawn(async move {
             let server = TcpStream::connect(server).await.unwrap();
             let (mut from_client, mut to_client) = client.into_split();

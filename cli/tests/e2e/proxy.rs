@@ -23,7 +23,8 @@ use std::time::Duration;
 /// A service that responds with this status, and the number of requests that it got.
 pub fn counting_service(status: &'static str) -> (String, Arc<AtomicU32>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, count) = (listener.local_addr().unwrap().to_string(), Arc::new(AtomicU32::new(0)));
+    let address = listener.local_addr().unwrap().to_string();
+    let count = Arc::new(AtomicU32::new(0));
     let counter = count.clone();
     std::thread::spawn(move || {
         for mut socket in listener.incoming().map_while(Result::ok) {
@@ -89,10 +90,13 @@ fn store() -> Cluster {
 #[test]
 fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     let _turn = take_turn();
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let (cluster, clients) = (store(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let cluster = store();
+    let clients = free_address();
     let (service, count) = counting_service("201 Created");
-    let (file, password) = (dir.path().join("gateway.toml"), dir.path().join("password"));
+    let file = dir.path().join("gateway.toml");
+    let password = dir.path().join("password");
     let store = cluster.endpoint(0);
     let ca = cluster.ca_file().display().to_string();
     let password_file = password.display();
@@ -141,7 +145,8 @@ fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     let spans = spans(&exports);
     let named =
         |name: &str| spans.iter().find(|(_, span)| span.0 == name).map(|(id, span)| (*id, span.1)).unwrap();
-    let ((request, client), (_, parent)) = (named("gateway request"), named("gateway attempt"));
+    let (request, client) = named("gateway request");
+    let (_, parent) = named("gateway attempt");
     assert!(
         spans.len() == 2 && parent == request && TRACEPARENT.contains(&format!("{client:016x}")),
         "{spans:?}"

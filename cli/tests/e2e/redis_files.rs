@@ -146,7 +146,8 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
     let level = "'linearizable'\nshards = 8\ndurability = 'memory'";
     let (_old, clients, address) = start_carts("old", level);
     let (_new, _, new_address) = start_carts("new", level);
-    let (mut old, mut new) = (open(&address), open(&new_address));
+    let mut old = open(&address);
+    let mut new = open(&new_address);
     // Cross-shard transactions work once the node has reported which cluster version it supports.
     for connection in [&mut old, &mut new] {
         let set = ["MSET", "a", "0", "b", "0", "c", "0"].map(Bytes::from);

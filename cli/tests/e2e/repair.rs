@@ -37,7 +37,8 @@ fn create(cluster: &Cluster, level: &str, database: u16) {
 #[test]
 fn the_shards_of_a_dead_node_are_copied_and_come_back() {
     let mut cluster = Cluster::start(&launcher().nodes(4).flags(&["--repair-after", "2s"]));
-    let (keyspaces, dead) = ([("linearizable", 1), ("eventual", 2)], ["n4".to_owned()]);
+    let keyspaces = [("linearizable", 1), ("eventual", 2)];
+    let dead = ["n4".to_owned()];
     for (level, database) in keyspaces {
         create(&cluster, level, database);
         (0..32).for_each(|key| expect(&cluster, 0, database, &format!("SET {key} kept"), "OK"));
@@ -122,7 +123,8 @@ fn shards_continue_from_a_stale_copy_or_empty() {
 /// Saves all keyspaces from one node. Returns the file of one of them, and the note on what is missing.
 fn partial_backup(cluster: &Cluster, at: usize, keyspace: &str, expect: &str) -> (Vec<u8>, String) {
     let dir = tempfile::tempdir().unwrap();
-    let (whole, partial) = (dir.path().join("backup"), dir.path().join("backup.partial"));
+    let whole = dir.path().join("backup");
+    let partial = dir.path().join("backup.partial");
     let output =
         run(&["snapshot", "save", "--all", whole.to_str().unwrap(), "--endpoints", cluster.endpoint(at)]);
     let text = String::from_utf8(output.stderr).unwrap();
@@ -161,7 +163,8 @@ fn the_last_of_three_nodes_saves_its_replicas() {
     (0..2).for_each(|node| cluster[node].kill());
     // The node does not know yet that the others are down.
     let dir = tempfile::tempdir().unwrap();
-    let (file, endpoint) = (dir.path().join("whole.rdb"), cluster.endpoint(2));
+    let file = dir.path().join("whole.rdb");
+    let endpoint = cluster.endpoint(2);
     let output =
         run(&["snapshot", "save", file.to_str().unwrap(), "--keyspace", "whole", "--endpoints", endpoint]);
     assert!(file.with_extension("rdb.partial").exists(), "{output:?}");

@@ -81,15 +81,18 @@ fn ancestors(request: &Request, spans: &BTreeMap<u64, (String, u64)>) -> Vec<Str
 fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     let _turn = take_turn();
     let Some(database) = quorate_processes::postgres_database() else { return };
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let (dir, authority) = (dir.path(), Authority::new(dir.path(), "services"));
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = dir.path();
+    let authority = Authority::new(dir, "services");
     let server = side(Some(authority.issue("service", &CertificateOptions::default())), &authority);
     authority.issue("client", &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() });
     let [(collector, exports), (service, charges), (mailer, mails)] =
         [(); 3].map(|()| runtime.block_on(receiver()));
     std::fs::copy(&authority.file, dir.join("trusted.pem")).unwrap();
     let cluster = start_cluster(dir, &runtime.block_on(with_tls(service, &server)), &collector);
-    let (front, config) = (free_address(), dir.join("gateway.toml"));
+    let front = free_address();
+    let config = dir.join("gateway.toml");
     let upstream = format!("hosts = ['{}'], tls.ca = '{}'", cluster.endpoint(0), cluster.ca_file().display());
     write(
         &config,
@@ -155,7 +158,8 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     assert_eq!((mail.uri().path(), charges.try_iter().count()), (&*format!("/{AMOUNT}"), 0));
 
     assert!(gateway.terminate().success());
-    let (mut found, until) = (BTreeMap::new(), Instant::now() + TIMEOUT);
+    let mut found = BTreeMap::new();
+    let until = Instant::now() + TIMEOUT;
     let expect = ["process", "saga step", "saga start", "gateway attempt", "gateway request"];
     let has_reply = |found: &BTreeMap<u64, (String, u64)>| {
         let name = |id: &u64| found.get(id).map(|(name, _)| name.as_str());
@@ -179,7 +183,8 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
 #[test]
 fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     let _turn = take_turn();
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::prepare(&secured());
     let ca = cluster.ca_file();
     let file = dir.path().join("credentials.toml");

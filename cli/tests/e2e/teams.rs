@@ -70,7 +70,8 @@ impl Redis {
 
 pub fn client(cluster: &Cluster, user: &str) -> Client {
     let mut config = Config::new(cluster.endpoints().split(',').map(str::to_owned));
-    (config.user, config.timeout) = (Some(User { name: user.into(), password: "pw".into() }), TIMEOUT);
+    config.user = Some(User { name: user.into(), password: "pw".into() });
+    config.timeout = TIMEOUT;
     Client::connect(config).unwrap()
 }
 
@@ -129,7 +130,8 @@ fn scripts(cluster: &Cluster) {
     root(cluster, "role add app");
     root(cluster, "role grant app readwrite --prefix app/");
     root(cluster, "user add app:pw --home jobs --role app");
-    let (mut app, mut admin) = (Redis::log_in(cluster, 0, "app"), Redis::log_in(cluster, 1, "root"));
+    let mut app = Redis::log_in(cluster, 0, "app");
+    let mut admin = Redis::log_in(cluster, 1, "root");
     admin.check("KEYSPACE jobs", "OK");
     admin.until("SET other secret-value", "OK");
     app.until("SCRIPT LOAD return~1", "Bulk");
@@ -206,7 +208,9 @@ fn copy_redis_data(cluster: &Cluster) {
     shop.check("LB.DROP b", "");
     let is_done = AtomicBool::new(false);
     let count = |mut redis: Redis| {
-        let (mut done, mut unknown, deadline) = (0, 0, Instant::now() + 5 * TIMEOUT);
+        let mut done = 0;
+        let mut unknown = 0;
+        let deadline = Instant::now() + 5 * TIMEOUT;
         while !is_done.load(Ordering::Relaxed) && Instant::now() < deadline {
             match redis.reply("INCR n") {
                 Reply::Error(text) => unknown += i64::from(text.starts_with(b"UNKNOWN")),

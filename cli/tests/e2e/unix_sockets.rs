@@ -13,7 +13,9 @@ fn clients_connect_over_sockets_beside_tcp() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let [etcd, redis] = ["etcd.sock", "redis.sock"].map(|name| dir.path().join(name));
-    let (url, tcp, redis_tcp) = (format!("unix://{}", etcd.display()), free_address(), free_address());
+    let url = format!("unix://{}", etcd.display());
+    let tcp = free_address();
+    let redis_tcp = free_address();
     let start = || {
         let mut command = quorate();
         command.current_dir(&dir).args(["serve", "--unix-socket-mode", "660"]);
@@ -53,7 +55,8 @@ fn clients_connect_over_sockets_beside_tcp() {
     let mut over_tcp = TcpStream::connect(&redis_tcp).unwrap();
     over_tcp.write_all(b"SET b 2\r\n").unwrap();
     over_tcp.read_exact(&mut [0; 5]).unwrap();
-    let (mut over_socket, mut replies) = (UnixStream::connect(&redis).unwrap(), String::new());
+    let mut over_socket = UnixStream::connect(&redis).unwrap();
+    let mut replies = String::new();
     over_socket.write_all(b"GET b\r\nCLIENT LIST\r\nQUIT\r\n").unwrap();
     over_socket.read_to_string(&mut replies).unwrap();
     assert!(replies.starts_with("$1\r\n2\r\n") && replies.contains(" addr=redis.sock:0 "), "{replies}");
@@ -68,8 +71,8 @@ fn clients_connect_over_sockets_beside_tcp() {
 fn etcds_command_line_has_sockets_and_ignores_the_variables_of_serve() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let (url, peers) =
-        (format!("unix://{}/etcd:0", dir.path().display()), format!("http://{}", free_address()));
+    let url = format!("unix://{}/etcd:0", dir.path().display());
+    let peers = format!("http://{}", free_address());
     let mut command = quorate();
     command.current_dir(&dir).env("QUORATE_CONFIG", "missing.toml").arg("etcd");
     command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);

@@ -88,7 +88,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 
 fn documents(root: &Path) -> Result<Vec<PathBuf>, String> {
     let failed = |source| format!("cannot list docs: {source}");
-    let (mut paths, mut dirs) = (vec![root.join("README.md")], vec![root.join("docs")]);
+    let mut paths = vec![root.join("README.md")];
+    let mut dirs = vec![root.join("docs")];
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir).map_err(failed)? {
             let path = entry.map_err(failed)?.path();

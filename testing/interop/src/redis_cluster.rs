@@ -50,7 +50,8 @@ pub struct Target {
 impl Target {
     /// Removes its options from the arguments, and returns the others.
     pub fn take(arguments: &[String]) -> (Target, Vec<String>) {
-        let (mut target, mut others) = (Target::default(), Vec::new());
+        let mut target = Target::default();
+        let mut others = Vec::new();
         let mut arguments = arguments.iter();
         while let Some(argument) = arguments.next() {
             match argument.as_str() {
@@ -181,7 +182,8 @@ impl RedisCluster {
             self.check_logs()?;
             if begun.elapsed() > READY_TIMEOUT {
                 let status = status(&self.binary, &self.client_address)?;
-                let (findings, keyspaces) = (&status["findings"], &status["keyspaces"]);
+                let findings = &status["findings"];
+                let keyspaces = &status["keyspaces"];
                 return Err(format!(
                     "the cluster is not ready after {READY_TIMEOUT:?}:\n{findings}\n{keyspaces}"
                 ));

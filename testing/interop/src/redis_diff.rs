@@ -97,12 +97,14 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
     }
     let seeds = || options.seed..options.seed + options.sequences;
     let total = options.sequences * PROTOCOLS.len() as u64;
-    let (mut compared, mut restarts, mut free) = (0, 0, BTreeMap::<String, u64>::new());
+    let mut compared = 0;
+    let mut restarts = 0;
+    let mut free = BTreeMap::<String, u64>::new();
     let runs = PROTOCOLS.into_iter().flat_map(|protocol| seeds().map(move |seed| (protocol, seed)));
     for (number, (protocol, seed)) in (1..).zip(runs) {
         let steps = sequence(seed);
-        let (mut theirs, mut ours) =
-            (redis.connect(protocol), Connection::open(endpoint.address(), protocol));
+        let mut theirs = redis.connect(protocol);
+        let mut ours = Connection::open(endpoint.address(), protocol);
         let mut pair = Pair::new(&mut theirs, protocol).beside(&mut ours);
         let outcome = pair.run_some(&steps[..RESTART_STEP]);
         if outcome.is_ok() && number * options.restarts >= (restarts + 1) * total {

@@ -19,7 +19,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     if !others.is_empty() {
         return Err("options: --binary FILE   test this binary (a new build)".to_owned());
     }
-    let (binary, redis) = (target.binary(root)?, start_redis()?);
+    let binary = target.binary(root)?;
+    let redis = start_redis()?;
     let libraries = redis_packages::install_smoke(root);
     let libraries =
         libraries.map_err(|error| skip(format!("the libraries cannot be installed: {error}"))).ok();

@@ -15,7 +15,8 @@ pub fn run(stage: &Stage<'_>, image: &Image, compose: &Path, file: &Path) -> Res
     let config: Value = serde_json::from_str(&config).map_err(|error| error.to_string())?;
     let services = config["services"].as_object().ok_or("the compose file has no services")?;
     image.set_hosts(&services.keys().cloned().enumerate().collect::<Vec<_>>())?;
-    let (mut nodes, mut health_checks) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut health_checks = Vec::new();
     for (network, (name, service)) in services.iter().enumerate() {
         let variables = service["environment"].as_object().into_iter().flatten();
         let environment = variables.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();

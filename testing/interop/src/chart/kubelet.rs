@@ -104,7 +104,8 @@ impl Kubelet {
     }
 
     fn advance(&self, pod: &Value, run: &mut Run) -> Result<(), String> {
-        let (spec, name) = (&pod["spec"], text(&pod["metadata"]["name"]));
+        let spec = &pod["spec"];
+        let name = text(&pod["metadata"]["name"]);
         if let Some(mut process) = run.process.take() {
             if !process.has_exited() {
                 run.process = Some(process);
@@ -144,8 +145,8 @@ impl Kubelet {
     fn container(&self, pod: &Value, spec: &Value, dir: &Path) -> Result<Container, String> {
         let mut container = Container { network: network_of(pod), ..Container::default() };
         for variable in items(&spec["env"]) {
-            let (secret, field) =
-                (&variable["valueFrom"]["secretKeyRef"], &variable["valueFrom"]["fieldRef"]);
+            let secret = &variable["valueFrom"]["secretKeyRef"];
+            let field = &variable["valueFrom"]["fieldRef"];
             let value = match text(&field["fieldPath"]).split('\'').collect::<Vec<_>>()[..] {
                 ["metadata.name"] => text(&pod["metadata"]["name"]).to_owned(),
                 ["metadata.labels[", label, "]"] => text(&pod["metadata"]["labels"][label]).to_owned(),
@@ -229,7 +230,8 @@ fn is_ready(pod: &Value, container: &Value) -> bool {
     let probe = &container["readinessProbe"]["httpGet"];
     let port = items(&container["ports"]).iter().find(|port| port["name"] == probe["port"]);
     port.is_none_or(|port| {
-        let (host, port) = (network::address(network_of(pod)), &port["containerPort"]);
+        let host = network::address(network_of(pod));
+        let port = &port["containerPort"];
         output(curl(&format!("http://{host}:{port}{}", text(&probe["path"]))).arg("-m2")).is_ok()
     })
 }
@@ -244,7 +246,8 @@ fn was_ready(pod: &Value) -> bool {
 fn hosts(services: &[Value], pods: &[Value]) -> Vec<(usize, String)> {
     let mut hosts = Vec::new();
     for service in services {
-        let (spec, name) = (&service["spec"], text(&service["metadata"]["name"]));
+        let spec = &service["spec"];
+        let name = text(&service["metadata"]["name"]);
         let domain = format!("{name}.{NAMESPACE}.svc.cluster.local");
         for pod in pods.iter().filter(|pod| was_ready(pod) || spec["publishNotReadyAddresses"] == true) {
             let mut selector = spec["selector"].as_object().into_iter().flatten();

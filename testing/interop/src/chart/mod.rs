@@ -74,7 +74,9 @@ fn inside(root: &Path, quorate: PathBuf) -> Result<(), String> {
 
 fn test(root: &Path, stage: &Stage<'_>, image: &Image) -> Result<(), String> {
     let [programs, helm, compose] = PACKAGES.map(|package| conda::install(root, package));
-    let (programs, helm, chart) = (programs?, helm?.join("helm"), root.join("packaging/helm/quorate"));
+    let programs = programs?;
+    let helm = helm?.join("helm");
+    let chart = root.join("packaging/helm/quorate");
     compose::run(stage, image, &compose?.join("docker-compose"), &root.join("packaging/compose.yaml"))?;
     lint(stage, &helm, &chart)?;
 

@@ -71,7 +71,8 @@ impl Block {
 /// # Errors
 /// The line number, and what is wrong with the comment.
 pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
-    let (mut found, mut run) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut run = None;
     let mut lines = text.lines().zip(1..);
     while let Some((text, line)) = lines.next() {
         if let Some(comment) = text.strip_prefix(COMMENT) {

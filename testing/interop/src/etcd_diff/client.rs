@@ -112,7 +112,8 @@ enum Stream {
 impl Running {
     fn start(mut child: Child) -> Running {
         let (sender, chunks) = mpsc::channel();
-        let (out, err) = (child.stdout.take(), child.stderr.take());
+        let out = child.stdout.take();
+        let err = child.stderr.take();
         out.into_iter().for_each(|pipe| forward(Stream::Out, pipe, sender.clone()));
         err.into_iter().for_each(|pipe| forward(Stream::Err, pipe, sender.clone()));
         Running { child, chunks, out: Vec::new(), err: Vec::new() }

@@ -94,7 +94,8 @@ impl JsonApi {
 
 /// Reads until the other side closes the connection, or is silent.
 fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let (mut all, mut chunk) = (Vec::new(), [0; 4096]);
+    let mut all = Vec::new();
+    let mut chunk = [0; 4096];
     loop {
         match stream.read(&mut chunk) {
             Ok(0) => return Ok(all),

@@ -27,7 +27,9 @@ impl Report {
 
     /// Compares the responses to the steps of a script, and prints those that differ unexpectedly.
     pub fn add(&mut self, title: &str, steps: &[Step], theirs: &[String], ours: &[String]) {
-        let (mut calls, mut known, mut unexpected) = (0, 0, 0);
+        let mut calls = 0;
+        let mut known = 0;
+        let mut unexpected = 0;
         for ((step, etcd), quorate) in steps.iter().zip(theirs).zip(ours) {
             calls += 1 + step.meanwhile.as_ref().map_or(0, Vec::len);
             let differs = etcd != quorate;

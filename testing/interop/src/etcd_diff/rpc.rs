@@ -123,7 +123,8 @@ impl Rpc {
         let mut grpc = self.grpc().await?;
         let (sender, outgoing) = mpsc::channel(QUEUE_MESSAGES);
         let (forward, incoming) = mpsc::channel(QUEUE_MESSAGES);
-        let (path, codec) = (path(method)?, Dynamic { response: method.output() });
+        let path = path(method)?;
+        let codec = Dynamic { response: method.output() };
         let (metadata, extensions, first) = request.into_parts();
         let request = Request::from_parts(metadata, extensions, ReceiverStream::new(outgoing));
         sender.try_send(first).map_err(|_| "a new queue is full".to_owned())?;

@@ -34,7 +34,9 @@ pub struct Invocation {
 /// # Panics
 /// If an indented line does not belong to a request, a quote is open, or a count is not a number.
 pub fn parse(text: &str) -> Vec<Step> {
-    let (mut steps, mut section, mut known) = (Vec::new(), String::new(), None::<(String, bool)>);
+    let mut steps = Vec::new();
+    let mut section = String::new();
+    let mut known = None::<(String, bool)>;
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {
         if line.is_empty() || line.starts_with('#') {
@@ -92,7 +94,8 @@ fn words(text: &str) -> Vec<String> {
 }
 
 fn word(rest: &mut Peekable<Chars<'_>>) -> String {
-    let (mut word, mut is_quoted) = (String::new(), false);
+    let mut word = String::new();
+    let mut is_quoted = false;
     while let Some(char) = rest.next_if(|char| is_quoted || *char != ' ') {
         if char == '\'' {
             is_quoted = !is_quoted;

@@ -95,8 +95,8 @@ pub fn start_api<'a>(stage: &Stage<'_>, programs: &'a Path) -> Result<(Client<'a
     let address = free_address();
     let file = |name: &str, text: &str| write(&stage.dir.join(name), text);
     let key = KeyPair::generate().map_err(|source| format!("cannot create a key: {source}"))?;
-    let (private, public) =
-        (file("key.pem", &key.serialize_pem())?, file("public.pem", &key.public_key_pem())?);
+    let private = file("key.pem", &key.serialize_pem())?;
+    let public = file("public.pem", &key.public_key_pem())?;
     let tokens = file("tokens", &format!("{TOKEN},admin,admin,system:masters\n"))?;
     let config = format!(
         "{{apiVersion: v1, kind: Config, current-context: c, contexts: [{{name: c, context: {{cluster: c, user: u}}}}], \

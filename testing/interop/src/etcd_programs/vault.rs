@@ -25,7 +25,8 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
     let secrets: serde_json::Value =
         serde_json::from_str(&initialized).map_err(|source| format!("`vault operator init`: {source}"))?;
     let text = |value: &serde_json::Value| value.as_str().map(str::to_owned).ok_or("Vault returned no key");
-    let (key, token) = (text(&secrets["unseal_keys_b64"][0])?, text(&secrets["root_token"])?);
+    let key = text(&secrets["unseal_keys_b64"][0])?;
+    let token = text(&secrets["root_token"])?;
     let unseal = format!("operator unseal {key}");
     check("it is unsealed", || vault(&active, "", &unseal))?;
     check("and enables a secrets engine", || vault(&active, &token, "secrets enable -path=kv kv"))?;

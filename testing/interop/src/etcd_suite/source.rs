@@ -11,7 +11,8 @@ use std::{fs, io};
 /// # Errors
 /// What could not be fetched or written.
 pub(super) fn fetch(dir: &Path) -> Result<PathBuf, String> {
-    let (throwaway, suite) = (dir.join("fetch"), dir.join("suite"));
+    let throwaway = dir.join("fetch");
+    let suite = dir.join("suite");
     empty_dir(&throwaway)?;
     empty_dir(&suite)?;
     let manifest = format!(

@@ -90,8 +90,10 @@ async fn cut_all(members: &Members) -> Result<(), String> {
         let [etcd, redis] = load(members, BROKEN_FOR).await?;
         network::partition(&[], NODES)?;
         let [one, other] = load(members, REPAIRED_FOR).await?;
-        let (after, failures) = (one.and(other), etcd.and(redis).and(one).and(other).failures);
-        let (arrow, (from, to)) = (if links.len() == 1 { "→" } else { "↔" }, links[0]);
+        let after = one.and(other);
+        let failures = etcd.and(redis).and(one).and(other).failures;
+        let arrow = if links.len() == 1 { "→" } else { "↔" };
+        let (from, to) = links[0];
         let [etcd, redis, after] = [etcd, redis, after].map(|waits| waits.longest);
         println!(
             "| n{} {arrow} n{} | {etcd:.1?} | {redis:.1?} | {failures} | {after:.1?} |",
@@ -109,7 +111,8 @@ async fn cut_all(members: &Members) -> Result<(), String> {
 
 /// Runs the clients of all nodes. Returns the results of the etcd clients and of the Redis clients.
 async fn load(members: &Members, duration: Duration) -> Result<[Waits; 2], String> {
-    let (until, mut clients) = (Instant::now() + duration, Vec::new());
+    let until = Instant::now() + duration;
+    let mut clients = Vec::new();
     for (at, endpoint) in members.endpoints().into_iter().enumerate() {
         let etcd = Client::connect(Config::new([endpoint])).map_err(|error| error.to_string())?;
         let mut redis = Connection::open(&format!("{}:{REDIS_PORT}", address(at)), CALL_TIMEOUT).await?;
@@ -130,7 +133,8 @@ async fn load(members: &Members, duration: Duration) -> Result<[Waits; 2], Strin
 }
 
 async fn repeat(until: Instant, mut request: impl AsyncFnMut() -> bool) -> Waits {
-    let (mut waits, mut since) = (Waits::default(), Instant::now());
+    let mut waits = Waits::default();
+    let mut since = Instant::now();
     while Instant::now() < until {
         let is_ok = request().await;
         waits = waits.and(Waits { longest: since.elapsed(), failures: u64::from(!is_ok) });

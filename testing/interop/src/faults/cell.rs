@@ -120,7 +120,8 @@ impl Plan {
         let lost = members.lost();
         drop(members);
 
-        (cell.write_count, cell.longest_gap) = (scene.write_count(), ended.longest_gap);
+        cell.write_count = scene.write_count();
+        cell.longest_gap = ended.longest_gap;
         let history = scene.recorder().snapshot();
         cell.op_count = history.ops.len();
         let path = dir.join("history.jsonl");
@@ -154,7 +155,8 @@ impl Plan {
         run_name: &str,
     ) -> Result<Ended, String> {
         let load = {
-            let (scene, workload) = (Arc::clone(scene), self.workload);
+            let scene = Arc::clone(scene);
+            let workload = self.workload;
             let runtime = Handle::current();
             // On its own thread, because its future is not `Send`.
             tokio::task::spawn_blocking(move || runtime.block_on(workload.run(&scene)))

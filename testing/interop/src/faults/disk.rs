@@ -49,7 +49,8 @@ impl SlowDisk {
         let device = fs::metadata(dir)
             .map_err(|source| format!("cannot read the metadata of {}: {source}", dir.display()))?
             .dev();
-        let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
+        let major = (device >> 8) & 0xfff;
+        let minor = (device & 0xff) | ((device >> 12) & 0xfff00);
         let slow = SlowDisk { group: PathBuf::from(format!("{GROUPS}/{GROUP_NAME}{run_name}")) };
         let write = |file: &str, text: String| {
             fs::write(slow.group.join(file), text)

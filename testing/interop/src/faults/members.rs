@@ -98,7 +98,8 @@ impl Members {
             let mut responded = 0;
             for (at, endpoint) in self.endpoints().iter().enumerate() {
                 let mut config = Config::new([endpoint]);
-                (config.timeout, config.connect_timeout) = (STATUS_TIMEOUT, STATUS_TIMEOUT);
+                config.timeout = STATUS_TIMEOUT;
+                config.connect_timeout = STATUS_TIMEOUT;
                 let client = Client::connect(config).map_err(|error| error.to_string())?;
                 let Ok(status) = client.status().await else { continue };
                 responded += 1;

@@ -90,7 +90,8 @@ impl Scene {
         let mut gaps = self.gaps.hold();
         let now = Instant::now();
         gaps.longest = gaps.longest.max(now - gaps.last);
-        (gaps.last, gaps.count) = (now, gaps.count + 1);
+        gaps.last = now;
+        gaps.count += 1;
     }
 
     /// Starts measuring time.
@@ -184,7 +185,8 @@ pub fn certainly_did_nothing(error: &Error) -> bool {
 
 fn connect(endpoints: Vec<String>) -> Client {
     let mut config = Config::new(endpoints);
-    (config.timeout, config.connect_timeout) = (CALL_TIMEOUT, CONNECT_TIMEOUT);
+    config.timeout = CALL_TIMEOUT;
+    config.connect_timeout = CONNECT_TIMEOUT;
     config.exactly_once = false;
     Client::connect(config).expect("the endpoints are addresses that this program has made")
 }

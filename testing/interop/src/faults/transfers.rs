@@ -99,10 +99,12 @@ impl Load {
     pub fn start(node_count: usize) -> Result<Load, String> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
-        let (is_over, begun) = (AtomicBool::new(false), Mutex::new(Instant::now()));
+        let is_over = AtomicBool::new(false);
+        let begun = Mutex::new(Instant::now());
         let shared = Arc::new(Shared { node_count, is_over, begun, tally: Mutex::default() });
         let start = |(id, (job, pause_ms))| {
-            let (shared, counters) = (Arc::clone(&shared), vec![Counter::default(); COUNTERS]);
+            let shared = Arc::clone(&shared);
+            let counters = vec![Counter::default(); COUNTERS];
             let mut client = Client { id, job, shared, node: id, connection: None, counters };
             runtime.spawn(async move {
                 if let Err(violation) = client.run(Duration::from_millis(pause_ms)).await {
@@ -167,7 +169,8 @@ impl Client {
             match self.job {
                 Job::Increment => self.increment(counter, None).await?,
                 Job::Transfer => {
-                    let (from, amount) = (rng.below(ACCOUNTS), 1 + rng.below(100));
+                    let from = rng.below(ACCOUNTS);
+                    let amount = 1 + rng.below(100);
                     let to = (from + 1 + rng.below(ACCOUNTS - 1)) % ACCOUNTS;
                     let transfer = format!("DECRBY account:{from} {amount}\nINCRBY account:{to} {amount}");
                     self.increment(counter, Some(&transfer)).await?;
@@ -211,7 +214,9 @@ impl Client {
 
     /// Repeats a request until it succeeds. Returns the reply, and how many other attempts may have taken effect.
     async fn insist(&mut self, commands: &str) -> Result<(Reply, i64), String> {
-        let (begun, mut refused, mut unknown) = (Instant::now(), None, 0);
+        let begun = Instant::now();
+        let mut refused = None;
+        let mut unknown = 0;
         while begun.elapsed() < TIMEOUT {
             let Some(connection) = &mut self.connection else {
                 self.connect_to_next().await;

@@ -23,7 +23,8 @@ pub fn endpoint(at: usize) -> String {
 /// An etcd client of one node without TLS.
 pub fn client(at: usize) -> Client {
     let mut config = Config::new([endpoint(at)]);
-    (config.timeout, config.connect_timeout) = (TIMEOUT, CONNECT_TIMEOUT);
+    config.timeout = TIMEOUT;
+    config.connect_timeout = CONNECT_TIMEOUT;
     Client::connect(config).expect("the endpoint is an address")
 }
 

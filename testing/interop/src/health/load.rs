@@ -71,7 +71,8 @@ impl Load {
     pub fn etcd(&mut self, at: usize, len_bytes: usize) {
         let counts = Arc::clone(&self.counts);
         self.spawn(async move {
-            let (client, mut ticks) = (client(at), ticks());
+            let client = client(at);
+            let mut ticks = ticks();
             for step in (0..KEYS).cycle() {
                 ticks.tick().await;
                 counts.add(client.put(format!("key/{at}/{step}"), value(step, len_bytes)).await.is_ok(), 1);
@@ -82,9 +83,11 @@ impl Load {
 
     /// Starts a client of one node that sends `batch` Redis commands at once. `command` gets a growing number.
     pub fn redis(&mut self, api: &Api, at: usize, database: u8, batch: u64, command: fn(u64) -> String) {
-        let (api, counts) = (api.clone(), Arc::clone(&self.counts));
+        let api = api.clone();
+        let counts = Arc::clone(&self.counts);
         self.spawn(async move {
-            let (mut kept, mut ticks) = (None, ticks());
+            let mut kept = None;
+            let mut ticks = ticks();
             for step in 0..u64::MAX {
                 ticks.tick().await;
                 let mut lines: Vec<String> = (step * batch..(step + 1) * batch).map(command).collect();

@@ -83,7 +83,8 @@ fn run_table(options: &Options, passes: impl Fn(&[&str]) -> bool + Sync) -> Resu
         false => options.only.iter().any(|only| only == name),
     };
     let names: Vec<&str> = FAULTS.iter().map(|fault| fault.name).filter(is_chosen).collect();
-    let (waiting, failed) = (Mutex::new(names.iter().copied()), Mutex::new(Vec::new()));
+    let waiting = Mutex::new(names.iter().copied());
+    let failed = Mutex::new(Vec::new());
     let next = || waiting.hold().next();
     let mode: &[&str] = if options.is_smoke { &["--smoke"] } else { &[] };
     println!("{}", trial::row("fault", "appears", "ends", "finding"));

@@ -194,7 +194,8 @@ impl Nodes {
     /// Writes `count` etcd keys below `key/`.
     pub fn put(&self, count: u64, len_bytes: usize) -> Outcome {
         self.block_on(async {
-            let (client, mut writers) = (client(0), JoinSet::new());
+            let client = client(0);
+            let mut writers = JoinSet::new();
             for first in (0..count).step_by(KEYS_PER_WRITER as usize) {
                 let client = client.clone();
                 writers.spawn(async move {

@@ -473,8 +473,8 @@ fn block_expiry(nodes: &mut Nodes) -> Outcome {
     nodes.post("/v3/lease/grant", json!({ "ID": "1", "TTL": LEASE_TTL.as_secs().to_string() }))?;
     let due = Instant::now() + LEASE_TTL;
     for number in 0..30 {
-        let (key, value) =
-            (STANDARD.encode(format!("key/{number}")), STANDARD.encode(value(number, 200_000)));
+        let key = STANDARD.encode(format!("key/{number}"));
+        let value = STANDARD.encode(value(number, 200_000));
         nodes.post("/v3/kv/put", json!({ "key": key, "value": value, "lease": "1" }))?;
     }
     nodes.leave_free(0, 1)?;

@@ -66,7 +66,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     empty_dir(&data)?;
     output(Command::new(&binary).args(["init", "127.0.0.1", "--dir"]).arg(data.join("tls")))?;
     let brokers = Brokers::start(root, &libraries, &data)?;
-    let (credentials, [user, password]) = (data.join("credentials.toml"), LOGIN);
+    let credentials = data.join("credentials.toml");
+    let [user, password] = LOGIN;
     write(&credentials, format!("['*']\ncacert = 'tls/ca.pem'\nuser = '{user}'\npassword = '{password}'"))
         .map_err(|error| error.to_string())?;
     let launcher = Launcher::new(&binary).dir(data.join("nodes"));
@@ -188,7 +189,8 @@ impl Pipeline {
     }
 
     fn start_saga(&self, amount: usize, more: &[&str]) -> Result<String, String> {
-        let (input, id) = (json!({ "amount": amount }).to_string(), amount.to_string());
+        let input = json!({ "amount": amount }).to_string();
+        let id = amount.to_string();
         self.saga(&[&["start", "order", &input, "--id", &id], more].concat())
     }
 
@@ -211,9 +213,11 @@ impl Pipeline {
     }
 
     fn run_with_faults(&mut self) -> Result<(), String> {
-        let (mut relay, mut consumer) = (self.relay(&[]), self.consumer(&[]));
+        let mut relay = self.relay(&[]);
+        let mut consumer = self.consumer(&[]);
         for round in 0..ROUNDS {
-            let (first, half) = (round * SCORES, SCORES / 2);
+            let first = round * SCORES;
+            let half = SCORES / 2;
             self.sql(&format!(
                 "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
                  SELECT 'player', player, 'Scored', jsonb_build_object('player', player, 'score', score)
@@ -224,7 +228,8 @@ impl Pipeline {
                 // The first attempt can fail during an election.
                 self.start_saga(amount, &[]).or_else(|_| self.start_saga(amount, &[]))?;
             }
-            let (fault, lost) = (round % 4, round / 4 % 3 + 1);
+            let fault = round % 4;
+            let lost = round / 4 % 3 + 1;
             match fault {
                 0 => {
                     drop(relay);

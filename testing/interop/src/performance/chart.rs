@@ -13,7 +13,8 @@ const BAR_WIDTH: f64 = 215.0;
 
 /// The chart. A bar shows the median, and a thin line the range of all rounds.
 pub fn svg(results: &Results, section: &str, metric: &str) -> String {
-    let (loads, servers) = (results.loads(section), results.servers(section));
+    let loads = results.loads(section);
+    let servers = results.servers(section);
     let panel_height = ROW_HEIGHT * (servers.len() + 2) as f64;
     let height = TOP + panel_height * loads.len() as f64;
     let mut svg = format!(

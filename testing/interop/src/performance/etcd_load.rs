@@ -24,7 +24,8 @@ async fn main() -> Result<(), Failure> {
     let [workload, endpoints, connections, in_flight, duration_ms, keys, value_bytes] = &arguments[..] else {
         return Err("expected seven arguments".into());
     };
-    let (keys, value_bytes) = (keys.parse()?, value_bytes.parse()?);
+    let keys = keys.parse()?;
+    let value_bytes = value_bytes.parse()?;
     let mut clients = Vec::new();
     for endpoint in endpoints.split(',').cycle().take(connections.parse()?) {
         let mut client = Client::connect([endpoint], None).await?.kv_client();
@@ -32,7 +33,8 @@ async fn main() -> Result<(), Failure> {
         client.get("connect", None).await?;
         clients.extend(std::iter::repeat_n(client, in_flight.parse()?));
     }
-    let (started, count) = (Instant::now(), clients.len());
+    let started = Instant::now();
+    let count = clients.len();
     let end = started + Duration::from_millis(duration_ms.parse()?);
     let load = Load { is_put: workload == "put", keys, value_bytes, end };
     let spawn = |(at, client)| tokio::spawn(send(client, load, at * keys / count));

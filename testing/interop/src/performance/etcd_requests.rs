@@ -42,10 +42,13 @@ pub fn measure(session: &mut Session<'_>) -> Result<(), String> {
 }
 
 fn speed(session: &mut Session<'_>, system: System, name: &str) -> Result<(), String> {
-    let (programs, scale) = (session.programs, session.scale);
+    let programs = session.programs;
+    let scale = session.scale;
     let servers = Servers::start(system, &programs.binaries, session.data, 3)?;
-    let (all, pids) = (servers.endpoints(), servers.pids());
-    let (keys, duration_ms) = (scale.etcd_keys().to_string(), scale.etcd_load_ms.to_string());
+    let all = servers.endpoints();
+    let pids = servers.pids();
+    let keys = scale.etcd_keys().to_string();
+    let duration_ms = scale.etcd_load_ms.to_string();
     fill(session, &servers, scale.etcd_keys())?;
     for (load, request, count) in CLIENT_LOADS {
         // A request takes a longer path through a follower, so a single connection must not use a random server.
@@ -122,7 +125,8 @@ fn failover(session: &mut Session<'_>, system: System, name: &str, load: &str) -
 
 fn memory(session: &mut Session<'_>, system: System, name: &str) -> Result<(), String> {
     let servers = Servers::start(system, &session.programs.binaries, session.data, 1)?;
-    let (empty, keys) = (resident_bytes(&servers.pids())?, session.scale.stored_etcd_keys());
+    let empty = resident_bytes(&servers.pids())?;
+    let keys = session.scale.stored_etcd_keys();
     fill(session, &servers, keys)?;
     let full = resident_bytes(&servers.pids())?;
     let values = [(PER_ITEM, (full - empty) / keys as f64), (RESIDENT, full / MIB), (EMPTY, empty / MIB)];

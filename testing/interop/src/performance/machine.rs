@@ -18,7 +18,8 @@ const SYNCS: usize = 200;
 /// If the system does not report one of them.
 pub fn facts(dir: &Path) -> Result<Vec<Fact>, String> {
     let read = |path| fs::read_to_string(path).map_err(|source| format!("cannot read {path}: {source}"));
-    let (processors, kernel) = (read("/proc/cpuinfo")?, read("/proc/sys/kernel/osrelease")?);
+    let processors = read("/proc/cpuinfo")?;
+    let kernel = read("/proc/sys/kernel/osrelease")?;
     let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
     let memory_bytes = quorate_os::machine_memory_bytes().ok_or("cannot read the size of the memory")?;
     let file_system = output(Command::new("df").arg("--output=fstype").arg(dir))?;

@@ -16,7 +16,8 @@ const SECTIONS: [(&str, Option<&str>); 6] = [
 
 /// The page and its charts: their paths in the repository, and their texts.
 pub fn files(results: &Results) -> Vec<(String, String)> {
-    let (mut page, mut files) = (include_str!("template.txt").to_owned(), Vec::new());
+    let mut page = include_str!("template.txt").to_owned();
+    let mut files = Vec::new();
     let mut fill = |name: &str, text: &str| page = page.replace(&format!("{{{{{name}}}}}"), text.trim_end());
     results.facts().iter().for_each(|(name, text)| fill(name, text));
     fill("verdict", &verdict::tables(results));

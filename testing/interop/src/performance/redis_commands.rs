@@ -99,7 +99,8 @@ pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), St
 }
 
 fn start(session: &Session<'_>, name: &str, durability: Durability) -> Result<RedisServers, String> {
-    let (programs, dir) = (session.programs, session.data.join("speed"));
+    let programs = session.programs;
+    let dir = session.data.join("speed");
     match name {
         QUORATE => RedisServers::quorate(&programs.binaries.quorate, durability, &dir),
         VALKEY => RedisServers::peer(&programs.valkey, durability, &dir),

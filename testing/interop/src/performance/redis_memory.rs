@@ -68,8 +68,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         }
         _ => return Err(USAGE.to_owned()),
     };
-    let (valkey, dir) =
-        (conda::install(root, conda::VALKEY)?.join("valkey-server"), root.join("target/redis-memory"));
+    let valkey = conda::install(root, conda::VALKEY)?.join("valkey-server");
+    let dir = root.join("target/redis-memory");
     let mut all = Vec::new();
     for data in DATA_SETS.iter().filter(|data| filter.is_none_or(|part| data.name.contains(part))) {
         // Lists need a leader.
@@ -114,7 +114,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         let is_first = *name == "Valkey";
         valkey_bytes = if is_first { bytes } else { valkey_bytes };
         let [with_keys, left] = [full[at].0, deleted[at].0].map(|bytes| (bytes - empty[at].0) / MIB);
-        let (data, ratio) = (if is_first { data } else { "" }, bytes / valkey_bytes);
+        let data = if is_first { data } else { "" };
+        let ratio = bytes / valkey_bytes;
         println!("| {data} | {name} | {bytes:.0} | {ratio:.2} | {counted:.0} | {with_keys:.0} | {left:.0} |");
     }
     drop(all);

@@ -82,7 +82,8 @@ impl Results {
 
     pub fn summary(&self, key: Key<'_>) -> Option<Summary> {
         let (_, values) = self.series.iter().find(|(known, _)| *known == key)?;
-        let (min, max) = (values.iter().copied().reduce(f64::min)?, values.iter().copied().reduce(f64::max)?);
+        let min = values.iter().copied().reduce(f64::min)?;
+        let max = values.iter().copied().reduce(f64::max)?;
         Some(Summary { median: median(values), min, max })
     }
 

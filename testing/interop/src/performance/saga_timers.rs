@@ -49,7 +49,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [count] => count.parse().map_err(|_| USAGE)?,
         _ => return Err(USAGE.to_owned()),
     };
-    let (binary, dir) = (binary.map_or_else(|| build(root, "release"), Ok)?, root.join("target/saga-timers"));
+    let binary = binary.map_or_else(|| build(root, "release"), Ok)?;
+    let dir = root.join("target/saga-timers");
     empty_dir(&dir)?;
     let cluster = Launcher::new(binary).dir(&dir).start();
     let addresses = std::array::from_fn(|at| cluster[at].addresses.client.clone());
@@ -77,7 +78,8 @@ async fn measure(pids: &[u32], nodes: &[String; 3], waiting: u64) -> Result<(), 
     let each = |measure: fn(&[u32]) -> Result<f64, String>| {
         pids.chunks(1).map(measure).collect::<Result<Vec<_>, _>>()
     };
-    let (empty, started) = (each(resident_bytes)?, Instant::now());
+    let empty = each(resident_bytes)?;
+    let started = Instant::now();
     eprintln!("starting {waiting} sagas");
     start(nodes, "later", waiting, unix_time() + Duration::from_secs(2 * 86_400)).await?;
     println!(
@@ -87,10 +89,11 @@ async fn measure(pids: &[u32], nodes: &[String; 3], waiting: u64) -> Result<(), 
     sleep(IDLE).await;
     let before = each(cpu_us)?;
     sleep(IDLE).await;
-    let (after, full) = (each(cpu_us)?, each(resident_bytes)?);
+    let after = each(cpu_us)?;
+    let full = each(resident_bytes)?;
     for at in 0..pids.len() {
-        let (memory, cpu) =
-            ((full[at] - empty[at]) / MIB, (after[at] - before[at]) / IDLE.as_micros() as f64);
+        let memory = (full[at] - empty[at]) / MIB;
+        let cpu = (after[at] - before[at]) / IDLE.as_micros() as f64;
         println!(
             "  n{}: {memory:.0} MiB more than when it was empty, {:.1} % of a core",
             at + 1,
@@ -128,8 +131,8 @@ async fn measure(pids: &[u32], nodes: &[String; 3], waiting: u64) -> Result<(), 
 
 async fn service() -> Result<(String, Calls), String> {
     let address = free_address();
-    let (listener, calls) =
-        (TcpListener::bind(&address).await.map_err(|error| error.to_string())?, Calls::default());
+    let listener = TcpListener::bind(&address).await.map_err(|error| error.to_string())?;
+    let calls = Calls::default();
     let seen = calls.clone();
     tokio::spawn(quorate_http::serve(listener, 1 << 10, move |request| {
         seen.hold().entry(request.headers()["saga-id"].as_bytes().to_vec()).or_insert_with(unix_time);
@@ -140,9 +143,11 @@ async fn service() -> Result<(String, Calls), String> {
 
 /// Starts sagas that wait until the Unix time `at`, on all nodes.
 async fn start(nodes: &[String; 3], prefix: &'static str, count: u64, at: Duration) -> Result<(), String> {
-    let (client, mut clients) = (HttpClient::default(), JoinSet::new());
+    let client = HttpClient::default();
+    let mut clients = JoinSet::new();
     for first in 0..CLIENTS {
-        let (client, node) = (client.clone(), nodes[first as usize % nodes.len()].clone());
+        let client = client.clone();
+        let node = nodes[first as usize % nodes.len()].clone();
         clients.spawn(async move {
             for number in (first..count).step_by(CLIENTS as usize) {
                 let input = format!(
@@ -164,8 +169,8 @@ async fn start(nodes: &[String; 3], prefix: &'static str, count: u64, at: Durati
 
 /// Repeats a request until it succeeds.
 async fn send(client: &HttpClient, request: http::request::Builder, body: String) -> Result<Bytes, String> {
-    let (request, until) =
-        (request.body(Bytes::from(body)).map_err(|error| error.to_string())?, Instant::now() + TIMEOUT);
+    let request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
+    let until = Instant::now() + TIMEOUT;
     loop {
         match client.send(request.clone(), TIMEOUT, 1 << 20).await {
             Ok(response) if response.status().is_success() => return Ok(response.into_body()),

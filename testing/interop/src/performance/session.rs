@@ -101,7 +101,8 @@ impl<'a> Session<'a> {
         name: &str,
         measure: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        let (name, elapsed) = (format!("round {}, {name}", self.round + 1), self.started.elapsed());
+        let name = format!("round {}, {name}", self.round + 1);
+        let elapsed = self.started.elapsed();
         eprintln!("[{}:{:02}] {name}", elapsed.as_secs() / 60, elapsed.as_secs() % 60);
         if elapsed > TIME_LIMIT {
             self.results.fail(format!("{name}: skipped at the time limit"));

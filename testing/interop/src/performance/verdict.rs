@@ -76,7 +76,8 @@ pub fn compare(results: &Results, section: &str, load: &str, metric: &str) -> Op
     let summary = |server| results.summary([section, load, server, metric]);
     let is_better = |a: Summary, b: Summary| (a.median > b.median) == (metric == THROUGHPUT);
     let peers = results.servers(section).into_iter().filter(|server| *server != QUORATE).filter_map(summary);
-    let (own, peer) = (summary(QUORATE)?, peers.reduce(|a, b| if is_better(a, b) { a } else { b })?);
+    let own = summary(QUORATE)?;
+    let peer = peers.reduce(|a, b| if is_better(a, b) { a } else { b })?;
     let factor = own.median.max(peer.median) / own.median.min(peer.median);
     let overlaps = own.min <= peer.max && peer.min <= own.max;
     let outcome = match (overlaps || factor < CLEAR_FACTOR, is_better(own, peer)) {

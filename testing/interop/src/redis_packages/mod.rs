@@ -69,7 +69,8 @@ const USAGE: &str = "options:
 /// If something could not be prepared, or a library did not do its job.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (target, arguments) = Target::take(arguments);
-    let (dir, programs) = (root.join(DIR), root.join(PROGRAMS));
+    let dir = root.join(DIR);
+    let programs = root.join(PROGRAMS);
     let has_packages = match &arguments[..] {
         [] => true,
         [mode] if mode == "--cluster-clients" => false,

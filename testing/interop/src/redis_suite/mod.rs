@@ -41,8 +41,11 @@ const README: &str = include_str!("readme.py");
 /// If something could not be prepared, or the tests that failed unexpectedly.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (target, arguments) = Target::take(arguments);
-    let (mut address, mut source, mut is_library) = (None, None, false);
-    let (mut units, mut skipped) = (Vec::new(), Vec::new());
+    let mut address = None;
+    let mut source = None;
+    let mut is_library = false;
+    let mut units = Vec::new();
+    let mut skipped = Vec::new();
     let mut arguments = arguments.iter().map(String::as_str);
     let usage = || format!("{USAGE}\n{TARGET_USAGE}");
     while let Some(option) = arguments.next() {
@@ -70,8 +73,8 @@ fn run_library_tests(root: &Path, redis: &Server, endpoint: &Endpoint) -> Result
     suite.readme(endpoint.address())?;
     let mut wrong = Vec::new();
     for protocol in ["2", "3"] {
-        let (theirs, ours) =
-            (suite.test(redis.address(), protocol)?, suite.test(endpoint.address(), protocol)?);
+        let theirs = suite.test(redis.address(), protocol)?;
+        let ours = suite.test(endpoint.address(), protocol)?;
         println!("RESP{protocol}: {} tests pass with Redis, {} with Quorate", theirs.passed(), ours.passed());
         wrong.extend(judge(&theirs, &ours));
     }
@@ -86,7 +89,8 @@ struct Suite {
 
 impl Suite {
     fn fetch(dir: &Path) -> Result<Suite, String> {
-        let (environment, source) = (dir.join("environment"), dir.join(format!("{PACKAGE}-{VERSION}")));
+        let environment = dir.join("environment");
+        let source = dir.join(format!("{PACKAGE}-{VERSION}"));
         let python = environment.join("bin/python");
         let exact = format!("{PACKAGE}=={VERSION}");
         fs::create_dir_all(dir).map_err(|error| format!("cannot make {}: {error}", dir.display()))?;

@@ -74,7 +74,8 @@ const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-key
 /// # Errors
 /// If `apt-get` fails.
 pub fn fetch(root: &Path) -> Result<PathBuf, String> {
-    let (source, dir) = (root.join("target/redis-suite/valkey"), root.join("target/redis-suite/download"));
+    let source = root.join("target/redis-suite/valkey");
+    let dir = root.join("target/redis-suite/download");
     if source.exists() {
         return Ok(source);
     }
@@ -115,7 +116,8 @@ pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint)
     let source =
         &source.canonicalize().map_err(|error| format!("cannot find {}: {error}", source.display()))?;
     println!("| unit | Valkey | Quorate |\n|---|---:|---:|");
-    let (mut all, mut differences) = ([0; 2], Differences::new(endpoint.kind()));
+    let mut all = [0; 2];
+    let mut differences = Differences::new(endpoint.kind());
     for (number, unit) in units.iter().enumerate() {
         if number > 0 && number.is_multiple_of(UNITS_PER_RESTART) {
             endpoint.restart(number / UNITS_PER_RESTART)?;
@@ -156,7 +158,8 @@ fn run_unit(source: &Path, unit: &str, server: SocketAddr, skipped: &[&str]) -> 
     // A test that fails can leave this limit behind, and all later ones would fail.
     let args = ["CONFIG", "SET", "maxmemory", "0"].map(Bytes::from);
     Connection::open(server, Protocol::Resp2).send_request(&args);
-    let (host, port) = (server.ip().to_string(), server.port().to_string());
+    let host = server.ip().to_string();
+    let port = server.port().to_string();
     let mut command = Command::new(source.join("runtest"));
     command.args(["--host", &host, "--port", &port, "--single", unit, "--timeout", TEST_TIMEOUT_S]);
     // It listens 32 ports below this one. With the default, two runs on one machine would collide.

@@ -49,7 +49,9 @@ pub async fn run(binary: &Path, dir: &Path, length: Duration) -> Result<(), Stri
     let mut nodes = setup.start::<3>().await?;
     let clients = Clients::new(nodes.iter().map(|node| node.addresses.clone()).collect());
     let loads = load::start(&clients).await?;
-    let (begun, report, meters) = (Instant::now(), RefCell::default(), RefCell::default());
+    let begun = Instant::now();
+    let report = RefCell::default();
+    let meters = RefCell::default();
     let run = Run { dir, begun, clients, report, meters, bound_from: Cell::new(Some(begun)) };
     nodes.iter().for_each(|node| run.measure_from_now(node));
 
@@ -74,7 +76,8 @@ pub async fn run(binary: &Path, dir: &Path, length: Duration) -> Result<(), Stri
 
     let mut report = run.report.borrow_mut();
     report.failures.extend(failures);
-    let (verdict, loads) = (report.verdict(), run.clients.table());
+    let verdict = report.verdict();
+    let loads = run.clients.table();
     report.write(dir, if verdict.is_empty() { "Soak test: passed" } else { "Soak test: failed" }, &loads)?;
     println!("\n{loads}\n{}\nThe chart is in {}", report.trend_table(), dir.join("soak.html").display());
     if verdict.is_empty() { empty_dir(&setup.data_dir()) } else { Err(verdict.join("\n")) }
@@ -169,9 +172,11 @@ impl Run<'_> {
 
     /// Samples the running nodes, and checks their disks. Returns a summary.
     fn sample_all(&self) -> String {
-        let (at_s, disk_bound_mib) = (self.begun.elapsed().as_secs_f64(), (self.disk_bound() / MIB) as f64);
+        let at_s = self.begun.elapsed().as_secs_f64();
+        let disk_bound_mib = (self.disk_bound() / MIB) as f64;
         let is_bound = self.bound_from.get().is_some_and(|from| from <= Instant::now());
-        let (mut report, mut summary) = (self.report.borrow_mut(), String::new());
+        let mut report = self.report.borrow_mut();
+        let mut summary = String::new();
         for (node, (meter, data_dir)) in self.meters.borrow_mut().iter_mut() {
             let Some(values) = meter.measure(data_dir, self.clients.requests()) else { continue };
             let [disk, memory, _, _, cpu] = values;

@@ -100,8 +100,8 @@ fn block_on(test: impl Future<Output = Result<(), String>>) -> Result<(), String
     let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
     LocalSet::new().block_on(&runtime, async {
         let listen = |kind| signal(kind).map_err(|source| format!("cannot handle signals: {source}"));
-        let (mut interrupt, mut terminate) =
-            (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
         tokio::select! {
             biased;
             _ = interrupt.recv() => Err("interrupted".to_owned()),

@@ -78,7 +78,8 @@ impl Setup {
         addresses: Addresses,
         advertised: &str,
     ) -> Result<(Node, u64), String> {
-        let (client, url) = (member.client(), format!("http://{advertised}"));
+        let client = member.client();
+        let url = format!("http://{advertised}");
         let id = until("the new member is added", async || {
             // An attempt without a response can have added it.
             let added = client.member_add(vec![url.clone()], true).await;

@@ -64,7 +64,8 @@ impl Meter {
             process.open_file_count().ok()? as f64,
             (cpu_us - self.cpu_us) / new_requests as f64,
         ];
-        (self.cpu_us, self.requests) = (cpu_us, requests);
+        self.cpu_us = cpu_us;
+        self.requests = requests;
         Some(values)
     }
 }

@@ -24,7 +24,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [trial @ ("programs" | "flood" | "idle"), "--binary", file] => (trial, PathBuf::from(file)),
         _ => return Err(USAGE.to_owned()),
     };
-    let (dir, libraries) = (root.join("target/teams/run"), root.join("target/teams/libraries"));
+    let dir = root.join("target/teams/run");
+    let libraries = root.join("target/teams/libraries");
     empty_dir(&dir)?;
     packages::need(&["redis-server", "redis-tools", "ca-certificates"])?;
     let mut python = launcher::python(root, "python3");

@@ -37,9 +37,12 @@ struct Visits {
 }
 
 pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
-    let (visits, elements) = (Arc::new(Visits::default()), Arc::new(Mutex::new(BTreeSet::new())));
+    let visits = Arc::new(Visits::default());
+    let elements = Arc::new(Mutex::new(BTreeSet::new()));
     let shoppers = (0..scene.member_count()).map(|at| {
-        let (scene, visits, elements) = (Arc::clone(scene), Arc::clone(&visits), Arc::clone(&elements));
+        let scene = Arc::clone(scene);
+        let visits = Arc::clone(&visits);
+        let elements = Arc::clone(&elements);
         tokio::spawn(async move { shop(&scene, at, &visits, &elements).await })
     });
     join(shoppers.collect()).await?;
@@ -53,8 +56,8 @@ pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
     if let Some(lost) = elements.iter().find(|element| !shown.elements.contains(element)) {
         scene.find(format!("element {lost} was acknowledged, but no member has it"));
     }
-    let (least, unknown) =
-        (visits.acknowledged.load(Ordering::SeqCst), visits.unknown.load(Ordering::SeqCst));
+    let least = visits.acknowledged.load(Ordering::SeqCst);
+    let unknown = visits.unknown.load(Ordering::SeqCst);
     if !(least..=least + unknown).contains(&shown.visits) {
         scene.find(format!(
             "{least} visits were acknowledged, {unknown} have an unknown outcome, but the counter is {}",

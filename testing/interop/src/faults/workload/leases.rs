@@ -24,7 +24,8 @@ const SLACK: Duration = Duration::from_secs(4);
 
 pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
     let clients = (0..CLIENTS).map(|at| {
-        let (scene, client) = (Arc::clone(scene), scene.client(at));
+        let scene = Arc::clone(scene);
+        let client = scene.client(at);
         let recorded = scene.recorder().client(&format!("c{at}"));
         let expiry = scene.recorder().client(&format!("expiry of c{at}'s"));
         tokio::spawn(async move { Caller { scene, client, recorded, expiry, at }.go().await })
@@ -197,7 +198,8 @@ mod tests {
     /// later.
     fn missed(lifetime: Duration, comes_back: bool) -> VerdictKind {
         let recorder = Recorder::new(10);
-        let (mut client, mut expiry) = (recorder.client("c"), recorder.client("expiry"));
+        let mut client = recorder.client("c");
+        let mut expiry = recorder.client("expiry");
         let alive_until = Instant::now() + lifetime;
         let mut leased = Leased { key: "k".to_owned(), lease: 1, alive_until, may_be_gone: false };
         client.invoke("write", "k", 1).ok(Value::Nil);

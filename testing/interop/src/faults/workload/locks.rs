@@ -65,7 +65,9 @@ pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
     }
     let held = Arc::new(Held::default());
     let clients = (0..CLIENTS).map(|at| {
-        let (scene, client, held) = (Arc::clone(scene), scene.client(at), Arc::clone(&held));
+        let scene = Arc::clone(scene);
+        let client = scene.client(at);
+        let held = Arc::clone(&held);
         let recorded = scene.recorder().client(&format!("c{at}"));
         tokio::spawn(async move { Caller { scene, client, recorded, held, at }.go().await })
     });

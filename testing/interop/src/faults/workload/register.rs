@@ -11,7 +11,8 @@ const KEYS: u64 = 3;
 
 pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
     let clients = (0..CLIENTS).map(|at| {
-        let (scene, client) = (Arc::clone(scene), scene.client(at));
+        let scene = Arc::clone(scene);
+        let client = scene.client(at);
         let recorded = scene.recorder().client(&format!("c{at}"));
         tokio::spawn(async move { Caller { scene, client, recorded, at }.go().await })
     });

@@ -27,7 +27,9 @@ struct List {
 pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
     let turns = Arc::new(AtomicU64::new(0));
     let clients = (0..CLIENTS).map(|at| {
-        let (scene, client, turns) = (Arc::clone(scene), scene.client(at), Arc::clone(&turns));
+        let scene = Arc::clone(scene);
+        let client = scene.client(at);
+        let turns = Arc::clone(&turns);
         let recorded = scene.recorder().client(&format!("c{at}"));
         tokio::spawn(async move { Caller { scene, client, recorded, at }.go(&turns).await })
     });

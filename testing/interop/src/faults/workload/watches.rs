@@ -56,7 +56,9 @@ pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
         .collect();
     let acknowledged = Acknowledgements::default();
     let writers = (0..WRITERS).map(|at| {
-        let (scene, client, acknowledged) = (Arc::clone(scene), scene.client(at), Arc::clone(&acknowledged));
+        let scene = Arc::clone(scene);
+        let client = scene.client(at);
+        let acknowledged = Arc::clone(&acknowledged);
         let recorded = [0, 1].map(|half| scene.recorder().client(&format!("c{at}.{half}")));
         tokio::spawn(async move { Writer { scene, client, recorded, acknowledged, at }.go().await })
     });
@@ -251,7 +253,8 @@ mod tests {
             let flaws = flaws(past, &found, &[write]);
             assert_eq!(flaws.len(), count, "{flaws:?}");
         };
-        let (one, two) = (change(2, "a", Some("1")), change(3, "b", Some("2")));
+        let one = change(2, "a", Some("1"));
+        let two = change(3, "b", Some("2"));
         check(&[one.clone(), two.clone()], &[("a", "1"), ("b", "2")], 0);
         check(&[two.clone(), one.clone()], &[("a", "1"), ("b", "2")], 1);
         check(&[one.clone(), one.clone()], &[("a", "1")], 1);

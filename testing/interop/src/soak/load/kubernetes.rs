@@ -62,8 +62,10 @@ pub fn start(clients: &Rc<Clients>) -> Vec<Running> {
     ];
     for kind in [&PODS, &NODE_LEASES] {
         for number in 0..kind.writers {
-            let (client, prefix) = (clients.etcd(), format!("{}{number}/", kind.prefix()));
-            let (rng, objects) = (Rng::new(number), BTreeMap::new());
+            let client = clients.etcd();
+            let prefix = format!("{}{number}/", kind.prefix());
+            let rng = Rng::new(number);
+            let objects = BTreeMap::new();
             let writer = Writer { clients: Rc::clone(clients), client, kind, prefix, rng, objects };
             loads.push(clients.spawn(kind.name, WRITE_PERIOD, writer));
         }
@@ -91,7 +93,8 @@ impl Object {
         if is_acknowledged || (found.mod_revision > self.revision && self.uncertain.contains(&found.value)) {
             return Ok(());
         }
-        let (found, written) = (found.mod_revision, self.revision);
+        let found = found.mod_revision;
+        let written = self.revision;
         Err(Fault::Wrong(format!("{key} has a wrong value of revision {found}; it was written at {written}")))
     }
 }
@@ -108,7 +111,8 @@ struct Writer {
 
 impl Load for Writer {
     async fn step(&mut self) -> Result<u64, Fault> {
-        let (created, all) = (self.objects.len() as u64, self.kind.objects_per_writer);
+        let created = self.objects.len() as u64;
+        let all = self.kind.objects_per_writer;
         let key = format!("{}{:05}", self.prefix, if created < all { created } else { self.rng.below(all) });
         let (shortest, longest) = self.kind.len_bytes;
         let value = value(self.rng.next_u64(), self.rng.between(shortest, longest) as usize);
@@ -148,7 +152,8 @@ async fn list(client: &Client, prefix: &str) -> Result<Vec<KeyValue>, Fault> {
     let Keys { key, range_end } = Keys::prefix(prefix.to_owned());
     let mut request = RangeRequest { key, range_end, limit: PAGE_LEN, ..Default::default() };
     let mut page = client.range(request.clone()).await?;
-    let (count, mut all) = (page.count, Vec::new());
+    let count = page.count;
+    let mut all = Vec::new();
     request.revision = page.header.unwrap_or_default().revision;
     loop {
         all.append(&mut page.kvs);
@@ -184,7 +189,8 @@ impl Load for Events {
             Some(lease) => lease,
             None => self.client.lease_grant(EVENT_TTL_S, 0).await?.id,
         };
-        let (key, value) = (format!("{EVENTS}{}", self.count).into(), value(self.count, EVENT_LEN_BYTES));
+        let key = format!("{EVENTS}{}", self.count).into();
+        let value = value(self.count, EVENT_LEN_BYTES);
         self.client.put_with(PutRequest { key, value, lease, ..Default::default() }).await?;
         self.lease = Some(lease);
         Ok(1)
@@ -212,11 +218,12 @@ impl Load for Watch {
             self.client
                 .watch(Keys::prefix(PODS.prefix()), WatchOptions { prev_kv: true, ..Default::default() })
         });
-        let (end, mut events) = (Instant::now() + WATCH_PERIOD, 0);
+        let end = Instant::now() + WATCH_PERIOD;
+        let mut events = 0;
         while let Ok(update) = timeout_at(end, watcher.next()).await {
             for event in update?.events {
-                let (new, previous) =
-                    (event.kv.unwrap_or_default(), event.prev_kv.unwrap_or_default().mod_revision);
+                let new = event.kv.unwrap_or_default();
+                let previous = event.prev_kv.unwrap_or_default().mod_revision;
                 let seen = self.revisions.insert(new.key.to_vec(), new.mod_revision);
                 if let Some(seen) = seen.filter(|seen| *seen != previous) {
                     let revision = new.mod_revision;

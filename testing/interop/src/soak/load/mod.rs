@@ -116,8 +116,8 @@ impl Clients {
     fn spawn(self: &Rc<Self>, name: &'static str, period: Duration, mut load: impl Load) -> Running {
         let clients = Rc::clone(self);
         spawn_local(async move {
-            let (worked, verified) =
-                (clients.work(name, period, &mut load).await, clients.verify(&mut load).await);
+            let worked = clients.work(name, period, &mut load).await;
+            let verified = clients.verify(&mut load).await;
             [worked, verified]
                 .into_iter()
                 .filter_map(|outcome| Some(format!("{name}: {}", outcome.err()?)))
@@ -126,7 +126,9 @@ impl Clients {
     }
 
     async fn work(&self, name: &'static str, period: Duration, load: &mut impl Load) -> Result<(), String> {
-        let (begun, mut lost, mut wrong) = (Instant::now(), Duration::ZERO, None);
+        let begun = Instant::now();
+        let mut lost = Duration::ZERO;
+        let mut wrong = None;
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
@@ -140,7 +142,8 @@ impl Clients {
             match outcome {
                 Ok(requests) => tally.requests += requests,
                 Err(Fault::Failed(error)) => {
-                    (tally.failures, tally.last_error) = (tally.failures + 1, error);
+                    tally.failures += 1;
+                    tally.last_error = error;
                     lost += due.elapsed().max(period);
                 }
                 Err(Fault::Wrong(what)) if wrong.is_none() => {

@@ -61,7 +61,8 @@ pub fn start(clients: &Rc<Clients>) -> Vec<Running> {
         rng: Rng::new(database.into()),
         ranges: vec![(0, 0); COUNTERS as usize],
     };
-    let (waiting, uncertain) = (BTreeSet::new(), BTreeSet::new());
+    let waiting = BTreeSet::new();
+    let uncertain = BTreeSet::new();
     vec![
         clients.spawn("cache", PERIOD, Cache { session: session(CACHE), rng: Rng::new(0) }),
         clients.spawn("job queue", PERIOD, Queue { session: session(QUEUE), waiting, uncertain, unseen: 0 }),

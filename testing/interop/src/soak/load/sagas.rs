@@ -34,7 +34,8 @@ pub async fn start(clients: &Rc<Clients>) -> Result<Running, String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
     let service = listener.local_addr().map_err(failed)?;
     let open = Arc::<Mutex<BTreeSet<String>>>::default();
-    let (http, called) = (HttpClient::default(), Arc::clone(&open));
+    let http = HttpClient::default();
+    let called = Arc::clone(&open);
     tokio::spawn(quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request: Request| {
         let id = request.headers().get("saga-id").and_then(|id| id.to_str().ok());
         if let Some(id) = id.filter(|_| request.uri().path() == "/charge") {
@@ -78,7 +79,8 @@ impl Sagas {
 impl Load for Sagas {
     async fn step(&mut self) -> Result<u64, Fault> {
         self.count += 1;
-        let (id, nodes) = (format!("order-{}", self.count), &self.clients.nodes);
+        let id = format!("order-{}", self.count);
+        let nodes = &self.clients.nodes;
         self.open.hold().insert(id.clone());
         // The ID makes it safe to repeat the request at another node.
         let path = format!("order?id={id}");

@@ -56,7 +56,8 @@ async fn join(check: &Check<'_>, setup: &Setup, nodes: &mut Vec<Node>) -> Result
     })
     .await?;
 
-    let (addresses, advertised) = (Addresses::free(), free_address());
+    let addresses = Addresses::free();
+    let advertised = free_address();
     let _proxy = slow_link(check, &advertised, &addresses.peer)?;
     let (new, _) = setup.add(&nodes[0], "n2", addresses, &advertised).await?;
     nodes.push(new);
