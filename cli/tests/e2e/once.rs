@@ -1,9 +1,10 @@
 //! Lost responses: the client retries, and each write is applied once.
 
 use crate::cluster::{Cluster, steady};
+use crate::process::{TIMEOUT, run};
 use quorate_client::{Client, Config};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
@@ -11,9 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 const WRITES: i64 = 8;
 const BUFFER_LEN_BYTES: usize = 16 << 10;
 
-/// Forwards connections to `server`; once `lose` is set it swallows the next bytes from there and closes the
-/// connection.
-async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicBool>) {
+/// Forwards connections to `server`. Each response counts `lose` down. The one that reaches 0 is dropped, and its
+/// connection is closed.
+async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicUsize>) {
     while let Ok((client, _)) = listener.accept().await {
         let server = server.clone();
         let lose = lose.clone();
@@ -34,11 +35,12 @@ async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicBool>) {
 }
 
 /// Whether to drop these bytes: an HTTP/2 DATA frame (type 0), not a control frame.
-fn is_response_to_lose(bytes: &[u8], lose: &AtomicBool) -> bool {
+fn is_response_to_lose(bytes: &[u8], lose: &AtomicUsize) -> bool {
     let mut rest = bytes;
     while let Some((head, body)) = rest.split_at_checked(9) {
         if head[3] == 0 {
-            return lose.swap(false, Ordering::SeqCst);
+            return lose.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+                == Ok(1);
         }
         let len = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
         rest = body.get(len..).unwrap_or_default();
@@ -52,16 +54,33 @@ async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = Config::new([listener.local_addr().unwrap().to_string()]);
     config.timeout = Duration::from_secs(10);
-    let lose = Arc::new(AtomicBool::new(false));
+    let lose = Arc::new(AtomicUsize::new(0));
     let proxy = tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
     let client = Client::connect(config).unwrap();
     client.put("k", "0").await.unwrap();
     for number in 1..=WRITES {
-        lose.store(true, Ordering::SeqCst);
+        lose.store(1, Ordering::SeqCst);
         client.put("k", number.to_string()).await.unwrap();
-        assert!(!lose.load(Ordering::SeqCst), "the response to write {number} was lost");
+        assert_eq!(lose.load(Ordering::SeqCst), 0, "the response to write {number} was lost");
     }
     let pair = client.get("k").await.unwrap().unwrap();
     assert_eq!((pair.value.as_ref(), pair.version), (b"8".as_slice(), WRITES + 1));
     proxy.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kv_put_is_done_once_whichever_response_is_lost() {
+    let cluster = Cluster::start(&steady().nodes(1));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = listener.local_addr().unwrap().to_string();
+    let lose = Arc::new(AtomicUsize::new(0));
+    tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
+    // The first response opens the session, and the second one acknowledges the write.
+    for response in [1, 2] {
+        lose.store(response, Ordering::SeqCst);
+        let output = run(&["kv", "put", "k", "v", "--endpoints", &endpoint]);
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(lose.load(Ordering::SeqCst), 0, "response {response} was lost");
+    }
+    assert_eq!(cluster.client(&[0], TIMEOUT).get("k").await.unwrap().unwrap().version, 2);
 }
