@@ -4,6 +4,7 @@
 //! use, short functions, valid paths. Each rule is a function from the repository's text to its violations, and is
 //! tested with a valid and an invalid example.
 
+mod bodies;
 mod cycles;
 mod docs;
 mod features;
@@ -48,11 +49,12 @@ impl fmt::Display for Violation {
 
 type Rule = fn(&Tree) -> Vec<Violation>;
 
-const RULES: [(&str, Rule); 11] = [
+const RULES: [(&str, Rule); 12] = [
     ("layers: crates depend only on lower folders", layers::check),
     ("purity: cores do no input or output", purity::check),
     ("cycles: modules do not depend on each other in cycles", cycles::check),
     ("size: short functions", size::check),
+    ("bodies: one `let` for each value, closures name their parameters", bodies::check),
     ("lines: short lines", lines::check),
     ("names: every module and type says what it is", names::check),
     ("manifests: one set of lints, all tests run", manifests::check),
