@@ -5,6 +5,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_record_store::{
     Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
 };
+use quorate_types::BoxFuture;
 use std::time::Duration;
 use tonic::Code;
 
@@ -66,59 +67,67 @@ fn conflicts(conditions: Vec<Condition>, responses: Vec<pb::ResponseOp>) -> Vec<
     changed.map(|(condition, _)| condition.key).collect()
 }
 
-#[quorate_record_store::async_trait]
 impl RecordStore for Client {
-    async fn scan(
-        &self,
-        prefix: &str,
-        after: &str,
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
         limit: usize,
         freshness: Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError> {
-        let Keys { mut key, range_end } = Keys::prefix(prefix.to_owned());
-        if !after.is_empty() {
-            key = [after.as_bytes(), &[0]].concat().into();
-        }
-        let request = pb::RangeRequest {
-            key,
-            range_end,
-            limit: i64::try_from(limit).unwrap_or(i64::MAX),
-            serializable: freshness == Freshness::Local,
-            ..Default::default()
-        };
-        Ok(self.range(request).await.map_err(failure)?.kvs.into_iter().filter_map(entry).collect())
+    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>> {
+        Box::pin(async move {
+            let Keys { mut key, range_end } = Keys::prefix(prefix.to_owned());
+            if !after.is_empty() {
+                key = [after.as_bytes(), &[0]].concat().into();
+            }
+            let request = pb::RangeRequest {
+                key,
+                range_end,
+                limit: i64::try_from(limit).unwrap_or(i64::MAX),
+                serializable: freshness == Freshness::Local,
+                ..Default::default()
+            };
+            Ok(self.range(request).await.map_err(failure)?.kvs.into_iter().filter_map(entry).collect())
+        })
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
-        Ok(Client::get(self, key.to_owned()).await.map_err(failure)?.and_then(entry))
+    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
+        Box::pin(async move { Ok(Client::get(self, key.to_owned()).await.map_err(failure)?.and_then(entry)) })
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
-        let Commit { conditions, writes } = commit;
-        let mut txn = Txn::new();
-        for Condition { key, revision } in &conditions {
-            let read = pb::RangeRequest { key: key.clone().into(), keys_only: true, ..Default::default() };
-            txn = txn.when(Compare::mod_revision(key.clone()).eq(*revision)).or_else(read.into());
-        }
-        txn = writes.into_iter().fold(txn, |txn, write| txn.then(operation(write)));
-        let response = self.txn(txn).await.map_err(failure)?;
-        match response.succeeded {
-            true => Ok(Committed::At(response.header.unwrap_or_default().revision)),
-            false => Ok(Committed::Conflict(conflicts(conditions, response.responses))),
-        }
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
+        Box::pin(async move {
+            let Commit { conditions, writes } = commit;
+            let mut txn = Txn::new();
+            for Condition { key, revision } in &conditions {
+                let read =
+                    pb::RangeRequest { key: key.clone().into(), keys_only: true, ..Default::default() };
+                txn = txn.when(Compare::mod_revision(key.clone()).eq(*revision)).or_else(read.into());
+            }
+            txn = writes.into_iter().fold(txn, |txn, write| txn.then(operation(write)));
+            let response = self.txn(txn).await.map_err(failure)?;
+            match response.succeeded {
+                true => Ok(Committed::At(response.header.unwrap_or_default().revision)),
+                false => Ok(Committed::Conflict(conflicts(conditions, response.responses))),
+            }
+        })
     }
 
-    async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError> {
-        let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX).max(1);
-        Ok(self.lease_grant(ttl_s, 0).await.map_err(failure)?.id)
+    fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
+        Box::pin(async move {
+            let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX).max(1);
+            Ok(self.lease_grant(ttl_s, 0).await.map_err(failure)?.id)
+        })
     }
 
-    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
-        match self.keep_alive(lease).renew().await {
-            Ok(_) => Ok(true),
-            Err(Error::LeaseGone { .. }) => Ok(false),
-            Err(error) => Err(failure(error)),
-        }
+    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
+        Box::pin(async move {
+            match self.keep_alive(lease).renew().await {
+                Ok(_) => Ok(true),
+                Err(Error::LeaseGone { .. }) => Ok(false),
+                Err(error) => Err(failure(error)),
+            }
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use quorate_record_store::{
     self as record_store, Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write,
 };
 use quorate_saga::driver::{HostPattern, Options};
-use quorate_types::{Bytes, LeaseId, RequestFailure, Revision};
+use quorate_types::{BoxFuture, Bytes, LeaseId, RequestFailure, Revision};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -151,62 +151,74 @@ fn conflicts(conditions: &[Condition], responses: &[OperationResponse]) -> Vec<S
     changed.map(|(condition, _)| condition.key.clone()).collect()
 }
 
-#[quorate_record_store::async_trait]
 impl RecordStore for NodeRecordStore {
-    async fn scan(
-        &self,
-        prefix: &str,
-        after: &str,
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
         limit: usize,
         freshness: record_store::Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError> {
-        let mut range = KeyRange::prefix(prefix.as_bytes());
-        if !after.is_empty() {
-            range.key = [after.as_bytes(), &[0]].concat().into();
-        }
-        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        counted_if(false, self.range(RangeRequest { range, limit, ..RangeRequest::default() }, freshness))
-            .await
+    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>> {
+        Box::pin(async move {
+            let mut range = KeyRange::prefix(prefix.as_bytes());
+            if !after.is_empty() {
+                range.key = [after.as_bytes(), &[0]].concat().into();
+            }
+            let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+            counted_if(false, self.range(RangeRequest { range, limit, ..RangeRequest::default() }, freshness))
+                .await
+        })
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
-        let request = RangeRequest { range: range_of(key), ..RangeRequest::default() };
-        Ok(self.range(request, record_store::Freshness::Linearizable).await?.pop())
+    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
+        Box::pin(async move {
+            let request = RangeRequest { range: range_of(key), ..RangeRequest::default() };
+            Ok(self.range(request, record_store::Freshness::Linearizable).await?.pop())
+        })
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
-        let Commit { conditions, writes } = commit;
-        if writes.iter().map(len_bytes).sum::<usize>() > COMMIT_LEN_MAX_BYTES {
-            return Err(refused(Refusal::TooLarge));
-        }
-        let read = |condition: &Condition| {
-            let range = range_of(&condition.key);
-            Operation::Range(RangeRequest { range, keys_only: true, ..RangeRequest::default() })
-        };
-        let request = TxnRequest {
-            compare: conditions.iter().map(compare).collect(),
-            success: writes.into_iter().map(operation).collect(),
-            failure: conditions.iter().map(read).collect(),
-        };
-        let (revision, outcome) = self.execute(Command::Txn(request)).await?;
-        let Outcome::Txn(response) = outcome else { unreachable!("a transaction has its own outcome") };
-        match response.succeeded {
-            true => Ok(Committed::At(revision.0)),
-            false => Ok(Committed::Conflict(conflicts(&conditions, &response.responses))),
-        }
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
+        Box::pin(async move {
+            let Commit { conditions, writes } = commit;
+            if writes.iter().map(len_bytes).sum::<usize>() > COMMIT_LEN_MAX_BYTES {
+                return Err(refused(Refusal::TooLarge));
+            }
+            let read = |condition: &Condition| {
+                let range = range_of(&condition.key);
+                Operation::Range(RangeRequest { range, keys_only: true, ..RangeRequest::default() })
+            };
+            let request = TxnRequest {
+                compare: conditions.iter().map(compare).collect(),
+                success: writes.into_iter().map(operation).collect(),
+                failure: conditions.iter().map(read).collect(),
+            };
+            let (revision, outcome) = self.execute(Command::Txn(request)).await?;
+            let Outcome::Txn(response) = outcome else { unreachable!("a transaction has its own outcome") };
+            match response.succeeded {
+                true => Ok(Committed::At(revision.0)),
+                false => Ok(Committed::Conflict(conflicts(&conditions, &response.responses))),
+            }
+        })
     }
 
-    async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError> {
-        let random = getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
-        let id = LeaseId(((random >> 1) as i64).max(1));
-        let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX);
-        without_client(self.execute(Command::LeaseGrant { id, ttl_s })).await?;
-        Ok(id.0)
+    fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
+        Box::pin(async move {
+            let random =
+                getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
+            let id = LeaseId(((random >> 1) as i64).max(1));
+            let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX);
+            without_client(self.execute(Command::LeaseGrant { id, ttl_s })).await?;
+            Ok(id.0)
+        })
     }
 
-    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
-        let (_, outcome) =
-            without_client(self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] })).await?;
-        Ok(matches!(outcome, Outcome::LeaseRenewed { ttls_s } if ttls_s.first().copied().flatten().is_some()))
+    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
+        Box::pin(async move {
+            let (_, outcome) =
+                without_client(self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] })).await?;
+            Ok(
+                matches!(outcome, Outcome::LeaseRenewed { ttls_s } if ttls_s.first().copied().flatten().is_some()),
+            )
+        })
     }
 }

@@ -3,6 +3,7 @@
 use crate::{DatabaseError, Pool, connect, in_time};
 use quorate_record_store::{Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write};
 use quorate_tls::TlsOptions;
+use quorate_types::BoxFuture;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, Row};
@@ -108,60 +109,69 @@ fn entry(row: &Row) -> Result<Entry, RecordStoreError> {
     Ok(Entry { key, value: value.into(), revision })
 }
 
-#[quorate_record_store::async_trait]
 impl RecordStore for PostgresRecordStore {
-    async fn scan(
-        &self,
-        prefix: &str,
-        after: &str,
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
         limit: usize,
         _: Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError> {
-        let end = format!("{prefix}{LAST}");
-        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let rows = self.query(SCAN, &[&prefix, &end, &after, &limit]).await?;
-        rows.iter().map(entry).collect()
+    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>> {
+        Box::pin(async move {
+            let end = format!("{prefix}{LAST}");
+            let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+            let rows = self.query(SCAN, &[&prefix, &end, &after, &limit]).await?;
+            rows.iter().map(entry).collect()
+        })
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
-        let end = format!("{key}\u{1}");
-        let rows = self.query(SCAN, &[&key, &end, &"", &1_i64]).await?;
-        rows.first().map(entry).transpose()
+    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
+        Box::pin(async move {
+            let end = format!("{key}\u{1}");
+            let rows = self.query(SCAN, &[&key, &end, &"", &1_i64]).await?;
+            rows.first().map(entry).transpose()
+        })
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
-        let (keys, revisions): (Vec<String>, Vec<i64>) =
-            commit.conditions.into_iter().map(|condition| (condition.key, condition.revision)).unzip();
-        let mut new = Vec::new();
-        let mut values = Vec::new();
-        let mut leases = Vec::new();
-        let mut deleted = Vec::new();
-        for write in commit.writes {
-            match write {
-                Write::Put { key, value, lease } => {
-                    new.push(key);
-                    values.push(value.to_vec());
-                    leases.push(lease.unwrap_or(0));
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
+        Box::pin(async move {
+            let (keys, revisions): (Vec<String>, Vec<i64>) =
+                commit.conditions.into_iter().map(|condition| (condition.key, condition.revision)).unzip();
+            let mut new = Vec::new();
+            let mut values = Vec::new();
+            let mut leases = Vec::new();
+            let mut deleted = Vec::new();
+            for write in commit.writes {
+                match write {
+                    Write::Put { key, value, lease } => {
+                        new.push(key);
+                        values.push(value.to_vec());
+                        leases.push(lease.unwrap_or(0));
+                    }
+                    Write::Delete { key } => deleted.push(key),
                 }
-                Write::Delete { key } => deleted.push(key),
             }
-        }
-        let rows = self.query(COMMIT, &[&keys, &revisions, &new, &values, &leases, &deleted]).await?;
-        let row = rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
-        match row.try_get::<_, Option<i64>>(0).map_err(invalid)? {
-            Some(revision) => Ok(Committed::At(revision)),
-            None => Ok(Committed::Conflict(row.try_get(1).map_err(invalid)?)),
-        }
+            let rows = self.query(COMMIT, &[&keys, &revisions, &new, &values, &leases, &deleted]).await?;
+            let row =
+                rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
+            match row.try_get::<_, Option<i64>>(0).map_err(invalid)? {
+                Some(revision) => Ok(Committed::At(revision)),
+                None => Ok(Committed::Conflict(row.try_get(1).map_err(invalid)?)),
+            }
+        })
     }
 
-    async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError> {
-        let rows = self.query(GRANT, &[&lifetime.as_secs_f64()]).await?;
-        let row = rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
-        row.try_get(0).map_err(invalid)
+    fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
+        Box::pin(async move {
+            let rows = self.query(GRANT, &[&lifetime.as_secs_f64()]).await?;
+            let row =
+                rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
+            row.try_get(0).map_err(invalid)
+        })
     }
 
-    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
-        Ok(!self.query(RENEW, &[&lease]).await?.is_empty())
+    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
+        Box::pin(async move { Ok(!self.query(RENEW, &[&lease]).await?.is_empty()) })
     }
 }
 

@@ -1,7 +1,7 @@
 //! A store that loses requests and responses, for tests.
 
 use crate::{Commit, Committed, Entry, Freshness, MemoryRecordStore, RecordStore, RecordStoreError};
-use quorate_types::{Lock, Rng};
+use quorate_types::{BoxFuture, Lock, Rng};
 use std::future::poll_fn;
 use std::sync::Mutex;
 use std::task::Poll;
@@ -89,31 +89,30 @@ impl FaultyRecordStore {
     }
 }
 
-#[crate::async_trait]
 impl RecordStore for FaultyRecordStore {
-    async fn scan(
-        &self,
-        prefix: &str,
-        after: &str,
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
         limit: usize,
         _: Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError> {
-        self.later(move || Ok(self.store.entries(prefix, after, limit))).await
+    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>> {
+        Box::pin(self.later(move || Ok(self.store.entries(prefix, after, limit))))
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
-        self.later(move || Ok(self.store.entry(key))).await
+    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
+        Box::pin(self.later(move || Ok(self.store.entry(key))))
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
-        self.later(move || self.apply(commit)).await
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
+        Box::pin(self.later(move || self.apply(commit)))
     }
 
-    async fn lease(&self, _: Duration) -> Result<i64, RecordStoreError> {
-        self.later(|| Ok(self.store.grant())).await
+    fn lease(&self, _: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
+        Box::pin(self.later(|| Ok(self.store.grant())))
     }
 
-    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
-        self.later(move || Ok(self.store.has_lease(lease))).await
+    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
+        Box::pin(self.later(move || Ok(self.store.has_lease(lease))))
     }
 }

@@ -8,12 +8,11 @@
 
 mod faulty;
 
-/// The attribute that an implementation of [`RecordStore`] needs.
-pub use async_trait::async_trait;
 pub use faulty::FaultyRecordStore;
 
-use quorate_types::{Bytes, Lock};
+use quorate_types::{BoxFuture, Bytes, Lock};
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -84,28 +83,27 @@ pub enum Freshness {
 }
 
 /// A store for records. Services take it as a trait object, so that they are compiled once for all stores.
-#[async_trait]
 pub trait RecordStore: Send + Sync + 'static {
     /// Reads up to `limit` keys that start with `prefix` and come after `after`. It can return fewer if they are large,
     /// so only an empty page is the end.
-    async fn scan(
-        &self,
-        prefix: &str,
-        after: &str,
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
         limit: usize,
         freshness: Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError>;
+    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>>;
 
     /// Reads one key; linearizable.
-    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError>;
+    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>>;
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError>;
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>>;
 
     /// Creates a lease. The keys that use it are deleted when it is not renewed for this time.
-    async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError>;
+    fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>>;
 
     /// Renews a lease. Returns false if it has expired.
-    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError>;
+    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>>;
 }
 
 /// A store in memory, for tests. Its leases expire only through [`MemoryRecordStore::expire`].
@@ -192,31 +190,30 @@ impl MemoryRecordStore {
     }
 }
 
-#[async_trait]
 impl RecordStore for MemoryRecordStore {
-    async fn scan(
-        &self,
-        prefix: &str,
-        after: &str,
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
         limit: usize,
         _: Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError> {
-        Ok(self.entries(prefix, after, limit))
+    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>> {
+        Box::pin(ready(Ok(self.entries(prefix, after, limit))))
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
-        Ok(self.entry(key))
+    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
+        Box::pin(ready(Ok(self.entry(key))))
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
-        Ok(self.apply(commit))
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
+        Box::pin(ready(Ok(self.apply(commit))))
     }
 
-    async fn lease(&self, _: Duration) -> Result<i64, RecordStoreError> {
-        Ok(self.grant())
+    fn lease(&self, _: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
+        Box::pin(ready(Ok(self.grant())))
     }
 
-    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
-        Ok(self.has_lease(lease))
+    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
+        Box::pin(ready(Ok(self.has_lease(lease))))
     }
 }

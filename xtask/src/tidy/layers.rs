@@ -53,8 +53,7 @@ const PURE: [&str; 16] = [
     "tools/sim/src/protocols",
 ];
 /// The libraries that pure crates may use.
-const PURE_LIBRARIES: [&str; 17] = [
-    "async-trait",
+const PURE_LIBRARIES: [&str; 16] = [
     "bytes",
     "crc",
     "xxhash-rust",
