@@ -8,6 +8,7 @@ permissions:
   contents: read
 env:
   RUSTUP_TOOLCHAIN: "1.90"
+  CARGO_INCREMENTAL: "0"
 
 jobs:
   xtask:
