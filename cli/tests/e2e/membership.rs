@@ -2,8 +2,9 @@
 //! writes all the time. Its causal keyspace loses nothing either.
 
 use crate::cluster::{Cluster, launcher};
-use crate::process::{POLL_INTERVAL, TIMEOUT, run, wait_until};
+use crate::process::{POLL_INTERVAL, TIMEOUT, run, survey, wait_until};
 use quorate_client::{Client, Keys, pb};
+use quorate_health::NodeState;
 use quorate_processes::Node;
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
@@ -213,7 +214,11 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     cluster.nodes[running[0]].kill();
     // The failure is not detected at once: a removal at that very moment would be accepted.
     cluster.nodes.leader().await;
-    sleep(Duration::from_secs(1)).await;
+    for at in &running[1..] {
+        wait_until("the member is known to be down", || {
+            survey(cluster.nodes.endpoint(*at)).health.nodes.iter().any(|node| node.state == NodeState::Down)
+        });
+    }
     let endpoints = cluster.nodes.started_endpoints();
     let refused = || run(&["member", "remove", &cluster.nodes[running[1]].name, "--endpoints", &endpoints]);
     let deadline = Instant::now() + TIMEOUT;
