@@ -18,7 +18,7 @@ jobs:
       matrix:
         # A test of xtask checks that each trial is here.
         command:
-          - ci --full --profile ci
+          - ci --full
           - deny --advisories
           - fuzz
           - sim --minutes 120

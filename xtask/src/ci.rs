@@ -9,6 +9,8 @@ use std::process::Command;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+/// Without optimization, the simulations would take an hour.
+const PROFILE: &str = "ci";
 /// These mostly wait, so they run at the same time.
 const BESIDE_ETCD_DIFF: [(&str, &[&str]); 4] = [
     ("etcd-programs", &["--smoke"]),
@@ -19,21 +21,23 @@ const BESIDE_ETCD_DIFF: [(&str, &[&str]); 4] = [
 
 type Step<'a> = (&'a str, &'a dyn Fn() -> Result<(), String>);
 
-/// Runs the checks for a change, or all with `--full`. Stops at the first failure. `--profile NAME` selects another
-/// build profile.
+/// Runs the checks for a change, or all with `--full`. Stops at the first failure.
 ///
 /// # Errors
 /// The failed step, or an invalid argument.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
-    let (is_full, profile) = options(arguments)?;
-    let programs = binary::dir(root, profile);
-    let profile = profile.map_or(Vec::new(), |name| vec!["--profile", name]);
+    let is_full = is_full(arguments)?;
+    let programs = binary::dir(root, Some(PROFILE));
     // Clippy checks the code while it compiles it. A check of its own would take as long as half a build.
     let driver = steps::clippy_driver()?;
     let lints = ("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
     let cargo = |command, rest: &[&str], more: &[(&str, &str)]| {
         let environment = [&[("RUSTC_WORKSPACE_WRAPPER", driver.as_str()), lints], more].concat();
-        steps::cargo_command(root, &[&[command, "--locked"][..], &profile, rest].concat(), &environment)
+        steps::cargo_command(
+            root,
+            &[&[command, "--locked", "--profile", PROFILE][..], rest].concat(),
+            &environment,
+        )
     };
     let installation = RefCell::new(Some(thread::spawn(install_programs)));
     let tests = |more: &[&str]| steps::run(&mut cargo("test", more, &[]));
@@ -89,6 +93,15 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     run_all(always.iter().chain(long.iter().filter(|_| is_full)))
 }
 
+/// Whether to run all checks.
+fn is_full(arguments: &[String]) -> Result<bool, String> {
+    match arguments {
+        [] => Ok(false),
+        [flag] if flag == "--full" => Ok(true),
+        _ => Err("the only option is --full".to_owned()),
+    }
+}
+
 fn etcd_diff(programs: &Path, is_full: bool) -> Command {
     // The second client is etcdctl 3.4, which the end-to-end tests use, too.
     let clients: &[&str] = if is_full { &[] } else { &["--etcdctl", "bundled"] };
@@ -130,21 +143,6 @@ fn low_priority(command: &Command) -> Command {
     nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     nice.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
     nice
-}
-
-/// Whether to run all checks, and the profile.
-fn options(arguments: &[String]) -> Result<(bool, Option<&str>), String> {
-    let mut is_full = false;
-    let mut profile = None;
-    let mut rest = arguments.iter();
-    while let Some(argument) = rest.next() {
-        match argument.as_str() {
-            "--full" => is_full = true,
-            "--profile" => profile = Some(rest.next().ok_or("--profile needs a name")?.as_str()),
-            _ => return Err(format!("{argument}: the options are --full and --profile NAME")),
-        }
-    }
-    Ok((is_full, profile))
 }
 
 fn run_all<'a>(steps: impl Iterator<Item = &'a Step<'a>>) -> Result<(), String> {

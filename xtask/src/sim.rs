@@ -14,7 +14,8 @@ const NIGHTLY_SEEDS: &str = "0..50000";
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     if has("--smoke") {
-        return smoke(&binary::build(root)?);
+        cargo(root, &["build", "--locked", "--release", "--package", "quorate-cli"], &[])?;
+        return smoke(&binary::dir(root, Some("release")).join("quorate"));
     }
     if has("--all-bugs") {
         return find_bugs(root);
