@@ -11,6 +11,15 @@ pub fn build(root: &Path) -> Result<PathBuf, String> {
     build_from(root, root, &[])
 }
 
+/// Builds `quorate` with an optimizing profile, for trials that measure, or have a heavy load.
+///
+/// # Errors
+/// If it does not build.
+pub fn build_optimized(root: &Path, profile: &str) -> Result<PathBuf, String> {
+    steps::cargo(root, &["build", "--locked", "--profile", profile, "--package", "quorate-cli"], &[])?;
+    Ok(dir(root, Some(profile)).join("quorate"))
+}
+
 /// Builds `quorate` from another working copy, with more arguments. This replaces the program that [`build`] has built.
 ///
 /// # Errors

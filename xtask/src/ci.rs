@@ -156,6 +156,11 @@ fn run_all<'a>(steps: impl Iterator<Item = &'a Step<'a>>) -> Result<(), String> 
         done.push((name, start.elapsed()));
     }
     println!("── all passed");
+    if std::env::var_os("CI").is_none_or(|value| value != "true") {
+        println!(
+            "   Tests that lack a program or a permission say \"skipped\" above. With CI=true, they fail."
+        );
+    }
     done.iter().for_each(|(name, time)| println!("   {name:<10} {:>8}", seconds(*time)));
     println!("   {:<10} {:>8}", "total", seconds(start.elapsed()));
     Ok(())

@@ -14,8 +14,7 @@ const NIGHTLY_SEEDS: &str = "0..50000";
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     if has("--smoke") {
-        cargo(root, &["build", "--locked", "--release", "--package", "quorate-cli"], &[])?;
-        return smoke(&binary::dir(root, Some("release")).join("quorate"));
+        return smoke(&binary::build_optimized(root, "release")?);
     }
     if has("--all-bugs") {
         return find_bugs(root);

@@ -4,7 +4,6 @@
 //! thread, the same load and the same web server behind it, and its CPU time for each request is measured, too. Then
 //! the gateway runs again with each of its policies.
 
-use crate::performance;
 use quorate_processes::{Process, free_address};
 use std::fs;
 use std::net::TcpStream;
@@ -42,7 +41,7 @@ struct Measured {
 /// If a program does not run.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = match arguments {
-        [] => performance::build(root, "dist")?,
+        [] => xtask::binary::build_optimized(root, "dist")?,
         [option, binary] if option == "--binary" => PathBuf::from(binary),
         _ => return Err("options: --binary FILE   measure this binary instead of building one".to_owned()),
     };

@@ -11,7 +11,7 @@ use xtask::{binary, conda, steps};
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (quorate, options) = match arguments {
         [flag, file, options @ ..] if flag == "--binary" => (PathBuf::from(file), options),
-        options => (binary::build(root)?, options),
+        options => (binary::build_optimized(root, "release")?, options),
     };
     let dir = root.join("target/backup/run");
     empty_dir(&dir)?;

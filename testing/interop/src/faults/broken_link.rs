@@ -50,7 +50,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let quorate = match arguments {
         [inside, binary] if inside == INSIDE => return test(&root.join("target/broken-link"), binary.into()),
         [option, binary] if option == "--binary" => PathBuf::from(binary),
-        [] => binary::build(root)?,
+        [] => binary::build_optimized(root, "release")?,
         _ => return Err("options: --binary FILE   test this binary instead of building one".to_owned()),
     };
     if let Some(reason) = namespaces::obstacle() {

@@ -28,7 +28,6 @@ mod workload;
 
 use crate::etcd::{self, System};
 use crate::namespaces::{self, INSIDE};
-use crate::performance;
 use cell::{Cell, Plan};
 use fault::Fault;
 use options::Options;
@@ -69,8 +68,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 fn outside(root: &Path, options: &Options, arguments: &[String]) -> Result<(), String> {
     let quorate = match &options.binary {
         Some(binary) => binary.clone(),
-        None if options.release => performance::build(root, "dist")?,
-        None => binary::build(root)?,
+        None if options.release => binary::build_optimized(root, "dist")?,
+        None => binary::build_optimized(root, "release")?,
     };
     let mut all: Vec<OsString> = arguments.iter().map(OsString::from).collect();
     all.extend(["--binary".into(), quorate.into_os_string()]);

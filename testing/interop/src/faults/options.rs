@@ -10,7 +10,7 @@ const USAGE: &str = "options:
   --seconds N                  how long clients run in each cell, including the fault (7)
   --only FAULT/WORKLOAD,…      run only these cells; FAULT or /WORKLOAD alone selects a row or a column
   --smoke                      the five cells that `cargo xtask ci` runs
-  --release                    build the optimized binary, as for measurements
+  --release                    build the binary as for a release, with the profile `dist`
   --binary FILE                use this binary instead of building one
   --json FILE                  also write the results to FILE";
 /// There must be some time before, during and after the fault.

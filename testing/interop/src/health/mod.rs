@@ -62,7 +62,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
-    let binary = options.binary.clone().map_or_else(|| binary::build(root), Ok)?;
+    let binary = options.binary.clone().map_or_else(|| binary::build_optimized(root, "release"), Ok)?;
     let passes = |more: &[&str]| {
         let mut all: Vec<OsString> = vec!["--binary".into(), binary.clone().into()];
         all.extend(more.iter().map(OsString::from));

@@ -18,7 +18,6 @@ pub mod saga_timers;
 mod session;
 mod verdict;
 
-pub use programs::build;
 pub use redis_servers::{Durability, RedisServers};
 pub use results::median;
 

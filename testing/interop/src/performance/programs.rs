@@ -34,7 +34,7 @@ impl Programs {
             // The etcd of conda-forge is older than this one.
             binaries: Binaries {
                 etcd: etcd.map_or_else(|| etcd::fetch(root), Ok)?,
-                quorate: quorate.map_or_else(|| build(root, "release"), Ok)?,
+                quorate: quorate.map_or_else(|| binary::build_optimized(root, "release"), Ok)?,
             },
             etcd_load: build_etcd_load(&root.join("target/performance/etcd-load"))?,
         })
@@ -59,16 +59,6 @@ impl Programs {
             ("etcd-client version", etcd_suite::VERSION.to_owned()),
         ])
     }
-}
-
-/// Builds `quorate` with an optimizing profile.
-///
-/// # Errors
-/// If it does not compile.
-pub fn build(root: &Path, profile: &str) -> Result<PathBuf, String> {
-    let which = ["--profile", profile, "--package", "quorate-cli", "--bin", "quorate"];
-    steps::cargo(root, &[&["build", "--locked"][..], &which].concat(), &[])?;
-    Ok(binary::dir(root, Some(profile)).join("quorate"))
 }
 
 fn build_etcd_load(dir: &Path) -> Result<PathBuf, String> {

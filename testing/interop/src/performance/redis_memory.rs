@@ -3,7 +3,6 @@
 //! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per key are the growth
 //! of the resident memory during the second half, so that buffers of a fixed size do not count.
 
-use super::programs::build;
 use super::redis_servers::{Durability, RedisServers};
 use super::session::{MIB, resident_bytes};
 use quorate_redis_oracle::Connection;
@@ -64,7 +63,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (quorate, filter) = match arguments[..] {
         ["--binary", file, ref rest @ ..] if rest.len() < 2 => (PathBuf::from(file), rest.first()),
         ref rest @ ([] | [_]) if !rest.iter().any(|arg| arg.starts_with('-')) => {
-            (build(root, "release")?, rest.first())
+            (xtask::binary::build_optimized(root, "release")?, rest.first())
         }
         _ => return Err(USAGE.to_owned()),
     };

@@ -1,7 +1,6 @@
 //! `cargo xtask saga-timers`: what waiting sagas cost on three nodes, and how late timers fire while one of them is
 //! dead.
 
-use super::programs::build;
 use super::session::{MIB, cpu_us, resident_bytes};
 use crate::cluster::{empty_dir, signal};
 use http::Request;
@@ -49,7 +48,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [count] => count.parse().map_err(|_| USAGE)?,
         _ => return Err(USAGE.to_owned()),
     };
-    let binary = binary.map_or_else(|| build(root, "release"), Ok)?;
+    let binary = binary.map_or_else(|| xtask::binary::build_optimized(root, "release"), Ok)?;
     let dir = root.join("target/saga-timers");
     empty_dir(&dir)?;
     let cluster = Launcher::new(binary).dir(&dir).start();

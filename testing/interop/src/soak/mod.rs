@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
-use xtask::{binary, steps};
+use xtask::binary;
 
 const USAGE: &str = "options:
   --minutes N     run three nodes under load for this long, and check that nothing keeps growing
@@ -47,7 +47,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = match binary {
         Some(binary) => binary,
         None if is_smoke => binary::build(root)?,
-        None => build_release(root)?,
+        None => binary::build_optimized(root, "release")?,
     };
     let dir = root.join(if is_smoke { "target/soak-smoke" } else { "target/soak" });
     let outcome = match minutes {
@@ -83,15 +83,6 @@ fn parse(arguments: &[String]) -> Option<Options> {
         }
     }
     (options.is_smoke != options.minutes.is_some()).then_some(options)
-}
-
-fn build_release(root: &Path) -> Result<PathBuf, String> {
-    steps::cargo(
-        root,
-        &["build", "--locked", "--release", "--package", "quorate-cli", "--bin", "quorate"],
-        &[],
-    )?;
-    Ok(binary::dir(root, Some("release")).join("quorate"))
 }
 
 /// Runs a test on this thread. A signal drops the test, which kills its processes.

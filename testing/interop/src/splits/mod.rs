@@ -25,7 +25,7 @@ pub fn speed(root: &Path, arguments: &[String]) -> Result<(), String> {
 fn run(root: &Path, script: &str, arguments: &[String]) -> Result<(), String> {
     let (quorate, options) = match arguments {
         [flag, file, options @ ..] if flag == "--binary" => (PathBuf::from(file), options),
-        options => (binary::build(root)?, options),
+        options => (binary::build_optimized(root, "release")?, options),
     };
     let dir = root.join("target/splits");
     empty_dir(&dir.join(script))?;

@@ -20,7 +20,7 @@ const USAGE: &str = "usage: cargo xtask teams programs|flood|idle [--binary FILE
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let (trial, quorate) = match arguments[..] {
-        [trial @ ("programs" | "flood" | "idle")] => (trial, binary::build(root)?),
+        [trial @ ("programs" | "flood" | "idle")] => (trial, binary::build_optimized(root, "release")?),
         [trial @ ("programs" | "flood" | "idle"), "--binary", file] => (trial, PathBuf::from(file)),
         _ => return Err(USAGE.to_owned()),
     };
