@@ -84,3 +84,12 @@ async fn kv_put_is_done_once_whichever_response_is_lost() {
     }
     assert_eq!(cluster.client(&[0], TIMEOUT).get("k").await.unwrap().unwrap().version, 2);
 }
+
+#[test]
+fn kv_put_counts_as_one_request_for_a_quota() {
+    let cluster = Cluster::start(&steady().nodes(1));
+    cluster.run("keyspace create slow --level linearizable --quota-requests-per-s 3");
+    for _ in 0..3 {
+        cluster.run("kv put k v --keyspace slow");
+    }
+}

@@ -240,6 +240,21 @@ impl Core {
         }
     }
 
+    /// As [`crate::Client::close_write_session`].
+    pub(crate) async fn close_session(&self) -> Result<(), Error> {
+        let Some(header) = self.once.close() else { return Ok(()) };
+        let send = |channel: Channel, mut headers: Request<()>| -> Sending<'_> {
+            headers.metadata_mut().insert(once::HEADER, header.clone());
+            Box::pin(async {
+                let request = headers.map(|()| pb::StatusRequest {});
+                let response =
+                    pb::maintenance_client::MaintenanceClient::new(channel).status(request).await?;
+                Ok(response.into_parts().0)
+            })
+        };
+        self.repeat(Rpc::read("close the write session"), &send).await
+    }
+
     async fn attempts(
         &self,
         call: Rpc,

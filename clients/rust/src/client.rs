@@ -234,6 +234,15 @@ impl Client {
         unary!(self, Rpc::read("status"), MaintenanceClient.status(pb::StatusRequest {}))
     }
 
+    /// Lets the cluster delete the responses that it keeps for [`Config::exactly_once`]. Call it before a program ends.
+    /// It does nothing while a write is in progress. A later write opens a new session.
+    ///
+    /// # Errors
+    /// As for a read. The cluster may then keep the session until newer ones replace it.
+    pub fn close_write_session(&self) -> CallFuture<'_, ()> {
+        Box::pin(self.core.close_session())
+    }
+
     /// Starts a backup from the first endpoint that responds.
     ///
     /// # Errors

@@ -88,6 +88,18 @@ impl Once {
         *self.state() = Numbering { session, ..Numbering::default() };
     }
 
+    /// Gives up the session, unless a write is in progress. Returns the header that closes it.
+    pub(crate) fn close(&self) -> Option<MetadataValue<Ascii>> {
+        let mut state = self.state();
+        let Session::Open(session) = &state.session else { return None };
+        if !state.outstanding.is_empty() {
+            return None;
+        }
+        let header = format!("{session}/close").parse().expect("an id that came in a header");
+        *state = Numbering::default();
+        Some(header)
+    }
+
     fn forget(&self, session: &Arc<str>) {
         let mut state = self.state();
         if matches!(&state.session, Session::Open(known) if Arc::ptr_eq(known, session)) {

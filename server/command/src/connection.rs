@@ -82,6 +82,8 @@ impl ConnectionArgs {
     ) -> Result<Client, Failure> {
         let mut config = Config::new(endpoints.iter().cloned());
         config.timeout = self.timeout.unwrap_or(TIMEOUT);
+        // The cluster keeps a write session until it is closed, so a command turns this on itself.
+        config.exactly_once = false;
         config.tls = self.tls.options();
         config.keyspace.clone_from(&self.keyspace);
         config.user = self.user()?;

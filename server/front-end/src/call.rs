@@ -75,7 +75,7 @@ pub(crate) struct Rpc {
     max_staleness: Option<Duration>,
     /// What the session has seen; `None` without a session.
     session: Option<Seen>,
-    /// The number of the write, or a request to open a session for numbered writes.
+    /// The number of the write, or a request to open or close a session for numbered writes.
     numbered: Option<Numbered>,
     /// Records the steps of the call, if it is traced.
     steps: Option<Steps>,
@@ -106,7 +106,7 @@ impl Rpc {
         let numbered = headers.get(numbered::HEADER).map(|value| {
             Numbered::parse(value.as_bytes()).ok_or_else(|| {
                 Status::invalid_argument(format!(
-                    "{}: {value:?} must be \"open\" or SESSION/NUMBER/ACKNOWLEDGED",
+                    "{}: {value:?} must be \"open\", SESSION/close or SESSION/NUMBER/ACKNOWLEDGED",
                     numbered::HEADER
                 ))
             })
@@ -180,7 +180,14 @@ impl Rpc {
         if self.method.is_about_cluster() || rights::of(self.method) == Right::Open {
             return Ok(());
         }
-        let admitted = self.keyspace().admit(&mut self.server.connection.permits.hold(), 1);
+        let permits = &self.server.connection.permits;
+        let admitted = match (self.method, self.numbered) {
+            (Method::Status, Some(request @ (Numbered::Open | Numbered::Close(_)))) => {
+                let closes = request != Numbered::Open;
+                self.keyspace().admit_session_request(&mut permits.hold(), closes)
+            }
+            _ => self.keyspace().admit(&mut permits.hold(), 1),
+        };
         let Err(quota) = admitted else { return Ok(()) };
         Box::pin(self.keyspace().pace_refusal(1)).await;
         Err(Status::resource_exhausted(quota.to_string()))
@@ -320,8 +327,8 @@ impl Rpc {
             Some(Numbered::Write(write)) => {
                 Some(SessionWrite { session: self.mapped(write.session), ..write })
             }
-            Some(Numbered::Open) => {
-                let text = format!("{}: open a session with a Status request", numbered::HEADER);
+            Some(Numbered::Open | Numbered::Close(_)) => {
+                let text = format!("{}: open or close a session with a Status request", numbered::HEADER);
                 return Err(Status::invalid_argument(text));
             }
         };
@@ -356,6 +363,14 @@ impl Rpc {
             Outcome::SessionOpened { id } => Ok(Some(self.mapped(id))),
             other => unreachable!("a session is opened, not {other:?}"),
         }
+    }
+
+    /// Closes a session for numbered writes, if the call requests that.
+    pub(crate) async fn close_write_session(&self) -> Result<(), Status> {
+        if let Some(Numbered::Close(id)) = self.numbered {
+            self.propose(Command::SessionClose { id: self.mapped(id) }, None).await?;
+        }
+        Ok(())
     }
 
     async fn propose(&self, command: Command, session: Option<SessionWrite>) -> Result<WriteOutcome, Status> {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! quorate-write: open                           with Status: opens a session; this header of the response has its id
+//! quorate-write: SESSION/close                  with Status: deletes the session and its responses
 //! quorate-write: SESSION/NUMBER/ACKNOWLEDGED    with a write: id in hex, its number, and up to which number all responses arrived
 //! ```
 //!
@@ -13,12 +14,15 @@ use quorate_types::SessionId;
 /// The name of the metadata in requests and responses.
 pub const HEADER: &str = "quorate-write";
 const OPEN: &[u8] = b"open";
+const CLOSE: &str = "close";
 
 /// The request in the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Numbered {
     /// Open a new session.
     Open,
+    /// Delete this session.
+    Close(SessionId),
     /// Apply the write only once.
     Write(SessionWrite),
 }
@@ -31,6 +35,9 @@ impl Numbered {
         }
         let mut parts = str::from_utf8(value).ok()?.split('/');
         let session = SessionId(u64::from_str_radix(parts.next()?, 16).ok()?);
+        if parts.clone().eq([CLOSE]) {
+            return Some(Numbered::Close(session));
+        }
         let sequence = parts.next()?.parse().ok()?;
         let acknowledged = parts.next()?.parse().ok()?;
         let write = SessionWrite { session, sequence, acknowledged };
@@ -47,9 +54,11 @@ mod tests {
     fn headers_are_read_or_refused() {
         let check = |text: &str, expect| assert_eq!(Numbered::parse(text.as_bytes()), expect, "{text}");
         check("open", Some(Numbered::Open));
+        check("1f/close", Some(Numbered::Close(SessionId(0x1f))));
         let write = SessionWrite { session: SessionId(0x1f), sequence: 7, acknowledged: 6 };
         check("1f/7/6", Some(Numbered::Write(write)));
-        for bad in ["", "1f", "1f/7", "1f/7/6/5", "x/7/6", "1f/-7/6", "1f/7/", "Open"] {
+        for bad in ["", "1f", "1f/7", "1f/7/6/5", "x/7/6", "1f/-7/6", "1f/7/", "Open", "close", "1f/close/6"]
+        {
             check(bad, None);
         }
         assert_eq!(Numbered::parse(b"\xff"), None);

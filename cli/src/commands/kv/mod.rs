@@ -44,6 +44,9 @@ enum Command {
     Status(status::Args),
 }
 
+/// How long a command waits for the end of its write session.
+const CLOSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
         let json = self.json;
@@ -51,9 +54,11 @@ impl Args {
             // With --timeout, the user has said how long to wait.
             let endpoints = self.connection.endpoints();
             let waits = self.connection.timeout.is_some();
-            let client =
-                self.connection.connect_with(&endpoints, |config| config.waits_for_majority = waits)?;
-            match self.command {
+            let client = self.connection.connect_with(&endpoints, |config| {
+                config.waits_for_majority = waits;
+                config.exactly_once = true;
+            })?;
+            let outcome = match self.command {
                 Command::Put(args) => args.run(&client, json).await,
                 Command::Get(args) => args.run(&client, json).await,
                 Command::Del(args) => args.run(&client, json).await,
@@ -61,7 +66,10 @@ impl Args {
                 Command::Watch(args) => args.run(&client, json).await,
                 Command::Lease(args) => args.run(&client, json).await,
                 Command::Status(args) => args.run(&self.connection, json).await,
-            }
+            };
+            // The outcome does not depend on this. A session that stays open is replaced by a newer one.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.close_write_session()).await;
+            outcome
         })
     }
 }

@@ -52,3 +52,17 @@ async fn what_is_no_number_is_refused() {
     }
     fixture.close().await;
 }
+
+#[tokio::test]
+async fn a_closed_session_keeps_no_response() {
+    let fixture = Fixture::start().await;
+    let channel = fixture.channel().await;
+    let session = open(channel.clone()).await;
+    let mut kv = pb::kv_client::KvClient::new(channel.clone());
+    kv.put(numbered(put("1"), &format!("{session}/1/0"))).await.unwrap();
+    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
+    maintenance.status(numbered(pb::StatusRequest {}, &format!("{session}/close"))).await.unwrap();
+    let late = kv.put(numbered(put("1"), &format!("{session}/1/0"))).await.unwrap_err();
+    assert_eq!(late.code(), Code::FailedPrecondition, "{late}");
+    fixture.close().await;
+}

@@ -12,6 +12,7 @@ use quorate_types::{NodeId, SessionId};
 
 /// The status of this node and the selected keyspace.
 pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Status> {
+    call.close_write_session().await?;
     let session = call.open_write_session().await?;
     let view = call.served.keyspace.local_view();
     let status = call.served.status();

@@ -235,7 +235,7 @@ impl Kv {
                 Ok(Outcome::Done)
             }
             Command::SessionOpen => sessions.begin(store, user, options.sessions_max),
-            Command::SessionClose { id } => sessions.close(store, *id),
+            Command::SessionClose { id } => sessions.close(store, *id, user),
             Command::Alarm(command) => Ok(alarms.apply(&mut store.rows, *command)?),
             Command::Members(command) => Ok(members::apply(members, &mut store.rows, command)?),
             Command::Auth(change) => Ok(self.change_auth().apply(change)?),

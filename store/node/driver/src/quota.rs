@@ -71,6 +71,27 @@ impl Keyspace {
         added.map(drop).ok_or(OverQuota::Requests(rate))
     }
 
+    /// Counts a request that opens or closes a session for numbered writes. These have a quota of their own, with one
+    /// session for each other request. Otherwise, opening a session could take the turn of its only write.
+    ///
+    /// # Errors
+    /// As [`Keyspace::admit`].
+    pub fn admit_session_request(
+        &self,
+        connection: &mut ConnectionPermits,
+        closes: bool,
+    ) -> Result<(), OverQuota> {
+        self.admit(connection, 0)?;
+        let Some(rate) = self.shard().group.declaration.load().quota_requests_per_s.map(u32::from) else {
+            return Ok(());
+        };
+        let cost_ns = NS_PER_S / u64::from(rate) / 2;
+        // A client that could open a session can also close it.
+        let burst_ns = if closes { 3 * BURST_NS } else { BURST_NS };
+        let added = self.usage().session_requests.add(self.node.clock.now().0, cost_ns, burst_ns);
+        added.map(drop).ok_or(OverQuota::Requests(rate))
+    }
+
     /// Checks that a keyspace with Redis data may grow by a request of this size, judging by the shards of this node.
     /// A large request must fit. A small one is refused once a shard has used its part; if there is a leader,
     /// that decides.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 #[derive(Default)]
 pub(crate) struct Usage {
     pub requests: Schedule,
+    pub session_requests: Schedule,
     pub refusals: Schedule,
     pub connections: Arc<AtomicU32>,
 }
@@ -32,6 +33,7 @@ impl Schedule {
 impl Usage {
     pub fn on_declared(&self) {
         self.requests.reset();
+        self.session_requests.reset();
     }
 }
 

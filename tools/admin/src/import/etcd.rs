@@ -39,6 +39,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let source = Client::connect(config)?;
     let endpoints = args.destination(|| args.connection.endpoints())?;
     let destination = args.connection.connect_with(&endpoints, |config| {
+        config.exactly_once = true;
         config.timeout = config.timeout.max(TIMEOUT);
     })?;
     if !args.options.replace {

@@ -97,8 +97,14 @@ impl SessionIndex {
         Ok(Outcome::SessionOpened { id })
     }
 
-    pub(crate) fn close(&mut self, store: &mut Store, id: SessionId) -> Result<Outcome, ReadError> {
-        find(store, id)?.ok_or(Refusal::SessionNotFound)?;
+    /// Deletes a session of `user` with its responses.
+    pub(crate) fn close(
+        &mut self,
+        store: &mut Store,
+        id: SessionId,
+        user: &str,
+    ) -> Result<Outcome, ReadError> {
+        find(store, id)?.filter(|session| session.owner == user).ok_or(Refusal::SessionNotFound)?;
         self.end(store, id)?;
         Ok(Outcome::Done)
     }

@@ -250,6 +250,7 @@ fn a_session_belongs_to_one_user() {
     let first = run_as(&mut kv, "u", numbered(id));
     assert_eq!(first, Ok(Outcome::Put { prev_kv: None }));
     assert_eq!(run_as(&mut kv, "root", numbered(id)), Err(Refusal::SessionNotFound));
+    assert_eq!(run_as(&mut kv, "root", Command::SessionClose { id }), Err(Refusal::SessionNotFound));
     assert_eq!(run_as(&mut kv, "u", numbered(id)), first, "a repeated write gets the same response");
     assert_eq!(kv.revision(), Revision(2));
 }
