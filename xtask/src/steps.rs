@@ -78,7 +78,16 @@ pub fn cargo<S: AsRef<OsStr>>(
     arguments: &[S],
     environment: &[(&str, &str)],
 ) -> Result<(), String> {
-    run(&mut cargo_command(dir, arguments, environment))
+    let mut command = cargo_command(dir, arguments, environment);
+    // `cargo run` has described this program in variables. The build script of `ring` watches them, so cargo would
+    // rebuild it and everything above it.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    run(&mut command)
 }
 
 /// The command that [`cargo`] runs.
