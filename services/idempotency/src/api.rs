@@ -9,7 +9,7 @@ use crate::response::Fields;
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
 use http::StatusCode;
 use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
-use quorate_record_store::{RecordStore, RecordStoreError};
+use quorate_record_store::RecordStoreError;
 use quorate_types::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
