@@ -1,7 +1,7 @@
 //! Authenticates callers, and checks whether they may call a method.
 //!
-//! **Problem.** A method that forgets to check permissions is a security hole. **Idea.** Only [`authorize`] creates a
-//! [`Rpc`], and it looks the method up in one table (`access::rights`); methods that are not in the table need the
+//! **Problem.** A method that forgets to check permissions is a security hole. **Idea.** Only `authorize` creates a
+//! `Rpc`, and it looks the method up in one table (`access::rights`); methods that are not in the table need the
 //! root role. Permissions for keys are decided by `kv::rights` in two places that no handler can bypass: on the view
 //! that a read uses, and when a write is applied. **Invariant.** This module only decides who the caller is.
 //!

@@ -1,8 +1,8 @@
 //! TLS handshakes, and the identity in the client's certificate.
 //!
 //! A handshake needs an expensive signature and waits for an unknown client. So it runs in the connection's task, not
-//! where connections are accepted. Beyond [`HANDSHAKES_MAX`], a new handshake replaces the oldest one. A handshake that
-//! takes longer than [`HANDSHAKE_TIMEOUT`] is closed, and so are connections with plain text.
+//! where connections are accepted. Beyond `HANDSHAKES_MAX`, a new handshake replaces the oldest one. A handshake that
+//! takes longer than `HANDSHAKE_TIMEOUT` is closed, and so are connections with plain text.
 
 use quorate_tls::{Accepted, AcceptedStream, Acceptor, ClientStream, HandshakeError, Incomplete};
 use std::time::Duration;
