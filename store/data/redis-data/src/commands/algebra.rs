@@ -10,7 +10,6 @@ use crate::value::{PACKED_LEN_MAX_BYTES, Set};
 use bytes::Bytes;
 use indexmap::IndexSet;
 use quorate_resp::Reply;
-use quorate_types::SharedSort;
 use rustc_hash::FxBuildHasher;
 
 type Combine = fn(&View<'_>, &[Bytes]) -> Result<Vec<Bytes>, Failure>;
@@ -22,7 +21,7 @@ fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<Set<'a>>>, Fai
 /// The members that are in all sets. Stops early if the request runs out of steps.
 fn common<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<impl Iterator<Item = Bytes> + use<'a>, Failure> {
     let mut sets = sets(view, keys)?.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
-    sets.shared_sort_by_key(|set| set.len());
+    sets.sort_by_key(|set| set.len());
     let budget = view.budget();
     let smallest = sets.first().copied();
     let is_in_all = move |member: &Bytes| {

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
-use quorate_types::SharedSort;
 use rustc_hash::FxBuildHasher;
 use std::borrow::Cow;
 
@@ -158,7 +157,7 @@ impl<'a> Combination<'a> {
         }
         if operation != Operation::Diff {
             // The order of additions matters for the last digits.
-            found.sources.shared_sort_by_key(|(source, _)| source.len());
+            found.sources.sort_by_key(|(source, _)| source.len());
         }
         Ok(found)
     }
