@@ -139,9 +139,9 @@ pub(crate) fn store(
     edit.budget().note_steps((LOOKUP_STEPS * scripts.len()) as u64);
     let of_source = scripts.iter().filter_map(|entry| {
         let value = value(entry).filter(|value| value[0] == source as u8)?;
-        Some((Bytes::copy_from_slice(entry.name), entry.record.version, value.len() - 1))
+        Some((Digest::try_from(entry.name).ok()?, entry.record.version, value.len() - 1))
     });
-    let mut others: Vec<(Bytes, u64, usize)> = of_source.collect();
+    let mut others: Vec<(Digest, u64, usize)> = of_source.collect();
     let mut len_bytes: usize = others.iter().map(|(.., len_bytes)| len_bytes).sum();
     let len_max_bytes = if !is_full && edit.dataset.reserve(text.len(), 0) {
         TEXTS_LEN_MAX_BYTES
@@ -158,14 +158,14 @@ pub(crate) fn store(
     if !fits(others.len(), len_bytes) {
         let compiled = &edit.dataset.interpreter().scripts;
         others.sort_by_cached_key(|(key, version, _)| {
-            std::cmp::Reverse((compiled.last_use(key), *version, key.clone()))
+            std::cmp::Reverse((compiled.last_use(key), *version, *key))
         });
     }
     while !fits(others.len(), len_bytes)
         && let Some((key, _, evicted_len_bytes)) = others.pop()
     {
         len_bytes -= evicted_len_bytes;
-        edit.make_in(database, Change::Delete { key });
+        edit.make_in(database, Change::Delete { key: Bytes::copy_from_slice(&key) });
     }
     let key = Bytes::copy_from_slice(digest);
     let value = [&[source as u8], &text[..]].concat().into();
