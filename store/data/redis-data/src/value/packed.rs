@@ -83,6 +83,11 @@ impl Varint {
     /// Reads a number from the start of `input`. `None` if there is no complete one.
     #[inline]
     pub(super) fn take(input: &mut &[u8]) -> Option<u64> {
+        // Nearly all lengths have one byte.
+        if let [first @ ..0x80, rest @ ..] = *input {
+            *input = rest;
+            return Some(*first as u64);
+        }
         let (&first, mut rest) = input.split_first()?;
         let mut number = u64::from(first & 0x7f);
         let mut byte = first;
