@@ -265,11 +265,6 @@ impl Database {
     pub(crate) fn keys_mut(&mut self) -> &mut Keys {
         &mut self.keys
     }
-
-    /// Panics if an invariant is violated.
-    pub(crate) fn check_invariants(&self) {
-        self.keys.check_invariants();
-    }
 }
 
 fn counter(key: &[u8]) -> usize {

@@ -136,9 +136,13 @@ impl Deadlines {
     }
 
     /// Panics unless it has exactly these deadlines.
-    pub(crate) fn check(&self, expected: impl Iterator<Item = (i64, Position)>) {
+    pub(crate) fn check(&self, expected: &[(i64, Position)]) {
+        if expected.is_empty() {
+            assert!(self.firsts.is_empty() && self.len == 0, "no key has a deadline");
+            return;
+        }
         let mut expected: Vec<_> =
-            expected.map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
+            expected.iter().map(|&(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
         expected.sort_unstable();
         let found: Vec<_> = self.iter().map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
         assert_eq!((found, self.len), (expected.clone(), expected.len()), "deadlines are those of the keys");

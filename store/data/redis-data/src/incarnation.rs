@@ -33,8 +33,7 @@ impl Incarnations {
     }
 
     /// Panics if an invariant is violated.
-    pub(crate) fn check_invariants(self, alive: impl Iterator<Item = Incarnation>) {
-        let mut alive: Vec<Incarnation> = alive.collect();
+    pub(crate) fn check_invariants(self, mut alive: Vec<Incarnation>) {
         alive.sort_unstable();
         assert!(alive.is_sorted_by(|previous, next| previous < next), "an incarnation has one owner");
         assert!(alive.last().is_none_or(|last| last.0 < self.next), "what is alive has begun");

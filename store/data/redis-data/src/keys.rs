@@ -155,9 +155,18 @@ impl Keys {
 
     /// The buckets that are allocated, with their numbers.
     fn tables(&self) -> impl Iterator<Item = (u8, &NameTable<Record>)> {
-        (0..=u8::MAX)
-            .zip(&self.buckets)
-            .filter_map(|(number, bucket)| Some((number, &bucket.as_ref()?.table)))
+        let mut rest = &self.buckets[..];
+        // Without optimization, this loop skips empty buckets many times faster than `filter_map`.
+        std::iter::from_fn(move || {
+            while let [bucket, later @ ..] = rest {
+                rest = later;
+                if let Some(bucket) = bucket {
+                    let number = self.buckets.len() - later.len() - 1;
+                    return Some((number as u8, &bucket.table));
+                }
+            }
+            None
+        })
     }
 
     fn tables_mut(&mut self) -> impl Iterator<Item = &mut NameTable<Record>> {
@@ -395,6 +404,10 @@ impl Keys {
 
     /// When the next key or field expires.
     pub(crate) fn next_deadline_ms(&self) -> Option<i64> {
+        // A leader asks each database after each step, and most are empty.
+        if self.len == 0 {
+            return None;
+        }
         self.deadlines.first_ms().into_iter().chain(self.field_deadlines.first_ms()).min()
     }
 
@@ -404,36 +417,41 @@ impl Keys {
         hashes.map(move |entry| !entry.is_due(now) && entry.is_expired(now))
     }
 
-    /// The incarnations of the database and of the values in it.
-    pub(crate) fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
-        let parts = self.iter().filter_map(|(_, record)| record.body.open().content.parts());
-        std::iter::once(self.incarnation).chain(parts.map(|parts| parts.incarnation()))
-    }
-
-    /// Panics if an invariant is violated.
-    pub(crate) fn check_invariants(&self) {
-        for (bucket, table) in self.tables() {
-            table.check_invariants();
-            assert_eq!(self.lens[usize::from(bucket)] as usize, table.len());
-        }
+    /// Also adds the incarnations of the database and its values to `alive`. The simulator calls this after each step,
+    /// so it passes over the buckets only once.
+    pub(crate) fn check_invariants(&self, alive: &mut Vec<Incarnation>) {
+        alive.push(self.incarnation);
         let mut hash = StateHash::default();
         let mut memory_bytes = 0;
         let mut len = 0;
-        for (position, record) in self.iter() {
-            let share = Share::of(&record.body);
-            let Opened { name, content, .. } = record.body.open();
-            share.row.iter().for_each(|row| hash.add_item(row));
-            memory_bytes += share.memory_bytes;
-            len += 1;
-            assert_eq!(bucket_of(record.name()), position.bucket, "a key is in the bucket of its slot");
-            assert!(!content.value().is_empty(), "an empty collection goes with its key");
-            assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");
+        let mut deadlines = Vec::new();
+        let mut field_deadlines = Vec::new();
+        for (bucket, table) in self.tables() {
+            table.check_invariants();
+            assert_eq!(self.lens[usize::from(bucket)] as usize, table.len());
+            for (index, record) in (0..).zip(table.iter()) {
+                let share = Share::of(&record.body);
+                let Opened { name, content, .. } = record.body.open();
+                share.row.iter().for_each(|row| hash.add_item(row));
+                memory_bytes += share.memory_bytes;
+                len += 1;
+                assert_eq!(bucket_of(record.name()), bucket, "a key is in the bucket of its slot");
+                assert!(!content.value().is_empty(), "an empty collection goes with its key");
+                assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");
+                if let Some(parts) = content.parts() {
+                    alive.push(parts.incarnation());
+                }
+                let [key_expiry_ms, field_expiry_ms] = expiries_ms(record.body.open());
+                if let Some(at_ms) = key_expiry_ms {
+                    deadlines.push((at_ms, Position { bucket, index }));
+                }
+                if let Some(at_ms) = field_expiry_ms {
+                    field_deadlines.push((at_ms, Position { bucket, index }));
+                }
+            }
         }
         assert_eq!((hash, memory_bytes, len), (self.hash, self.memory_bytes, self.len), "sums over the keys");
-        for (kind, deadlines) in [&self.deadlines, &self.field_deadlines].into_iter().enumerate() {
-            deadlines.check(
-                self.iter().filter_map(|(at, record)| Some((expiries_ms(record.body.open())[kind]?, at))),
-            );
-        }
+        self.deadlines.check(&deadlines);
+        self.field_deadlines.check(&field_deadlines);
     }
 }

@@ -16,6 +16,7 @@ use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
+use std::cell::Cell;
 
 /// A point in the history of a [`ReplicatedState`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -37,6 +38,8 @@ pub(crate) struct ReplicatedState {
     prepared_transactions: PreparedTransactions,
     /// Where the rows are stored.
     pages: Pages,
+    /// Whether the invariants were checked after the last change of `databases`. Most simulated steps change nothing.
+    is_checked: Cell<bool>,
 }
 
 impl ReplicatedState {
@@ -48,7 +51,13 @@ impl ReplicatedState {
         let all = (0..).zip(keys.into_iter().chain(more));
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
         let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - 1]);
-        ReplicatedState { databases, undo_log: UndoLog::new(incarnations), prepared_transactions, pages }
+        ReplicatedState {
+            databases,
+            undo_log: UndoLog::new(incarnations),
+            prepared_transactions,
+            pages,
+            is_checked: Cell::new(false),
+        }
     }
 
     pub(crate) fn all(&self) -> &[Database] {
@@ -150,6 +159,7 @@ impl ReplicatedState {
     }
 
     pub(crate) fn apply(&mut self, effect: &Effect) -> Applied {
+        self.is_checked.set(false);
         let applied = apply(&mut self.databases, effect, &mut self.undo_log);
         if applied.changed {
             self.undo_log.end_change();
@@ -164,6 +174,7 @@ impl ReplicatedState {
     }
 
     pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
+        self.is_checked.set(false);
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
     }
@@ -174,6 +185,7 @@ impl ReplicatedState {
 
     /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts.
     pub(crate) fn split_off(&mut self, at: u8) -> ReplicatedState {
+        self.is_checked.set(false);
         let pages = self.pages.split_off(at, self.memory_bytes());
         let selectable = self.selectable().len();
         let mut undo_log = self.undo_log.continued();
@@ -186,10 +198,17 @@ impl ReplicatedState {
         let moved = self.databases[..selectable].iter_mut().map(|database| database.keys_mut().split_off(at));
         let databases =
             (0..).zip(moved.chain(hidden)).map(|(number, keys)| Database::new(number, keys)).collect();
-        ReplicatedState { databases, undo_log, prepared_transactions: PreparedTransactions::default(), pages }
+        ReplicatedState {
+            databases,
+            undo_log,
+            prepared_transactions: PreparedTransactions::default(),
+            pages,
+            is_checked: Cell::new(false),
+        }
     }
 
     pub(crate) fn sweep(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
+        self.is_checked.set(false);
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         rows::sweep(&mut self.databases, &mut self.pages, sizes, tables)
     }
@@ -218,6 +237,7 @@ impl ReplicatedState {
 
     /// Undoes all effects since `to`, the newest first.
     pub(crate) fn retract(&mut self, to: Position) {
+        self.is_checked.set(false);
         assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
         let mut lifted = None;
         let mut has_prepared = false;
@@ -233,10 +253,14 @@ impl ReplicatedState {
     }
 
     pub(crate) fn check_invariants(&self) {
-        self.databases.iter().for_each(Database::check_invariants);
-        self.undo_log
-            .incarnations
-            .check_invariants(self.databases.iter().flat_map(|database| database.keys().incarnations()));
+        if self.is_checked.replace(true) {
+            return;
+        }
+        let mut alive = Vec::with_capacity(self.databases.len());
+        for database in &self.databases {
+            database.keys().check_invariants(&mut alive);
+        }
+        self.undo_log.incarnations.check_invariants(alive);
     }
 }
 
