@@ -30,6 +30,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::ops::Range;
 use toml::Spanned;
+use toml::de::DeTable;
 use toml::ser::ValueSerializer;
 
 /// Fields of a fault that are omitted when they are 0.
@@ -134,14 +135,15 @@ impl Scenario {
     /// # Errors
     /// What is wrong, where, and how to fix it.
     pub fn from_toml(text: &str) -> Result<Scenario, BadScenario> {
-        let found = toml::from_str::<Head>(text)?.format;
+        let document = DeTable::parse(text)?;
+        let found = read::<Head>(&document, text)?.format;
         if found != u64::from(FORMAT) {
             let location = FlawLocation::Field("format");
             let flaw = Flaw { location, what: Mistake::Format(found) };
             return Err(BadScenario::Flawed { line: line_of_field(text, "format"), flaw });
         }
-        let mut scenario: Scenario = toml::from_str(text)?;
-        let written: Written = toml::from_str(text)?;
+        let mut scenario: Scenario = read(&document, text)?;
+        let written: Written = read(&document, text)?;
         let faults = written.faults.iter().zip(&scenario.faults).enumerate();
         for (position, (written, fault)) in faults {
             refuse_unknown(text, FlawLocation::Fault(position), written, fault)?;
@@ -228,6 +230,14 @@ fn list<T: Serialize>(elements: &[T]) -> String {
     }
     let lines: String = elements.iter().map(|element| format!("  {},\n", inline(element))).collect();
     format!("[\n{lines}]")
+}
+
+/// Reads a value from the parsed `text`. An error shows its line.
+fn read<'a, T: Deserialize<'a>>(document: &Spanned<DeTable<'a>>, text: &str) -> Result<T, toml::de::Error> {
+    T::deserialize(toml::de::Deserializer::from(document.clone())).map_err(|mut error| {
+        error.set_input(Some(text));
+        error
+    })
 }
 
 /// Rejects unknown fields. Serde cannot do it for an enum that is flattened into its struct. So this compares the
