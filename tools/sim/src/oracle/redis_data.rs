@@ -15,11 +15,12 @@ use quorate_consensus::raft::{self, Payload};
 use quorate_node::declaration::Level;
 use quorate_node::{EntrySequence, RedisEntry, RedisResponse};
 use quorate_redis_data::value::{End, GroupChange, StreamChange};
-use quorate_redis_data::{Change, Command, Dataset, ShardRequest, ShardResponse, UnixMs, bucket};
+use quorate_redis_data::{Change, Command, Dataset, Effect, ShardRequest, ShardResponse, UnixMs, bucket};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Reads at this time ignore expiry: keys disappear only through effects in the log.
@@ -56,12 +57,33 @@ pub(super) struct Terms {
 struct DataAfter {
     /// When a node first applied the entry.
     since: Time,
-    /// The data after each effect of the entry, because responses can show a state between two commands. If the entry
-    /// has no effects, the unchanged data.
-    redis_data: Vec<Dataset>,
+    dataset: Rc<Dataset>,
+    /// The data before and after a split at this entry. A response to an earlier read can name its index.
+    around_split: Vec<Rc<Dataset>>,
+    /// The data before the effects. Entries without effects share one copy.
+    before: Rc<Dataset>,
+    effects: Vec<Effect>,
     hash: StateHash,
     /// The term of the entry.
     term: Term,
+}
+
+impl DataAfter {
+    /// Whether `holds` is true after the entry or within it, because responses can show a state between two commands.
+    fn has_held(&self, holds: &dyn Fn(&Dataset) -> bool) -> bool {
+        if holds(&self.dataset) || self.around_split.iter().any(|dataset| holds(dataset)) {
+            return true;
+        }
+        if self.effects.len() < 2 {
+            return false;
+        }
+        // Few responses need these states, and a copy of each would take most of the memory of a run.
+        let mut dataset = Dataset::clone(&self.before);
+        self.effects.iter().any(|effect| {
+            dataset.apply(effect);
+            holds(&dataset)
+        })
+    }
 }
 
 /// The first state of a shard that a split creates.
@@ -148,9 +170,13 @@ impl RedisData {
     pub(super) fn begin_with(&mut self, Half { at, dataset, since, queues, written, last }: Half) {
         self.queues = queues;
         self.written = written;
+        let copy = Rc::new(dataset.clone());
         self.states = vec![DataAfter {
             since,
-            redis_data: vec![dataset.clone()],
+            dataset: Rc::clone(&copy),
+            around_split: Vec::new(),
+            before: copy,
+            effects: Vec::new(),
             hash: dataset.state_hash(),
             term: at.term,
         }];
@@ -182,9 +208,9 @@ impl RedisData {
     /// Whether the data had this property after the entry at `index`, or at any later moment. True if that entry is
     /// from before the run.
     pub(super) fn has_held_since(&self, index: LogIndex, holds: impl Fn(&Dataset) -> bool) -> bool {
-        let later = self.states.iter().skip(index.0.saturating_sub(self.base.0) as usize);
-        let then = self.state(index).and_then(|state| state.redis_data.last());
-        then.is_none_or(&holds) || later.flat_map(|state| &state.redis_data).any(holds)
+        let mut later = self.states.iter().skip(index.0.saturating_sub(self.base.0) as usize);
+        let then = self.state(index).map(|state| &*state.dataset);
+        then.is_none_or(&holds) || later.any(|state| state.has_held(&holds))
     }
 
     pub(super) fn newest(&self) -> LogIndex {
@@ -210,7 +236,10 @@ impl RedisData {
         let prepared_transactions = |dataset: &Dataset| dataset.prepared_transactions().collect::<Vec<_>>();
         let prepared = prepared_transactions(&self.dataset);
         let decisions = self.dataset.decisions().count();
-        let mut redis_data = Vec::new();
+        let previous = self.states.last().map(|state| Rc::clone(&state.dataset));
+        let mut before = previous.unwrap_or_else(|| Rc::new(self.dataset.clone()));
+        let mut around_split = Vec::new();
+        let mut applied = Vec::new();
         if let Payload::Command(command) = &entry.payload
             && RedisEntry::is_one(command)
         {
@@ -228,8 +257,6 @@ impl RedisData {
                         term: entry.term,
                         configuration: self.members.clone(),
                     };
-                    // A response to an earlier read can name this index.
-                    redis_data.push(self.dataset.clone());
                     self.half = Some(Half {
                         at,
                         dataset: self.dataset.split_off(bucket),
@@ -238,24 +265,31 @@ impl RedisData {
                         written: self.written.clone(),
                         last: sequence,
                     });
-                    redis_data.push(self.dataset.clone());
+                    let whole = std::mem::replace(&mut before, Rc::new(self.dataset.clone()));
+                    around_split = vec![whole, Rc::clone(&before)];
                 }
                 for effect in &effects {
                     self.check_range(entry.index, effect)?;
                     self.note(entry.index, &effect.change)?;
                     self.dataset.apply(effect);
-                    redis_data.push(self.dataset.clone());
                 }
+                applied = effects;
             }
         }
         if let Payload::Configuration(members) = &entry.payload {
             self.members = members.clone();
         }
-        if redis_data.is_empty() {
-            redis_data.push(self.dataset.clone());
-        }
+        let dataset = if applied.is_empty() { Rc::clone(&before) } else { Rc::new(self.dataset.clone()) };
         let hash = self.dataset.state_hash();
-        self.states.push(DataAfter { since: now, redis_data, hash, term: entry.term });
+        self.states.push(DataAfter {
+            since: now,
+            dataset,
+            around_split,
+            before,
+            effects: applied,
+            hash,
+            term: entry.term,
+        });
         let has_step =
             prepared_transactions(&self.dataset) != prepared || self.dataset.decisions().count() > decisions;
         Ok(has_step || self.half.is_some() || entry.payload == Payload::NoOp)
@@ -523,10 +557,9 @@ impl RedisData {
         seen: LogIndex,
         shows: impl Fn(&Dataset) -> bool,
     ) -> Check {
-        let empty = [Dataset::new(self.dataset.databases())];
-        let shows = |index: u64| {
-            let redis_data = self.state(LogIndex(index)).map_or(&empty[..], |state| &state.redis_data);
-            redis_data.iter().any(&shows)
+        let shows = |index: u64| match self.state(LogIndex(index)) {
+            Some(state) => state.has_held(&shows),
+            None => shows(&Dataset::new(self.dataset.databases())),
         };
         // Other nodes may be the first to apply entries of the same leader that contain no data, such as a new
         // configuration.

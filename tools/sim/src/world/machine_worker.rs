@@ -19,6 +19,7 @@ use quorate_node::{
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_table::{MemoryTables, Persist};
 use quorate_types::{GroupId, LogIndex, Time};
+use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -38,6 +39,8 @@ pub struct MachineWorker {
     group: GroupId,
     /// `None` after it has failed.
     machine: Option<Machine>,
+    /// The deadline of `machine` since its last change. The host asks all its workers after each step of any.
+    deadline: OnceCell<Option<Time>>,
     view: Arc<View>,
     /// What the tables contain.
     stored: StoredState,
@@ -68,6 +71,7 @@ impl MachineWorker {
             owner,
             group,
             machine: Some(machine),
+            deadline: OnceCell::new(),
             durable: stored.at.index,
             stored,
             view,
@@ -110,7 +114,13 @@ impl MachineWorker {
 
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        self.machine.as_ref()?.next_deadline()
+        let machine = self.machine.as_ref()?;
+        *self.deadline.get_or_init(|| machine.next_deadline())
+    }
+
+    fn machine_mut(&mut self) -> Option<&mut Machine> {
+        self.deadline.take();
+        self.machine.as_mut()
     }
 
     /// `None` after the state machine has failed.
@@ -120,13 +130,13 @@ impl MachineWorker {
     }
 
     pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
-        if let Some(Machine::Redis(machine)) = &mut self.machine {
+        if let Some(Machine::Redis(machine)) = self.machine_mut() {
             machine.set_up(interest, None);
         }
     }
 
     pub fn set_bootstrapper(&mut self, bootstrapper: Bootstrapper) {
-        if let Some(Machine::Keys(machine)) = &mut self.machine {
+        if let Some(Machine::Keys(machine)) = self.machine_mut() {
             machine.set_bootstrapper(bootstrapper);
         }
     }
@@ -173,7 +183,7 @@ impl MachineWorker {
         let now = env.now();
         let id = self.owner.node;
         let group = self.group;
-        let machine = self.machine.as_mut()?;
+        let machine = self.machine_mut()?;
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
                 env.on_apply(id, group, entry);
