@@ -22,6 +22,7 @@ use quorate_types::bug::missed;
 use quorate_types::{Bytes, Rng, Time};
 use services::Services;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 const SEEDS: u64 = 100;
@@ -66,6 +67,10 @@ const ORDER: &str = r#"
     call = "http://orders/confirm"
     timeout_ms = 500
 "#;
+
+static DEFINITIONS: LazyLock<[Definition; 4]> = LazyLock::new(|| {
+    [ORDER, &express(), &bundle(), &delayed()].map(|text| Definition::parse(text).expect("valid"))
+});
 
 /// A definition without a deadline, so that drivers save less.
 fn express() -> String {
@@ -209,8 +214,7 @@ impl World {
             unreachable!("a commit without conditions takes effect")
         };
         let mut coordinator = Coordinator::new(number.to_string(), epoch, self.rng.next_u64());
-        for text in [ORDER, &express(), &bundle(), &delayed()] {
-            let definition = Definition::parse(text).expect("valid");
+        for definition in DEFINITIONS.clone() {
             coordinator.step(
                 self.now,
                 Input::Definition(StoredDefinition::new(definition, 1)),

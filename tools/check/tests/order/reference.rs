@@ -38,8 +38,15 @@ pub fn partial_orders(so: &[Set]) -> Vec<Vec<Set>> {
     found
 }
 
-fn has(set: Set) -> impl Iterator<Item = usize> {
-    (0..32).filter(move |at| set >> at & 1 == 1)
+fn has(mut set: Set) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        if set == 0 {
+            return None;
+        }
+        let lowest = set.trailing_zeros();
+        set ^= 1 << lowest;
+        Some(lowest as usize)
+    })
 }
 
 /// Calls `each` with all orders of a set that extend a relation, until it returns true.

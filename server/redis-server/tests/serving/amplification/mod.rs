@@ -61,10 +61,10 @@ fn content() -> Vec<Command> {
     for (size, count, filler) in [("many", MANY, String::new()), ("long", 2, "a".repeat(LONG_LEN_BYTES))] {
         all.push(format!("lb.create board:{size} season 60 keep 1000"));
         all.push(format!("xgroup create stream:{size} g 0 mkstream"));
-        for number in 0..count {
-            let member = format!("{filler}{number}");
+        let members: Vec<String> = (0..count).map(|number| format!("{filler}{number}")).collect();
+        all.push(format!("pfadd hll:{size} {}", members.join(" ")));
+        for (number, member) in members.iter().enumerate() {
             all.extend([
-                format!("pfadd hll:{size} {member}"),
                 format!("rpush list:{size} {member}"),
                 format!("sadd set:{size} {member}"),
                 format!("hset hash:{size} {number} {member}"),
