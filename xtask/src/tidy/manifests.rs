@@ -34,11 +34,44 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
                 found.push(Violation::new(&entry.path, 0, "lacks `#![forbid(unsafe_code)]`"));
             }
         }
+        // Rustdoc needs seconds to find that a crate has no examples, so most crates turn it off.
+        if flag("lib", "doctest") == Some(false) {
+            found.extend(forgotten_examples(tree, root));
+        }
+        // Clippy checks a library only with its unit tests.
+        if flag("lib", "test") == Some(false) {
+            found.push(Violation::new(&file.path, 0, "has `test = false`, which turns off tests and clippy"));
+        }
         if let Some(main) = tree.file(&format!("{root}tests/main.rs")) {
             found.extend(forgotten_tests(tree, main));
         }
     }
     found
+}
+
+/// The blocks of Rust in the documentation of the crate in `root`.
+fn forgotten_examples(tree: &Tree, root: &str) -> Vec<Violation> {
+    const OTHER_LANGUAGES: [&str; 6] = ["text", "toml", "json", "sh", "sql", "lua"];
+    let folder = format!("{root}src/");
+    let mut found = Vec::new();
+    for file in tree.ending(".rs").filter(|file| file.path.starts_with(&folder)) {
+        let fences = (1..).zip(file.text.lines()).filter_map(|(number, line)| Some((number, fence(line)?)));
+        // Every second fence ends a block.
+        for (number, language) in fences.step_by(2) {
+            if !OTHER_LANGUAGES.contains(&language) {
+                let advice = "is not run: remove `doctest = false` from `Cargo.toml`, or mark it as `text`";
+                found.push(Violation::new(&file.path, number, advice));
+            }
+        }
+    }
+    found
+}
+
+/// The language after a code fence in a doc comment. It can be empty.
+fn fence(line: &str) -> Option<&str> {
+    let line = line.trim();
+    let text = line.strip_prefix("///").or(line.strip_prefix("//!"))?;
+    text.trim().strip_prefix("```")
 }
 
 /// The files beside `main`, a crate's only test program, that are not part of it.
@@ -86,6 +119,17 @@ mod tests {
         assert_eq!(check(&Tree::of(&[&[manifest, main][..], &run].concat())), []);
         let forgotten = [("a/tests/d.rs", ""), ("a/tests/e/mod.rs", "")];
         assert_eq!(check(&Tree::of(&[&[manifest, main][..], &forgotten].concat())).len(), 2);
+    }
+
+    #[test]
+    fn examples_that_do_not_run_fail() {
+        let count = |doctest: bool, language: &str| {
+            let manifest = format!("[lib]\ndoctest = {doctest}\n[lints]\nworkspace = true");
+            let source = format!("/// ```{language}\n/// a()\n/// ```");
+            check(&Tree::of(&[("a/Cargo.toml", &manifest), ("a/src/b.rs", &source)])).len()
+        };
+        assert_eq!([count(false, ""), count(false, "no_run")], [1, 1]);
+        assert_eq!([count(true, ""), count(false, "text")], [0, 0]);
     }
 
     #[test]
