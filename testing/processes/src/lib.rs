@@ -26,6 +26,6 @@ pub use launcher::Launcher;
 pub use node::Node;
 pub use ports::{Addresses, free_address, free_port, free_ports};
 pub use postgres::postgres_database;
-pub use process::Process;
+pub use process::{Process, run_test_in_child};
 pub use skip::skip;
 pub use supervisor::Supervisor;

@@ -160,9 +160,20 @@ impl Drop for Process {
     }
 }
 
+/// Runs one test of this program in another process. `wrapper` gets the command line as its last arguments, as `env`
+/// does. `name` includes the modules of the test.
+///
+/// # Panics
+/// If the test fails, or does not exist.
+pub fn run_test_in_child(wrapper: &mut Command, name: &str) {
+    let program = std::env::current_exe().expect("a running program has a path");
+    let report = succeed(wrapper.arg(program).args(["--exact", name, "--nocapture"]));
+    assert!(report.contains(" 1 passed"), "no test is named {name}: {report}");
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Process, succeed};
+    use super::{Process, run_test_in_child};
     use std::os::unix::process::ExitStatusExt;
     use std::path::Path;
     use std::process::Command;
@@ -176,9 +187,15 @@ mod tests {
 
     #[test]
     fn ctrl_c_arrives_in_the_background_of_a_script() {
-        let script = r#""$0" --exact process::tests::ctrl_c_arrives & wait $!"#;
-        let report = succeed(Command::new("sh").args(["-c", script]).arg(std::env::current_exe().unwrap()));
-        assert!(report.contains("1 passed"), "{report}");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#""$0" "$@" & wait $!"#]);
+        run_test_in_child(&mut shell, "process::tests::ctrl_c_arrives");
+    }
+
+    #[test]
+    #[should_panic(expected = "no test is named")]
+    fn a_child_that_runs_no_test_fails() {
+        run_test_in_child(&mut Command::new("env"), "ctrl_c_arrives");
     }
 
     #[test]

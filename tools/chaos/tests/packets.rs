@@ -7,27 +7,29 @@ use std::net::UdpSocket;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const NAME: &str = "the_fault_ends_with_its_process";
+const NAME: &str = "packets::the_fault_ends_with_its_process";
 /// Set inside of the network.
 const INSIDE: &str = "QUORATE_TEST_NETWORK";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs a script in a new network, or returns false if this machine does not allow it.
-fn succeeds(script: &str) -> bool {
-    let own = std::env::current_exe().unwrap();
+/// A command that runs a script in a new network.
+fn in_network(script: &str) -> Command {
     let mut command = Command::new("unshare");
-    command.args(["--user", "--map-root-user", "--net", "sh", "-c", script]).arg(own);
+    command.args(["--user", "--map-root-user", "--net", "sh", "-c", script]);
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
-    command.env(INSIDE, "1").status().is_ok_and(|status| status.success())
+    command.env(INSIDE, "1");
+    command
 }
 
 #[test]
 fn the_fault_ends_with_its_process() {
     if std::env::var_os(INSIDE).is_none() {
-        if !succeeds("ip link set lo up && echo 'table inet probe { flags owner; }' | nft -f -") {
+        let mut probe =
+            in_network("ip link set lo up && echo 'table inet probe { flags owner; }' | nft -f -");
+        if !probe.status().is_ok_and(|status| status.success()) {
             return quorate_processes::skip("this process may not create a network namespace with nftables");
         }
-        assert!(succeeds(&format!("ip link set lo up && exec \"$0\" --exact {NAME} --nocapture")));
+        quorate_processes::run_test_in_child(&mut in_network(r#"ip link set lo up && exec "$0" "$@""#), NAME);
         return;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -66,11 +66,10 @@ fn a_directory_is_opened_once() {
     let open = established(&disk, dir.path());
     let refused = DataDir::open(&disk, dir.path()).expect_err("it is open");
     assert!(matches!(refused, DataDirError::InUse { .. }), "{refused}");
-    let child = std::process::Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", "as_a_child_process_this_finds_the_directory_in_use"])
-        .env(CHILD_DIR, dir.path())
-        .status();
-    assert!(child.expect("it starts").success(), "another process is refused too");
+    quorate_processes::run_test_in_child(
+        std::process::Command::new("env").env(CHILD_DIR, dir.path()),
+        "data_dir::as_a_child_process_this_finds_the_directory_in_use",
+    );
     drop(open);
     assert_eq!(DataDir::open(&disk, dir.path()).expect("it is free").identity(), Some(&identity()));
 }
