@@ -209,7 +209,11 @@ impl Core {
                 Allocation::MustOpen => {
                     let _opening = self.once.opening.lock().await;
                     if self.once.must_open() {
-                        self.open_session(call, deadline).await?;
+                        match self.open_session(call, deadline).await {
+                            // A quota, for example. This write is sent only once, and the next one asks again.
+                            Err(Error::Refused { .. }) => return Ok(None),
+                            opened => opened?,
+                        }
                     }
                 }
             }
@@ -231,7 +235,9 @@ impl Core {
         // An error names what the caller has requested. That write was not sent, so nothing was changed.
         let call = Rpc::read(write.name);
         match self.attempts(call, deadline, None, &send).await {
-            Err(Error::Refused { .. }) => {
+            Err(Error::Refused { source, .. })
+                if matches!(source.code(), Code::PermissionDenied | Code::Unimplemented) =>
+            {
                 // A user without this permission can still write.
                 self.once.opened(&MetadataMap::new());
                 Ok(())
