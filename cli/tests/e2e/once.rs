@@ -3,9 +3,9 @@
 use crate::cluster::{Cluster, steady};
 use crate::process::{TIMEOUT, run};
 use quorate_client::{Client, Config};
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -53,7 +53,7 @@ async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
     let cluster = Cluster::start(&steady());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = Config::new([listener.local_addr().unwrap().to_string()]);
-    config.timeout = Duration::from_secs(10);
+    config.timeout = TIMEOUT;
     let lose = Arc::new(AtomicUsize::new(0));
     let proxy = tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
     let client = Client::connect(config).unwrap();
@@ -68,21 +68,48 @@ async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
     proxy.abort();
 }
 
+/// Responses to `quorate kv`, in their order.
+const SESSION_OPENED: usize = 1;
+const WRITE_DONE: usize = 2;
+
+/// Runs a command, and drops one of the responses to it.
+async fn run_and_lose(cluster: &Cluster, line: &str, response: usize) -> Output {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let line = format!("{line} --endpoints {} --timeout {TIMEOUT:?}", listener.local_addr().unwrap());
+    let lose = Arc::new(AtomicUsize::new(response));
+    tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
+    let output = run(&Vec::from_iter(line.split(' ')));
+    assert_eq!(lose.load(Ordering::SeqCst), 0, "response {response} was lost: {output:?}");
+    output
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kv_put_is_done_once_whichever_response_is_lost() {
     let cluster = Cluster::start(&steady().nodes(1));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = listener.local_addr().unwrap().to_string();
-    let lose = Arc::new(AtomicUsize::new(0));
-    tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
-    // The first response opens the session, and the second one acknowledges the write.
-    for response in [1, 2] {
-        lose.store(response, Ordering::SeqCst);
-        let output = run(&["kv", "put", "k", "v", "--endpoints", &endpoint]);
+    for response in [SESSION_OPENED, WRITE_DONE] {
+        let output = run_and_lose(&cluster, "kv put k v", response).await;
         assert!(output.status.success(), "{output:?}");
-        assert_eq!(lose.load(Ordering::SeqCst), 0, "response {response} was lost");
     }
     assert_eq!(cluster.client(&[0], TIMEOUT).get("k").await.unwrap().unwrap().version, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_write_does_not_count_twice_for_a_quota() {
+    let cluster = Cluster::start(&steady().nodes(1).flags(&["--quota-backend-bytes", "120000"]));
+    let output = run_and_lose(&cluster, &format!("kv put k {}", "x".repeat(80_000)), WRITE_DONE).await;
+    assert!(output.status.success(), "{output:?}");
+    // No alarm was raised.
+    cluster.run("kv put small 1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delete_whose_response_was_not_kept_is_not_reported_as_rejected() {
+    let cluster = Cluster::start(&steady().nodes(1));
+    let client = cluster.client(&[0], TIMEOUT);
+    client.put("k", "x".repeat(300_000)).await.unwrap();
+    let output = run_and_lose(&cluster, "kv del k --prev", WRITE_DONE).await;
+    assert_eq!(client.get("k").await.unwrap(), None);
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
 }
 
 #[test]

@@ -69,13 +69,20 @@ impl Failure {
             | Failure::Unreachable(_)
             | Failure::Client(Error::Unavailable { .. })
             | Failure::Bench(BenchError::Unreachable { .. }) => 3,
-            Failure::Client(Error::OutcomeUnknown { .. }) | Failure::OutcomeUnknown(_) => 4,
             Failure::NoSuchKey(_) | Failure::NoSuchLease(_) | Failure::Client(Error::LeaseGone { .. }) => 5,
-            Failure::Client(_)
+            Failure::Client(
+                Error::Tls(_)
+                | Error::Refused { .. }
+                | Error::Compacted { .. }
+                | Error::WatchEnded { .. }
+                | Error::LockLost { .. },
+            )
             | Failure::Bench(_)
             | Failure::Stopped(_)
             | Failure::File { .. }
             | Failure::Stdio(_) => 1,
+            // The other codes say that nothing was changed, so no error of the client gets one by default.
+            Failure::Client(_) | Failure::OutcomeUnknown(_) => 4,
         }
     }
 }

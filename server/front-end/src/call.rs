@@ -377,7 +377,7 @@ impl Rpc {
         let start = self.begin_step();
         quorate_kv::validate(&command).map_err(error::refusal)?;
         self.permit_write(&command).await?;
-        self.admit(&command).await?;
+        self.admit(&command, session).await?;
         first_key(&command).into_iter().for_each(|key| self.served.keyspace.count_key(key));
         self.end_step("admit", start);
         let envelope = Envelope { by: self.by(), session, ..command.into() };
@@ -468,7 +468,7 @@ impl Rpc {
 
     /// Rejects writes early, if the disk is almost full, or because of an alarm or the quota. The first one that
     /// exceeds the quota raises the alarm.
-    async fn admit(&self, command: &Command) -> Result<(), Status> {
+    async fn admit(&self, command: &Command, session: Option<SessionWrite>) -> Result<(), Status> {
         if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
             return Err(self.refused(RefusalCause::Disk, error::refusal(Refusal::NoSpace)));
         }
@@ -483,6 +483,12 @@ impl Rpc {
         }
         let quota = self.served.keyspace.quota();
         let Err(refused) = quota.admit(&view, command) else { return Ok(()) };
+        // A repeated write adds nothing: its first attempt already counts for the quota.
+        if let Some(write) = session
+            && view.has_response(write).map_err(|source| error::tables(&source))?
+        {
+            return Ok(());
+        }
         if let Some(alarm) = quota.alarm_after_refusal(&view, self.server.handle.node_id()) {
             self.served.raise_once(alarm, self.options).await;
         }

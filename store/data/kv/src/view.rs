@@ -5,6 +5,7 @@ use crate::alarm_rows::Alarms;
 use crate::auth::{Auth, By, Scope};
 use crate::count_cache::CountCache;
 use crate::count_tree::CountTree;
+use crate::envelope::SessionWrite;
 use crate::lease::{self, LeaseIndex};
 use crate::measure::Measure;
 use crate::meta::Meta;
@@ -17,7 +18,7 @@ use crate::rights::Need;
 use crate::state::{ReadError, StoreState};
 use crate::store::Store;
 use crate::validate::{is_read_only, validate_range, validate_txn};
-use crate::{range, txn};
+use crate::{range, row, session_rows, txn};
 use quorate_membership::Members;
 use quorate_table::{Snapshot, TableError};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, StateHash, Term};
@@ -83,6 +84,15 @@ impl View {
             count_cache: Some(&self.indexes.count_cache),
             charge: None,
         }
+    }
+
+    /// Whether the response to this numbered write is stored. Then no later state executes the write.
+    ///
+    /// # Errors
+    /// If the tables failed.
+    pub fn has_response(&self, write: SessionWrite) -> Result<bool, TableError> {
+        let key = session_rows::response_key(write.session, write.sequence);
+        Ok(self.rows.get(row::SESSIONS, &key)?.is_some())
     }
 
     /// Executes a range request.
