@@ -78,7 +78,6 @@ fn every_ready_made_experiment_runs() {
         ("API", format!("http://{api}")),
         ("ZONE", "web".to_owned()),
         ("DIRECTORY", dir.path().to_str().unwrap().to_owned()),
-        ("LEFT_MB", (free_mb(dir.path()) - 20).to_string()),
         ("COMMAND", command),
         ("DURATION", "0.5".to_owned()),
         ("TIMEOUT", "30".to_owned()),
@@ -97,7 +96,10 @@ fn every_ready_made_experiment_runs() {
         // After a fault, a gateway avoids the host for a while. The next fault would then meet no request.
         let mut front = start(&["gateway", "--config", &config], &dir.path().join(format!("{name}.log")));
         front.wait_for("serves clients");
-        let settings = settings.iter().cloned().chain([("PID", front.id().to_string())]);
+        // Measured late, because the experiment also fills the space that other processes have freed since.
+        let left_mb = free_mb(dir.path()) - 20;
+        let current = [("PID", front.id().to_string()), ("LEFT_MB", left_mb.to_string())];
+        let settings = settings.iter().cloned().chain(current);
         let run = quorate().args(["experiment", &path]).envs(settings).output().unwrap();
         let [output, error] = [run.stdout, run.stderr].map(|text| String::from_utf8(text).unwrap());
         assert!(run.status.success(), "{name}: {output}{error}");
