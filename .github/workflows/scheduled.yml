@@ -74,7 +74,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: apt-get update && apt-get install -y --no-install-recommends etcd-client iproute2 nftables postgresql redis-server
+      - run: apt-get update && apt-get install -y --no-install-recommends etcd-client iproute2 nftables nodejs postgresql redis-server
       - run: cargo xtask ${{ matrix.command }}
       - if: failure() && matrix.command == 'fuzz'
         uses: actions/upload-artifact@v6

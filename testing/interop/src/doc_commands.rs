@@ -36,19 +36,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// Files of the repository that commands in documents use.
 const USED: [&str; 6] = ["clients", "keyspaces.toml", "services", "store", "testing", "tools"];
-/// Other programs. Blocks that need a missing one are skipped.
-const TOOLS: [&str; 10] = [
-    "curl",
-    "etcdctl",
-    "kube-apiserver",
-    "kubectl",
-    "node",
-    "openssl",
-    "psql",
-    "python3",
-    "redis-cli",
-    "vault",
-];
+/// Other programs. Blocks that need a missing one are skipped, which fails with `CI=true`.
+const TOOLS: [&str; 7] = ["curl", "etcdctl", "node", "openssl", "psql", "python3", "redis-cli"];
+/// These may be missing in CI, too. `cargo xtask etcd-programs` tests them.
+const LARGE_TOOLS: [&str; 3] = ["kube-apiserver", "kubectl", "vault"];
 
 /// Runs the blocks of all documents, or of the given ones.
 ///
@@ -147,7 +138,7 @@ impl Reader<'_> {
 
     /// Runs a block, and returns a short result.
     fn run(&mut self, block: &Block) -> Result<String, String> {
-        let missing = TOOLS.iter().find(|tool| block.uses(tool) && !is_there(tool));
+        let missing = TOOLS.iter().chain(&LARGE_TOOLS).find(|tool| block.uses(tool) && !is_there(tool));
         match (&block.run, missing) {
             (Run::Not(reason), _) => Ok(format!("not run: {reason}")),
             (Run::Document, _) => self.follow(&block.commands).map(|()| "done".to_owned()),
@@ -155,7 +146,12 @@ impl Reader<'_> {
                 self.prelude.extend([&block.commands, "\n"]);
                 Ok("runs before each block".to_owned())
             }
-            (_, Some(tool)) => Ok(format!("not run: {tool} is missing")),
+            (_, Some(tool)) => {
+                if !LARGE_TOOLS.contains(tool) {
+                    quorate_processes::skip(format!("{tool} is missing"));
+                }
+                Ok(format!("not run: {tool} is missing"))
+            }
             (Run::UntilStopped, None) => {
                 if block.starts_cluster() {
                     self.stop()?;

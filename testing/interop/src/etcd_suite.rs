@@ -58,9 +58,9 @@ fn perform(stage: &Stage<'_>, suite: &Path, dir: &Path) -> Result<(), String> {
     steps::run(&mut cargo_test(suite, dir, &["--no-run"]))?;
     for scene in Scene::ALL {
         if scene == Scene::FourthComes && stage.hosts.is_none() {
-            println!(
-                "skipped, because this process may not create a mount namespace with host names for its nodes: {scene:?}"
-            );
+            quorate_processes::skip(format!(
+                "{scene:?} needs a mount namespace with host names for its nodes"
+            ));
             continue;
         }
         let _cluster = stage.set(scene)?;
