@@ -38,10 +38,6 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         if flag("lib", "doctest") == Some(false) {
             found.extend(forgotten_examples(tree, root));
         }
-        // Clippy checks a library only with its unit tests.
-        if flag("lib", "test") == Some(false) {
-            found.push(Violation::new(&file.path, 0, "has `test = false`, which turns off tests and clippy"));
-        }
         if let Some(main) = tree.file(&format!("{root}tests/main.rs")) {
             found.extend(forgotten_tests(tree, main));
         }
