@@ -464,7 +464,14 @@ mod tests {
         check(async |listener| {
             let dead = accept(&listener, Duration::ZERO).await;
             // The instruction "return 0" drops each packet.
-            SockRef::from(&dead).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
+            match SockRef::from(&dead).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]) {
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                    return quorate_processes::skip(
+                        "this process may not filter the packets of a TCP socket",
+                    );
+                }
+                attached => attached.unwrap(),
+            }
             accept(&listener, Duration::ZERO).await;
         })
         .await;
