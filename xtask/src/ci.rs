@@ -1,25 +1,20 @@
 //! `cargo xtask ci`: runs named, timed steps.
+//!
+//! **Problem.** Checks with real nodes mostly wait. Compilers and simulations never do. **Idea.** The first kind runs
+//! in order, and starts as soon as the programs are built. The second kind runs beside it, at a lower priority.
 
 use crate::background::Background;
-use crate::{binary, conda, interop, packages, sim, steps, tidy};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::Command;
-use std::thread::{self, JoinHandle};
+use crate::{binary, conda, interop, packages, steps, tidy};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// Without optimization, the simulations would take an hour.
 const PROFILE: &str = "ci";
-/// These mostly wait, so they run at the same time.
-const BESIDE_ETCD_DIFF: [(&str, &[&str]); 4] = [
-    ("etcd-programs", &["--smoke"]),
-    ("redis-smoke", &[]),
-    ("console", &["--smoke"]),
-    ("health", &["--smoke"]),
-];
-
-type Step<'a> = (&'a str, &'a dyn Fn() -> Result<(), String>);
+/// The niceness of work that a later step needs, and of work that none needs.
+const NEEDED_SOON: &str = "10";
+const NEEDED_LAST: &str = "19";
 
 /// Runs the checks for a change, or all with `--full`. Stops at the first failure.
 ///
@@ -27,70 +22,41 @@ type Step<'a> = (&'a str, &'a dyn Fn() -> Result<(), String>);
 /// The failed step, or an invalid argument.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let is_full = is_full(arguments)?;
-    let programs = binary::dir(root, Some(PROFILE));
-    // Clippy checks the code while it compiles it. A check of its own would take as long as half a build.
-    let driver = steps::clippy_driver()?;
-    let lints = ("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
-    let cargo = |command, rest: &[&str], more: &[(&str, &str)]| {
-        let environment = [&[("RUSTC_WORKSPACE_WRAPPER", driver.as_str()), lints], more].concat();
-        steps::cargo_command(
-            root,
-            &[&[command, "--locked", "--profile", PROFILE][..], rest].concat(),
-            &environment,
-        )
-    };
-    let installation = RefCell::new(Some(thread::spawn(install_programs)));
-    let tests = |more: &[&str]| steps::run(&mut cargo("test", more, &[]));
-    let beside_tests = beside_tests(&programs)?;
-    let running = RefCell::new(BTreeMap::new());
-    let start = |name: &'static str, command: Command| -> Result<(), String> {
-        let output = programs.join(name).with_extension("txt");
-        running.borrow_mut().insert(name, Background::start(command, output)?);
-        Ok(())
-    };
-    let finish = |name: &str| running.borrow_mut().remove(name).map_or(Ok(()), Background::finish);
-    let always: [Step<'_>; 16] = [
-        ("tidy", &|| tidy::run(root)),
-        ("format", &|| steps::cargo(root, &["fmt", "--all", "--", "--check"], &[])),
-        ("build", &|| {
-            tests(&["--no-run"])?;
-            beside_tests.iter().try_for_each(|(name, command)| start(name, low_priority(command)))?;
-            // `cargo doc` would check all dependencies once more.
-            let rustdoc = root.join("xtask/rustdoc");
-            let rustdoc = [("RUSTDOC", &*rustdoc.to_string_lossy())];
-            start("docs", low_priority(&cargo("test", &["--doc"], &rustdoc)))
-        }),
-        ("tests", &|| {
-            installation.take().map(JoinHandle::join);
-            tests(&["--no-fail-fast"])
-        }),
-        ("smoke", &|| steps::SMOKE.iter().try_for_each(|(name, _)| finish(name))),
-        ("site", &|| finish("site")),
-        ("deny", &|| finish("deny")),
-        ("etcd-diff", &|| {
-            for (name, arguments) in BESIDE_ETCD_DIFF {
-                start(name, interop::built(&programs, name, arguments))?;
-            }
-            interop::run_built(etcd_diff(&programs, is_full))
-        }),
-        ("programs", &|| finish("etcd-programs")),
-        ("redis", &|| finish("redis-smoke")),
-        ("console", &|| finish("console")),
-        ("health", &|| finish("health")),
-        // It begins when the tests have ended, because both use cargo.
-        ("docs", &|| finish("docs")),
-        ("soak", &|| interop::run_built(interop::built(&programs, "soak", &["--smoke"]))),
-        // The last steps measure times, so nothing runs beside them.
-        ("commands", &|| interop::run_built(interop::built(&programs, "doc-commands", &[]))),
-        ("faults", &|| interop::run_built(interop::built(&programs, "faults", &["--smoke"]))),
-    ];
-    let long: [Step<'_>; 4] = [
-        ("etcd-suite", &|| interop::run_built(interop::built(&programs, "etcd-suite", &[]))),
-        ("kafka", &|| interop::run_built(interop::built(&programs, "kafka", &[]))),
-        ("chart", &|| interop::run_built(interop::built(&programs, "chart", &[]))),
-        ("bugs", &|| sim::run(root, &["--all-bugs".to_owned()])),
-    ];
-    run_all(always.iter().chain(long.iter().filter(|_| is_full)))
+    steps::require_clippy()?;
+    let ci = Ci { root, programs: binary::dir(root, Some(PROFILE)) };
+    let mut report = Report::default();
+    let installation = thread::spawn(install_programs);
+    report.step("tidy", || tidy::run(root))?;
+    report.step("format", || steps::cargo(root, &["fmt", "--all", "--", "--check"], &[]))?;
+    report.step("build", || steps::run(&mut ci.cargo("build", "--bins")))?;
+
+    let test_build = ci.start("clippy", with_niceness(NEEDED_SOON, &ci.cargo("test", "--no-run")))?;
+    let mut background = ci.start_background()?;
+    report.step("install", || installation.join().map_err(|_| "it has panicked".to_owned()))?;
+    report.step("clients", || ci.check_clients(is_full))?;
+    report.step("soak", || ci.trial("soak", &["--smoke"]))?;
+    report.step("commands", || ci.trial("doc-commands", &[]))?;
+    report.step("clippy", || test_build.finish(ExitStatus::success))?;
+
+    // `cargo doc` would check all dependencies once more.
+    let mut docs = ci.cargo("test", "--doc");
+    docs.env("RUSTDOC", root.join("xtask/rustdoc"));
+    background.push(ci.start("docs", with_niceness(NEEDED_SOON, &docs))?);
+    report.step("tests", || steps::run(&mut ci.cargo("test", "--no-fail-fast")))?;
+    for check in background {
+        report.step(check.name(), || check.finish(ExitStatus::success))?;
+    }
+
+    // This step measures times, so nothing runs beside it.
+    report.step("faults", || ci.trial("faults", &["--smoke"]))?;
+    if is_full {
+        for name in ["etcd-suite", "kafka", "chart"] {
+            report.step(name, || ci.trial(name, &[]))?;
+        }
+        report.step("bugs", || steps::find_bugs(root))?;
+    }
+    report.print();
+    Ok(())
 }
 
 /// Whether to run all checks.
@@ -102,24 +68,64 @@ fn is_full(arguments: &[String]) -> Result<bool, String> {
     }
 }
 
-fn etcd_diff(programs: &Path, is_full: bool) -> Command {
-    // The second client is etcdctl 3.4, which the end-to-end tests use, too.
-    let clients: &[&str] = if is_full { &[] } else { &["--etcdctl", "bundled"] };
-    interop::built(programs, "etcd-diff", clients)
+struct Ci<'a> {
+    root: &'a Path,
+    /// The directory of `quorate` and `interop`.
+    programs: PathBuf,
 }
 
-/// The commands that run beside the tests, with their names.
-fn beside_tests(programs: &Path) -> Result<Vec<(&'static str, Command)>, String> {
-    let named = |name, program: &Path, arguments: &[&str]| {
-        let mut command = Command::new(program);
-        command.args(arguments);
-        (name, command)
-    };
-    let xtask = std::env::current_exe().map_err(|source| format!("cannot find this program: {source}"))?;
-    let mut commands = vec![named("site", &xtask, &["docs"]), named("deny", &xtask, &["deny"])];
-    // Use the program that was built for tests. A separate build would use other library features.
-    commands.extend(steps::SMOKE.map(|(name, arguments)| named(name, &programs.join("quorate"), arguments)));
-    Ok(commands)
+impl Ci<'_> {
+    fn cargo(&self, subcommand: &str, flag: &str) -> Command {
+        let arguments = [subcommand, flag, "--locked", "--profile", PROFILE];
+        let mut command = steps::cargo_command(self.root, &arguments, &[]);
+        command.env("RUSTC_WORKSPACE_WRAPPER", self.root.join("xtask/rustc"));
+        command
+    }
+
+    fn trial(&self, name: &str, arguments: &[&str]) -> Result<(), String> {
+        interop::run_built(interop::built(&self.programs, name, arguments))
+    }
+
+    fn start(&self, name: &'static str, command: Command) -> Result<Background, String> {
+        Background::start(name, command, &self.programs)
+    }
+
+    /// Starts the checks that need only CPU time.
+    fn start_background(&self) -> Result<Vec<Background>, String> {
+        let xtask =
+            std::env::current_exe().map_err(|source| format!("cannot find this program: {source}"))?;
+        let quorate = self.programs.join("quorate");
+        let mut started = Vec::new();
+        for (name, task) in [("site", "docs"), ("deny", "deny")] {
+            started.push(self.start(name, with_niceness(NEEDED_SOON, Command::new(&xtask).arg(task)))?);
+        }
+        for (name, arguments) in steps::SMOKE {
+            started
+                .push(self.start(name, with_niceness(NEEDED_LAST, Command::new(&quorate).args(arguments)))?);
+        }
+        Ok(started)
+    }
+
+    /// Runs the trials with other programs as clients, all at the same time.
+    fn check_clients(&self, is_full: bool) -> Result<(), String> {
+        // The second client is etcdctl 3.4, which the end-to-end tests use, too.
+        let etcd_clients: &[&str] = if is_full { &[] } else { &["--etcdctl", "bundled"] };
+        let trials = [
+            ("etcd-diff", etcd_clients),
+            ("etcd-programs", &["--smoke"]),
+            ("redis-smoke", &[]),
+            ("console", &["--smoke"]),
+            ("health", &["--smoke"]),
+        ];
+        let mut started = Vec::new();
+        for (name, arguments) in trials {
+            started.push(self.start(name, interop::built(&self.programs, name, arguments))?);
+        }
+        // A trial that is killed leaves its servers running, so all may end before a failure is reported.
+        let results = started.into_iter().map(|trial| trial.finish(interop::has_not_failed));
+        let failures: Vec<String> = results.filter_map(Result::err).collect();
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+    }
 }
 
 /// Installs other programs while the build runs. Without them, some tests are skipped, or fail with `CI=true`.
@@ -136,34 +142,50 @@ fn install_programs() {
     }
 }
 
-/// The same command at the lowest CPU priority. Tests with real processes mostly wait.
-fn low_priority(command: &Command) -> Command {
+/// The same command at a lower CPU priority.
+fn with_niceness(niceness: &str, command: &Command) -> Command {
     let mut nice = Command::new("nice");
-    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
-    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    nice.args(["-n", niceness]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
     nice.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
     nice
 }
 
-fn run_all<'a>(steps: impl Iterator<Item = &'a Step<'a>>) -> Result<(), String> {
-    let start = Instant::now();
-    let mut done = Vec::new();
-    for (name, run) in steps {
-        println!("── {name}");
+/// The steps that have passed, with their times.
+#[derive(Default)]
+struct Report(Vec<(&'static str, Duration)>);
+
+impl Report {
+    fn step(&mut self, name: &'static str, run: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+        println!("── {name}, after {}", seconds(self.total()));
         let start = Instant::now();
         run()
             .map_err(|reason| format!("step `{name}` failed after {}: {reason}", seconds(start.elapsed())))?;
-        done.push((name, start.elapsed()));
+        self.0.push((name, start.elapsed()));
+        Ok(())
     }
-    println!("── all passed");
-    if std::env::var_os("CI").is_none_or(|value| value != "true") {
-        println!(
-            "   Tests that lack a program or a permission say \"skipped\" above. With CI=true, they fail."
-        );
+
+    fn total(&self) -> Duration {
+        self.0.iter().map(|(_, time)| time).sum()
     }
-    done.iter().for_each(|(name, time)| println!("   {name:<10} {:>8}", seconds(*time)));
-    println!("   {:<10} {:>8}", "total", seconds(start.elapsed()));
-    Ok(())
+
+    fn print(&self) {
+        println!("── all passed");
+        if std::env::var_os("CI").is_none_or(|value| value != "true") {
+            println!(
+                "   Tests that lack a program or a permission say \"skipped\" above. With CI=true, they fail."
+            );
+        }
+        for (name, time) in &self.0 {
+            println!("   {name:<14} {:>8}", seconds(*time));
+        }
+        println!("   {:<14} {:>8}", "total", seconds(self.total()));
+    }
 }
 
 fn seconds(time: Duration) -> String {

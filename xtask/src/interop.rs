@@ -2,7 +2,7 @@
 
 use crate::steps;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 
 /// The exit code of a test that this machine does not permit. Nothing was tested.
 pub const EXIT_SKIPPED: i32 = 4;
@@ -156,10 +156,15 @@ pub fn built(programs: &Path, name: &str, arguments: &[&str]) -> Command {
 /// If it failed. A test that this machine does not permit is skipped with a message.
 pub fn run_built(mut command: Command) -> Result<(), String> {
     let ended = command.status().map_err(|source| format!("{command:?}: {source}"))?;
-    if ended.success() || ended.code() == Some(EXIT_SKIPPED) {
+    if has_not_failed(&ended) {
         return Ok(());
     }
     Err(format!("{command:?}: {ended}"))
+}
+
+/// Whether a test has passed or was skipped. For other programs, [`EXIT_SKIPPED`] is a failure.
+pub fn has_not_failed(ended: &ExitStatus) -> bool {
+    ended.success() || ended.code() == Some(EXIT_SKIPPED)
 }
 
 #[cfg(test)]

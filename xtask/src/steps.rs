@@ -54,18 +54,14 @@ pub fn fix(root: &Path) -> Result<(), String> {
     cargo(root, &["fmt", "--all"], &[])
 }
 
-/// The compiler that `cargo clippy` uses.
+/// Checks for the compiler that `cargo clippy` uses.
 ///
 /// # Errors
 /// If it is not installed.
-pub fn clippy_driver() -> Result<String, String> {
-    let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output();
-    let sysroot = sysroot.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    let driver = format!("{}/bin/clippy-driver", sysroot.unwrap_or_default());
-    if Path::new(&driver).exists() {
-        Ok(driver)
-    } else {
-        Err(format!("{driver} does not exist: install it with `rustup component add clippy`"))
+pub fn require_clippy() -> Result<(), String> {
+    match Command::new("clippy-driver").arg("--version").output() {
+        Ok(output) if output.status.success() => Ok(()),
+        _ => Err("`clippy-driver` is missing: install it with `rustup component add clippy`".to_owned()),
     }
 }
 
@@ -78,7 +74,13 @@ pub fn cargo<S: AsRef<OsStr>>(
     arguments: &[S],
     environment: &[(&str, &str)],
 ) -> Result<(), String> {
-    let mut command = cargo_command(dir, arguments, environment);
+    run(&mut cargo_command(dir, arguments, environment))
+}
+
+/// The command that [`cargo`] runs.
+pub fn cargo_command<S: AsRef<OsStr>>(dir: &Path, arguments: &[S], environment: &[(&str, &str)]) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(dir).args(arguments).envs(environment.iter().copied());
     // `cargo run` has described this program in variables. The build script of `ring` watches them, so cargo would
     // rebuild it and everything above it.
     for (name, _) in std::env::vars_os() {
@@ -87,13 +89,6 @@ pub fn cargo<S: AsRef<OsStr>>(
             command.env_remove(&name);
         }
     }
-    run(&mut command)
-}
-
-/// The command that [`cargo`] runs.
-pub fn cargo_command<S: AsRef<OsStr>>(dir: &Path, arguments: &[S], environment: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(dir).args(arguments).envs(environment.iter().copied());
     command
 }
 

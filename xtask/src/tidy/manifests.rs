@@ -34,6 +34,10 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
                 found.push(Violation::new(&entry.path, 0, "lacks `#![forbid(unsafe_code)]`"));
             }
         }
+        // In CI, clippy sees a library only together with its unit tests.
+        if flag("lib", "test") == Some(false) {
+            found.push(Violation::new(&file.path, 0, "has `test = false`, so clippy would not check it"));
+        }
         // Rustdoc needs seconds to find that a crate has no examples, so most crates turn it off.
         if flag("lib", "doctest") == Some(false) {
             found.extend(forgotten_examples(tree, root));
@@ -105,6 +109,12 @@ mod tests {
         let bare = [("a/Cargo.toml", "[package]"), ("a/src/main.rs", "// #![forbid(unsafe_code)]")];
         assert_eq!(check(&Tree::of(&bare)).len(), 2);
         assert_eq!(check(&Tree::of(&[("a/Cargo.toml", "[package")])).len(), 1);
+    }
+
+    #[test]
+    fn a_library_without_a_test_program_fails() {
+        let manifest = ("a/Cargo.toml", "[lib]\ntest = false\n[lints]\nworkspace = true");
+        assert_eq!(check(&Tree::of(&[manifest])).len(), 1);
     }
 
     #[test]
