@@ -76,6 +76,7 @@ mod state;
 mod stored_scripts;
 mod table;
 mod taken_expiries;
+mod tracked;
 mod undo;
 mod undo_log;
 mod usage;

@@ -12,11 +12,11 @@ use crate::keys::Keys;
 use crate::locks::PreparedTransactions;
 use crate::pages::{Pages, Sizes};
 use crate::rows::{self, Stored};
+use crate::tracked::Tracked;
 use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
-use std::cell::Cell;
 
 /// A point in the history of a [`ReplicatedState`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Position {
 pub(crate) struct ReplicatedState {
     /// By number. Clients cannot select the last three: those of the function libraries, of the scripts, and of the
     /// cross-shard transactions.
-    databases: Vec<Database>,
+    databases: Tracked<Vec<Database>>,
     /// One for all databases, because an effect can move a key between them.
     undo_log: UndoLog,
     /// An index of the prepared transactions in their database, so that a command finds its locks without decoding
@@ -38,8 +38,6 @@ pub(crate) struct ReplicatedState {
     prepared_transactions: PreparedTransactions,
     /// Where the rows are stored.
     pages: Pages,
-    /// Whether the invariants were checked after the last change of `databases`. Most simulated steps change nothing.
-    is_checked: Cell<bool>,
 }
 
 impl ReplicatedState {
@@ -52,11 +50,10 @@ impl ReplicatedState {
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
         let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - 1]);
         ReplicatedState {
-            databases,
+            databases: Tracked::new(databases),
             undo_log: UndoLog::new(incarnations),
             prepared_transactions,
             pages,
-            is_checked: Cell::new(false),
         }
     }
 
@@ -118,7 +115,7 @@ impl ReplicatedState {
 
     /// The databases in which something has an expiry, and their numbers.
     pub(crate) fn with_expiries(&self) -> impl Iterator<Item = (u16, &Database)> {
-        (0..).zip(&self.databases).filter(|(_, database)| database.next_deadline_ms().is_some())
+        (0..).zip(self.all()).filter(|(_, database)| database.next_deadline_ms().is_some())
     }
 
     /// Whether no prepared transaction has locked the key.
@@ -151,7 +148,7 @@ impl ReplicatedState {
 
     pub(crate) fn hash(&self) -> StateHash {
         let mut hash = StateHash::default();
-        for (number, database) in (0u16..).zip(&self.databases).filter(|(_, database)| database.len() > 0) {
+        for (number, database) in (0u16..).zip(self.all()).filter(|(_, database)| database.len() > 0) {
             let of_keys = database.keys().hash().0.to_le_bytes();
             hash.add(&RowHash::new().part(&number.to_le_bytes()).part(&of_keys));
         }
@@ -159,7 +156,6 @@ impl ReplicatedState {
     }
 
     pub(crate) fn apply(&mut self, effect: &Effect) -> Applied {
-        self.is_checked.set(false);
         let applied = apply(&mut self.databases, effect, &mut self.undo_log);
         if applied.changed {
             self.undo_log.end_change();
@@ -174,7 +170,6 @@ impl ReplicatedState {
     }
 
     pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
-        self.is_checked.set(false);
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
     }
@@ -185,7 +180,6 @@ impl ReplicatedState {
 
     /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts.
     pub(crate) fn split_off(&mut self, at: u8) -> ReplicatedState {
-        self.is_checked.set(false);
         let pages = self.pages.split_off(at, self.memory_bytes());
         let selectable = self.selectable().len();
         let mut undo_log = self.undo_log.continued();
@@ -199,16 +193,14 @@ impl ReplicatedState {
         let databases =
             (0..).zip(moved.chain(hidden)).map(|(number, keys)| Database::new(number, keys)).collect();
         ReplicatedState {
-            databases,
+            databases: Tracked::new(databases),
             undo_log,
             prepared_transactions: PreparedTransactions::default(),
             pages,
-            is_checked: Cell::new(false),
         }
     }
 
     pub(crate) fn sweep(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
-        self.is_checked.set(false);
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         rows::sweep(&mut self.databases, &mut self.pages, sizes, tables)
     }
@@ -237,7 +229,6 @@ impl ReplicatedState {
 
     /// Undoes all effects since `to`, the newest first.
     pub(crate) fn retract(&mut self, to: Position) {
-        self.is_checked.set(false);
         assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
         let mut lifted = None;
         let mut has_prepared = false;
@@ -253,11 +244,12 @@ impl ReplicatedState {
     }
 
     pub(crate) fn check_invariants(&self) {
-        if self.is_checked.replace(true) {
+        // Most simulated steps change nothing.
+        if !self.databases.take_changed() {
             return;
         }
         let mut alive = Vec::with_capacity(self.databases.len());
-        for database in &self.databases {
+        for database in self.all() {
             database.keys().check_invariants(&mut alive);
         }
         self.undo_log.incarnations.check_invariants(alive);
