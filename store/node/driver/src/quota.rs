@@ -9,16 +9,13 @@
 //! pipeline can be longer than the quota.
 
 use crate::keyspace::Keyspace;
-use crate::usage::Usage;
+use crate::usage::{NS_PER_S, Usage};
 use quorate_node::RefusalCause;
 use quorate_types::{GroupId, OverQuota};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-const NS_PER_S: u64 = 1_000_000_000;
-/// Clients may use the requests of this time at once.
-const BURST_NS: u64 = NS_PER_S;
 /// The time between two refused requests of a keyspace.
 const REFUSAL_INTERVAL_NS: u64 = 2_000_000;
 /// No refusal waits longer, so that clients get it before their own timeouts.
@@ -66,9 +63,7 @@ impl Keyspace {
         let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from) else {
             return Ok(());
         };
-        let cost_ns = (requests as u64).saturating_mul(NS_PER_S) / u64::from(rate);
-        let added = usage.requests.add(self.node.clock.now().0, cost_ns, BURST_NS);
-        added.map(drop).ok_or(OverQuota::Requests(rate))
+        usage.add_requests(self.node.clock.now(), rate, requests)
     }
 
     /// Counts a request that opens or closes a session for numbered writes. These have a quota of their own, with one
@@ -85,11 +80,7 @@ impl Keyspace {
         let Some(rate) = self.shard().group.declaration.load().quota_requests_per_s.map(u32::from) else {
             return Ok(());
         };
-        let cost_ns = NS_PER_S / u64::from(rate) / 2;
-        // A client that could open a session can also close it.
-        let burst_ns = if closes { 3 * BURST_NS } else { BURST_NS };
-        let added = self.usage().session_requests.add(self.node.clock.now().0, cost_ns, burst_ns);
-        added.map(drop).ok_or(OverQuota::Requests(rate))
+        self.usage().add_session_request(self.node.clock.now(), rate, closes)
     }
 
     /// Checks that a keyspace with Redis data may grow by a request of this size, judging by the shards of this node.

@@ -1,13 +1,18 @@
 //! Counts the requests and the connections of a keyspace, for its quotas.
 
+use quorate_types::{OverQuota, Time};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+pub(crate) const NS_PER_S: u64 = 1_000_000_000;
+/// Clients may use the requests of this time at once.
+const BURST_NS: u64 = NS_PER_S;
 
 /// What the clients of a keyspace use on this node.
 #[derive(Default)]
 pub(crate) struct Usage {
-    pub requests: Schedule,
-    pub session_requests: Schedule,
+    requests: Schedule,
+    session_requests: Schedule,
     pub refusals: Schedule,
     pub connections: Arc<AtomicU32>,
 }
@@ -31,6 +36,20 @@ impl Schedule {
 }
 
 impl Usage {
+    /// Counts requests for a quota of `rate` per second.
+    pub fn add_requests(&self, now: Time, rate: u32, requests: usize) -> Result<(), OverQuota> {
+        let cost_ns = (requests as u64).saturating_mul(NS_PER_S) / u64::from(rate);
+        self.requests.add(now.0, cost_ns, BURST_NS).map(drop).ok_or(OverQuota::Requests(rate))
+    }
+
+    /// Counts a request that opens or closes a session. The quota allows `rate` sessions per second.
+    pub fn add_session_request(&self, now: Time, rate: u32, closes: bool) -> Result<(), OverQuota> {
+        let cost_ns = NS_PER_S / u64::from(rate) / 2;
+        // A client that could open a session can also close it.
+        let burst_ns = if closes { 3 * BURST_NS } else { BURST_NS };
+        self.session_requests.add(now.0, cost_ns, burst_ns).map(drop).ok_or(OverQuota::Requests(rate))
+    }
+
     pub fn on_declared(&self) {
         self.requests.reset();
         self.session_requests.reset();
@@ -39,10 +58,19 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use super::Schedule;
+    use super::{BURST_NS, NS_PER_S, Schedule, Time, Usage};
 
-    const NS_PER_S: u64 = 1_000_000_000;
-    const BURST_NS: u64 = NS_PER_S;
+    #[test]
+    fn a_write_with_its_own_session_counts_as_one_request() {
+        let usage = Usage::default();
+        let now = Time::from_millis(5_000);
+        let write = || {
+            usage.add_session_request(now, 4, false)?;
+            usage.add_requests(now, 4, 1)?;
+            usage.add_session_request(now, 4, true)
+        };
+        assert_eq!([(); 5].map(|()| write().is_ok()), [true, true, true, true, false]);
+    }
 
     #[test]
     fn a_rate_admits_one_burst_and_then_what_time_frees() {
