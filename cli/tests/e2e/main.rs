@@ -48,3 +48,4 @@ mod teams;
 mod tls;
 mod unix_sockets;
 mod up;
+mod web;

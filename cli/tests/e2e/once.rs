@@ -1,8 +1,10 @@
 //! Lost responses: the client retries, and each write is applied once.
 
 use crate::cluster::{Cluster, steady};
-use crate::process::{TIMEOUT, run};
+use crate::process::{TIMEOUT, run, wait_until};
+use crate::web::Web;
 use quorate_client::{Client, Config};
+use quorate_processes::SmallDisk;
 use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -100,6 +102,26 @@ async fn a_repeated_write_does_not_count_twice_for_a_quota() {
     assert!(output.status.success(), "{output:?}");
     // No alarm was raised.
     cluster.run("kv put small 1");
+}
+
+#[test]
+fn a_repeated_write_gets_its_response_although_the_disk_is_low() {
+    if !SmallDisk::is_possible_or_skip() {
+        return;
+    }
+    let reserve = ["--disk-reserve-bytes", "67108864", "--segment-bytes", "1048576"];
+    let cluster = Cluster::start(&steady().nodes(1).small_disks(128 << 20).flags(&reserve));
+    let web = Web::new(cluster.endpoint(0));
+    let opened = web.with("quorate-write", "open").send("POST /v3/maintenance/status", "{}");
+    let session = opened.headers["quorate-write"].to_str().unwrap();
+    let put = |web: &Web| web.send("POST /v3/kv/put", r#"{"key": "aw==", "value": "dg=="}"#).status;
+    let numbered = |number: u32| web.with("quorate-write", &format!("{session}/{number}/0"));
+    assert_eq!(put(&numbered(1)), 200);
+
+    cluster[0].disk().occupy(80 << 20);
+    wait_until("writes are refused", || put(&web) != 200);
+    assert_eq!(put(&numbered(1)), 200);
+    assert_ne!(put(&numbered(2)), 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -469,31 +469,46 @@ impl Rpc {
     /// Rejects writes early, if the disk is almost full, or because of an alarm or the quota. The first one that
     /// exceeds the quota raises the alarm.
     async fn admit(&self, command: &Command, session: Option<SessionWrite>) -> Result<(), Status> {
-        if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
-            return Err(self.refused(RefusalCause::Disk, error::refusal(Refusal::NoSpace)));
-        }
         let view = self.served.keyspace.local_view();
-        // Usually, the disk has enough space to delete everything, and nothing needs to be measured.
-        let may_exceed = |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
-        if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
-            let deleted =
-                deleted_len_bytes(&view, command, limit).map_err(|source| error::tables(&source))?;
-            let too_large = || self.refused(RefusalCause::Disk, error::delete_too_large(limit));
-            self.wait_for_deletes(deleted.ok_or_else(too_large)?).await?;
-        }
-        let quota = self.served.keyspace.quota();
-        let Err(refused) = quota.admit(&view, command) else { return Ok(()) };
-        // A repeated write adds nothing: its first attempt already counts for the quota.
+        let Some((cause, status)) = self.find_obstacle(&view, command).await? else { return Ok(()) };
+        // A repeated write changes nothing. It only gets the response to its first attempt.
         if let Some(write) = session
             && view.has_response(write).map_err(|source| error::tables(&source))?
         {
             return Ok(());
         }
-        if let Some(alarm) = quota.alarm_after_refusal(&view, self.server.handle.node_id()) {
+        let quota = self.served.keyspace.quota();
+        if cause != RefusalCause::Disk
+            && let Some(alarm) = quota.alarm_after_refusal(&view, self.server.handle.node_id())
+        {
             self.served.raise_once(alarm, self.options).await;
         }
+        Err(self.refused(cause, status))
+    }
+
+    /// Why this node does not accept a new write with this command, and the response for its client.
+    async fn find_obstacle(
+        &self,
+        view: &View,
+        command: &Command,
+    ) -> Result<Option<(RefusalCause, Status)>, Status> {
+        if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
+            return Ok(Some((RefusalCause::Disk, error::refusal(Refusal::NoSpace))));
+        }
+        // Usually, the disk has enough space to delete everything, and nothing needs to be measured.
+        let may_exceed = |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
+        if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
+            let deleted = deleted_len_bytes(view, command, limit).map_err(|source| error::tables(&source))?;
+            let Some(len_bytes) = deleted else {
+                return Ok(Some((RefusalCause::Disk, error::delete_too_large(limit))));
+            };
+            if !self.wait_for_deletes(len_bytes).await {
+                return Ok(Some((RefusalCause::Disk, error::overloaded())));
+            }
+        }
+        let Err(refused) = self.served.keyspace.quota().admit(view, command) else { return Ok(None) };
         let cause = if refused == Refusal::NoSpace { RefusalCause::Quota } else { RefusalCause::NodeFailed };
-        Err(self.refused(cause, error::refusal(refused)))
+        Ok(Some((cause, error::refusal(refused))))
     }
 
     /// Counts a call that this node refuses, although its client did nothing wrong.
@@ -502,16 +517,14 @@ impl Rpc {
         status
     }
 
-    /// Waits until a disk that is almost full has space for a delete of this size.
-    async fn wait_for_deletes(&self, len_bytes: u64) -> Result<(), Status> {
+    /// Waits until a disk that is almost full has space for a delete of this size. False after the call's timeout.
+    async fn wait_for_deletes(&self, len_bytes: u64) -> bool {
         let turn = async {
             while len_bytes > 0 && !self.server.handle.admit_delete(len_bytes) {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(self.timeout(), turn)
-            .await
-            .map_err(|_| self.refused(RefusalCause::Disk, error::overloaded()))
+        tokio::time::timeout(self.timeout(), turn).await.is_ok()
     }
 
     /// A state that is not older than this moment, whatever the call's level is.
