@@ -8,7 +8,7 @@ use crate::limit::ConcurrencyLimit;
 use crate::operations::{HealthSignal, OperationPermit, Operations};
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::Policy;
-use crate::request::Request;
+use crate::request::{Blame, Request};
 use crate::unresponsive::SilenceState;
 use quorate_types::{Rng, Time};
 use std::sync::Arc;
@@ -33,6 +33,7 @@ pub(crate) struct Host {
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct HostPermit {
     is_upload: bool,
+    blame: Blame,
     /// From the breaker of the host.
     host: Option<Permit>,
     operation: Option<OperationPermit>,
@@ -70,7 +71,7 @@ impl Host {
     }
 
     pub(crate) fn admit(&mut self, now: Time, request: Request) -> Result<HostPermit, Refusal> {
-        let Request { priority, operation, is_upload } = request;
+        let Request { priority, operation, is_upload, blame } = request;
         // The limit first: a breaker that tries a host again must not lose its trial to the limit.
         if let Some(limit) = self.limit.as_ref().filter(|limit| !limit.allows(self.in_flight, priority)) {
             let limit = limit.limit();
@@ -95,6 +96,7 @@ impl Host {
         }
         let pass = HostPermit {
             is_upload,
+            blame,
             host: self.breaker.as_mut().and_then(|breaker| breaker.admit(now).ok()),
             operation: operation.map(|operation| self.operations.admit(now, operation)),
         };
@@ -120,8 +122,10 @@ impl Host {
         self.in_flight -= 1;
         self.uploads -= u32::from(pass.is_upload);
         self.silence.on_end(now, started, outcome);
+        let is_own_fault = pass.blame == Blame::Request;
         let has_failed = match outcome {
             Outcome::Succeeded => Some(false),
+            Outcome::Failed | Outcome::Disconnected | Outcome::TimedOut if is_own_fault => None,
             // One bad request that is sent three times is one failure.
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::TimedOut => {
                 (!is_repeated).then_some(true)
@@ -132,6 +136,7 @@ impl Host {
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => None,
+            Outcome::TimedOut if is_own_fault => None,
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };
@@ -144,6 +149,7 @@ impl Host {
         {
             limit.on_end(now, now.since(started), is_overloaded);
         }
+        let is_vote = is_vote && (pass.blame == Blame::Host || outcome == Outcome::Succeeded);
         if let (Some(breaker), Some(pass)) = (&mut self.breaker, pass.host) {
             // Whether a host can be reached does not depend on the operation.
             let counts = is_vote || outcome == Outcome::Unreached;

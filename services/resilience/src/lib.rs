@@ -32,5 +32,5 @@ pub use policy::{
     BreakerPolicy, HedgePolicy, InvalidPolicy, LimitPolicy, Policy, Priority, RetryPolicy, switch,
 };
 pub use refresh::should_refresh;
-pub use request::Request;
+pub use request::{Blame, Request};
 pub use upstream::{Attempt, Counts, HostState, Upstream};

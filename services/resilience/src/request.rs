@@ -11,4 +11,17 @@ pub struct Request {
     pub operation: Option<Operation>,
     /// The request's body is still arriving.
     pub is_upload: bool,
+    pub blame: Blame,
+}
+
+/// Which breakers count it if the host gets a request, and fails. A host that cannot be reached always counts.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Blame {
+    /// Those of the host and of the operation.
+    #[default]
+    Host,
+    /// Only that of the operation. The request has failed before, so its failure says little about others.
+    Operation,
+    /// None. The request has failed before, while others have succeeded. Its timeout is no sign of overload, either.
+    Request,
 }

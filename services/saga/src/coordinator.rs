@@ -31,7 +31,7 @@ use live::{ActiveSaga, Phase, unix_ms};
 use memory::Memory;
 use quorate_types::{Rng, Time, bug};
 use saves::Saves;
-use services::{Services, Turn};
+use services::{Caller, Services, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -349,7 +349,7 @@ impl Coordinator {
     fn on_unknown(&mut self, now: Time, id: &str, unknown: &Unknown, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
-        let is_changed = live.on_failure(unknown);
+        let is_changed = live.on_failure(unknown, now);
         live.not_before = now + live.pause(unknown, &mut self.rng);
         live.saga.next_attempt_at_ms = Some(unix_ms(live.not_before));
         if is_changed {
@@ -509,7 +509,8 @@ impl Coordinator {
         }
         self.last_call += 1;
         let number = self.last_call;
-        match self.services.begin(now, number, live.url(), id) {
+        let caller = Caller { saga: id, number, url: live.url(), failed_at: live.failed_at };
+        match self.services.begin(now, &caller) {
             Turn::Now => self.call(now, id, number, out),
             Turn::Later => {
                 live.phase = Phase::Waiting(number);
@@ -534,7 +535,8 @@ impl Coordinator {
         for at in live.uncalled_siblings() {
             self.last_call += 1;
             let number = self.last_call;
-            if let Turn::Now = self.services.begin(now, number, &live.definition.steps[at].call, id) {
+            let caller = Caller { saga: id, number, url: &live.definition.steps[at].call, failed_at: None };
+            if let Turn::Now = self.services.begin(now, &caller) {
                 match live.call_step(at, Operation::Action, number) {
                     Ok(call) => {
                         live.siblings.on_called(at, number);

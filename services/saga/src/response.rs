@@ -71,7 +71,7 @@ pub(crate) struct Unknown {
     pub(crate) is_unreached: bool,
     /// Time alone will probably not help.
     pub(crate) is_bug: bool,
-    /// The call was not made, because others fail. So `retry_after` is all there is to wait.
+    /// The call was not made, because others fail. `retry_after` is the time until the next probe.
     pub(crate) is_blocked: bool,
 }
 

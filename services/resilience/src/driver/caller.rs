@@ -37,7 +37,8 @@ pub struct Options {
 
 impl Options {
     fn request(&self) -> Request {
-        Request { priority: self.priority, operation: self.operation, is_upload: self.upload.is_some() }
+        let is_upload = self.upload.is_some();
+        Request { priority: self.priority, operation: self.operation, is_upload, ..Request::default() }
     }
 }
 

@@ -42,6 +42,10 @@ pub(super) struct ActiveSaga {
     pub(super) phase: Phase,
     /// Consecutive failures of the current call.
     pub(super) failures: u32,
+    /// How many of them were calls that a breaker did not allow.
+    pub(super) blocked: u32,
+    /// When the service last failed the current call. If it never got one: when the call was first blocked.
+    pub(super) failed_at: Option<Time>,
     /// The earliest time to retry the current call.
     pub(super) not_before: Time,
     /// The call that was overdue when [`ActiveSaga::overdue_for`] last looked, and since when.
@@ -112,6 +116,8 @@ impl ActiveSaga {
             definition,
             phase: Phase::Saving,
             failures: 0,
+            blocked: 0,
+            failed_at: None,
             not_before: Time::default(),
             overdue: None,
             may_have_arrived: true,
@@ -238,6 +244,8 @@ impl ActiveSaga {
     /// The outcome of the current call is known, so the next one starts from scratch.
     pub(super) fn on_outcome(&mut self) {
         self.failures = 0;
+        self.blocked = 0;
+        self.failed_at = None;
         self.not_before = Time::default();
         // A step that runs at the same time may have been called before.
         let next = self.saga.next(&self.definition);
@@ -248,8 +256,12 @@ impl ActiveSaga {
     /// The current call had no outcome. Returns true if the record changes.
     ///
     /// While a saga waits for a service, its record says why, and exactly how far it came.
-    pub(super) fn on_failure(&mut self, unknown: &Unknown) -> bool {
+    pub(super) fn on_failure(&mut self, unknown: &Unknown, now: Time) -> bool {
         self.failures = self.failures.saturating_add(1);
+        self.blocked = self.blocked.saturating_add(unknown.is_blocked.into());
+        if !unknown.is_blocked || self.failed_at.is_none() {
+            self.failed_at = Some(now);
+        }
         self.may_have_arrived |= !unknown.is_unreached;
         let needs_operator = unknown.is_bug || self.failures >= FAILURES_ALLOWED;
         let is_news = needs_operator && self.saga.needs_operator.is_none();
@@ -288,9 +300,15 @@ impl ActiveSaga {
     /// How long to wait before the next attempt.
     pub(super) fn pause(&self, unknown: &Unknown, rng: &mut Rng) -> Duration {
         let requested_pause = unknown.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
-        let failures = if unknown.is_blocked { 0 } else { self.failures };
         let pauses = if unknown.is_bug { RARE_RETRY } else { RETRY };
-        pauses.pause(failures, rng).max(requested_pause)
+        // Only the calls that were made count. So a saga that always fails keeps its long pauses, and the others are
+        // ready when the service is back.
+        let own_pause = pauses.pause(self.failures - self.blocked, rng);
+        if !unknown.is_blocked {
+            return own_pause.max(requested_pause);
+        }
+        // The service may work for another saga before the breaker allows a probe. Checking that costs no request.
+        own_pause.max(pauses.pause(self.failures, rng).min(requested_pause))
     }
 
     /// The store has refused the record that should follow this one. Only an operator can help.

@@ -1,13 +1,13 @@
 //! A service that can carry out 200 requests a second, and 2,000 sagas that need it at once, driven by three nodes.
 //!
 //! A node that calls the service without regard to its speed gets most responses too late, and retries. Then the
-//! service repeats work instead of doing it.
+//! service repeats work instead of doing it. The same service can also fail for certain orders.
 
-use super::{Coordinator, Effect, Input};
+use super::{Coordinator, Effect, Input, ServiceCall};
 use crate::coordinator::StoredDefinition;
 use crate::definition::Definition;
 use crate::json::{Json, json};
-use crate::record::Origin;
+use crate::record::{Origin, Saga};
 use crate::response::CallResult;
 use quorate_record_store::{Committed, MemoryRecordStore};
 use quorate_types::Time;
@@ -15,6 +15,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const NODES: usize = 3;
+const START: Time = Time::from_millis(1_000_000);
+/// Bad orders never end, so a run stops at this time.
+const END: Time = Time::from_millis(1_400_000);
 const SAGAS: u64 = 2_000;
 /// How long the service needs for a request. It carries out one after the other.
 const WORK: Duration = Duration::from_millis(5);
@@ -43,13 +46,17 @@ struct World {
     /// During this time, it refuses everything.
     outage: std::ops::Range<Time>,
     requests: u64,
-    ended: Vec<Time>,
+    /// When the good sagas ended, and how long each one took.
+    ended: Vec<(Time, Duration)>,
+    good_sagas: usize,
+    /// How many requests were for bad orders.
+    bad_requests: u64,
 }
 
 impl World {
     fn new(outage: std::ops::Range<Time>) -> World {
         let mut world = World {
-            now: Time::from_millis(1_000_000),
+            now: START,
             events: BTreeMap::new(),
             sequence: 0,
             nodes: (1..)
@@ -61,18 +68,35 @@ impl World {
             outage,
             requests: 0,
             ended: Vec::new(),
+            good_sagas: 0,
+            bad_requests: 0,
         };
         for node in 0..NODES {
             let definition = Definition::parse(PAYMENT).expect("valid");
             world.after(Duration::ZERO, node, Input::Definition(StoredDefinition::new(definition, 1)));
         }
-        for request in 0..SAGAS {
-            let id = Some(format!("s{request}"));
+        world
+    }
+
+    fn without_outage() -> World {
+        World::new(Time::default()..Time::default())
+    }
+
+    /// Starts `count` sagas from the time `first` on. The service always fails for the payment of a bad one.
+    fn order(&mut self, first: Duration, interval: Duration, count: u64, is_bad: impl Fn(u64) -> bool) {
+        for number in 0..count {
+            let request = self.sequence;
+            let kind = if is_bad(number) { "bad" } else { "good" };
+            self.good_sagas += usize::from(!is_bad(number));
+            let id = Some(format!("{kind}{request}"));
             let definition = "payment".to_owned();
             let input = Input::Start { request, id, definition, input: json!({}), origin: Origin::default() };
-            world.after(Duration::from_micros(500 * request), request as usize % NODES, input);
+            self.after(first + interval * number as u32, number as usize % NODES, input);
         }
-        world
+    }
+
+    fn order_all_at_once(&mut self) {
+        self.order(Duration::ZERO, Duration::from_micros(500), SAGAS, |_| false);
     }
 
     fn after(&mut self, pause: Duration, node: usize, input: Input) {
@@ -82,6 +106,9 @@ impl World {
 
     fn run(&mut self) {
         while let Some(((time, _), (node, input))) = self.events.pop_first() {
+            if time > END {
+                break;
+            }
             self.now = self.now.max(time);
             let mut out = Vec::new();
             self.nodes[node].step(self.now, input, &mut out);
@@ -94,29 +121,45 @@ impl World {
                         self.after(COMMIT, node, Input::Committed { revision });
                     }
                     Effect::Call(call) => {
-                        let (pause, response) = self.serve(call.timeout);
+                        let (pause, response) = self.serve(&call);
                         self.after(
                             pause,
                             node,
                             Input::Responded { saga: call.saga, call: call.number, response },
                         );
                     }
-                    Effect::Ended(_) => self.ended.push(self.now),
+                    Effect::Ended(saga) => self.on_ended(&saga),
                     _ => {}
                 }
             }
             if let Some(deadline) = self.nodes[node].next_deadline() {
-                self.after(deadline.since(self.now), node, Input::Tick);
+                // One tick for each node and time, however many inputs come before it.
+                self.events.insert((deadline, u64::MAX - node as u64), (node, Input::Tick));
             }
         }
         self.nodes.iter().for_each(Coordinator::check_invariants);
-        assert_eq!(self.ended.len() as u64, SAGAS);
+        assert_eq!(self.ended.len(), self.good_sagas, "all good sagas end");
+    }
+
+    fn on_ended(&mut self, saga: &Saga) {
+        let took = self.now.since(Time::from_millis(saga.created_at_ms));
+        self.ended.push((self.now, took));
+    }
+
+    /// The time within which this share of the good sagas ended.
+    fn latency(&self, percent: usize) -> Duration {
+        let mut latencies: Vec<Duration> = self.ended.iter().map(|(_, took)| *took).collect();
+        latencies.sort_unstable();
+        latencies[(latencies.len() - 1) * percent / 100]
     }
 
     /// The latency and the result of a request that the service gets now.
-    fn serve(&mut self, timeout: Duration) -> (Duration, CallResult) {
+    fn serve(&mut self, call: &ServiceCall) -> (Duration, CallResult) {
+        let timeout = call.timeout;
+        let is_bad = call.saga.starts_with("bad") && call.step == "pay";
         self.requests += 1;
-        if self.outage.contains(&self.now) {
+        self.bad_requests += u64::from(is_bad);
+        if is_bad || self.outage.contains(&self.now) {
             let response = CallResult::Response { status: 500, retry_after: None, body: Json::Null };
             return (Duration::from_millis(1), response);
         }
@@ -129,7 +172,7 @@ impl World {
 
     /// The longest time in which no saga ended.
     fn longest_pause(&self, from: Time) -> Duration {
-        let ended = self.ended.iter().filter(|time| **time >= from);
+        let ended = self.ended.iter().map(|(time, _)| time).filter(|time| **time >= from);
         let pauses = ended.scan(from, |last, time| Some(time.since(std::mem::replace(last, *time))));
         pauses.max().unwrap_or_default()
     }
@@ -137,11 +180,12 @@ impl World {
 
 #[test]
 fn a_slow_service_gets_hardly_more_requests_than_needed() {
-    let mut world = World::new(Time::default()..Time::default());
+    let mut world = World::without_outage();
+    world.order_all_at_once();
     world.run();
     let needed = 2 * SAGAS;
-    let took = world.now.since(Time::from_millis(1_000_000));
-    let pause = world.longest_pause(Time::from_millis(1_000_000));
+    let took = world.now.since(START);
+    let pause = world.longest_pause(START);
     assert!(world.requests * 2 <= needed * 3, "{} requests instead of {needed}", world.requests);
     assert!(took < Duration::from_secs(30), "the service needs 20 s: {took:?}");
     assert!(pause < Duration::from_secs(5), "{pause:?}");
@@ -152,9 +196,69 @@ fn a_service_that_fails_gets_few_requests_until_it_works_again() {
     let from = Time::from_millis(1_002_000);
     let to = Time::from_millis(1_302_000);
     let mut world = World::new(from..to);
+    world.order_all_at_once();
     world.run();
     let needed = 2 * SAGAS;
     let took = world.now.since(to);
     assert!(world.requests * 2 <= needed * 3, "{} requests instead of {needed}", world.requests);
     assert!(took < Duration::from_secs(60), "{took:?}");
+}
+
+#[test]
+fn bad_orders_do_not_delay_good_ones() {
+    // 240 orders a minute, and 5,000.
+    for (interval_ms, count) in [(250, 400), (12, 2_500)] {
+        let run = |is_bad: fn(u64) -> bool| {
+            let mut world = World::without_outage();
+            world.order(Duration::ZERO, Duration::from_millis(interval_ms), count, is_bad);
+            world.run();
+            world
+        };
+        let usual = run(|_| false).latency(99);
+        let world = run(|number| number % 10 == 0);
+        assert!(world.latency(99) <= 2 * usual, "{:?} instead of {usual:?}", world.latency(99));
+        // Ten attempts until the pauses are longest, and then about one in 45 s.
+        assert!(world.bad_requests <= 25 * count / 10, "{} requests for bad orders", world.bad_requests);
+    }
+}
+
+#[test]
+fn good_orders_end_soon_after_many_bad_ones_at_once() {
+    for bad_orders in [90, 600] {
+        let mut world = World::without_outage();
+        world.order(Duration::ZERO, Duration::from_millis(250), 400, |_| false);
+        world.order(Duration::from_secs(10), Duration::from_micros(500), bad_orders, |_| true);
+        world.run();
+        // For up to 3 s, nearly all first attempts fail, as in an outage. The breaker pauses for 1, 2 and 4 s.
+        assert!(world.latency(100) < Duration::from_secs(15), "{bad_orders}: {:?}", world.latency(100));
+    }
+}
+
+#[test]
+fn a_rare_good_order_gets_the_probe() {
+    let mut world = World::without_outage();
+    world.order(Duration::ZERO, Duration::from_micros(500), 300, |_| true);
+    world.order(Duration::from_secs(100), Duration::from_secs(40), 6, |_| false);
+    world.run();
+    assert!(world.latency(100) < Duration::from_secs(1), "{:?}", world.latency(100));
+}
+
+#[test]
+fn good_orders_end_after_an_outage_although_bad_ones_remain() {
+    let to = Time::from_millis(1_120_000);
+    let mut world = World::new(Time::from_millis(1_010_000)..to);
+    world.order(Duration::ZERO, Duration::from_millis(100), 1_500, |number| number % 10 == 0);
+    world.run();
+    let (last, _) = world.ended[world.ended.len() - 1];
+    assert!(last.since(to) < Duration::from_secs(60), "{:?}", last.since(to));
+}
+
+#[test]
+fn a_service_that_is_down_is_spared_even_if_orders_are_rare() {
+    let mut world = World::new(START..Time::from_millis(1_300_000));
+    // Too few for the breaker of first attempts.
+    world.order(Duration::ZERO, Duration::from_millis(500), 600, |_| false);
+    world.run();
+    // Two requests for each order, one first attempt that fails, and the probes.
+    assert!(world.requests <= 3 * 600 + 300, "{} requests", world.requests);
 }

@@ -5,11 +5,16 @@
 //! latency, and a circuit breaker. The other sagas wait for their turn. **Invariant.** While a saga waits for its turn,
 //! a call to this service is in flight, and its end lets the next saga call.
 //!
+//! **Problem.** A service can fail for certain sagas, and work for all others. Their retries soon outnumber the other
+//! calls, and would keep the breaker open. **Idea.** Each call has a [`Lane`], and each lane its own breaker and queue.
+//! **Invariant.** Only first attempts open the breaker for first attempts, unless the host cannot be reached. A service
+//! that is down gets at most one call of each saga, besides the probes of the breakers.
+//!
 //! There is no budget for retries. Each saga must learn the outcome of its call, so it would only delay them.
 
 use crate::response::{CallResult, Unknown, failure};
 use quorate_resilience::{
-    Attempt, LimitPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream,
+    Attempt, Blame, LimitPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream,
 };
 use quorate_types::{Rng, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -33,26 +38,66 @@ pub(super) enum Turn {
     Blocked(Unknown),
 }
 
-/// All services that this node calls. Definitions name the hosts, so there are few.
+/// A saga that wants to call a service.
+pub(super) struct Caller<'a> {
+    pub(super) saga: &'a str,
+    /// The number of its call.
+    pub(super) number: u64,
+    /// The template from the definition.
+    pub(super) url: &'a str,
+    /// When this call last had no outcome. `None` for a first attempt.
+    pub(super) failed_at: Option<Time>,
+}
+
+/// What the failure of a call would say about the service.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Lane {
+    /// A first attempt. The service is down if most of these fail.
+    First,
+    /// A retry, after the URL has worked for another saga. Only the backoff of its saga limits it.
+    Retry,
+    /// A retry without such a sign. It needs the permission of a breaker.
+    Probe,
+}
+
+/// All services that this node calls. Definitions name the hosts and the URLs, so there are few.
 pub(super) struct Services {
     seed: u64,
     by_host: BTreeMap<String, Service>,
-    /// The calls in flight, with their hosts.
-    calls: BTreeMap<u64, (String, Attempt)>,
+    /// The calls in flight, by their numbers.
+    calls: BTreeMap<u64, CallInFlight>,
+}
+
+struct CallInFlight {
+    host: String,
+    url_hash: u64,
+    started_at: Time,
+    attempt: Attempt,
 }
 
 struct Service {
     upstream: Upstream,
     /// The sagas that wait, by what they want to call. The first queue has the next turn.
     queues: VecDeque<Queue>,
+    /// When the newest successful call of each URL began, by its hash. A late response to a call from before an outage
+    /// does not show that the service works.
+    succeeded_at: BTreeMap<u64, Time>,
     /// How the last call failed.
     failure: String,
 }
 
 struct Queue {
-    operation: Operation,
-    /// The numbers of the calls, and the sagas. A saga may have stopped waiting.
-    waiting: VecDeque<(u64, String)>,
+    url_hash: u64,
+    /// The lane of its calls when they began to wait.
+    lane: Lane,
+    waiting: VecDeque<WaitingCall>,
+}
+
+/// Its saga may have stopped waiting.
+struct WaitingCall {
+    number: u64,
+    saga: String,
+    failed_at: Option<Time>,
 }
 
 /// The host in a URL, which has no placeholders.
@@ -60,9 +105,9 @@ fn host_of(url: &str) -> &str {
     url.split(['/', '?']).nth(2).unwrap_or_default()
 }
 
-fn hash_of(text: &str) -> u64 {
+fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    text.hash(&mut hasher);
+    value.hash(&mut hasher);
     hasher.finish()
 }
 
@@ -73,11 +118,24 @@ impl Service {
         let policy = Policy { retry: None, limit: Some(limit), ..Policy::default() };
         let upstream = Upstream::new(policy, &[Arc::from(host)], Rng::new(hash_of(host) ^ seed));
         let upstream = upstream.expect("this policy does no harm");
-        Service { upstream, queues: VecDeque::new(), failure: String::new() }
+        Service { upstream, queues: VecDeque::new(), succeeded_at: BTreeMap::new(), failure: String::new() }
     }
 
-    fn admit(&mut self, now: Time, operation: Operation) -> Result<Attempt, Option<Unknown>> {
-        let request = Request { priority: Priority::Critical, operation: Some(operation), is_upload: false };
+    fn lane(&self, url_hash: u64, failed_at: Option<Time>) -> Lane {
+        let Some(failed_at) = failed_at else { return Lane::First };
+        let has_worked = self.succeeded_at.get(&url_hash).is_some_and(|at| *at >= failed_at);
+        if has_worked { Lane::Retry } else { Lane::Probe }
+    }
+
+    /// The error is `None` if the call has to wait for its turn.
+    fn admit(&mut self, now: Time, url_hash: u64, lane: Lane) -> Result<Attempt, Option<Unknown>> {
+        let blame = match lane {
+            Lane::First => Blame::Host,
+            Lane::Probe => Blame::Operation,
+            Lane::Retry => Blame::Request,
+        };
+        let operation = Some(Operation(hash_of((url_hash, lane))));
+        let request = Request { priority: Priority::Critical, operation, is_upload: false, blame };
         self.upstream.admit(now, now + DEADLINE, request, None).map_err(|refusal| match refusal {
             // Without a pause, others are trying whether the service works again.
             Refusal::BreakerOpen { retry_after } if !retry_after.is_zero() => {
@@ -95,27 +153,33 @@ impl Services {
         Services { seed, by_host: BTreeMap::new(), calls: BTreeMap::new() }
     }
 
-    /// Begins the call with this number, if the service can take it. `url` is the template from the definition.
-    pub(super) fn begin(&mut self, now: Time, number: u64, url: &str, saga: &str) -> Turn {
-        let host = host_of(url);
-        let operation = Operation(hash_of(url));
+    /// Begins a call, if the service can take it.
+    pub(super) fn begin(&mut self, now: Time, caller: &Caller<'_>) -> Turn {
+        let host = host_of(caller.url);
+        let url_hash = hash_of(caller.url);
         let seed = self.seed;
         let service = self.by_host.entry(host.to_owned()).or_insert_with(|| Service::new(host, seed));
-        let queue = service.queues.iter_mut().find(|queue| queue.operation == operation);
+        let lane = service.lane(url_hash, caller.failed_at);
+        let call = || WaitingCall {
+            number: caller.number,
+            saga: caller.saga.to_owned(),
+            failed_at: caller.failed_at,
+        };
+        let queue = service.queues.iter_mut().find(|queue| queue.url_hash == url_hash && queue.lane == lane);
         // A new call must not overtake the queue.
         if let Some(queue) = queue {
-            queue.waiting.push_back((number, saga.to_owned()));
+            queue.waiting.push_back(call());
             return Turn::Later;
         }
-        match service.admit(now, operation) {
+        match service.admit(now, url_hash, lane) {
             Ok(attempt) => {
-                self.calls.insert(number, (host.to_owned(), attempt));
+                let in_flight = CallInFlight { host: host.to_owned(), url_hash, started_at: now, attempt };
+                self.calls.insert(caller.number, in_flight);
                 Turn::Now
             }
             Err(Some(unknown)) => Turn::Blocked(unknown),
             Err(None) => {
-                let waiting = VecDeque::from([(number, saga.to_owned())]);
-                service.queues.push_back(Queue { operation, waiting });
+                service.queues.push_back(Queue { url_hash, lane, waiting: VecDeque::from([call()]) });
                 Turn::Later
             }
         }
@@ -123,12 +187,17 @@ impl Services {
 
     /// Ends the call with this number; without a response, it was never made. Returns the host.
     pub(super) fn end(&mut self, now: Time, number: u64, response: Option<&CallResult>) -> Option<String> {
-        let (host, attempt) = self.calls.remove(&number)?;
+        let CallInFlight { host, url_hash, started_at, attempt } = self.calls.remove(&number)?;
         let service = self.by_host.get_mut(&host)?;
         if let Some(why) = response.and_then(failure) {
             service.failure = why;
         }
-        service.upstream.on_end(now, attempt, response.map_or(Outcome::Canceled, CallResult::outcome));
+        let outcome = response.map_or(Outcome::Canceled, CallResult::outcome);
+        if outcome == Outcome::Succeeded {
+            let succeeded_at = service.succeeded_at.entry(url_hash).or_default();
+            *succeeded_at = started_at.max(*succeeded_at);
+        }
+        service.upstream.on_end(now, attempt, outcome);
         Some(host)
     }
 
@@ -142,18 +211,23 @@ impl Services {
         let service = self.by_host.get_mut(host)?;
         for _ in 0..service.queues.len() {
             let mut queue = service.queues.pop_front()?;
-            while queue.waiting.front().is_some_and(|(number, saga)| !is_waiting(*number, saga)) {
+            while queue.waiting.front().is_some_and(|call| !is_waiting(call.number, &call.saga)) {
                 queue.waiting.pop_front();
             }
-            let Some((number, saga)) = queue.waiting.pop_front() else { continue };
-            let turn = match service.admit(now, queue.operation) {
+            let Some(call) = queue.waiting.pop_front() else { continue };
+            let url_hash = queue.url_hash;
+            // The URL may have worked since the call began to wait.
+            let lane = service.lane(url_hash, call.failed_at);
+            let turn = match service.admit(now, url_hash, lane) {
                 Ok(attempt) => {
-                    self.calls.insert(number, (host.to_owned(), attempt));
+                    let in_flight =
+                        CallInFlight { host: host.to_owned(), url_hash, started_at: now, attempt };
+                    self.calls.insert(call.number, in_flight);
                     Turn::Now
                 }
                 Err(Some(unknown)) => Turn::Blocked(unknown),
                 Err(None) => {
-                    queue.waiting.push_front((number, saga));
+                    queue.waiting.push_front(call);
                     service.queues.push_back(queue);
                     continue;
                 }
@@ -161,7 +235,7 @@ impl Services {
             if !queue.waiting.is_empty() {
                 service.queues.push_back(queue);
             }
-            return Some((number, saga, turn));
+            return Some((call.number, call.saga, turn));
         }
         None
     }
@@ -169,7 +243,7 @@ impl Services {
     /// Checks that every waiting saga will be woken.
     pub(super) fn check_invariants(&self) {
         for (host, service) in &self.by_host {
-            let is_called = self.calls.values().any(|(other, _)| other == host);
+            let is_called = self.calls.values().any(|call| call.host == *host);
             assert!(is_called || service.queues.is_empty(), "sagas wait for {host} for ever");
         }
     }
