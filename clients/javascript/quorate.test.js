@@ -44,7 +44,7 @@ class Database {
   }
 }
 
-const headers = (operation) => ({ "Saga-Id": "s1", "saga-step": "charge", "saga-operation": operation });
+const headers = (operation) => ({ "Saga-Id": "s1", "Saga-Run": "r1", "saga-step": "charge", "saga-operation": operation });
 const charge = (db, status = 200, body = EXACT) => () => ++db.charges && { status, body };
 
 test("an operation of a saga has one effect", async () => {

@@ -24,8 +24,8 @@ APPROVAL = '[saga]\nname = "approval"\n[[step]]\nname = "approve"\nkind = "wait"
 TEMPORARY = (401, 403, 408, 425, 429, 500, 502, 503, 504)
 
 
-def headers(operation="action", saga="s1"):
-    return {"Saga-Id": saga, "saga-step": "charge", "Saga-Operation": operation}
+def headers(operation="action", saga="s1", run="r1"):
+    return {"Saga-Id": saga, "Saga-Run": run, "saga-step": "charge", "Saga-Operation": operation}
 
 
 class Json(unittest.TestCase):
@@ -55,6 +55,11 @@ class Once(unittest.TestCase):
 
     def charges(self):
         return self.db.execute("SELECT count(*) FROM charge").fetchone()[0]
+
+    def test_an_id_that_is_used_again_has_its_own_effect(self):
+        for run in "r1", "r2", "r2":
+            self.operate(self.charge, "action", "s1", run)
+        self.assertEqual(self.charges(), 2)
 
     def test_a_repeated_request_has_no_second_effect(self):
         self.assertEqual([self.operate(self.charge) for _ in range(2)], [(200, EXACT)] * 2)

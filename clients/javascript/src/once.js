@@ -9,13 +9,13 @@ export async function once(db, headers, effect) {
   // A pool sends each statement over any of its connections, so there would be no transaction.
   if ("idleCount" in db) throw new TypeError("`once` needs one connection, not a pool: use `await pool.connect()`");
   const find = (name) => headers.get?.(name) ?? Object.entries(headers).find(([key]) => key.toLowerCase() === name)?.[1];
-  const [saga, step, operation] = ["saga-id", "saga-step", "saga-operation"].map(find);
-  if (!saga || !step || !["action", "compensation"].includes(operation)) {
-    return { status: 400, body: { detail: "a request of a saga needs the headers Saga-Id, Saga-Step and Saga-Operation" } };
+  const [saga, run, step, operation] = ["saga-id", "saga-run", "saga-step", "saga-operation"].map(find);
+  if (!saga || !run || !step || !["action", "compensation"].includes(operation)) {
+    return { status: 400, body: { detail: "a request of a saga needs the headers Saga-Id, Saga-Run, Saga-Step and Saga-Operation" } };
   }
   await db.query("BEGIN");
   try {
-    const { status, body, commits } = await operate(db, saga, step, operation, effect);
+    const { status, body, commits } = await operate(db, `${saga}/${run}`, step, operation, effect);
     await db.query(commits ? "COMMIT" : "ROLLBACK");
     return { status, body };
   } catch (error) {

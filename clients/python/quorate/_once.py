@@ -10,7 +10,7 @@ from typing import Any, Callable, Protocol
 from ._json import dumps, loads
 from ._runtime import complete
 
-NAMES = ("saga-id", "saga-step", "saga-operation")
+NAMES = ("saga-id", "saga-run", "saga-step", "saga-operation")
 ROW = "WHERE saga = ? AND step = ? AND operation = ?"
 CLAIM = "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES (?, ?, ?, ?) ON CONFLICT DO NOTHING"
 
@@ -42,13 +42,13 @@ async def once_async(
 ) -> tuple[int, Any]:
     """Like `once`, for a connection of `aiosqlite` or an `AsyncConnection` of `psycopg`."""
     found = {name.lower(): value for name, value in headers.items()}
-    saga, step, operation = (found.get(name) for name in NAMES)
-    if not saga or not step or operation not in ("action", "compensation"):
-        return 400, {"detail": "a request of a saga needs the headers Saga-Id, Saga-Step and Saga-Operation"}
+    saga, run, step, operation = (found.get(name) for name in NAMES)
+    if not saga or not run or not step or operation not in ("action", "compensation"):
+        return 400, {"detail": "a request of a saga needs the headers Saga-Id, Saga-Run, Saga-Step and Saga-Operation"}
     transaction = _Transaction(connection, paramstyle)
     await transaction.begin()
     try:
-        status, body, commits = await _operate(transaction, saga, step, operation, effect)
+        status, body, commits = await _operate(transaction, f"{saga}/{run}", step, operation, effect)
         await transaction.end("commit" if commits else "rollback")
         return status, body
     except BaseException:

@@ -30,17 +30,20 @@ fn ending(response: &Response) -> Ending {
     }
 }
 
-/// Decides what to do with a request of a saga, which the headers `Saga-Id`, `Saga-Step` and `Saga-Operation` describe.
-/// The response is the one to send again, even if there is nothing to undo, or if the step comes too late.
+/// Decides what to do with a request of a saga, which the headers `Saga-Id`, `Saga-Run`, `Saga-Step` and
+/// `Saga-Operation` describe. The response is the one to send again, even if there is nothing to undo, or if the step
+/// comes too late.
 ///
 /// # Errors
 /// [`DatabaseError`]; nothing has changed.
 pub async fn begin_operation<'a>(
     client: &'a mut Client,
-    saga: &str,
+    id: &str,
+    run: &str,
     step: &str,
     operation: Operation,
 ) -> Result<Begun<Attempt<'a>>, DatabaseError> {
+    let saga = &*format!("{id}/{run}");
     let transaction = Attempt::open(client).await?;
     let name = operation.name();
     let claim = async |row: &str| execute(&transaction, INSERT, &[saga, step, row, name]).await;

@@ -94,7 +94,8 @@ async fn a_step_that_comes_after_its_compensation_has_no_effect() {
     let mut client = open(&database).await;
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
     let mut check = async |saga: &str, operation, expect: Option<u16>| {
-        let status = match begin_operation(&mut client, saga, "reserve", operation).await.unwrap() {
+        // All are runs with the same id.
+        let status = match begin_operation(&mut client, "order", saga, "reserve", operation).await.unwrap() {
             Begun::Run(attempt) => {
                 attempt.complete(&Response::text(201, "{}")).await.unwrap();
                 None
@@ -152,7 +153,7 @@ async fn begin_either<'a>(
     name: &str,
 ) -> Result<Begun<Attempt<'a>>, DatabaseError> {
     match is_step {
-        true => begin_operation(client, name, "charge", Operation::Action).await,
+        true => begin_operation(client, name, "1", "charge", Operation::Action).await,
         false => begin(client, "shop", name, "f").await,
     }
 }

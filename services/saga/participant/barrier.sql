@@ -1,7 +1,7 @@
 -- A row for each operation of a saga that this service has handled. Insert it in the same transaction as the effect of
 -- the operation; `shop.py` shows how. Works with PostgreSQL, MySQL 8, MariaDB and SQLite.
 CREATE TABLE saga_operation (
-    saga varchar(128) NOT NULL,
+    saga varchar(192) NOT NULL,         -- Saga-Id/Saga-Run, because an id can be used again
     step varchar(64) NOT NULL,
     operation varchar(16) NOT NULL,     -- 'action' or 'compensation'
     requested_by varchar(16) NOT NULL,  -- 'compensation' for an action that must not happen anymore

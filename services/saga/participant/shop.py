@@ -95,9 +95,10 @@ class Shop(BaseHTTPRequestHandler):
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         effect = EFFECTS[self.path]
-        headers = (self.headers[name] for name in ("Saga-Id", "Saga-Step", "Saga-Operation"))
+        saga = self.headers["Saga-Id"] + "/" + self.headers["Saga-Run"]
+        step, operation = self.headers["Saga-Step"], self.headers["Saga-Operation"]
         with LOCK:
-            status, response = once(*headers, lambda: effect(body))
+            status, response = once(saga, step, operation, lambda: effect(body))
         self.respond(status, response)
 
     def do_GET(self):

@@ -239,6 +239,10 @@ impl Coordinator {
         let definition = self.definitions.of(&saga).ok_or(missing)?;
         let order = &match order {
             Order::Reply(reply) => {
+                // It answers an earlier saga with the same id.
+                if reply.run.as_ref().is_some_and(|run| *run != saga.run()) {
+                    return Err(NoSignal::Unknown.into());
+                }
                 let (step, signal) = definition.signal_of(&reply).ok_or(NoSignal::Unknown)?;
                 Order::Signal { step, signal }
             }

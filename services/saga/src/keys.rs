@@ -62,3 +62,8 @@ pub fn lock_key(lock: &str) -> String {
 pub fn driver_key(node: &str) -> String {
     format!("{DRIVERS}{node}")
 }
+
+/// What a service gets as `Idempotency-Key`, and what an event has as its id.
+pub(crate) fn idempotency_key(id: &str, run: &str, step: &str, operation: &str) -> String {
+    format!("{id}/{run}/{step}/{operation}")
+}

@@ -186,6 +186,14 @@ impl Saga {
         saga
     }
 
+    /// Tells it from earlier and later sagas with the same id. It consists of the time of its start, and the epoch
+    /// of the driver that started it: a driver starts no two sagas with one id in the same millisecond.
+    #[must_use]
+    pub fn run(&self) -> String {
+        let first_epoch = self.drivers.first().map_or(0, |driver| driver.epoch);
+        format!("{:x}-{first_epoch:x}", self.created_at_ms)
+    }
+
     /// Whether a start with this definition and input is the one that created this saga, or a repetition of it.
     #[must_use]
     pub fn is_started_by(&self, definition: &str, input: &Json) -> bool {

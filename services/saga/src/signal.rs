@@ -19,6 +19,8 @@ pub enum Signal {
 pub struct Reply {
     /// The topic or stream, as the definition names it.
     pub url: String,
+    /// The [run](crate::Saga::run) that it answers, if it names one.
+    pub run: Option<String>,
     /// The step that it answers, if it names one.
     pub step: Option<String>,
     /// Its type; can be empty.

@@ -50,6 +50,7 @@ async fn answer(
     let order = fields["saga-id"].as_str().ok_or("the request names no saga")?;
     let request = Request::post(mailer)
         .header("saga-id", order)
+        .header("saga-run", fields["saga-run"].as_str().ok_or("the request names no run")?)
         .header("saga-operation", "action")
         .body("{}".into())?;
     if !client.send(request, TIMEOUT, 1 << 10).await?.status().is_success() {

@@ -148,7 +148,8 @@ async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result
     let (status, body) = match &state.database {
         None => state.books.hold().on_request(state.role, order, operation),
         Some(database) => {
-            let (response, is_repeated) = database.on_request(state.role, order, operation).await;
+            let (response, is_repeated) =
+                database.on_request(state.role, order, header("saga-run"), operation).await;
             let mut books = state.books.hold();
             books.requests += 1;
             books.repeated += u64::from(is_repeated);

@@ -7,7 +7,7 @@ use super::{Effect, Order, Refusal, ServiceCall};
 use crate::definition::{Definition, INPUT, Method, Step};
 use crate::index::IndexEntry;
 use crate::json::Json;
-use crate::keys::{ended_key, lock_key, running_key};
+use crate::keys::{ended_key, idempotency_key, lock_key, running_key};
 use crate::record::{Saga, Status};
 use crate::response::{CallResult, ResponseKind, Unknown, meaning};
 use crate::signal::Signal;
@@ -492,16 +492,18 @@ impl ActiveSaga {
             (Some(body), _) => Some(template::value(body, &self.saga.values())?),
             (None, _) => Some(self.saga.input.clone()),
         };
+        let run = self.saga.run();
         let record = &mut self.saga.steps[at];
         let attempts = match operation {
             Operation::Action => &mut record.attempts,
             Operation::Compensation => &mut record.undo_attempts,
         };
         *attempts = attempts.saturating_add(1);
-        let mut idempotency_key = format!("{}/{}/{}", self.saga.id, step.name, operation.name());
+        let mut idempotency_key = idempotency_key(&self.saga.id, &run, &step.name, operation.name());
         bug!(KEY_PER_ATTEMPT, idempotency_key += &format!("/{attempts}"));
         Ok(ServiceCall {
             saga: self.saga.id.clone(),
+            run,
             number,
             step: step.name.clone(),
             operation,

@@ -231,6 +231,8 @@ pub(super) fn check_input(input: &Json) -> Result<(), Refusal> {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServiceCall {
     pub saga: String,
+    /// See [`Saga::run`].
+    pub run: String,
     /// Identifies the call in [`Input::Responded`].
     pub number: u64,
     pub step: String,

@@ -738,3 +738,22 @@ fn what_an_operator_adds_to_a_record_has_limits() {
     check(Order::Edit { reason: reason.clone(), input: json!(long) }, "input");
     check(Order::Done { step: "hotel".to_owned(), reason, result: json!(long) }, "result");
 }
+
+#[test]
+fn an_id_that_is_used_again_has_other_idempotency_keys() {
+    let record_store = MemoryRecordStore::default();
+    let mut keys = BTreeSet::new();
+    // The same driver later, and another one whose clock shows the same time.
+    for (epoch, now_ms) in [(1, 1_000), (1, 2_000), (2, 2_000)] {
+        let mut node = Node::new("n", epoch, &record_store);
+        node.now_ms = now_ms;
+        node.start(json!({ "city": "Rome" }));
+        node.respond(200);
+        node.respond(200);
+        keys.extend(node.calls.into_iter().map(|call| call.idempotency_key));
+        // The retention is over.
+        let writes = vec![Write::Delete { key: ended_key("t") }];
+        record_store.apply(Commit { conditions: Vec::new(), writes });
+    }
+    assert_eq!(keys.len(), 6, "{keys:?}");
+}

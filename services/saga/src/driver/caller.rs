@@ -12,6 +12,7 @@ use quorate_types::{Bytes, Lock};
 use std::sync::{Arc, Mutex};
 
 pub(crate) const SAGA_ID: &str = "saga-id";
+pub(crate) const SAGA_RUN: &str = "saga-run";
 pub(crate) const SAGA_STEP: &str = "saga-step";
 
 pub(crate) struct Caller {
@@ -99,6 +100,7 @@ impl Caller {
 fn headers(call: &ServiceCall, credentials: &Credentials) -> Result<Vec<(String, String)>, String> {
     let own = [
         (SAGA_ID, call.saga.clone()),
+        (SAGA_RUN, call.run.clone()),
         (SAGA_STEP, call.step.clone()),
         ("saga-operation", call.operation.name().to_owned()),
         ("saga-attempt", call.attempt.to_string()),

@@ -219,7 +219,8 @@ def pay():
         if message.error():
             continue
         saga, headers, amount = message.key(), dict(message.headers()), json.loads(message.value())["amount"]
-        assert (headers["type"], headers["saga-id"], headers["id"]) == (b"charge", saga, saga + b"/charge/action")
+        event_id = saga + b"/" + headers["saga-run"] + b"/charge/action"
+        assert (headers["type"], headers["saga-id"], headers["id"]) == (b"charge", saga, event_id)
         # The key names the saga, or a header does.
         key, named = (saga, {}) if amount % 4 < 2 else (b"other", {"saga-id": saga})
         for kind in ["Seen"] + 2 * ["Declined" if amount % 2 else "Paid"]:

@@ -47,9 +47,15 @@ impl Database {
     }
 
     /// The response, and whether the request was repeated.
-    pub(super) async fn on_request(&self, role: Role, order: &str, operation: &str) -> ((u16, Value), bool) {
+    pub(super) async fn on_request(
+        &self,
+        role: Role,
+        order: &str,
+        run: &str,
+        operation: &str,
+    ) -> ((u16, Value), bool) {
         let operation = if operation == "action" { Operation::Action } else { Operation::Compensation };
-        let handled = self.handle(role, order, operation).await;
+        let handled = self.handle(role, order, run, operation).await;
         handled.unwrap_or_else(|error| ((503, json!({ "title": error.to_string() })), false))
     }
 
@@ -57,10 +63,11 @@ impl Database {
         &self,
         role: Role,
         order: &str,
+        run: &str,
         operation: Operation,
     ) -> Result<((u16, Value), bool), DatabaseError> {
         let mut client = in_time(TIMEOUT, self.pool.client()).await?;
-        let attempt = match begin_operation(&mut client, order, "step", operation).await? {
+        let attempt = match begin_operation(&mut client, order, run, "step", operation).await? {
             Begun::Run(attempt) => attempt,
             Begun::Repeated(response) => {
                 let body = serde_json::from_str(&response.body).unwrap_or_default();

@@ -68,6 +68,7 @@ const BY_EVENTS: [&str; 2] = [
 
 fn event(url: &str, kind: &str) -> Order {
     Order::Reply(Reply {
+        run: None,
         url: url.to_owned(),
         step: None,
         kind: kind.to_owned(),

@@ -5,8 +5,8 @@
 
 use super::{SagaError, Sagas};
 use crate::driver::brokers::address;
-use crate::driver::caller::{SAGA_ID, SAGA_STEP};
-use crate::keys::POSITIONS;
+use crate::driver::caller::{SAGA_ID, SAGA_RUN, SAGA_STEP};
+use crate::keys::{POSITIONS, idempotency_key};
 use crate::{Filter, Json, NoSignal, Order, Refusal, Reply, is_valid_id};
 use quorate_record_store::{Commit, Write};
 use quorate_relay::{Message, Partition, Source};
@@ -46,23 +46,20 @@ fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
     };
     let key = || message.key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned());
     let id = field(SAGA_ID).or_else(|| field("aggregateid")).or_else(key).filter(|id| is_valid_id(id))?;
+    let run = field(SAGA_RUN);
+    let step = field(SAGA_STEP);
     // A call that shares the topic with its replies answers nothing.
-    if field("saga-epoch").is_some()
-        && field("id")
-            == Some(format!(
-                "{id}/{}/{}",
-                field(SAGA_STEP).unwrap_or_default(),
-                field("saga-operation").unwrap_or_default()
-            ))
+    if let (Some(run), Some(step), Some(operation)) = (&run, &step, field("saga-operation"))
+        && field("saga-epoch").is_some()
+        && field("id") == Some(idempotency_key(&id, run, step, &operation))
     {
         return None;
     }
-    let step = field(SAGA_STEP);
     let kind = field("type").unwrap_or_default();
     let traceparent = field(TRACEPARENT);
     let payload =
         if is_entry { Json::of_message(field("payload").unwrap_or_default().as_bytes()) } else { value };
-    Some((id, Delivery { reply: Reply { url: url.to_owned(), step, kind, payload }, traceparent }))
+    Some((id, Delivery { reply: Reply { url: url.to_owned(), run, step, kind, payload }, traceparent }))
 }
 
 impl Sagas {
