@@ -40,6 +40,7 @@ mod production;
 mod proxy;
 mod redis_files;
 mod repair;
+mod restored_sagas;
 mod sagas;
 mod serve;
 mod sim;

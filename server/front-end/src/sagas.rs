@@ -31,10 +31,11 @@ pub fn start_sagas(
 ) -> io::Result<Sagas> {
     let dir = handle.data_dir().map(PathBuf::from);
     let tracer = handle.tracer().cloned();
+    let cluster = Some(format!("{:016x}", handle.cluster_id().0));
     Sagas::start(
         handle.name().to_owned(),
         Arc::new(NodeRecordStore::new(handle)),
-        Options { hosts, credentials, dir, tracer },
+        Options { hosts, credentials, dir, tracer, cluster },
     )
 }
 

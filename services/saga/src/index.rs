@@ -8,9 +8,9 @@
 //! **Invariant.** The commit that changes a record also changes its entry. A turn only avoids conflicts: any node can
 //! take any saga, and the revision of the record decides.
 
-use crate::keys::{DRIVEN, DUE};
-use crate::record::Saga;
-use quorate_record_store::Entry;
+use crate::keys::{DRIVEN, DUE, running_key};
+use crate::record::{Driver, Saga};
+use quorate_record_store::{Commit, Condition, Entry, Write};
 use quorate_types::Bytes;
 
 /// How long each driver has to take a saga before the next one does.
@@ -37,6 +37,34 @@ impl Saga {
             }
         };
         Some(IndexEntry { key, value: value.into() })
+    }
+
+    /// Parks a stored saga without its driver, and adds the changes of its record and of the index to a commit. The
+    /// commit fails unless the record still has this revision.
+    pub(crate) fn park_in(
+        &mut self,
+        commit: &mut Commit,
+        revision: i64,
+        node: &str,
+        now_ms: u64,
+        why: String,
+    ) {
+        let due = self.index_entry().filter(|_| self.waiting.is_some());
+        // No driver has this epoch, so one that still works on the saga gives it up.
+        self.take_over(Driver { node: node.to_owned(), epoch: 0, since_ms: now_ms, after_wait: false });
+        self.add_note(now_ms, why.clone());
+        self.park(why);
+        let key = running_key(&self.id);
+        let value = serde_json::to_vec(self).expect("a record is plain data").into();
+        commit.conditions.push(Condition { key: key.clone(), revision });
+        commit.writes.push(Write::Put { key, value, lease: None });
+        commit.writes.extend(due.map(|due| Write::Delete { key: due.key }));
+        let parked = self.index_entry();
+        commit.writes.extend(parked.map(|entry| Write::Put {
+            key: entry.key,
+            value: entry.value,
+            lease: None,
+        }));
     }
 
     /// Whether this entry is true for the record. Otherwise, the saga has changed since the entry was read.

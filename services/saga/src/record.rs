@@ -45,7 +45,8 @@ pub struct Saga {
     /// An operator has paused it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// It is paused because a node has crashed at it. No node drives it until an operator changes it.
+    /// It is paused because a node has crashed at it, or after a restore. No node drives it until an operator
+    /// changes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     parked: bool,
     /// It waits in the store, without a driver.

@@ -13,8 +13,8 @@
 
 use crate::coordinator::SagaRecorder;
 use crate::driver::choreographies::now_ms;
-use crate::{Driver, Saga, is_valid_id, running_key};
-use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
+use crate::{Saga, is_valid_id, running_key};
+use quorate_record_store::{Commit, Committed, RecordStore, RecordStoreError};
 use quorate_types::Lock;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -126,21 +126,8 @@ async fn park(record_store: &dyn RecordStore, node: &str, id: &str) -> Result<()
     let Ok(mut saga) = serde_json::from_slice::<Saga>(&entry.value) else { return Ok(()) };
     let why = format!("parked, because node {node} has crashed at this saga again and again");
     let through = saga.drivers.first().map(|driver| driver.node.clone());
-    let listed = saga.index_entry().filter(|_| saga.waiting.is_some());
-    // No driver has this epoch, so one that still works on the saga gives it up.
-    saga.take_over(Driver { node: node.to_owned(), epoch: 0, since_ms: now_ms(), after_wait: false });
-    saga.add_note(now_ms(), why.clone());
-    saga.park(why);
-    let value = serde_json::to_vec(&saga).expect("a record is plain data").into();
-    let conditions = vec![Condition { key: key.clone(), revision: entry.revision }];
-    let mut writes = vec![Write::Put { key, value, lease: None }];
-    writes.extend(listed.map(|due| Write::Delete { key: due.key }));
-    writes.extend(saga.index_entry().map(|entry| Write::Put {
-        key: entry.key,
-        value: entry.value,
-        lease: None,
-    }));
-    let commit = Commit { conditions, writes };
+    let mut commit = Commit::default();
+    saga.park_in(&mut commit, entry.revision, node, now_ms(), why);
     if let Committed::Conflict(_) = record_store.commit(commit).await? {
         return Err(RecordStoreError::Unavailable(format!("saga {id} has changed before it was parked")));
     }

@@ -19,6 +19,7 @@ mod crashes;
 mod credentials;
 mod definitions;
 
+mod restores;
 mod rights;
 mod sagas;
 mod search;

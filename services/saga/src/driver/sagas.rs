@@ -58,6 +58,9 @@ pub struct Options {
     /// sagas at which it panics.
     pub dir: Option<PathBuf>,
     pub tracer: Option<Tracer>,
+    /// The id of the cluster that stores the records, if a restore changes it. Sagas that ran in another cluster are
+    /// parked.
+    pub cluster: Option<String>,
 }
 
 /// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
@@ -197,7 +200,8 @@ impl Sagas {
             keeper: None,
         };
         let crashes = Arc::new(Crashes::open(options.dir.as_deref()));
-        Ok((Sagas { keeper: Some(keeper), ..own.clone() }, Engine { node, sagas: own, requests, crashes }))
+        let engine = Engine { node, cluster: options.cluster, sagas: own.clone(), requests, crashes };
+        Ok((Sagas { keeper: Some(keeper), ..own }, engine))
     }
 
     #[must_use]

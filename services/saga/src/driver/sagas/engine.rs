@@ -3,7 +3,7 @@
 use super::Sagas;
 use crate::driver::crashes::Crashes;
 use crate::driver::search::Search;
-use crate::driver::{definitions, sweep};
+use crate::driver::{definitions, restores, sweep};
 use crate::index::Turns;
 use crate::{
     Coordinator, Effect, Input, Json, Order, Origin, Refusal, Saga, driver_key, ended_key, running_key,
@@ -85,6 +85,8 @@ enum Event {
 
 pub(crate) struct Engine {
     pub(crate) node: String,
+    /// See [`Options::cluster`](super::Options::cluster).
+    pub(crate) cluster: Option<String>,
     /// For the requests of its own tasks. It does not keep the engine running.
     pub(crate) sagas: Sagas,
     pub(crate) requests: mpsc::Receiver<Request>,
@@ -182,14 +184,28 @@ impl Engine {
                     Some(Request::GetDriven { .. }) => {}
                     request => return request.map(Some),
                 },
-                () = sleep(MAINTENANCE) => if sweep::is_needed(&*self.sagas.record_store).await {
+                () = sleep(MAINTENANCE) => if self.is_needed().await {
                     return Some(None);
                 }
             }
         }
     }
 
+    /// Whether a driver may have something to do. This only reads the node's own data.
+    async fn is_needed(&self) -> bool {
+        let record_store = &*self.sagas.record_store;
+        if let Some(cluster) = &self.cluster
+            && restores::is_pending(record_store, cluster).await
+        {
+            return true;
+        }
+        sweep::is_needed(record_store).await
+    }
+
     async fn register(&self) -> Result<Driver, RecordStoreError> {
+        if let Some(cluster) = &self.cluster {
+            restores::adopt(&*self.sagas.record_store, cluster, &self.node).await?;
+        }
         self.crashes.park(&*self.sagas.record_store, &self.node).await?;
         let lease = self.sagas.record_store.lease(LEASE).await?;
         let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
