@@ -9,6 +9,7 @@ pub use waits::Seconds;
 
 use crate::json::Json;
 use crate::template::{self, SECRET, Unclosed};
+use quorate_idempotency::Operation;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -128,6 +129,9 @@ pub struct Step {
     /// The body of both requests; without it, the saga's input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<Value>,
+    /// Replaces `body` for `undo`. It can contain the result of this step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo_body: Option<Value>,
     /// Responses by which the service refuses: HTTP statuses, types of problems (RFC 9457), or types of events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<String>,
@@ -186,6 +190,8 @@ pub enum StepProblem {
     NoUndo,
     #[error("`undo` is never called for this kind of step")]
     UselessUndo,
+    #[error("`undo_body` needs `undo`")]
+    UselessUndoBody,
     #[error("a saga has only one pivot")]
     SecondPivot,
     #[error("after {0:?}, a saga only goes forward: use kind = \"retriable\", or move this step before it")]
@@ -289,10 +295,9 @@ impl Definition {
             let urls = std::iter::once(&step.call).chain(&step.undo);
             let mut urls = urls.filter(|url| url.contains('{'));
             let checked = urls.try_for_each(|url| template::url(url, &scope).map(drop));
-            let checked = checked.and_then(|()| match &step.body {
-                Some(body) => template::value(body, &scope).map(drop),
-                None => Ok(()),
-            });
+            let mut bodies = step.body.iter().chain(&step.undo_body);
+            let checked =
+                checked.and_then(|()| bodies.try_for_each(|body| template::value(body, &scope).map(drop)));
             let checked = checked.and_then(|()| step.filled_headers(&scope).map(drop));
             let checked = checked.and_then(|()| step.check_time(root, &scope));
             checked.map_err(|why| format!("{why}, and the step {} needs it", step.name))
@@ -406,14 +411,29 @@ impl Definition {
         check_paths(&template::paths(&step.call)?, known)?;
         let body = step.body.as_ref().map(template::paths_of_value).transpose()?;
         check_paths(&body.unwrap_or_default(), known)?;
-        if let Some(undo) = &step.undo {
-            check_paths(&template::paths(undo)?, |path| known(path) || template::root_of(path) == step.name)?;
-        }
-        Ok(())
+        step.check_undo(|path| known(path) || template::root_of(path) == step.name)
     }
 }
 
 impl Step {
+    /// `known` says whether a placeholder has a value when the step is done.
+    fn check_undo(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
+        let Some(undo) = &self.undo else {
+            return if self.undo_body.is_some() { Err(StepProblem::UselessUndoBody) } else { Ok(()) };
+        };
+        check_paths(&template::paths(undo)?, &known)?;
+        let in_body = self.undo_body.as_ref().map(template::paths_of_value).transpose()?;
+        check_paths(&in_body.unwrap_or_default(), &known)
+    }
+
+    /// The template for the body of a request. Without one, the request contains the saga's input.
+    pub(crate) fn body_of(&self, operation: Operation) -> Option<&Value> {
+        match operation {
+            Operation::Action => self.body.as_ref(),
+            Operation::Compensation => self.undo_body.as_ref().or(self.body.as_ref()),
+        }
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms)
     }
@@ -516,6 +536,9 @@ mod tests {
         check("kind = \"pivot\"\nbody = [\"{saga.name}\"]", unknown("saga"));
         check("kind = \"pivot\"\nbody = [\"{b.id}\"]", unknown("b"));
         check("undo = \"http://a/{c}\"", unknown("c"));
+        check("undo = 'http://a/'\nundo_body = ['{a.id}', '{b.id}']", None);
+        check("undo = 'http://a/'\nundo_body = ['{c.id}']", unknown("c"));
+        check("kind = 'pivot'\nundo_body = []", Some(StepProblem::UselessUndoBody));
         check("undo = \"http://a/{c\"", Some(StepProblem::Unclosed));
     }
 

@@ -487,7 +487,7 @@ impl ActiveSaga {
         let method = if operation == Operation::Action { step.method } else { step.undo_method }
             .unwrap_or(Method::Post);
         let headers = step.filled_headers(&self.saga.values())?;
-        let body = match (&step.body, method) {
+        let body = match (step.body_of(operation), method) {
             (_, Method::Get | Method::Delete) => None,
             (Some(body), _) => Some(template::value(body, &self.saga.values())?),
             (None, _) => Some(self.saga.input.clone()),

@@ -1,8 +1,9 @@
 //! Timers from the input, steps that an event answers, and deleted definitions.
 
 use super::{Node, cancel};
-use crate::json::json;
+use crate::json::{Json, json};
 use crate::keys::{LOCKS, definition_key};
+use crate::response::CallResult;
 use crate::{NoSignal, Order, Refusal, Reply, Signal, Status, Waiting};
 use quorate_record_store::{Commit, MemoryRecordStore, Write};
 
@@ -92,7 +93,9 @@ fn a_call_is_repeated_until_an_event_answers_it() {
         Some("hotel: no reply came in time")
     );
     assert_eq!(node.coordinator.counts(), (1, 1));
-    for other in [event("kafka://k/other", "Booked"), event("kafka://k/hotel", "Cleaned")] {
+    let Order::Reply(reply) = event("kafka://k/hotel", "Booked") else { unreachable!("an event is a reply") };
+    let for_earlier_run = Order::Reply(Reply { run: Some("1-1".to_owned()), ..reply });
+    for other in [event("kafka://k/other", "Booked"), event("kafka://k/hotel", "Cleaned"), for_earlier_run] {
         assert_eq!(node.order(other), Some(Refusal::NoSignal(NoSignal::Unknown)));
     }
     for _ in 0..2 {
@@ -151,4 +154,22 @@ fn no_saga_starts_with_a_definition_that_was_deleted_meanwhile() {
     record_store.apply(Commit { conditions: Vec::new(), writes: vec![write] });
     node.start(json!({}));
     assert_eq!((node.record("t"), node.refusal), (None, Some(Refusal::UnknownDefinition)));
+}
+
+#[test]
+fn a_compensation_has_its_own_body_with_the_result_of_its_step() {
+    let steps = [
+        "name = 'hotel'; call = 'http://a/'; body = [1]; undo = 'http://a/'; undo_body = ['{hotel.room}']",
+        "name = 'flight'; kind = 'pivot'; call = 'http://a/'; refusals = ['402']",
+    ];
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &steps);
+    node.start(json!({}));
+    // Without the room, the step could not be undone.
+    node.respond(200);
+    node.pass(5_000);
+    node.respond_with(CallResult::Response { status: 200, retry_after: None, body: json!({ "room": 7 }) });
+    node.respond(402);
+    let bodies: Vec<Json> = node.calls.into_iter().filter_map(|call| call.body).collect();
+    assert_eq!(bodies, [json!([1]), json!([1]), json!({}), json!([7])]);
 }

@@ -92,6 +92,7 @@ const SCHEMAS: &[(&str, &str)] = &[
         "StepDefinition",
         "{name: string, kind?: 'compensatable' | 'pivot' | 'retriable' | 'read-only' | 'wait', call?: string, \
          undo?: string, method?: Method, undo_method?: Method, headers?: {*: string}, body?: any, \
+         undo_body?: any, \
          refusals?: [string], timeout_ms?: 0.., parallel?: boolean, signal?: boolean, replies?: string, \
          reply_types?: [string], wait_s?: 0.. | string, wait_until?: string}",
     ),
