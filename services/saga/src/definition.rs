@@ -190,7 +190,7 @@ pub enum StepProblem {
     NoUndo,
     #[error("`undo` is never called for this kind of step")]
     UselessUndo,
-    #[error("`undo_body` needs `undo`")]
+    #[error("`undo_body` needs `undo`, with a method that has a body")]
     UselessUndoBody,
     #[error("a saga has only one pivot")]
     SecondPivot,
@@ -418,9 +418,11 @@ impl Definition {
 impl Step {
     /// `known` says whether a placeholder has a value when the step is done.
     fn check_undo(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
-        let Some(undo) = &self.undo else {
-            return if self.undo_body.is_some() { Err(StepProblem::UselessUndoBody) } else { Ok(()) };
-        };
+        let has_body = self.undo.is_some() && !matches!(self.undo_method, Some(Method::Get | Method::Delete));
+        if self.undo_body.is_some() && !has_body {
+            return Err(StepProblem::UselessUndoBody);
+        }
+        let Some(undo) = &self.undo else { return Ok(()) };
         check_paths(&template::paths(undo)?, &known)?;
         let in_body = self.undo_body.as_ref().map(template::paths_of_value).transpose()?;
         check_paths(&in_body.unwrap_or_default(), &known)
@@ -539,6 +541,7 @@ mod tests {
         check("undo = 'http://a/'\nundo_body = ['{a.id}', '{b.id}']", None);
         check("undo = 'http://a/'\nundo_body = ['{c.id}']", unknown("c"));
         check("kind = 'pivot'\nundo_body = []", Some(StepProblem::UselessUndoBody));
+        check("undo = 'http://a/'\nundo_method = 'GET'\nundo_body = []", Some(StepProblem::UselessUndoBody));
         check("undo = \"http://a/{c\"", Some(StepProblem::Unclosed));
     }
 

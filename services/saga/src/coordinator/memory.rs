@@ -91,7 +91,8 @@ fn len_bytes(live: &ActiveSaga) -> usize {
         };
         let headers =
             step.headers.values().map(|value| value.len() + filled(paths(value).unwrap_or_default()));
-        url + headers.sum::<usize>() + step.body.as_ref().map_or(input_len_bytes, body)
+        let undo_body = step.undo_body.as_ref().map_or(0, body);
+        url + headers.sum::<usize>() + step.body.as_ref().map_or(input_len_bytes, body).max(undo_body)
     };
     let groups = live.definition.steps.chunk_by(|_, next| next.parallel);
     live.saga.memory_len_bytes() + groups.map(|steps| steps.iter().map(request).sum()).max().unwrap_or(0)
