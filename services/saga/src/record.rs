@@ -49,6 +49,9 @@ pub struct Saga {
     /// changes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     parked: bool,
+    /// It is parked because of a restore. It stays so until an operator resumes it, or has it undone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) restored: bool,
     /// It waits in the store, without a driver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
@@ -169,6 +172,7 @@ impl Saga {
             needs_operator: None,
             paused: false,
             parked: false,
+            restored: false,
             waiting: None,
             user: None,
             traceparent: None,
@@ -275,6 +279,7 @@ impl Saga {
     pub(crate) fn set_paused(&mut self, paused: bool) {
         self.paused = paused;
         self.parked = false;
+        self.restored = false;
     }
 
     pub(crate) fn take_over(&mut self, driver: Driver) {

@@ -361,6 +361,23 @@ impl ActiveSaga {
         Ok(())
     }
 
+    fn cancel(&mut self, reason: &str, now: Time) -> Result<(), Refusal> {
+        if self.saga.status != Status::Running {
+            return Ok(());
+        }
+        if self.may_be_abandoned() {
+            self.abandon(&format!("canceled: {reason}"), now);
+            return Ok(());
+        }
+        // A parked saga makes no call that would show how far it came.
+        if self.saga.is_parked() {
+            return Err(Refusal::MayBePastPivot);
+        }
+        // An earlier driver may have called the pivot.
+        let is_unclear = self.saga.steps[self.definition.pivot()..].iter().all(is_uncalled);
+        Err(if is_unclear { Refusal::Busy } else { Refusal::PastPivot })
+    }
+
     /// Carries out an operator's order.
     ///
     /// # Errors
@@ -370,14 +387,7 @@ impl ActiveSaga {
         order.check(self.definition.result_len_max_bytes())?;
         let note = match order {
             Order::Cancel { reason } => {
-                if self.saga.status == Status::Running {
-                    if !self.may_be_abandoned() {
-                        // An earlier driver may have called the pivot.
-                        let is_unclear = self.saga.steps[self.definition.pivot()..].iter().all(is_uncalled);
-                        return Err(if is_unclear { Refusal::Busy } else { Refusal::PastPivot });
-                    }
-                    self.abandon(&format!("canceled: {reason}"), now);
-                }
+                self.cancel(reason, now)?;
                 format!("an operator cancels it: {reason}")
             }
             Order::Done { step, reason, result } => {
@@ -423,8 +433,12 @@ impl ActiveSaga {
             Order::Pause => "an operator pauses it".to_owned(),
             Order::Resume => "an operator resumes it".to_owned(),
         };
-        self.saga.set_paused(*order == Order::Pause);
-        self.saga.forget_failures();
+        // Other orders are also given to many sagas at once, without a look at their services.
+        let decides = matches!(order, Order::Resume | Order::Cancel { .. } | Order::NotDone { .. });
+        if decides || !self.saga.restored {
+            self.saga.set_paused(*order == Order::Pause);
+            self.saga.forget_failures();
+        }
         self.saga.add_note(at_ms, note);
         Ok(())
     }

@@ -102,6 +102,11 @@ pub enum Refusal {
              the node that drives the saga can still cancel it"
     )]
     PastPivot,
+    #[error(
+        "this parked saga may have called a step that cannot be undone; look at its services, and then use `done` and \
+         `not-done` for its steps"
+    )]
+    MayBePastPivot,
     #[error("the saga is at another step")]
     OtherStep,
     #[error("version {version} has steps with other names or kinds, so this saga cannot continue with it")]

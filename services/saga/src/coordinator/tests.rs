@@ -757,3 +757,29 @@ fn an_id_that_is_used_again_has_other_idempotency_keys() {
     }
     assert_eq!(keys.len(), 6, "{keys:?}");
 }
+
+#[test]
+fn a_restored_saga_calls_nobody_until_an_operator_decides() {
+    let record_store = MemoryRecordStore::default();
+    Node::new("old", 1, &record_store).start(json!({ "city": "Rome" }));
+    let mut node = Node::new("new", 2, &record_store);
+    let (mut saga, revision) = node.record("t").expect("it exists");
+    let mut commit = Commit::default();
+    saga.restored = true;
+    saga.park_in(&mut commit, revision, "new", 1_000, "restored".to_owned());
+    record_store.apply(commit);
+
+    assert_eq!(node.order(cancel()), Some(Refusal::MayBePastPivot));
+    let reason = "the hotel has the booking".to_owned();
+    let done = Order::Done { step: "hotel".to_owned(), reason, result: Json::Null };
+    for order in [Order::Retry, Order::Pause, Order::Upgrade, done] {
+        assert_eq!(node.order(order), None);
+        assert_eq!(node.record("t").expect("it exists").0.needs_operator.as_deref(), Some("restored"));
+    }
+    assert_eq!(node.calls, []);
+
+    let reason = "the airline has no booking".to_owned();
+    assert_eq!(node.order(Order::NotDone { step: "flight".to_owned(), reason, undone: Vec::new() }), None);
+    let urls: Vec<&str> = node.calls.iter().map(|call| &*call.url).collect();
+    assert_eq!(urls, ["http://a/cancel"]);
+}

@@ -442,6 +442,7 @@ fn code_of(error: &SagaError) -> ErrorCode {
         SagaError::Refused(Refusal::Locked) => ErrorCode::SagaLocked,
         SagaError::Refused(
             Refusal::PastPivot
+            | Refusal::MayBePastPivot
             | Refusal::OtherStep
             | Refusal::OtherSteps { .. }
             | Refusal::CannotCompensate(_)

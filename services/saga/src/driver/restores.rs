@@ -17,6 +17,8 @@ use quorate_record_store::{
 /// Operators select the sagas by the start of this text.
 const REASON: &str = "restored from a backup: its services may know more than this record. Compare them, and then \
                       resume or cancel it";
+/// Another text, so that resuming all restored sagas does not end an operator's pause.
+const REASON_IF_PAUSED: &str = "paused before a restore: its services may know more than this record";
 /// Each saga needs three writes, and a commit can have 128.
 const PAGE_LEN: usize = 32;
 /// A commit has no further records once it has this size. So it fits if its last record fits alone.
@@ -86,15 +88,17 @@ async fn park_all(
     }
 }
 
-/// Returns false if no driver would continue this saga anyway.
+/// Returns false if there is nothing to change.
 fn park(entry: &Entry, node: &str, commit: &mut Commit) -> bool {
     let Some(mut saga) = record_of(entry) else { return false };
     // The commit for a record under a wrong key could never succeed.
     let is_misplaced = entry.key.strip_prefix(RUNNING) != Some(&saga.id);
-    if saga.paused || saga.has_ended() || is_misplaced {
+    if saga.restored || saga.has_ended() || is_misplaced {
         return false;
     }
-    saga.park_in(commit, entry.revision, node, now_ms(), REASON.to_owned());
+    let reason = if saga.paused { REASON_IF_PAUSED } else { REASON };
+    saga.restored = true;
+    saga.park_in(commit, entry.revision, node, now_ms(), reason.to_owned());
     true
 }
 
@@ -107,7 +111,7 @@ mod tests {
 
     const SAGAS: usize = 2 * PAGE_LEN + 1;
 
-    /// The store of the cluster `old`. Every second saga waits for a time, and some are large.
+    /// The store of the cluster `old`. Every second saga waits for a time, one is paused, and some are large.
     async fn backup() -> MemoryRecordStore {
         let record_store = MemoryRecordStore::default();
         adopt(&record_store, "old", "n1").await.unwrap();
@@ -118,6 +122,7 @@ mod tests {
             let input = Json::String("x".repeat(if number % 20 == 0 { 200_000 } else { 1 }));
             let mut saga = Saga::new(number.to_string(), &definition, 1, input, driver);
             saga.waiting = (number % 2 == 0).then_some(Waiting { until_ms: Some(9) });
+            saga.paused = number == 1;
             let listed = saga.index_entry().unwrap();
             let value = serde_json::to_vec(&saga).unwrap().into();
             let record = Write::Put { key: running_key(&saga.id), value, lease: None };

@@ -102,7 +102,8 @@ const SCHEMAS: &[(&str, &str)] = &[
         "Saga",
         "{id: string, definition: string, version: integer, status: SagaStatus, reason?: string, \
          repeated_because?: string, next_attempt_at_ms?: integer, needs_operator?: string, paused?: boolean, \
-         parked?: boolean, waiting?: Waiting, user?: string, traceparent?: string, created_at_ms: integer, \
+         parked?: boolean, restored?: boolean, \
+         waiting?: Waiting, user?: string, traceparent?: string, created_at_ms: integer, \
          ended_at_ms?: integer, notes?: [{at_ms: integer, text: string}], \
          drivers: [{node: string, epoch: integer, since_ms: integer, after_wait?: boolean}], epoch: integer, \
          steps: [Step], locks?: [string], signals?: {*: {done: any} | {refused: string}}, input: any, \
