@@ -35,7 +35,6 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     report.step("install", || installation.join().map_err(|_| "it has panicked".to_owned()))?;
     report.step("clients", || ci.check_clients(is_full))?;
     report.step("soak", || ci.trial("soak", &["--smoke"]))?;
-    report.step("commands", || ci.trial("doc-commands", &[]))?;
     report.step("clippy", || test_build.finish(ExitStatus::success))?;
 
     // `cargo doc` would check all dependencies once more.
@@ -47,7 +46,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         report.step(check.name(), || check.finish(ExitStatus::success))?;
     }
 
-    // This step measures times, so nothing runs beside it.
+    // These steps measure times, so nothing runs beside them.
+    report.step("commands", || ci.trial("doc-commands", &[]))?;
     report.step("faults", || ci.trial("faults", &["--smoke"]))?;
     if is_full {
         for name in ["etcd-suite", "kafka", "chart"] {
