@@ -31,3 +31,7 @@ pub use reader::{Malformed, ReplyLimits, ReplyParser};
 pub use reply::{Memoized, Protocol, Reply};
 pub use request::{ProtocolError, RequestLimits, RequestParser};
 pub use writer::put_request;
+
+/// Keys with this prefix hold the state of services, such as the position of a consumer. Quorate neither flushes nor
+/// evicts them.
+pub const SERVICE_KEY_PREFIX: &str = "quorate:";

@@ -16,11 +16,8 @@ pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut 
     match &effect.change {
         Change::Copy { key, to_database, to } => {
             let Some(entry) = databases[from].get(key) else { return Applied::NOTHING };
-            let mut body = entry.record.body.clone().renamed(to);
-            if let Some(parts) = body.parts_mut() {
-                parts.renew(undo_log.incarnations.begin());
-            }
-            databases[usize::from(*to_database)].put(body, undo_log)
+            let body = entry.record.body.clone().renamed(to);
+            databases[usize::from(*to_database)].put_copy(body, undo_log)
         }
         Change::Move { key, to_database } => {
             let moved = databases[from].lift(key, undo_log);

@@ -215,15 +215,28 @@ impl Database {
         replace(counter, version.max(*counter))
     }
 
-    /// Removes all keys. Returns their number.
+    /// Removes all keys, except [service keys](crate::keys::is_service_key). Returns their number.
     pub(crate) fn flush(&mut self, undo_log: &mut UndoLog) -> usize {
-        let count = self.len();
-        if count > 0 {
-            let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin()));
-            let absent = replace(&mut self.absent, vec![undo_log.version(); ABSENT_COUNTERS]);
-            undo_log.step(self.number, Position::default(), 0, || Before::Keys(Box::new((gone, absent))));
+        let count = self.len() - self.keys.service_len();
+        if count == 0 {
+            return 0;
+        }
+        let kept: Vec<Body> = self.keys.service_keys().map(|record| record.body.clone()).collect();
+        let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin()));
+        let absent = replace(&mut self.absent, vec![undo_log.version(); ABSENT_COUNTERS]);
+        undo_log.step(self.number, Position::default(), 0, || Before::Keys(Box::new((gone, absent))));
+        for body in kept {
+            self.put_copy(body, undo_log);
         }
         count
+    }
+
+    /// Like [`Database::put`], for a clone of a stored value. It gets rows of its own.
+    pub(crate) fn put_copy(&mut self, mut body: Body, undo_log: &mut UndoLog) -> Applied {
+        if let Some(parts) = body.parts_mut() {
+            parts.renew(undo_log.incarnations.begin());
+        }
+        self.put(body, undo_log)
     }
 
     /// Undoes the last step. Returns the value that this step had added. If it came from another key, the next call

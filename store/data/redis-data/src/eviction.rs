@@ -3,12 +3,15 @@
 //! The policies are those of Redis (`maxmemory-policy`). The leader chooses the keys, and the log contains their
 //! deletion. As in Redis, it looks at a few random keys and evicts the best of them, which is much cheaper than an
 //! exact order of all keys, and nearly as good.
+//!
+//! **Invariant:** no [service key](is_service_key) is evicted.
 
 use crate::entry::Entry;
 use crate::eviction_policy::Eviction;
 use crate::eviction_policy::EvictionPolicy::{
     AllkeysLfu, AllkeysLru, NoEviction, VolatileLfu, VolatileLru, VolatileTtl,
 };
+use crate::keys::is_service_key;
 use crate::state::ReplicatedState;
 use bytes::Bytes;
 use quorate_types::Rng;
@@ -17,6 +20,8 @@ use quorate_types::Rng;
 const SAMPLES: usize = 10;
 /// How many random keys are tried to find them, if only keys with an expiry count.
 const TRIES: usize = 4 * SAMPLES;
+/// How many of the keys that expire next are tried. The counters of rate limits can be millions of them.
+const EXPIRING_TRIES: usize = 64;
 
 impl Eviction {
     /// Scripts, functions and open transactions do not count. They cannot be evicted, so they could block a small
@@ -30,8 +35,9 @@ impl Eviction {
     pub(crate) fn can_evict(self, state: &ReplicatedState) -> bool {
         state.selectable().iter().any(|database| match self.policy {
             NoEviction => false,
-            policy if policy.takes_any() => database.len() > 0,
-            _ => database.keys().deadlines().len() > 0,
+            policy if policy.takes_any() => database.len() > database.keys().service_len(),
+            // Few service keys have no expiry, so this is nearly exact.
+            _ => database.keys().deadlines().len() > database.keys().service_len(),
         })
     }
 
@@ -48,20 +54,50 @@ impl Eviction {
             Vec::new()
         } else {
             let tries = if policy.takes_any() { SAMPLES } else { TRIES };
-            let counts = |entry: &Entry<'_>| policy.takes_any() || entry.expires_at_ms.is_some();
             let all = (0..tries).filter_map(|_| random_key(state, rng));
-            let all = all.filter(|(_, entry)| state.is_free(entry.name));
-            all.filter(|(.., entry)| counts(entry)).take(SAMPLES).collect()
+            all.filter(|(_, entry)| self.may_evict(state, entry)).take(SAMPLES).collect()
         };
         let worth = |(.., entry): &(u16, Entry<'_>)| match policy {
             AllkeysLfu | VolatileLfu => u64::from(state.uses().frequency(&entry.record.usage)),
             AllkeysLru | VolatileLru => u64::MAX - state.uses().idle_ms(&entry.record.usage),
             _ => 0,
         };
-        let best = candidates.into_iter().min_by_key(worth).map(|(number, entry)| (number, entry.name));
+        let best = candidates.into_iter().min_by_key(worth);
         // There may be few keys with an expiry among many others. Then the one that expires next is evicted.
-        let best = best.or_else(|| state.next_to_expire().map(|(_, number, key)| (number, key)));
-        best.map(|(number, key)| (number, Bytes::copy_from_slice(key)))
+        let best = best.or_else(|| self.next_to_expire(state));
+        let best = best.or_else(|| self.among_service_keys(state, rng));
+        best.map(|(number, entry)| (number, Bytes::copy_from_slice(entry.name)))
+    }
+
+    fn may_evict(self, state: &ReplicatedState, entry: &Entry<'_>) -> bool {
+        let is_covered = self.policy.takes_any() || entry.expires_at_ms.is_some();
+        is_covered && state.is_free(entry.name) && !is_service_key(entry.name)
+    }
+
+    fn next_to_expire(self, state: &ReplicatedState) -> Option<(u16, Entry<'_>)> {
+        if state.prepared_transactions().lock_all() {
+            return None;
+        }
+        let first_keys = state.with_expiries().filter_map(|(number, database)| {
+            let mut expiring = database.by_expiry().take(EXPIRING_TRIES);
+            let (at_ms, entry) = expiring.find(|(_, entry)| self.may_evict(state, entry))?;
+            Some((at_ms, number, entry))
+        });
+        first_keys.min_by_key(|(at_ms, ..)| *at_ms).map(|(_, number, entry)| (number, entry))
+    }
+
+    /// Any key, if service keys hide it from the samples. The search begins at a random key, so that successive ones do
+    /// not pass the same service keys.
+    fn among_service_keys<'a>(self, state: &'a ReplicatedState, rng: &mut Rng) -> Option<(u16, Entry<'a>)> {
+        let has_service_keys = state.selectable().iter().any(|database| database.keys().service_len() > 0);
+        if !has_service_keys || state.prepared_transactions().lock_all() {
+            return None;
+        }
+        (0..).zip(state.selectable()).find_map(|(number, database)| {
+            let start = rng.below(database.len().max(1) as u64) as usize;
+            let mut entries = (start..database.len()).chain(0..start).filter_map(|index| database.at(index));
+            Some((number, entries.find(|entry| self.may_evict(state, entry))?))
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use crate::name_table::{self, NameTable, Named};
 use crate::slot::bucket as bucket_of;
 use crate::usage::Usage;
 use crate::value::{Body, Opened, Value, digest};
+use quorate_resp::SERVICE_KEY_PREFIX;
 use quorate_types::StateHash;
 
 const BUCKETS: usize = quorate_types::BUCKETS as usize;
@@ -28,6 +29,8 @@ pub(crate) struct Keys {
     /// The number of keys in each bucket, together so that a random key is found quickly.
     lens: Vec<u32>,
     len: usize,
+    /// How many of them are [service keys](is_service_key).
+    service_len: usize,
     deadlines: Deadlines,
     field_deadlines: Deadlines,
     hash: StateHash,
@@ -42,6 +45,13 @@ struct Bucket {
     table: NameTable<Record>,
     hash: u128,
     memory_bytes: usize,
+    service_len: usize,
+}
+
+/// Whether a key holds the state of a service. A flush or an eviction would make the service repeat its work, or reset
+/// a limit. So both skip the key.
+pub(crate) fn is_service_key(name: &[u8]) -> bool {
+    name.starts_with(SERVICE_KEY_PREFIX.as_bytes())
 }
 
 /// Where a missing key belongs.
@@ -101,6 +111,7 @@ impl Keys {
             buckets: Vec::new(),
             lens: Vec::new(),
             len: 0,
+            service_len: 0,
             deadlines: Deadlines::default(),
             field_deadlines: Deadlines::default(),
             hash: StateHash::default(),
@@ -116,6 +127,16 @@ impl Keys {
 
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(crate) fn service_len(&self) -> usize {
+        self.service_len
+    }
+
+    /// The [service keys](is_service_key). This reads only the buckets that have any.
+    pub(crate) fn service_keys(&self) -> impl Iterator<Item = &Record> {
+        let buckets = self.buckets.iter().flatten().filter(|bucket| bucket.service_len > 0);
+        buckets.flat_map(|bucket| bucket.table.iter()).filter(|record| is_service_key(record.name()))
     }
 
     /// The hash of all keys.
@@ -287,7 +308,12 @@ impl Keys {
 
     /// A key was added at `position`.
     fn begin(&mut self, position: Position) {
-        let share = Share::of(&self.at(position).body);
+        let record = self.at(position);
+        let share = Share::of(&record.body);
+        if is_service_key(record.name()) {
+            self.bucket_mut(position.bucket).service_len += 1;
+            self.service_len += 1;
+        }
         self.count(position, &Share::default(), &share);
         self.unwritten_len_bytes += share.text_len_bytes;
         self.lens[usize::from(position.bucket)] += 1;
@@ -312,6 +338,10 @@ impl Keys {
         self.moved(last, position);
         self.lens[usize::from(position.bucket)] -= 1;
         self.len -= 1;
+        if is_service_key(record.name()) {
+            self.bucket_mut(position.bucket).service_len -= 1;
+            self.service_len -= 1;
+        }
         record
     }
 
@@ -321,12 +351,14 @@ impl Keys {
         for (number, place) in (0..=u8::MAX).zip(&mut self.buckets).skip(at.into()) {
             let Some(bucket) = place.take() else { continue };
             upper.len += bucket.table.len();
+            upper.service_len += bucket.service_len;
             upper.hash.0 = upper.hash.0.wrapping_add(bucket.hash);
             upper.memory_bytes += bucket.memory_bytes;
             *upper.bucket_mut(number) = *bucket;
             upper.lens[usize::from(number)] = std::mem::take(&mut self.lens[usize::from(number)]);
         }
         self.len -= upper.len;
+        self.service_len -= upper.service_len;
         self.hash.0 = self.hash.0.wrapping_sub(upper.hash.0);
         self.memory_bytes -= upper.memory_bytes;
         Keys {
@@ -424,6 +456,7 @@ impl Keys {
         let mut hash = StateHash::default();
         let mut memory_bytes = 0;
         let mut len = 0;
+        let mut service_len = 0;
         let mut deadlines = Vec::new();
         let mut field_deadlines = Vec::new();
         for (bucket, table) in self.tables() {
@@ -435,6 +468,7 @@ impl Keys {
                 share.row.iter().for_each(|row| hash.add_item(row));
                 memory_bytes += share.memory_bytes;
                 len += 1;
+                service_len += usize::from(is_service_key(name));
                 assert_eq!(bucket_of(record.name()), bucket, "a key is in the bucket of its slot");
                 assert!(!content.value().is_empty(), "an empty collection goes with its key");
                 assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");
@@ -451,6 +485,10 @@ impl Keys {
             }
         }
         assert_eq!((hash, memory_bytes, len), (self.hash, self.memory_bytes, self.len), "sums over the keys");
+        assert_eq!(service_len, self.service_len, "all service keys are counted");
+        if service_len > 0 {
+            assert_eq!(self.service_keys().count(), service_len, "each bucket knows its service keys");
+        }
         self.deadlines.check(&deadlines);
         self.field_deadlines.check(&field_deadlines);
     }

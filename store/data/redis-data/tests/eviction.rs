@@ -160,3 +160,26 @@ fn reads_are_counted() {
     cache.run("DEL a");
     assert_eq!([&cache.leader, &cache.replica].map(|dataset| dataset.lookups().expired), [1, 1]);
 }
+
+#[test]
+fn no_policy_evicts_a_service_key() {
+    use EvictionPolicy::{
+        AllkeysLfu, AllkeysLru, AllkeysRandom, VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl,
+    };
+    for policy in
+        [AllkeysLfu, AllkeysLru, AllkeysRandom, VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl]
+    {
+        let mut cache = Cache::new(policy);
+        // They are the oldest keys, expire first, and are far more than the others.
+        for number in 0..KEYS {
+            cache.run(&format!("SET quorate:{number} value EX 100"));
+        }
+        cache.now.0 += 60_000;
+        for number in 0..10 {
+            cache.run(&format!("SET {number} value EX 1000"));
+        }
+        assert_eq!(cache.shrink(1).len(), 10, "{policy:?}");
+        assert_eq!(cache.left(0..10), 0, "{policy:?}");
+        assert!(cache.leader.is_full(), "{policy:?}");
+    }
+}

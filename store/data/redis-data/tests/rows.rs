@@ -350,3 +350,36 @@ fn collections_free_their_pages_on_a_tight_disk_also_under_other_names() {
     settle(&mut dataset, &mut tables, 1_000_000);
     assert!(pages_len_bytes(&tables) < 8_000_000, "{}", pages_len_bytes(&tables));
 }
+
+#[test]
+fn service_keys_survive_a_flush_and_the_next_restart() {
+    let keep = |dataset: &mut Dataset| {
+        run(dataset, &[b"SET", b"quorate:position", b"7", b"PXAT", b"5000"]);
+        for number in 0..2_000 {
+            run(dataset, &[b"HSET", b"quorate:large", number.to_string().as_bytes(), b"value"]);
+        }
+    };
+    let mut expect = Dataset::new(2);
+    keep(&mut expect);
+    let mut dataset = Dataset::new(2);
+    let mut tables = MemoryTables::default();
+    keep(&mut dataset);
+    run(&mut dataset, &[b"SET", b"quorate", b"an ordinary key"]);
+    tables.commit(stage(&mut dataset)).unwrap();
+
+    dataset.record();
+    let before = dataset.savepoint();
+    let hash_before = dataset.state_hash();
+    run(&mut dataset, &[b"FLUSHDB"]);
+    dataset.retract(before);
+    dataset.check_invariants();
+    assert_eq!(dataset.state_hash(), hash_before);
+
+    let mut dataset = Dataset::load(&tables, 2).unwrap();
+    run(&mut dataset, &[b"FLUSHALL"]);
+    dataset.check_invariants();
+    tables.commit(stage(&mut dataset)).unwrap();
+    let restarted = Dataset::load(&tables, 2).unwrap();
+    restarted.check_invariants();
+    assert_eq!(restarted.state_hash(), expect.state_hash());
+}
