@@ -50,7 +50,7 @@ pub(crate) enum Step {
     Hello,
     Reset,
     Multi,
-    Exec,
+    Exec { is_strict: bool },
     Discard,
     Watch,
     Unwatch,
@@ -131,7 +131,9 @@ impl ServerCommand {
 
     /// Whether it is executed immediately between `MULTI` and `EXEC`.
     pub(crate) fn is_never_queued(&self) -> bool {
-        matches!(self.run, Run::Step(Step::Reset | Step::Multi | Step::Exec | Step::Discard | Step::Watch))
-            || ["quit", "keyspace"].contains(&self.name)
+        matches!(
+            self.run,
+            Run::Step(Step::Reset | Step::Multi | Step::Exec { .. } | Step::Discard | Step::Watch)
+        ) || ["quit", "keyspace"].contains(&self.name)
     }
 }

@@ -26,7 +26,7 @@ const fn row(name: &'static str, arity: i8, flags: u16, run: Run) -> ServerComma
 const USUAL: u16 = NOSCRIPT | LOADING | STALE;
 
 #[rustfmt::skip]
-static COMMANDS: [ServerCommand; 113] = [
+static COMMANDS: [ServerCommand; 114] = [
     row("acl", -2, 0, Run::Container),
     row("acl|help", 2, LOADING | STALE, Run::Listed(command::help)),
     row("acl|whoami", 2, USUAL, Run::Here(server::whoami)),
@@ -77,7 +77,8 @@ static COMMANDS: [ServerCommand; 113] = [
     row("config|set", -4, ADMIN | USUAL, Run::Step(Step::ConfigSet)),
     row("discard", 1, USUAL | FAST | ALLOW_BUSY, Run::Step(Step::Discard)),
     row("echo", 2, LOADING | STALE | FAST, Run::Here(connection::echo)),
-    row("exec", 1, USUAL | SKIP_SLOWLOG, Run::Step(Step::Exec)),
+    row("exec", 1, USUAL | SKIP_SLOWLOG, Run::Step(Step::Exec { is_strict: false })),
+    row("exec.strict", 1, USUAL | SKIP_SLOWLOG, Run::Step(Step::Exec { is_strict: true })),
     row("hello", -1, USUAL | FAST | NO_AUTH | ALLOW_BUSY, Run::Step(Step::Hello)),
     row("info", -1, LOADING | STALE, Run::Informed(info::info)),
     row("keyspace", 2, USUAL | FAST, Run::Step(Step::Keyspace)),

@@ -258,6 +258,7 @@ const HUNTS: &[Hunt] = &[
     in_pipelines(bugs::RANK_OF_ONE_SHARD, 50),
     cross_shard(bugs::FLUSH_FANNED_OUT, 400),
     cross_shard(bugs::TRANSACTION_FANNED_OUT, 100),
+    Hunt { workloads: &[W::Transactions], ..cross_shard(bugs::STRICT_IGNORES_ERRORS, 50) },
     Hunt { workloads: &[W::Transactions], ..cross_shard(bugs::WATCHED_SHARD_LEFT_OUT, 400) },
     cross_shard(bugs::FIRST_SHARD_COORDINATES, 400),
     cross_shard(bugs::SCRIPT_NOT_SEARCHED, 100),

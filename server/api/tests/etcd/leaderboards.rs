@@ -270,7 +270,10 @@ async fn a_leaderboard_with_shards_replies_like_others() {
     }
     let create = "LB.CREATE both SHARDS 2".split(' ').map(|arg| arg.to_owned().into()).collect();
     let commands = vec![Command::parse(create, 0).unwrap()];
-    let response = session.execute(Request::Transaction { watched: Vec::new(), commands }).await.unwrap();
+    let response = session
+        .execute(Request::Transaction { watched: Vec::new(), commands, is_strict: false })
+        .await
+        .unwrap();
     let is_refusal =
         |reply: &Reply| matches!(reply, Reply::Error(text) if text.ends_with(b"outside of MULTI"));
     assert!(

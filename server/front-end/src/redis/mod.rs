@@ -229,6 +229,11 @@ impl RedisStore {
     pub fn session_of(&self, user: Option<&str>, address: IpAddr) -> RedisSession {
         RedisSession::of(self.inner.clone(), user, address)
     }
+
+    /// A session with all rights in the keyspaces of a user. Only the node chooses its commands.
+    pub fn service_session(&self, user: Option<&str>, address: IpAddr) -> RedisSession {
+        self.session_of(user, address).for_service()
+    }
 }
 
 impl RedisSession {
@@ -261,7 +266,7 @@ impl RedisSession {
         commands: Vec<Vec<Bytes>>,
         database: u16,
     ) -> Reply {
-        let transaction = |commands| Request::Transaction { watched, commands };
+        let transaction = |commands| Request::Transaction { watched, commands, is_strict: false };
         self.run_as(memory, commands, database, transaction).await
     }
 

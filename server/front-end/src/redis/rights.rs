@@ -14,6 +14,8 @@ use std::sync::{Arc, Mutex};
 #[derive(Default)]
 pub(super) struct Identity {
     pub login: Option<Login>,
+    /// The node uses the keyspaces of the user for a service, which has checked the permissions itself.
+    pub is_service: bool,
     /// The last rights, with the revision of the users, the generation of the catalog and the keyspace.
     last: Mutex<(Source, Arc<Rights>)>,
 }
@@ -28,7 +30,7 @@ pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
 impl Identity {
     pub fn of(auth: &Auth, name: &str) -> Identity {
         let login = auth.user(name).map(|user| Login { user: name.to_owned(), since: user.since });
-        Identity { login, last: Mutex::default() }
+        Identity { login, is_service: false, last: Mutex::default() }
     }
 
     /// The user, if access control is enabled and the login is still valid.
@@ -54,6 +56,9 @@ impl Identity {
 
     /// The rights in a keyspace of `databases`, while access control is enabled.
     pub fn rights(&self, auth: &Auth, databases: &Databases, keyspace: &Keyspace) -> Arc<Rights> {
+        if self.is_service {
+            return Arc::new(Rights::all());
+        }
         let mut last = self.last.hold();
         let source = (auth.revision(), databases.generation, keyspace.id());
         if last.0 != source {

@@ -78,6 +78,15 @@ impl RedisSession {
         }
     }
 
+    pub(crate) fn has_database(&self, number: u16) -> bool {
+        self.databases.get(number).is_some()
+    }
+
+    pub(super) fn for_service(mut self) -> RedisSession {
+        self.identity.is_service = true;
+        self
+    }
+
     /// Whether `check` holds for the user's rights in the keyspace with this id.
     fn has_rights(&self, id: GroupId, check: impl FnOnce(&Rights) -> bool) -> bool {
         let keyspace = self.databases.keyspaces.iter().find(|keyspace| keyspace.id() == id);
@@ -424,6 +433,7 @@ impl RedisSession {
         auth: &Auth,
         watched: Vec<Watched>,
         commands: Vec<Command>,
+        is_strict: bool,
     ) -> Result<Response, CommandFailure> {
         if let Some(refusal) = commands.iter().find_map(|command| self.admit(auth, command).err()) {
             return Ok(Response::Replies(vec![refusal]));
@@ -443,7 +453,7 @@ impl RedisSession {
                 .inspect_err(|_| keyspace.count_refusals(RefusalCause::Quota, 1));
             admitted.map_err(CommandFailure::OverQuota)?;
         }
-        self.execute_in(keyspace_index, Request::Transaction { watched, commands }).await
+        self.execute_in(keyspace_index, Request::Transaction { watched, commands, is_strict }).await
     }
 }
 
@@ -684,9 +694,9 @@ impl Session for RedisSession {
                 let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
                 self.execute_in(keyspace_index, Request::Watch(keys)).await
             }
-            Request::Transaction { watched, commands } => {
+            Request::Transaction { watched, commands, is_strict } => {
                 self.may_watch(auth, watched.iter().map(|watched| (watched.database, &watched.key)))?;
-                self.execute_transaction(auth, watched, commands).await
+                self.execute_transaction(auth, watched, commands, is_strict).await
             }
             Request::Requeue { .. } => unreachable!("it was executed above"),
         }

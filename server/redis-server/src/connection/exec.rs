@@ -1,4 +1,4 @@
-//! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
+//! `MULTI`, `EXEC`, `EXEC.STRICT`, `DISCARD`, `WATCH`, `UNWATCH`.
 
 use super::Connection;
 use crate::commands::connection;
@@ -77,8 +77,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     }
 
     /// Executes the queued commands. Returns `None` if it has written the replies itself, because `HELLO` can change
-    /// their format in between.
-    pub(super) async fn exec(&mut self) -> Option<Reply> {
+    /// their format in between. With `is_strict`, nothing is done if a command fails.
+    pub(super) async fn exec(&mut self, is_strict: bool) -> Option<Reply> {
         let Some(transaction) = self.transaction.take() else {
             return Some(Reply::error("ERR EXEC without MULTI"));
         };
@@ -97,6 +97,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 }
                 Queued::ServerCommand(command, arguments) => Some((command, arguments)),
             });
+        }
+        if is_strict && commands.len() < server_commands.len() {
+            // They run after the transaction, so their errors could not abort it.
+            return Some(Reply::error("ERR EXEC.STRICT takes only commands with keys, and no scripts"));
         }
         if !self.until_resumed(commands.iter().all(|command| command.spec().is_read())).await {
             return None;
@@ -117,7 +121,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let response = if commands.is_empty() && watched.is_empty() {
             Ok(Response::Replies(vec![Reply::Array(Vec::new())]))
         } else {
-            self.session.execute(Request::Transaction { watched, commands }).await
+            self.session.execute(Request::Transaction { watched, commands, is_strict }).await
         };
         let replies = match response {
             Ok(Response::Replies(mut replies)) => match replies.pop() {

@@ -269,7 +269,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// The same as [`Connection::refuse`], for a command that is not a data command.
     async fn refuse_own(&mut self, name: &Bytes, refusal: &Reply) -> io::Result<()> {
-        if is(name, "exec") { self.refuse_exec(refusal).await } else { self.refuse(refusal).await }
+        let ends_transaction = is(name, "exec") || is(name, "exec.strict");
+        if ends_transaction { self.refuse_exec(refusal).await } else { self.refuse(refusal).await }
     }
 
     /// Replies with an error, without executing anything.
@@ -291,7 +292,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         arguments: &'a [Bytes],
     ) -> Pin<Box<dyn Future<Output = Option<Reply>> + Send + 'a>> {
         self.note(command.name, 1);
-        if command.name != "exec" {
+        if !matches!(command.run, Run::Step(Step::Exec { .. })) {
             self.show_own(command, arguments);
         }
         Box::pin(async move {
@@ -350,7 +351,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Step::Keyspace => self.enter(&arguments[1]).await,
             Step::Reset => self.reset(),
             Step::Multi => self.multi(),
-            Step::Exec => return self.exec().await,
+            Step::Exec { is_strict } => return self.exec(is_strict).await,
             Step::Discard => self.discard(),
             Step::Watch => self.watch(arguments).await,
             Step::Unwatch => self.unwatch(),

@@ -333,7 +333,7 @@ impl Session for InMemorySession {
                 };
                 Ok(Response::Watching(keys.into_iter().map(watch).collect()))
             }
-            Request::Transaction { watched, commands } => {
+            Request::Transaction { watched, commands, .. } => {
                 Ok(Response::Replies(vec![self.store.inner.hold().transaction(&watched, commands)]))
             }
             Request::Requeue { command, reply } => {

@@ -19,8 +19,18 @@ const INFO_ITEMS: usize = 9;
 const DIFFERS: [&[u8]; 5] = [b"memory", b"object", b"xgroup", b"xinfo", b"replconf"];
 
 /// The prefixes of commands that Redis does not have.
-const OWN: [&[u8]; 9] =
-    [b"cache.", b"cl.", b"delifeq", b"keyspace", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
+const OWN: [&[u8]; 10] = [
+    b"cache.",
+    b"cl.",
+    b"delifeq",
+    b"exec.",
+    b"keyspace",
+    b"lb.",
+    b"quorum",
+    b"sentinel",
+    b"session",
+    b"staleness",
+];
 
 /// The reply without descriptions and the options of Redis 8.8, and with unordered elements sorted.
 fn plain(reply: Reply) -> Reply {

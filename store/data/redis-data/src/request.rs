@@ -21,6 +21,8 @@ pub enum Request {
         /// All [`Response::Watching`] responses since the last transaction.
         watched: Vec<Watched>,
         commands: Vec<Command>,
+        /// `EXEC.STRICT`: if a command fails, nothing is done, and its error is the only reply.
+        is_strict: bool,
     },
     /// Puts back what a [blocking command](Command::may_wait) took, because its client cannot get this reply.
     Requeue { command: Command, reply: Reply },

@@ -39,7 +39,7 @@ const START_STEPS: usize = 200;
 pub(crate) const INTERPRETER_STEPS: usize = 100_000;
 const NO_SCRIPT: Failure = Failure::fixed(refusal::NO_SCRIPT);
 /// Commands of connections and servers that exist, but not for scripts.
-const NOT_FOR_SCRIPTS: [&str; 34] = [
+const NOT_FOR_SCRIPTS: [&str; 35] = [
     "acl",
     "auth",
     "bgrewriteaof",
@@ -50,6 +50,7 @@ const NOT_FOR_SCRIPTS: [&str; 34] = [
     "debug",
     "discard",
     "exec",
+    "exec.strict",
     "failover",
     "hello",
     "latency",

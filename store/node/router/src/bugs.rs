@@ -7,6 +7,7 @@ quorate_types::bugs! {
     VALUES_IN_SHARD_ORDER, "values-in-shard-order", "`MGET` returns its values in the order of their shards.";
     FLUSH_FANNED_OUT, "flush-fanned-out", "Each shard executes `FLUSHDB` by itself.";
     TRANSACTION_FANNED_OUT, "transaction-fanned-out", "Each shard executes its commands of a transaction by itself.";
+    STRICT_IGNORES_ERRORS, "strict-ignores-errors", "`EXEC.STRICT` commits although one of its commands has failed.";
     WATCHED_SHARD_LEFT_OUT, "watched-shard-left-out", "A shard that has only watched keys of a transaction does not take part in it.";
     FIRST_SHARD_COORDINATES, "first-shard-coordinates", "The first shard of a transaction coordinates it, instead of the last one.";
     SCRIPT_NOT_SEARCHED, "script-not-searched", "A script that its shard lacks is not searched in the other shards.";

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `pipeline`, `batch`, `fan_out` | commands that arrived together |
 //! | `plan`, `transaction`, `commit` | `MULTI`, and a command with keys in several shards |
+//! | `strict` | `EXEC.STRICT`, which does nothing if a command fails |
 //! | `optimistic` | commands and scripts that need the values of several shards at once |
 //! | `element_move` | `LMOVE` and similar commands, without copying whole values |
 //! | `script_search` | `EVALSHA` of a script that another shard has |
@@ -50,6 +51,7 @@ mod router;
 mod script_search;
 mod shard_map;
 mod shard_positions;
+mod strict;
 #[cfg(test)]
 mod tests;
 mod transaction;

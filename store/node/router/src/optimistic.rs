@@ -50,6 +50,8 @@ pub(crate) struct Optimistic {
     commands: Vec<Command>,
     /// The keys that scripts have used without declaring them.
     undeclared: Vec<Key>,
+    /// Whether nothing is done if a command fails.
+    is_strict: bool,
     /// Gives all attempts the same random numbers, because a script can name keys with them.
     seed: u64,
     /// No attempt begins later.
@@ -82,12 +84,14 @@ impl Optimistic {
         watched: Vec<Watched>,
         commands: Vec<Command>,
         undeclared: Vec<Key>,
+        is_strict: bool,
     ) -> Optimistic {
         let deadline = context.now + context.routing.timeout;
         Optimistic {
             watched,
             commands,
             undeclared,
+            is_strict,
             seed: context.random(),
             deadline,
             lock: None,
@@ -154,10 +158,14 @@ impl Optimistic {
                 self.dry_run(context, values)
             }
             OptimisticRound::DryRun(values) => match context.take_response() {
-                Ok(ShardResponse::DryRun(result)) if result.changes.is_empty() => {
-                    return publish(context, result);
-                }
                 Ok(ShardResponse::DryRun(result)) => {
+                    if let Some(error) =
+                        result.replies.iter().find(|reply| self.is_strict && reply.is_error())
+                    {
+                        return Poll::Ready(Err(Stop::Refused(Refusal::Error(error.clone()))));
+                    } else if result.changes.is_empty() {
+                        return publish(context, result);
+                    }
                     OptimisticRound::Write(self.commit(context, &result.changes, true), result)
                 }
                 Ok(other) => unexpected(&other),
@@ -233,7 +241,7 @@ impl Optimistic {
         if !is_unchanged {
             return Err(Stop::Refused(Refusal::Changed));
         }
-        if let Some(element) = ElementMove::of(&self.commands) {
+        if let Some(element) = ElementMove::of(&self.commands).filter(|_| !self.is_strict) {
             return Ok(OptimisticRound::ReadElement(
                 Reads::send(context, &self.versions, &element.reads()),
                 element,

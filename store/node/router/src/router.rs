@@ -7,6 +7,7 @@ use crate::fan_out::Outcome;
 use crate::interface::{Effect, Input, RoutedResponse, Routing, Session};
 use crate::pipeline::Pipeline;
 use crate::plan::{self, Plan};
+use crate::strict::Strict;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Refusal, Request, Response, ShardRequest, ShardResponse, Step, Watched};
 use quorate_resp::Reply;
@@ -36,6 +37,7 @@ enum Job {
     Observe,
     Pipeline(Box<Pipeline>),
     Transaction(Box<Transaction>),
+    Strict(Box<Strict>),
     Blocking(Box<Blocking>),
     Requeue(Box<Requeue>),
     Backup(Box<Backup>),
@@ -128,7 +130,11 @@ impl Job {
                     None => return Job::Pipeline(Box::new(Pipeline::new(commands))),
                 },
             },
-            Request::Transaction { watched, commands } => {
+            Request::Transaction { watched, commands, is_strict: true } if !commands.is_empty() => {
+                let strict = Strict::new(context, watched, commands);
+                return strict.map_or_else(Job::Refused, |strict| Job::Strict(Box::new(strict)));
+            }
+            Request::Transaction { watched, commands, .. } => {
                 return Job::of_transaction(context, watched, commands);
             }
             Request::Watch(keys) => {
@@ -174,7 +180,7 @@ impl Job {
                     bug!(WATCH_SURVIVES_SPLIT, watched.clear());
                     bug!(MOVED_COMMANDS_REORDERED, commands.reverse());
                     let request = if *is_multi {
-                        Request::Transaction { watched, commands }
+                        Request::Transaction { watched, commands, is_strict: false }
                     } else {
                         Request::Commands(commands)
                     };
@@ -202,6 +208,7 @@ impl Job {
             }
             Job::Pipeline(pipeline) => replies(ready!(pipeline.advance(context)), &mut failures),
             Job::Transaction(transaction) => ready!(transaction.advance(context)).map(one),
+            Job::Strict(strict) => ready!(strict.advance(context)).map(one),
             Job::Blocking(blocking) => ready!(blocking.advance(context)).map(one),
             Job::Requeue(requeue) => {
                 ready!(requeue.advance(context));

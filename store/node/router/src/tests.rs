@@ -112,7 +112,7 @@ impl Test {
     }
 
     fn multi(shards: ShardMap, watched: Vec<Watched>, lines: &str) -> Test {
-        let request = Request::Transaction { watched, commands: commands(lines) };
+        let request = Request::Transaction { watched, commands: commands(lines), is_strict: false };
         Test::with(shards, Session::default(), Input::Execute(request))
     }
 
@@ -617,4 +617,35 @@ fn a_request_waits_until_its_node_has_opened_the_new_shard() {
     assert_eq!(test.round(&["2 incr a"], [moved("incr a")]).response(), Err(RequestFailure::NotApplied));
     // A split could separate these keys.
     Test::pipeline(HALVES, "blpop foo a 0").ends_with_error("CROSSSLOT");
+}
+
+fn strict(shards: ShardMap, lines: &str) -> Test {
+    let request = Request::Transaction { watched: Vec::new(), commands: commands(lines), is_strict: true };
+    Test::with(shards, Session::default(), Input::Execute(request))
+}
+
+#[test]
+fn a_strict_transaction_aborts_after_an_error_even_in_one_shard() {
+    for shards in [UNSHARDED, SHARDED] {
+        let mut test = strict(shards, "incr b; set b 1");
+        assert!(matches!(&test.sent[0].body, ShardRequest::Coordinate(sent) if sent.aborts_on_error));
+        let error = refused(Refusal::Error(Reply::error("ERR no")));
+        test.round(&["0 commit [0: incr b; set b 1]"], [error]).ends_with_error("ERR no");
+    }
+    strict(LEADERLESS, "incr b").ends_with_error("ERR EXEC.STRICT needs");
+    strict(SHARDED, "eval x 1 b").ends_with_error("ERR EXEC.STRICT takes");
+    strict(SHARDED, "incr b; flushall").ends_with_error("ERR EXEC.STRICT takes");
+}
+
+#[test]
+fn a_strict_transaction_writes_to_the_shards_of_a_leaderboard() {
+    let scores = |scores: &[f64]| Reply::Array(scores.iter().copied().map(Reply::Double).collect());
+    let mut test = strict(UNSHARDED, "lb.add a 1 x 2 y 3 z; set b 1");
+    test.round(&["0 lb.info a"], [replies([Reply::error("SPREAD highest 2: elsewhere")])]);
+    let committed = vec![vec![scores(&[2.0]), scores(&[1.0, 3.0]), Reply::OK]];
+    test.round(
+        &["0 commit [0: lb.add a@{14} 2 y; lb.add a@{171} 1 x 3 z; set b 1]"],
+        [Ok(ShardResponse::Committed(committed))],
+    )
+    .ends_with([Reply::Array(vec![scores(&[1.0, 2.0, 3.0]), Reply::OK])]);
 }

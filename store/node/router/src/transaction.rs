@@ -25,6 +25,8 @@ pub(crate) struct Transaction {
     commands: Vec<Command>,
     /// Whether the client has sent `MULTI`. Otherwise, there is one command.
     is_multi: bool,
+    /// Whether nothing is done if a command of `MULTI` fails.
+    is_strict: bool,
     read_tries: u8,
     /// Whether the commands declare no key, and were not sent to the shard of a key that they use yet.
     may_move: bool,
@@ -62,11 +64,15 @@ impl Transaction {
         is_multi: bool,
     ) -> Transaction {
         let may_move = watched.is_empty() && commands.iter().all(|command| command.keys().next().is_none());
-        Transaction { watched, commands, is_multi, read_tries: 0, may_move, state }
+        Transaction { watched, commands, is_multi, is_strict: false, read_tries: 0, may_move, state }
     }
 
     pub fn multi(plan: Plan, watched: Vec<Watched>, commands: Vec<Command>) -> Transaction {
         Transaction::new(TransactionRound::Begin(plan), watched, commands, true)
+    }
+
+    pub fn strict(plan: Plan, watched: Vec<Watched>, commands: Vec<Command>) -> Transaction {
+        Transaction { is_strict: true, ..Transaction::multi(plan, watched, commands) }
     }
 
     pub fn command(plan: Plan, command: Command) -> Transaction {
@@ -176,6 +182,8 @@ impl Transaction {
 
     fn begin(&mut self, context: &mut Context<'_>, plan: Plan) -> TransactionRound {
         match plan {
+            // Only a coordinator can abort after an error.
+            Plan::Single(_) | Plan::Read if self.is_strict => self.commit(context),
             Plan::Single(shard) => {
                 let watched = self.watched.clone();
                 let commands = self.commands.clone();
@@ -214,13 +222,16 @@ impl Transaction {
     fn commit(&self, context: &mut Context<'_>) -> TransactionRound {
         bug!(TRANSACTION_FANNED_OUT, return self.read(context, &self.watched));
         // `MULTI` continues after an error, but half of a command must not take effect.
-        TransactionRound::Commit(Commit::send(context, &self.watched, &self.commands, !self.is_multi, None))
+        let mut aborts_on_error = !self.is_multi || self.is_strict;
+        bug!(STRICT_IGNORES_ERRORS, aborts_on_error = !self.is_multi);
+        TransactionRound::Commit(Commit::send(context, &self.watched, &self.commands, aborts_on_error, None))
     }
 
     fn optimistic(&mut self, context: &Context<'_>, undeclared: Vec<(u16, Bytes)>) -> TransactionRound {
         let watched = std::mem::take(&mut self.watched);
         let commands = std::mem::take(&mut self.commands);
-        TransactionRound::Optimistic(Box::new(Optimistic::new(context, watched, commands, undeclared)))
+        let optimistic = Optimistic::new(context, watched, commands, undeclared, self.is_strict);
+        TransactionRound::Optimistic(Box::new(optimistic))
     }
 
     /// A shard has refused the commands, and has done nothing.

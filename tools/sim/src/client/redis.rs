@@ -30,6 +30,8 @@ pub(super) enum Step {
     /// Writes the register if it has not changed.
     Write,
     Lists(lists::Watching),
+    /// A transaction on lists that does nothing if a command fails.
+    Strict,
     /// Executes other commands first, which must have these replies.
     Pipeline(Vec<Reply>),
 }
@@ -190,7 +192,7 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     let increment = parse(&["INCR", &format!("counter/{counter}")]);
     let commands = vec![increment; times as usize];
     if keyspace == Keyspace::Causal && counter.is_multiple_of(2) {
-        RedisRequest::Transaction { watched: Vec::new(), commands }
+        RedisRequest::Transaction { watched: Vec::new(), commands, is_strict: false }
     } else {
         RedisRequest::Commands(commands)
     }
@@ -357,6 +359,7 @@ impl Step {
                 Next::End(End::unknown(Why::SessionLost))
             }
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
+            (Step::Strict, _, Response::Replies(replies)) => Next::End(lists::end_strict(call, &replies)),
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 let get = parse(&["GET", &register(*key)]);
@@ -373,7 +376,7 @@ impl Step {
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
                 let set = parse(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
-                send(RedisRequest::Transaction { watched, commands: vec![set] })
+                send(RedisRequest::Transaction { watched, commands: vec![set], is_strict: false })
             }
             (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
@@ -385,7 +388,11 @@ impl Step {
                 }
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
-                send(RedisRequest::Transaction { watched, commands: moves(*from, *to, *amount, knows) })
+                send(RedisRequest::Transaction {
+                    watched,
+                    commands: moves(*from, *to, *amount, knows),
+                    is_strict: false,
+                })
             }
             (Step::Pipeline(expected), _, Response::Replies(replies)) => {
                 let (first, last) = replies.split_at(expected.len());

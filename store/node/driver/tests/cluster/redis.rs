@@ -120,7 +120,7 @@ async fn transfers_between_shards_keep_the_sum_while_leaders_go() {
             [format!("DECRBY {} 5", names[n % 4]), format!("INCRBY {} 5", names[(n + 1 + n / 4 % 3) % 4])];
         let transfer = |node| {
             let commands = moves.iter().map(|line| command(line)).collect();
-            let request = Request::Transaction { watched: Vec::new(), commands };
+            let request = Request::Transaction { watched: Vec::new(), commands, is_strict: false };
             async move { redis(node).execute_redis(request, RedisOptions::default()).await }
         };
         // Both want the same keys.
@@ -198,7 +198,7 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
         assert_eq!(replies, expect);
         assert!(refused.iter().all(Reply::is_error), "{refused:?}");
         let commands = ["RENAME a c", "RENAME nothing a", "INCR c", "LRANGE d 0 -1"].map(command).to_vec();
-        let transaction = Request::Transaction { watched: Vec::new(), commands };
+        let transaction = Request::Transaction { watched: Vec::new(), commands, is_strict: false };
         let response = redis(node).execute_redis(transaction, RedisOptions::default()).await;
         let Ok(Response::Replies(replies)) = response.map(|response| response.body) else {
             panic!("it works")
@@ -259,6 +259,7 @@ async fn scripts_and_functions_belong_to_all_shards() {
     let unknown = script_name(b"unknown");
     let multi = async |lines: &[&str]| {
         let request = Request::Transaction {
+            is_strict: false,
             watched: Vec::new(),
             commands: lines.iter().copied().map(command).collect(),
         };
@@ -316,7 +317,7 @@ async fn after_watch(node: &Running, keys: &[&'static str], lines: &[&str]) -> (
     loop {
         let watched = watch().await;
         let commands = lines.iter().copied().map(command).collect();
-        let transaction = Request::Transaction { watched: watched.clone(), commands };
+        let transaction = Request::Transaction { watched: watched.clone(), commands, is_strict: false };
         let Response::Replies(mut replies) = execute(node, transaction.clone()).await else {
             panic!("no replies")
         };

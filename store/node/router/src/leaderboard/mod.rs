@@ -7,6 +7,7 @@
 //! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by a round trip, so a
 //! rank is exact unless other players pass this score meanwhile.
 
+mod by_player;
 mod page;
 mod rows;
 mod sorted_set;
@@ -18,6 +19,7 @@ use crate::context::Context;
 use crate::coverage_points;
 use crate::fan_out::{Outcome, all_replies, items};
 use crate::rank_histogram::{LeaderboardId, RankHistogram, count};
+pub(crate) use by_player::{PlayerSplit, split_by_player};
 use page::Page;
 use quorate_redis_data::{Command, Group, Spread};
 use quorate_resp::{Double, Reply, double_text, parse_double, parse_integer};
@@ -49,8 +51,7 @@ enum Query {
     Create,
     DropShards,
     DropRules,
-    /// Each shard returns the scores of the players at these positions.
-    Scores(Vec<Vec<usize>>),
+    ByPlayer(PlayerSplit),
     /// Each shard returns a number of players.
     Sum,
     /// The score of a player.
@@ -115,13 +116,11 @@ impl Leaderboard {
             "lb.create" if self.is_new => self.to_all(Query::Unused, "exists", &[]),
             "lb.create" => self.create(),
             "lb.drop" => self.to_all(Query::DropShards, "lb.drop", &[]),
-            "lb.add" => {
-                let (once, pairs) =
-                    arguments[2..].split_at(if arguments[2].eq_ignore_ascii_case(b"once") { 2 } else { 0 });
-                let (positions, commands) = self.to_owners("lb.add", once, pairs, 2);
-                Next::Send(Query::Scores(positions), commands)
+            "lb.add" | "lb.rem" | "zmscore" => {
+                let split = split_by_player(&self.command, &self.spread);
+                let (split, commands) = split.expect("the shard of the rules has counted the arguments");
+                Next::Send(Query::ByPlayer(split), commands)
             }
-            "lb.rem" => Next::Send(Query::Sum, self.to_owners("lb.rem", &[], &arguments[2..], 1).1),
             "lb.rank" | "lb.around" => self.score()?,
             "lb.ahead" => self.to_all(Query::Ahead, "lb.ahead", &arguments[2..]),
             "lb.top" => self.top(self.first_top()?),
@@ -171,16 +170,7 @@ impl Leaderboard {
                 return Ok(Next::Send(Query::DropRules, vec![self.command_for(name, "del", &[])]));
             }
             Query::DropRules => replies.remove(0),
-            Query::Scores(positions) => {
-                let mut scores = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
-                for (positions, reply) in positions.into_iter().zip(replies) {
-                    positions
-                        .into_iter()
-                        .zip(items(reply))
-                        .for_each(|(position, score)| scores[position] = score);
-                }
-                Reply::Array(scores)
-            }
+            Query::ByPlayer(split) => split.merge(&mut replies.into_iter()),
             Query::Sum => Reply::count(replies.iter().map(count).sum()),
             Query::Score => match items(replies.remove(0)).get(1) {
                 Some(Reply::Double(score)) => {
@@ -229,7 +219,7 @@ impl Leaderboard {
 
     /// The shard of that player.
     fn own_shard(&self) -> &Bytes {
-        &self.spread.shards[self.shard_of(self.player())]
+        &self.spread.shards[shard_of(&self.spread, self.player())]
     }
 
     /// The options of `LB.RANK`, `LB.AROUND`, `LB.TOP` or `LB.ESTIMATE`.
@@ -253,31 +243,6 @@ impl Leaderboard {
             query,
             self.spread.shards.iter().map(|shard| self.command_for(shard, name, rest)).collect(),
         )
-    }
-
-    /// The shard that has a player. This must never change, because stored players are found with it.
-    fn shard_of(&self, player: &[u8]) -> usize {
-        crc32c::crc32c(player) as usize % self.spread.shards.len()
-    }
-
-    /// A command for each shard with the arguments about its own players, after the options. There are `width`
-    /// arguments for each player, and the last one is its name. Also returns the positions of each shard's players.
-    fn to_owners(
-        &self,
-        name: &'static str,
-        options: &[Bytes],
-        arguments: &[Bytes],
-        width: usize,
-    ) -> (Vec<Vec<usize>>, Vec<Command>) {
-        let mut shards = vec![(Vec::new(), options.to_vec()); self.spread.shards.len()];
-        for (position, group) in arguments.chunks_exact(width).enumerate() {
-            let (positions, rest) = &mut shards[self.shard_of(&group[width - 1])];
-            positions.push(position);
-            rest.extend_from_slice(group);
-        }
-        let involved =
-            shards.into_iter().zip(&self.spread.shards).filter(|((positions, _), _)| !positions.is_empty());
-        involved.map(|((positions, rest), shard)| (positions, self.command_for(shard, name, &rest))).unzip()
     }
 
     fn create(&self) -> Next {
@@ -347,6 +312,11 @@ impl Leaderboard {
         let first_rank = (ahead + 1).saturating_sub(place - start).max(1);
         Ok(Next::Done(rows::listed(rows.into_iter().take(place + count + 1).skip(start), first_rank)))
     }
+}
+
+/// The shard that has a player. This must never change, because stored players are found with it.
+fn shard_of(spread: &Spread, player: &[u8]) -> usize {
+    crc32c::crc32c(player) as usize % spread.shards.len()
 }
 
 /// The number of players before a score, and the number of all players.

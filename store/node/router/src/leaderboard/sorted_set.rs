@@ -53,10 +53,6 @@ pub(super) fn begin(leaderboard: &Leaderboard) -> Next {
     match name {
         "zcard" | "zcount" => leaderboard.to_all(Query::Sum, name, rest),
         "zscore" => to_owner(SetQuery::Score, rest),
-        "zmscore" => {
-            let (positions, commands) = leaderboard.to_owners(name, &[], rest, 1);
-            Next::Send(Query::Scores(positions), commands)
-        }
         "zrank" | "zrevrank" => to_owner(SetQuery::OwnRank, &[rest[0].clone(), "withscore".into()]),
         _ => {
             let is_near = |index| (0..NEAR_RANKS).contains(&index);

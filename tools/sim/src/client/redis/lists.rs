@@ -30,7 +30,7 @@ pub(super) fn commands(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
 }
 
 fn multi(watched: Vec<Watched>, reads: &[u64], appends: &[(u64, u64)]) -> Next {
-    send(Request::Transaction { watched, commands: commands(reads, appends) })
+    send(Request::Transaction { watched, commands: commands(reads, appends), is_strict: false })
 }
 
 /// The first request of a transaction.
@@ -39,7 +39,25 @@ pub(super) fn begin(reads: &[u64], appends: &[(u64, u64)]) -> (Step, Next) {
         (Some(first), Some((_, element))) if element.is_multiple_of(3) => {
             (Step::Lists(Watching::Read(Vec::new())), watch(0, list(*first)).1)
         }
+        (_, Some((_, element))) if element.is_multiple_of(5) => {
+            let mut commands = commands(reads, appends);
+            if element.is_multiple_of(2) {
+                commands.push(parse(&["LSET", "list/missing", "0", "0"]));
+            }
+            (Step::Strict, send(Request::Transaction { watched: Vec::new(), commands, is_strict: true }))
+        }
         _ => (Step::Only, multi(Vec::new(), reads, appends)),
+    }
+}
+
+/// The end of an `EXEC.STRICT`. After an error, the checker requires that nobody reads its elements.
+pub(super) fn end_strict(call: &ApiCall, replies: &[Reply]) -> End {
+    let has_failed = |reply: &Reply| *reply == Reply::error("ERR no such key");
+    match replies {
+        [Reply::Array(all)] if !all.iter().any(has_failed) => end(call, replies),
+        [Reply::Array(_)] => End::failed(Why::Message("a command has failed, and others have replies")),
+        [reply] if has_failed(reply) => End::failed(Why::Message("a command has failed")),
+        _ => panic!("{call:?} got the replies {replies:?}"),
     }
 }
 

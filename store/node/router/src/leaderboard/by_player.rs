@@ -1,0 +1,59 @@
+//! Splits `LB.ADD`, `LB.REM` and `ZMSCORE` among the shards of their players.
+
+use super::shard_of;
+use crate::fan_out::items;
+use crate::rank_histogram::count;
+use quorate_redis_data::{Command, Spread};
+use quorate_resp::Reply;
+use quorate_types::Bytes;
+use std::collections::BTreeMap;
+
+/// How the replies of the shards become one.
+pub(crate) struct PlayerSplit {
+    /// For each command for a shard, the positions of its players in the original one.
+    positions: Vec<Vec<usize>>,
+    returns_scores: bool,
+}
+
+/// A command for each shard that has one of the players. `None` if the number of arguments is wrong.
+pub(crate) fn split_by_player(command: &Command, spread: &Spread) -> Option<(PlayerSplit, Vec<Command>)> {
+    let is_add = command.spec().name == "lb.add";
+    let returns_scores = command.spec().name != "lb.rem";
+    let rest = &command.arguments()[2..];
+    let has_id = is_add && rest[0].eq_ignore_ascii_case(b"once");
+    let (options, players) = rest.split_at_checked(if has_id { 2 } else { 0 })?;
+    // The last argument for each player is its name.
+    let width = if is_add { 2 } else { 1 };
+    if players.is_empty() || players.len() % width != 0 {
+        return None;
+    }
+    let mut by_shard: BTreeMap<usize, (Vec<usize>, Vec<Bytes>)> = BTreeMap::new();
+    for (position, player) in players.chunks_exact(width).enumerate() {
+        let shard = shard_of(spread, &player[width - 1]);
+        let start = || [&command.arguments()[..1], &spread.shards[shard..=shard], options].concat();
+        let (positions, arguments) = by_shard.entry(shard).or_insert_with(|| (Vec::new(), start()));
+        positions.push(position);
+        arguments.extend_from_slice(player);
+    }
+    let part =
+        |arguments| Command::new(command.spec(), arguments, command.database()).expect("it has a player");
+    let (positions, commands) =
+        by_shard.into_values().map(|(positions, arguments)| (positions, part(arguments))).unzip();
+    Some((PlayerSplit { positions, returns_scores }, commands))
+}
+
+impl PlayerSplit {
+    /// The reply of a leaderboard without shards. It takes one of `replies` for each shard.
+    pub fn merge(self, replies: &mut dyn Iterator<Item = Reply>) -> Reply {
+        if !self.returns_scores {
+            return Reply::count(replies.take(self.positions.len()).map(|reply| count(&reply)).sum());
+        }
+        let mut scores = vec![Reply::Null; self.positions.iter().map(Vec::len).sum()];
+        for (positions, reply) in self.positions.into_iter().zip(replies) {
+            for (position, score) in positions.into_iter().zip(items(reply)) {
+                scores[position] = score;
+            }
+        }
+        Reply::Array(scores)
+    }
+}
