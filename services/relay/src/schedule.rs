@@ -3,6 +3,7 @@
 //! **Idea.** Each aggregate has a lane. Only the first batch of a lane is in flight, so the order is kept, and a
 //! failing event holds up no other aggregate. After a failure, events are sent one by one. A lane exists until the
 //! table no longer contains its published events. Until then, no further events of this aggregate are read.
+//! Retries keep their pauses, and leave half of the requests in flight to first attempts.
 //!
 //! **Invariant.** An event is sent only after all earlier ones of its aggregate were published, or moved to the dead
 //! letters.
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 /// How many events are held in memory.
 const EVENTS_MAX: usize = 2_000;
-/// After this many failures in a row, everything is tried again as soon as one event was published.
+/// After this many failures in a row, their events are tried again as soon as one event was published.
 const OUTAGE_FAILURES: u32 = 16;
 /// An event whose receiver fails is given up no earlier than this. A short outage may spare other events.
 const OUTAGE: Duration = Duration::from_secs(60);
@@ -119,6 +120,8 @@ struct Lane {
     rejections: u32,
     /// How many events had been published at the last failure.
     published: u64,
+    /// How many events had been published at the first failure.
+    published_before_failures: u64,
     /// Published events that the table still contains.
     unremoved: usize,
 }
@@ -127,7 +130,10 @@ struct Lane {
 #[derive(Debug)]
 pub struct Schedule {
     lanes: BTreeMap<Arc<Aggregate>, Lane>,
+    /// The lanes whose next request is a first attempt.
     due: BTreeSet<(Time, Arc<Aggregate>)>,
+    /// The lanes whose last request has failed.
+    retries: BTreeSet<(Time, Arc<Aggregate>)>,
     /// Without it, events are sent until they are accepted.
     give_up: Option<GiveUp>,
     /// Whether events that were read and not published are read again later.
@@ -137,6 +143,8 @@ pub struct Schedule {
     /// Maximum number of events in a batch.
     batch_max: usize,
     sending: usize,
+    /// How many of the batches in flight are retries.
+    retrying: usize,
     held: usize,
     /// Since the last published event.
     failures: u32,
@@ -151,11 +159,13 @@ impl Schedule {
         Schedule {
             lanes: BTreeMap::new(),
             due: BTreeSet::new(),
+            retries: BTreeSet::new(),
             give_up,
             is_reread: true,
             concurrency,
             batch_max,
             sending: 0,
+            retrying: 0,
             held: 0,
             failures: 0,
             published: 0,
@@ -210,20 +220,27 @@ impl Schedule {
 
     /// The next events to send, all of one aggregate. Empty if none is due.
     pub fn next_batch(&mut self, now: Time) -> Vec<Arc<Event>> {
-        if self.sending >= self.concurrency || self.due.first().is_none_or(|(due, _)| *due > now) {
-            return Vec::new();
-        }
-        let Some((_, aggregate)) = self.due.pop_first() else { return Vec::new() };
-        let lane = self.lanes.get(&aggregate).expect("what is due has a lane");
+        let Some(next) = self.next_lane().filter(|(due, _)| *due <= now).cloned() else { return Vec::new() };
+        let lane = self.lanes.get(&next.1).expect("what is due has a lane");
+        let is_retry = lane.failures > 0;
+        let queue = if is_retry { &mut self.retries } else { &mut self.due };
+        assert!(queue.remove(&next), "the failures of a lane decide its queue");
         self.sending += 1;
-        let len = if lane.failures > 0 { 1 } else { self.batch_max };
+        self.retrying += usize::from(is_retry);
+        let len = if is_retry { 1 } else { self.batch_max };
         lane.events.iter().take(len).cloned().collect()
     }
 
     /// When [`Schedule::next_batch`] has events again, unless some come back before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        self.due.first().filter(|_| self.sending < self.concurrency).map(|(due, _)| *due)
+        self.next_lane().map(|(due, _)| *due)
+    }
+
+    /// The lane that is due first, among those for which another request may be in flight.
+    fn next_lane(&self) -> Option<&(Time, Arc<Aggregate>)> {
+        let retry = self.retries.first().filter(|_| self.retrying < self.concurrency.div_ceil(2));
+        self.due.first().into_iter().chain(retry).min().filter(|_| self.sending < self.concurrency)
     }
 
     /// Reports what became of a batch. Returns the events that must leave the table.
@@ -243,10 +260,11 @@ impl Schedule {
         let pause = (failure.is_some() && !is_dead).then(|| requested_pause.unwrap_or_default());
         let reason = failure.filter(|_| is_dead);
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
+        self.retrying -= usize::from(lane.failures > 0);
         if let Some(pause) = pause {
             lane.failures = lane.failures.saturating_add(1);
             let pause = BACKOFF.pause(lane.failures, &mut self.rng).max(pause);
-            self.due.insert((now + pause, aggregate));
+            self.retries.insert((now + pause, aggregate));
             self.failures = self.failures.saturating_add(1);
             if self.is_reread {
                 // Leave the memory to other aggregates.
@@ -265,7 +283,7 @@ impl Schedule {
             self.due.insert((now, aggregate));
         }
         if reason.is_none() && std::mem::take(&mut self.failures) >= OUTAGE_FAILURES {
-            self.retry_all(now);
+            self.retry_after_outage(now);
         }
         batch.iter().map(|event| Removal { event: event.clone(), reason: reason.clone() }).collect()
     }
@@ -285,6 +303,7 @@ impl Schedule {
         if lane.failures == 0 {
             lane.failing_since = now;
             lane.published = published;
+            lane.published_before_failures = published;
         }
         // Since the last failure.
         let has_taken_others = std::mem::replace(&mut lane.published, published) < published;
@@ -304,9 +323,14 @@ impl Schedule {
         }
     }
 
-    /// Makes every waiting event due, because the receiver responds again.
-    fn retry_all(&mut self, now: Time) {
-        self.due = std::mem::take(&mut self.due).into_iter().map(|(_, aggregate)| (now, aggregate)).collect();
+    /// Makes the events due that have failed only since the last but one published event. The others have failed while
+    /// the receiver worked. If they lost their pauses, their failures in a row would look like the next outage.
+    fn retry_after_outage(&mut self, now: Time) {
+        let retries = std::mem::take(&mut self.retries);
+        for (due, aggregate) in retries {
+            let is_from_outage = self.lanes[&aggregate].published_before_failures + 1 == self.published;
+            self.retries.insert((if is_from_outage { now } else { due }, aggregate));
+        }
     }
 
     /// Reports that the table no longer contains these events. Returns whether further events can be read now.

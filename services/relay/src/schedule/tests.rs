@@ -294,3 +294,45 @@ fn the_age_of_the_oldest_event_is_known() {
     schedule.on_outcome(later, &batch, Outcome::Published);
     assert_eq!(schedule.oldest(later), Duration::ZERO);
 }
+
+/// Sends a good event every 100 ms for five minutes, beside 300 bad ones whose requests take `bad_ms`. Returns the
+/// longest wait of a good event in the last four minutes, and the number of requests for bad ones.
+fn good_events_beside_bad_ones(bad_ms: u64) -> (Duration, u64) {
+    let mut schedule = Schedule::new(16, 1, None, 1);
+    schedule.add(Time::default(), (0..300).map(|number| event(-1, &format!("bad {number}"))).collect());
+    let mut in_flight: Vec<(u64, Vec<Arc<Event>>)> = Vec::new();
+    let mut longest_wait_ms = 0;
+    let mut bad_requests = 0;
+    for now_ms in (0..300_000).step_by(10) {
+        let now = Time::from_millis(now_ms);
+        if now_ms % 100 == 0 {
+            schedule.add(now, vec![event(now_ms.cast_signed(), &format!("good {now_ms}"))]);
+        }
+        for (_, batch) in in_flight.extract_if(.., |(ends_ms, _)| *ends_ms <= now_ms) {
+            let failure = Outcome::Unavailable { reason: "500".to_owned(), retry_after: None };
+            let outcome = if batch[0].seq < 0 { failure } else { Outcome::Published };
+            let removals = schedule.on_outcome(now, &batch, outcome);
+            schedule.on_removed(&removals);
+        }
+        for batch in std::iter::repeat_with(|| schedule.next_batch(now)).take_while(|batch| !batch.is_empty())
+        {
+            let added_ms = u64::try_from(batch[0].seq).ok();
+            bad_requests += u64::from(added_ms.is_none());
+            if let Some(added_ms) = added_ms.filter(|added_ms| *added_ms >= 60_000) {
+                longest_wait_ms = longest_wait_ms.max(now_ms - added_ms);
+            }
+            in_flight.push((now_ms + added_ms.map_or(bad_ms, |_| 10), batch));
+        }
+    }
+    (Duration::from_millis(longest_wait_ms), bad_requests)
+}
+
+#[test]
+fn bad_events_keep_their_pauses_and_do_not_delay_good_ones() {
+    for bad_ms in [10, 1_000] {
+        let (longest_wait, bad_requests) = good_events_beside_bad_ones(bad_ms);
+        assert_eq!(longest_wait, Duration::ZERO, "{bad_ms}");
+        // Nine attempts until the pauses are longest, and then one in 15 to 30 s.
+        assert!(bad_requests <= 300 * 30, "{bad_ms}: {bad_requests}");
+    }
+}
