@@ -41,9 +41,12 @@ pub(super) struct Args {
     /// The stream on the Redis server
     #[arg(long, value_name = "KEY")]
     stream: Option<String>,
-    /// The name of this consumer. How far it has read is stored in the key consumer:NAME
+    /// The name of this consumer. How far it has read is stored in the keys quorate:consumer:NAME:PARTITION
     #[arg(long)]
     name: String,
+    /// Apply only messages with this value in the header `type`, and skip the others; can be repeated
+    #[arg(long = "type", value_name = "TYPE")]
+    types: Vec<String>,
     /// The Redis server with the data and the positions, or several nodes of a cluster: redis://HOST:PORT,HOST:PORT
     #[arg(long, value_name = "URL", default_value = "redis://127.0.0.1:6379")]
     #[arg(env = "QUORATE_CONSUME_TO", hide_env_values = true)]
@@ -53,16 +56,16 @@ pub(super) struct Args {
     command: Vec<String>,
     /// Send each message to this HTTP service instead
     ///
-    /// A message can arrive again after a crash, with the same Idempotency-Key. The path can contain the placeholders
-    /// of a command.
+    /// A message can arrive again after a crash, with the same Idempotency-Key. The URL can name several hosts, with
+    /// commas between them. Its path can contain the placeholders of a command.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
     post: Option<String>,
     /// Append messages that cannot be applied to this list, as JSON, and continue [default: end at the first one]
     #[arg(long, value_name = "KEY")]
     dead_letters: Option<String>,
-    /// With --post: a message is a dead letter when it has failed for this time, even if the service is down [default:
-    /// after a minute in which the service is not down]
-    #[arg(long, value_name = "TIME", value_parser = duration, requires = "dead_letters", conflicts_with = "command")]
+    /// A message is a dead letter when it was refused for this time, even if it is not the cause [default: a message
+    /// waits while the service is down, or while the key of the command is unusable]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "dead_letters")]
     dead_letters_after: Option<Duration>,
     /// A new consumer begins with the messages that arrive from now on [default: with the oldest one]
     #[arg(long)]
@@ -111,6 +114,7 @@ impl Args {
         let traces = self.traces.start()?;
         let options = ConsumerOptions {
             name: self.name,
+            types: self.types,
             new_only: self.new_only,
             dead_letters: self.dead_letters,
             dead_letters_after: self.dead_letters_after,

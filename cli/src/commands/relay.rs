@@ -80,6 +80,7 @@ impl CredentialArgs {
 #[command(after_help = "Examples:
   quorate relay postgres://shop@db/shop --to http://mailer:8080/events --setup
   quorate relay postgres://shop@db/shop --to 'http://mailer:8080/{aggregatetype}' --dead-letters-after 10
+  quorate relay postgres://shop@db/shop --type OrderPlaced --to 'http://n1:2379,n2:2379/v1/sagas/order?id={aggregateid}'
   quorate relay postgres://shop@db/shop --to redis://127.0.0.1:6379 --list 'events.{aggregatetype}'
   quorate relay postgres://shop@db/shop --to http://mailer:8080/events --slot outbox --setup
   quorate relay postgres://shop@db/shop --to https://mailer/events --header 'Authorization: Bearer {env:TOKEN}'
@@ -94,9 +95,15 @@ pub(super) struct Args {
     #[arg(required_unless_present = "print_sql")]
     from: Option<String>,
     /// Where to send events: an http://, https://, redis://, rediss://, kafka:// or kafkas:// URL
+    ///
+    /// It can name several hosts, with commas between them. An HTTP URL can contain {aggregatetype}, {aggregateid} and
+    /// {type}.
     #[arg(long, value_name = "URL", env = "QUORATE_RELAY_TO", hide_env_values = true)]
     #[arg(required_unless_present_any = ["print_sql", "list_dead", "resend_dead"])]
     to: Option<String>,
+    /// Publish only events of this type; can be repeated. The others stay in the table, for another relay
+    #[arg(long = "type", value_name = "TYPE")]
+    types: Vec<String>,
     /// The table with the events
     #[arg(long, value_name = "[SCHEMA.]NAME", default_value = "outbox")]
     table: Table,
@@ -202,6 +209,7 @@ impl Args {
         let traces = self.traces.start()?;
         let options = Options {
             table: self.table.clone(),
+            types: self.types.clone(),
             slot: self.slot.clone(),
             set_up: self.setup,
             give_up: self.dead_letters_after,

@@ -1,7 +1,7 @@
 //! Applies the messages of a topic to Redis data, or sends them to a service.
 //!
 //! **Problem.** A consumer applies a message, and then saves how far it has read. If it crashes in between, the message
-//! counts twice. In the other order, it may never count. **Idea.** One script does both, and only if the saved position
+//! counts twice. In the other order, it may never count. **Idea.** One write does both, and only if the saved position
 //! is the expected one. So it does not matter how many consumers run, and which responses are lost.
 //!
 //! **Invariant.** A message changes Redis data once, and after the earlier ones of its partition.
@@ -19,14 +19,14 @@ mod trimming;
 pub use self::action::{Action, ActionError};
 pub use self::source::Source;
 
-use self::action::Command;
+use self::action::{Command, has_type};
 use self::connection::Connection;
 pub use self::message::{Gap, Message};
 use self::poison::Policy;
-use self::positions::{Applied, Positions, Step, split_claim};
+use self::positions::{Applied, Positions, Step, key_of, split_claim};
 pub use self::source::Partition;
 use crate::kafka::PARTITIONS_EVERY;
-use crate::redis::{RedisServer, is_invalid_command, is_rejection};
+use crate::redis::{RedisServer, Subject, is_rejection};
 use crate::target::TargetError;
 use quorate_resilience::Backoff;
 use quorate_tls::TlsOptions;
@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -46,18 +46,21 @@ const STANDBY: Duration = Duration::from_secs(3);
 /// How often a consumer that sends messages renews its claim, which changes the saved position.
 const CLAIM_EVERY: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
+/// If this many messages are dead letters and none was applied, the command or the service is probably wrong.
+const ALL_DEAD_MIN: u64 = 10;
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// Identifies the consumer, whose positions are stored in the key `consumer:NAME`.
+    /// Identifies the consumer, whose positions are stored in the keys `quorate:consumer:NAME:PARTITION`.
     pub name: String,
+    /// Only messages with one of these values in the header `type` are applied. Without any, all are.
+    pub types: Vec<String>,
     /// A new consumer begins with the messages that arrive from now on.
     pub new_only: bool,
     /// The list for messages that cannot be applied. Without it, the consumer ends at the first one.
     pub dead_letters: Option<String>,
-    /// A message that a service has not accepted for this long is a dead letter, even if the service is down. By
-    /// default, it is one after a minute in which the service is not down.
+    /// A message that was refused for this long is a dead letter, even if it is not the cause.
     pub dead_letters_after: Option<Duration>,
     /// Ends when all messages are applied.
     pub until_end: bool,
@@ -158,18 +161,24 @@ impl Consumer {
     ///
     /// # Errors
     /// The reason, if somebody must change something first. With `until_end`, also if messages were deleted before
-    /// they were read.
+    /// they were read, or if all were dead letters.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<(), String> {
         tokio::select! {
             ended = self.consume() => ended?,
             () = stop => return Ok(()),
         }
-        match self.worker.metrics.lost.load(Ordering::Relaxed) {
-            0 => Ok(()),
-            lost => Err(format!(
+        let metrics = &self.worker.metrics;
+        let lost = metrics.lost.load(Ordering::Relaxed);
+        let dead = metrics.dead.load(Ordering::Relaxed);
+        if lost > 0 {
+            return Err(format!(
                 "{lost} messages were deleted before they were read. All others are applied. Keep messages for longer"
-            )),
+            ));
         }
+        if dead >= ALL_DEAD_MIN && metrics.applied.load(Ordering::Relaxed) == 0 {
+            return Err(format!("all {dead} messages are dead letters. Their list has the reasons"));
+        }
+        Ok(())
     }
 
     /// All partitions from this number on. `new_only` skips only what exists when the consumer runs for the first time.
@@ -180,7 +189,8 @@ impl Consumer {
             let mut positions = self.worker.positions(first);
             let mut starts = Vec::new();
             for partition in &mut partitions {
-                starts.push([partition.name(), partition.start(true).await?]);
+                let key = key_of(&self.worker.options.name, &partition.name());
+                starts.push([key, partition.start(true).await?]);
             }
             positions.begin(&starts).await?;
         }
@@ -229,7 +239,7 @@ impl Consumer {
 
 impl Worker {
     fn positions(&self, partition: &Partition) -> Positions {
-        Positions::new(Connection::new(self.data.clone()), &self.options.name, partition.name())
+        Positions::new(Connection::new(self.data.clone()), key_of(&self.options.name, &partition.name()))
     }
 
     /// Applies the messages of a partition. Ends only if the options say so.
@@ -269,6 +279,11 @@ impl Worker {
             at = self.stand_by(&name, positions, at).await?;
         }
         loop {
+            if at.is_empty() {
+                let reason =
+                    "the position was deleted or restored, so the consumer begins at the first message";
+                return Err(Failure::Transient(reason.to_owned()));
+            }
             let messages = partition.read(split_claim(&at).0).await?;
             if let Some(Gap { count, position }) = partition.take_gap() {
                 // Before the position is saved: an alarm may come twice, but must not be lost.
@@ -334,7 +349,7 @@ impl Worker {
             Some(_) => self.options.dead_letters_after.map_or(Policy::UnlessDown, Policy::After),
             None => Policy::Repeat,
         };
-        let commands = self.action.commands(messages, policy, &self.metrics);
+        let commands = self.action.commands(messages, &self.options.types, policy, &self.metrics);
         tokio::pin!(commands);
         loop {
             if self.action.is_post() && !positions.claim(at).await? {
@@ -388,39 +403,72 @@ impl Worker {
         results: &mut Vec<Option<String>>,
     ) -> Result<bool, Failure> {
         let Some(mut commands) = self.commands(positions, at, messages).await? else { return Ok(false) };
+        let mut refused_since = None;
         while !messages.is_empty() {
             let steps = self.steps(messages, &commands)?;
-            match positions.apply(at, &steps).await? {
+            let (done, refusal) = match positions.apply(at, &steps).await? {
                 Applied::Elsewhere(saved) => {
                     *at = saved;
                     return Ok(false);
                 }
-                Applied::Steps(done, refusal) => {
-                    if let Some(last) = steps[..done].last() {
-                        last.position.clone_into(at);
-                    }
-                    let dead = commands[..done].iter().filter(|command| command.is_err()).count() as u64;
-                    results.extend(commands.drain(..done).map(Result::err));
-                    self.metrics.dead.fetch_add(dead, Ordering::Relaxed);
-                    self.metrics.applied.fetch_add(done as u64 - dead, Ordering::Relaxed);
-                    messages = &messages[done..];
-                    match (refusal, commands.first_mut()) {
-                        (Some(reason), _) if is_invalid_command(&reason) => {
-                            return Err(Failure::Final(format!("{reason}. Correct the command")));
-                        }
-                        (Some(reason), Some(command)) if is_rejection(&reason) && command.is_ok() => {
-                            *command = Err(reason);
-                        }
-                        (Some(reason), _) if is_rejection(&reason) => {
-                            return Err(Failure::Final(format!("the dead letter is refused: {reason}")));
-                        }
-                        (Some(reason), _) => return Err(Failure::Transient(reason)),
-                        (None, _) => {}
-                    }
-                }
+                Applied::Steps(done, refusal) => (done, refusal),
+            };
+            if let Some(last) = steps[..done].last() {
+                last.position.clone_into(at);
+                refused_since = None;
+            }
+            for (message, command) in messages.iter().zip(commands.drain(..done)) {
+                self.count(message, &command);
+                results.push(command.err());
+            }
+            messages = &messages[done..];
+            if let Some(reason) = refusal {
+                let refused_for = refused_since.get_or_insert_with(Instant::now).elapsed();
+                self.on_refusal(&mut commands[0], reason, refused_for).await?;
             }
         }
         Ok(true)
+    }
+
+    fn count(&self, message: &Message, command: &Command) {
+        if let Err(reason) = command {
+            tracing::warn!(id = message.id, reason, "a message is a dead letter");
+            self.metrics.dead.fetch_add(1, Ordering::Relaxed);
+        } else if has_type(message, &self.options.types) {
+            self.metrics.applied.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// The server has refused a command. If its message is to blame, the reason replaces the command. Otherwise, this
+    /// waits until the next attempt: for example, somebody may create a flushed leaderboard again.
+    async fn on_refusal(
+        &self,
+        command: &mut Command,
+        reason: String,
+        refused_for: Duration,
+    ) -> Result<(), Failure> {
+        if !is_rejection(&reason) {
+            return Err(Failure::Transient(reason));
+        }
+        let subject = Subject::of(&reason);
+        let time_limit = self.options.dead_letters_after;
+        if command.is_err() {
+            return Err(Failure::Final(format!("the dead letter is refused: {reason}")));
+        } else if subject == Subject::Command {
+            return Err(Failure::Final(format!("{reason}. Correct the command")));
+        } else if self.action.blames_message(subject) || time_limit.is_some_and(|limit| refused_for >= limit)
+        {
+            *command = Err(reason);
+            return Ok(());
+        } else if self.options.until_end && time_limit.is_none() {
+            return Err(Failure::Final(format!(
+                "{reason}. No message was skipped: correct the data or the command"
+            )));
+        }
+        self.metrics.failures.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(reason, "the consumer waits until the server accepts its command");
+        sleep(refused_for.clamp(BACKOFF.first, BACKOFF.max)).await;
+        Ok(())
     }
 
     /// The steps for messages, up to the first one that cannot be applied. With dead letters, this one is a step, too.
@@ -430,7 +478,6 @@ impl Worker {
             let command = match (command, &self.options.dead_letters) {
                 (Ok(command), _) => command.clone(),
                 (Err(reason), Some(list)) => {
-                    tracing::warn!(id = message.id, reason, "a message is a dead letter");
                     vec![Bytes::from_static(b"RPUSH"), list.clone().into(), message.as_dead(reason).into()]
                 }
                 (Err(reason), None) if steps.is_empty() => {

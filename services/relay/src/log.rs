@@ -234,13 +234,15 @@ impl Log {
         for row in &rows {
             last = row.try_get(0)?;
             match parser.read(row.try_get(1)?).ok_or_else(invalid)? {
-                Message::Event(event) => open.push(Event { format: self.outbox.format(), ..event }),
+                Message::Event(event) if self.outbox.selects(&event.kind) => {
+                    open.push(Event { format: self.outbox.format(), ..event });
+                }
                 Message::Commit(end) => {
                     position.ends.push(end);
                     position.unpublished.extend(open.iter().map(|event| (event.seq, end)));
                     events.append(&mut open);
                 }
-                Message::Other => {}
+                Message::Event(_) | Message::Other => {}
             }
         }
         let is_whole = (rows.len() as i64) < rows_max && last < i64::from(changes_max);

@@ -122,6 +122,8 @@ pub(crate) struct Outbox {
     format: Format,
     /// The SQL that saves a dead letter.
     save_dead: String,
+    /// Only events with these types are read. Without any, all are.
+    types: Vec<String>,
     /// Later events are not read.
     last: i64,
 }
@@ -131,6 +133,7 @@ impl Outbox {
         config: &Config,
         tls: &TlsOptions,
         table: &Table,
+        types: &[String],
     ) -> Result<Outbox, DatabaseError> {
         let client = quorate_postgres::connect(config, tls).await?;
         Ok(Outbox {
@@ -141,6 +144,7 @@ impl Outbox {
             headers: Vec::new(),
             format: Format::default(),
             save_dead: String::new(),
+            types: types.to_vec(),
             last: i64::MAX,
         })
     }
@@ -160,6 +164,11 @@ impl Outbox {
 
     pub(crate) fn format(&self) -> Format {
         self.format
+    }
+
+    /// Whether this relay publishes events of a type.
+    pub(crate) fn selects(&self, kind: &str) -> bool {
+        self.types.is_empty() || self.types.iter().any(|selected| selected == kind)
     }
 
     /// From now on, only the events are read that are in the table already.
@@ -302,10 +311,20 @@ impl Outbox {
         )))
     }
 
-    /// Tries to become the only relay of this table. It stays so until the connection ends.
+    /// Tries to become the only relay of its events. It stays so until the connection ends. Relays for different types
+    /// share the lock of the table, and each has the locks of its types.
     pub(crate) async fn lock(&self) -> Result<bool, DatabaseError> {
-        const LOCK: &str = "SELECT pg_try_advisory_lock(hashtextextended('quorate relay', to_regclass($1::text)::oid::bigint))";
-        Ok(self.client.query_one(LOCK, &[&self.table.name]).await?.get(0))
+        const LOCK: &str = "WITH outbox AS (SELECT to_regclass($1::text)::oid::bigint AS id)
+            SELECT CASE WHEN cardinality($2::text[]) = 0 THEN pg_try_advisory_lock(hashtextextended('quorate relay', id))
+            ELSE pg_try_advisory_lock_shared(hashtextextended('quorate relay', id))
+                AND (SELECT bool_and(pg_try_advisory_lock(hashtextextended('quorate relay of ' || kind, id)))
+                     FROM unnest($2::text[]) AS kind) END FROM outbox";
+        let is_locked: bool = self.client.query_one(LOCK, &[&self.table.name, &self.types]).await?.get(0);
+        if !is_locked && !self.types.is_empty() {
+            // Otherwise, two relays could each keep a lock that the other one needs.
+            self.client.batch_execute("SELECT pg_advisory_unlock_all()").await?;
+        }
+        Ok(is_locked)
     }
 
     /// Deletes published events, and moves dead letters. Then reads up to `limit` committed events, except those of
@@ -378,11 +397,11 @@ impl Outbox {
             "SELECT seq, id::text, coalesce(aggregatetype::text, ''), coalesce(aggregateid::text, ''),
                  coalesce(type::text, ''), payload::text, {trace}, ARRAY[{headers}]::text[]
              FROM {} WHERE NOT (SELECT $1::text::jsonb) ? concat(aggregatetype, '/', aggregateid)
-             AND seq <= $3 ORDER BY seq LIMIT $2",
+             AND seq <= $3 AND (cardinality($4::text[]) = 0 OR type::text = ANY ($4)) ORDER BY seq LIMIT $2",
             self.table.name
         );
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let rows = self.client.query(&read, &[&busy, &limit, &self.last]).await?;
+        let rows = self.client.query(&read, &[&busy, &limit, &self.last, &self.types]).await?;
         rows.iter().map(|row| self.event(row)).collect()
     }
 
@@ -402,7 +421,8 @@ impl Outbox {
         })
     }
 
-    /// How many events are in the table, at most [`WAITING_MAX`].
+    /// How many events are in the table, at most [`WAITING_MAX`]. Other types count, too: if no relay takes them, the
+    /// table grows.
     pub(crate) async fn waiting(&self) -> Result<u64, DatabaseError> {
         let count =
             format!("SELECT count(*) FROM (SELECT FROM {} LIMIT {WAITING_MAX}) AS event", self.table.name);

@@ -66,36 +66,83 @@ fn accepted(reply: Reply) -> io::Result<()> {
 }
 
 /// Whether a server refuses a command permanently. Other errors are transient: it is loading its data, has no leader,
-/// or is full. `SPREAD`: scripts cannot use this leaderboard.
+/// or is full.
 pub(crate) fn is_rejection(error: &str) -> bool {
-    matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "SPREAD"))
+    matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "CROSSSLOT"))
         && !NOT_THE_COMMAND.iter().any(|start| error.starts_with(start))
 }
 
-/// Whether a server refuses a command whatever its arguments contain.
-pub(crate) fn is_invalid_command(error: &str) -> bool {
-    let error = error.to_ascii_lowercase();
-    ["err unknown command", "err unknown redis command", "err unknown subcommand", "err wrong number of arg"]
-        .iter()
-        .any(|start| error.starts_with(start))
+/// What a [rejection](is_rejection) is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Subject {
+    /// The server refuses the command whatever its arguments contain.
+    Command,
+    /// The key has another type, or does not exist.
+    Key,
+    Argument,
+    /// Nothing says that another message would fare better.
+    Unknown,
+}
+
+/// Redis has no codes for these errors. One that is missing here stops a consumer, and discards no message.
+const SUBJECTS: [(Subject, &[&str]); 3] = [
+    (
+        Subject::Command,
+        &[
+            "unknown command",
+            "unknown redis command",
+            "unknown subcommand",
+            "wrong number of arg",
+            "exec.strict",
+        ],
+    ),
+    (Subject::Key, &["wrongtype", "no such", "hash value is not", "crossslot"]),
+    (
+        Subject::Argument,
+        &[
+            "not a valid",
+            "not an integer",
+            "not a number",
+            "not a float",
+            "nan or infinity",
+            "out of range",
+            "overflow",
+            "invalid",
+            "syntax error",
+            "equal or smaller",
+            "must be",
+            "exceeds maximum",
+            "used with once",
+        ],
+    ),
+];
+
+impl Subject {
+    pub(crate) fn of(rejection: &str) -> Subject {
+        let rejection = rejection.to_ascii_lowercase();
+        let found = SUBJECTS.iter().find(|(_, texts)| texts.iter().any(|text| rejection.contains(text)));
+        found.map_or(Subject::Unknown, |(subject, _)| *subject)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{RedisServer, is_invalid_command, is_rejection};
+    use super::{RedisServer, Subject, is_rejection};
     use quorate_tls::TlsOptions;
 
     #[test]
     fn errors_pass_or_concern_one_message_or_all() {
         let check = |error: &str, expect| {
-            assert_eq!((is_rejection(error), is_invalid_command(error)), expect, "{error}");
+            assert_eq!(is_rejection(error).then(|| Subject::of(error)), expect, "{error}");
         };
-        check("ERR max number of clients reached", (false, false));
-        check("ERR The user executing the script can't run this command", (false, false));
-        check("LOADING Redis is loading the dataset in memory", (false, false));
-        check("ERR value is not a valid float", (true, false));
-        check("ERR Unknown Redis command called from script script: f_1", (true, true));
-        check("ERR wrong number of arguments for 'get' command", (true, true));
+        check("ERR max number of clients reached", None);
+        check("ERR The user executing the script can't run this command", None);
+        check("LOADING Redis is loading the dataset in memory", None);
+        check("ERR value is not a valid float", Some(Subject::Argument));
+        check("ERR no such leaderboard: create it with LB.CREATE", Some(Subject::Key));
+        check("ERR this is new", Some(Subject::Unknown));
+        check("ERR Unknown Redis command called from script script: f_1", Some(Subject::Command));
+        check("ERR wrong number of arguments for 'get' command", Some(Subject::Command));
     }
 
     #[test]

@@ -34,6 +34,8 @@ const RECONNECT: Backoff = Backoff { first: Duration::from_millis(200), max: Dur
 #[derive(Clone, Debug)]
 pub struct Options {
     pub table: Table,
+    /// Publishes only events with these types, and leaves the others in the table. Without any, it publishes all.
+    pub types: Vec<String>,
     /// Reads events from the write-ahead log, through this replication slot, and not from the table.
     pub slot: Option<Slot>,
     /// Creates missing tables, columns and slots.
@@ -170,7 +172,7 @@ async fn session<S: Future<Output = ()>>(
 
 /// Connects, and waits until no other relay is active.
 async fn ready(config: &Config, options: &Options, metrics: &Metrics) -> Result<Arc<Outbox>, RelayError> {
-    let mut outbox = Outbox::open(config, &options.tls, &options.table).await?;
+    let mut outbox = Outbox::open(config, &options.tls, &options.table, &options.types).await?;
     let server = outbox.server().clone();
     if options.set_up {
         server.in_time(SETUP_TIMEOUT, outbox.set_up()).await?;

@@ -92,7 +92,7 @@ impl Target {
     pub fn publish<'a>(&'a self, batch: &'a [Arc<Event>]) -> BoxFuture<'a, Outcome> {
         Box::pin(async move {
             match &self.0 {
-                Kind::Http(target) => target.post(target.url(), &batch[0]).await.0,
+                Kind::Http(target) => target.post(target.path(), &batch[0]).await.0,
                 Kind::Kafka(target) => target.publish(batch).await,
                 Kind::Redis(target) => target.publish(batch).await,
             }

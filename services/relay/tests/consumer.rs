@@ -44,6 +44,7 @@ fn consumer_with(
 fn options() -> ConsumerOptions {
     ConsumerOptions {
         name: "ranks".to_owned(),
+        types: Vec::new(),
         new_only: false,
         dead_letters: None,
         dead_letters_after: None,
@@ -219,4 +220,38 @@ async fn entries_that_were_trimmed_before_they_were_read_are_reported_once() {
         assert_eq!([&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)), expect);
         assert_eq!(ended.is_err(), expect[1] > 0, "{ended:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_no_message_chose_makes_no_dead_letters() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    send_request(&mut connection, "XADD scores * player ann score 1");
+    send_request(&mut connection, "SET board text");
+    let error = consumer(&redis, Some("dead"), &Arc::default()).run(pending()).await.unwrap_err();
+    assert!(error.contains("WRONGTYPE") && error.contains("No message was skipped"), "{error}");
+    send_request(&mut connection, "DEL board");
+    consumer(&redis, Some("dead"), &Arc::default()).run(pending()).await.unwrap();
+    assert_eq!(send_request(&mut connection, "ZSCORE board ann"), Reply::text("1"));
+    assert_eq!(send_request(&mut connection, "LLEN dead"), Reply::Integer(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_consumer_saves_a_lost_position_again() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    let metrics = Arc::new(ConsumerMetrics::default());
+    let action = Action::command(&["INCR", "n"].map(str::to_owned)).unwrap();
+    let options = ConsumerOptions { until_end: false, ..options() };
+    let running = tokio::spawn(consumer_of(&redis, action, options, &metrics).run(pending()));
+    for count in 1..=2 {
+        send_request(&mut connection, "XADD scores * score 1");
+        while metrics.applied.load(Ordering::Relaxed) < count {
+            assert!(!running.is_finished());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(send_request(&mut connection, "GET n"), Reply::Bulk(count.to_string().into()));
+        assert_eq!(send_request(&mut connection, "DEL quorate:consumer:ranks:scores"), Reply::Integer(1));
+    }
+    assert_eq!(metrics.failures.load(Ordering::Relaxed), 0);
 }

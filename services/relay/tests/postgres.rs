@@ -77,6 +77,7 @@ async fn insert(client: &Client, aggregate: &str, payload: &str) {
 fn options() -> Options {
     Options {
         table: "outbox".parse().unwrap(),
+        types: Vec::new(),
         slot: None,
         set_up: true,
         give_up: None,

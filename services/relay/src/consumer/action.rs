@@ -3,6 +3,7 @@
 use super::message::{Message, Template, fill, fill_url};
 use super::poison::{Attempts, Policy, Verdict, may_be_to_blame};
 use super::{ConsumerMetrics, Failure};
+use crate::redis::Subject;
 use crate::schedule::{Aggregate, Event, Format, Outcome};
 use crate::target::{HttpTarget, Target};
 use quorate_resilience::Backoff;
@@ -62,13 +63,23 @@ impl Action {
     /// [`ActionError`].
     pub fn post(topic: &str, target: Target) -> Result<Action, ActionError> {
         let target = target.into_http().ok_or(ActionError::NotHttp)?;
-        let url = Template::parse(target.url()).map_err(ActionError::Placeholder)?;
+        let url = Template::parse(target.path()).map_err(ActionError::Placeholder)?;
         Ok(Action(Kind::Post { topic: topic.to_owned(), url, target: target.into() }))
     }
 
     /// Whether it sends messages, so that another consumer must not do the same.
     pub(super) fn is_post(&self) -> bool {
         matches!(self.0, Kind::Post { .. })
+    }
+
+    /// Whether a message has chosen what a rejection of its command is about. Otherwise, all messages would fail.
+    pub(super) fn blames_message(&self, subject: Subject) -> bool {
+        let Kind::Command(args) = &self.0 else { return false };
+        match subject {
+            Subject::Key => args.get(1).is_some_and(Template::has_placeholder),
+            Subject::Argument => args.iter().any(Template::has_placeholder),
+            Subject::Command | Subject::Unknown => false,
+        }
     }
 
     /// How many of these messages to apply together: at least one.
@@ -83,19 +94,27 @@ impl Action {
     }
 
     /// The command for each message. After a message that a service rejects, those with the same key are sent only if
-    /// there are dead letters.
+    /// there are dead letters. With `types`, other messages get an empty command.
     pub(super) async fn commands(
         &self,
         messages: &[Message],
+        types: &[String],
         policy: Policy,
         metrics: &Arc<ConsumerMetrics>,
     ) -> Result<Vec<Command>, Failure> {
+        let command =
+            |args, message| if has_type(message, types) { fill(args, message) } else { Ok(Vec::new()) };
         let (topic, url, target) = match &self.0 {
-            Kind::Command(args) => return Ok(messages.iter().map(|message| fill(args, message)).collect()),
+            Kind::Command(args) => {
+                return Ok(messages.iter().map(|message| command(args, message)).collect());
+            }
             Kind::Post { topic, url, target } => (topic, url, target.clone()),
         };
+        let mut commands = vec![Ok(Vec::new()); messages.len()];
         let mut lanes: BTreeMap<String, Lane> = BTreeMap::new();
-        for (position, message) in messages.iter().enumerate() {
+        for (position, message) in messages.iter().enumerate().filter(|(_, message)| has_type(message, types))
+        {
+            commands[position] = Err("the service rejected an earlier message with the same key".to_owned());
             let event = event(topic, message);
             let lane = if message.key.is_some() { &event.aggregate.id } else { &message.id };
             lanes.entry(lane.clone()).or_default().push((position, fill_url(url, message), event));
@@ -103,8 +122,6 @@ impl Action {
         let fails_for_all = AtomicBool::new(lanes.len() > 1);
         let batch = Arc::new(Batch { target, policy, metrics: metrics.clone(), fails_for_all });
         let mut tasks: JoinSet<_> = lanes.into_values().map(|lane| batch.clone().send(lane)).collect();
-        let unsent = Err("the service rejected an earlier message with the same key".to_owned());
-        let mut commands = vec![unsent; messages.len()];
         while let Some(sent) = tasks.join_next().await {
             for (position, command) in sent.map_err(|error| Failure::Final(error.to_string()))?? {
                 commands[position] = command;
@@ -112,6 +129,11 @@ impl Action {
         }
         Ok(commands)
     }
+}
+
+/// Whether a message has one of these types. Without any, all messages do.
+pub(super) fn has_type(message: &Message, types: &[String]) -> bool {
+    types.is_empty() || message.header("type").is_some_and(|found| types.iter().any(|kind| found == kind))
 }
 
 /// Messages with the same key: the position of each one in its batch, its URL, and its content.
@@ -185,10 +207,12 @@ fn event(topic: &str, message: &Message) -> Event {
     let header = |name: &str| message.header(name).map(text);
     let is_own = |name: &str| ["id", "type", "traceparent"].contains(&name);
     let further = message.headers.iter().filter(|(name, _)| !is_own(name));
-    let (payload, format) = match str::from_utf8(&message.value) {
+    let (kind, value) =
+        message.event.as_ref().map_or((topic, &message.value), |(kind, payload)| (kind, payload));
+    let (payload, format) = match str::from_utf8(value) {
         Ok(text) => (text.to_owned(), Format::Text),
         Err(_) => {
-            let digits: String = message.value.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digits: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
             (format!("\\x{digits}"), Format::Bytes)
         }
     };
@@ -196,7 +220,7 @@ fn event(topic: &str, message: &Message) -> Event {
         seq: 0,
         id: header("id").unwrap_or_else(|| message.id.clone()),
         aggregate: Aggregate {
-            kind: topic.to_owned(),
+            kind: kind.to_owned(),
             id: message.key.as_ref().map(text).unwrap_or_default(),
         },
         kind: header("type").unwrap_or_else(|| USUAL_TYPE.to_owned()),
@@ -243,7 +267,7 @@ mod tests {
         // The service would never accept the second one.
         let action = Action::post("orders", target).unwrap();
         let messages = [message("1"), message("2")];
-        let results = action.commands(&messages, Policy::Repeat, &Arc::default()).await.unwrap();
+        let results = action.commands(&messages, &[], Policy::Repeat, &Arc::default()).await.unwrap();
         assert!(results[1].as_ref().unwrap_err().contains("an earlier message"), "{results:?}");
         service.await.unwrap();
     }

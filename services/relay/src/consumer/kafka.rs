@@ -1,4 +1,7 @@
 //! Reads a topic of Apache Kafka.
+//!
+//! A position is the next offset, and a checksum of the message before it. If that message differs later, the topic
+//! was created again, and the offset means nothing. This also works with brokers whose topics have no ids.
 
 use super::Failure;
 use super::message::{Gap, Message};
@@ -8,10 +11,10 @@ use quorate_types::Bytes;
 use rskafka::client::Client;
 use rskafka::client::error::{Error, ProtocolError};
 use rskafka::client::partition::{OffsetAt, PartitionClient, UnknownTopicHandling};
-use rskafka::record::RecordAndOffset;
+use rskafka::record::{Record, RecordAndOffset};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
 /// Approximate size of one read.
@@ -20,6 +23,10 @@ const READ_LEN_BYTES: i32 = 1 << 20;
 const WAIT: Duration = Duration::from_millis(500);
 /// The client library retries forever. The reason is logged at this interval.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the message before the position is compared, while messages arrive.
+const COMPARE_EVERY: Duration = Duration::from_secs(2);
+/// Between the offset in a position and its checksum.
+const CHECKSUM: char = '#';
 
 pub(super) struct Topic {
     brokers: Brokers,
@@ -66,6 +73,7 @@ impl Topic {
                 empty: 0..0,
                 gap: None,
                 unread: 0,
+                compared_at: None,
             });
         }
         Ok(partitions)
@@ -78,6 +86,13 @@ pub struct KafkaPartition {
     empty: Range<i64>,
     gap: Option<Gap>,
     unread: u64,
+    compared_at: Option<Instant>,
+}
+
+fn checksum(record: &Record) -> String {
+    let timestamp_ms = record.timestamp.timestamp_millis().to_be_bytes();
+    let parts = [Some(&timestamp_ms[..]), record.key.as_deref(), record.value.as_deref()];
+    format!("{:08x}", parts.into_iter().flatten().fold(0, crc32c::crc32c_append))
 }
 
 impl KafkaPartition {
@@ -98,13 +113,50 @@ impl KafkaPartition {
         Ok(in_time(self.client.get_offset(at)).await?.to_string())
     }
 
-    /// Reads from the offset `from` on.
-    pub async fn read(&mut self, from: &str) -> Result<Vec<Message>, Failure> {
+    /// Reads the messages after a position.
+    pub async fn read(&mut self, position: &str) -> Result<Vec<Message>, Failure> {
+        let (from, expected) = position.split_once(CHECKSUM).unwrap_or((position, ""));
         let from: i64 = from.parse().map_err(|_| {
             Failure::Final(format!(
-                "the saved position {from:?} is no offset: use another name for the consumer"
+                "the saved position {position:?} is no offset: use another name for the consumer"
             ))
         })?;
+        let messages = self.read_from(from).await?;
+        // After the read, so that it covers these messages.
+        let is_due = self.compared_at.is_none_or(|at| !messages.is_empty() && at.elapsed() >= COMPARE_EVERY);
+        if is_due && !expected.is_empty() {
+            self.compare(from - 1, expected).await?;
+            self.compared_at = Some(Instant::now());
+        }
+        Ok(messages)
+    }
+
+    /// Fails if the message at `offset` has another checksum. Retention or compaction may have deleted it.
+    async fn compare(&self, offset: i64, expected: &str) -> Result<(), Failure> {
+        let fetch = async {
+            match self.client.fetch_records(offset, 1..READ_LEN_BYTES, WAIT.as_millis() as i32).await {
+                Err(Error::ServerError { protocol_error: ProtocolError::OffsetOutOfRange, .. }) => {
+                    Ok(Vec::new())
+                }
+                fetched => fetched.map(|(records, _)| records),
+            }
+        };
+        let records = in_time(fetch).await?;
+        match records.iter().find(|found| found.offset == offset) {
+            Some(found) if checksum(&found.record) != expected => Err(self.created_again(offset)),
+            _ => Ok(()),
+        }
+    }
+
+    fn created_again(&self, offset: i64) -> Failure {
+        Failure::Final(format!(
+            "{} no longer has its message {offset}: the topic was created again. Use another name for the consumer \
+             to read it from the start",
+            self.name()
+        ))
+    }
+
+    async fn read_from(&mut self, from: i64) -> Result<Vec<Message>, Failure> {
         if self.empty.start != from {
             self.empty = from..from;
             self.gap = None;
@@ -142,12 +194,8 @@ impl KafkaPartition {
     /// The first offset that still exists. The messages before it are lost.
     async fn first_after(&mut self, from: i64) -> Result<i64, Failure> {
         let first = in_time(self.client.get_offset(OffsetAt::Earliest)).await?;
-        let partition = self.name();
         if first < from {
-            return Err(Failure::Final(format!(
-                "{partition} has no message {from}: the topic was created again. Use another name for the consumer \
-                 to read it from the start"
-            )));
+            return Err(self.created_again(from - 1));
         }
         let count = first.abs_diff(from) + self.gap.take().map_or(0, |gap| gap.count);
         self.gap = (count > 0).then(|| Gap { count, position: first.to_string() });
@@ -157,7 +205,8 @@ impl KafkaPartition {
     fn message(&self, RecordAndOffset { record, offset }: RecordAndOffset) -> Message {
         Message {
             id: format!("{}/{offset}", self.name()),
-            position: (offset + 1).to_string(),
+            position: format!("{}{CHECKSUM}{}", offset + 1, checksum(&record)),
+            event: None,
             key: record.key.map(Bytes::from),
             value: record.value.unwrap_or_default().into(),
             headers: record.headers.into_iter().map(|(name, value)| (name, value.into())).collect(),

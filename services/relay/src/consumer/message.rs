@@ -17,6 +17,8 @@ pub struct Message {
     pub position: String,
     pub key: Option<Bytes>,
     pub value: Bytes,
+    /// For an entry of a stream that `quorate relay` has written, the type of its aggregate and its payload.
+    pub event: Option<(String, Bytes)>,
     pub headers: Vec<(String, Bytes)>,
     /// When it was written, in milliseconds since 1970.
     pub timestamp_ms: i64,
@@ -91,6 +93,12 @@ impl Template {
         }
         chunks.push(Chunk::Text(rest.to_owned()));
         Ok(Template(chunks))
+    }
+
+    /// Whether it depends on the message.
+    #[must_use]
+    pub fn has_placeholder(&self) -> bool {
+        self.0.iter().any(|chunk| !matches!(chunk, Chunk::Text(_)))
     }
 }
 

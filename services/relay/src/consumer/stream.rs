@@ -141,6 +141,10 @@ impl Stream {
             timestamp_ms: i64::try_from(id.0).unwrap_or_default(),
             position: position(id, count),
             key: field("aggregateid").filter(|_| is_event),
+            event: is_event.then(|| {
+                let kind = String::from_utf8_lossy(&field("aggregatetype").unwrap_or_default()).into_owned();
+                (kind, field("payload").unwrap_or_default())
+            }),
             headers: headers.iter().filter_map(|name| Some(((*name).to_owned(), field(name)?))).collect(),
             value: Bytes::from(Value::Object(fields).to_string()),
         }

@@ -9,6 +9,7 @@ use quorate_http::{HttpClient, HttpError, Response, retry_after};
 use quorate_tls::{Connector, TlsOptions};
 use quorate_types::Bytes;
 use serde::de::IgnoredAny;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Responses are only read for their text in errors.
@@ -22,39 +23,76 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const UNAUTHORIZED: &str =
     "401 Unauthorized: put a valid USER:PASSWORD@ into the URL, or check --header and --signing-key";
 
+/// Where the path of a URL contains the id of the aggregate, or the type of the event.
+const AGGREGATE_ID: &str = "{aggregateid}";
+const EVENT_TYPE: &str = "{type}";
+
 pub(crate) struct HttpTarget {
     client: HttpClient,
-    /// Without the login.
-    url: String,
+    /// At least one. All of them accept the same requests.
+    hosts: Vec<Host>,
+    /// The index of the host that gets the next request.
+    current: AtomicUsize,
+    /// With the query, and with placeholders.
+    path: String,
     timeout: Duration,
-    login: Option<Login>,
     credentials: Option<Credentials>,
+}
+
+struct Host {
+    /// The scheme, the host and the port.
+    origin: String,
+    login: Option<Login>,
+}
+
+/// The URL for an event.
+///
+/// # Errors
+/// Why the event does not fit.
+fn url_of(origin: &str, path: &str, event: &Event) -> Result<String, String> {
+    let mut url = format!("{origin}{path}");
+    let values =
+        [(KIND, &event.aggregate.kind), (AGGREGATE_ID, &event.aggregate.id), (EVENT_TYPE, &event.kind)];
+    for (placeholder, value) in values {
+        // Such a value would select another path.
+        if url.contains(placeholder) && matches!(value.as_str(), "" | "." | "..") {
+            return Err(format!("{value:?} cannot be {placeholder} in a URL"));
+        }
+        url = url.replace(placeholder, &escaped(value));
+    }
+    Ok(url)
 }
 
 impl HttpTarget {
     pub(super) fn new(url: &str, tls: &TlsOptions, timeout: Duration) -> Result<HttpTarget, &'static str> {
         let (scheme, rest) = url.split_once("://").ok_or("this is not a URL")?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (login, host) = match authority.rsplit_once('@') {
+        let (login, hosts) = match authority.rsplit_once('@') {
             Some((login, _)) if !login.contains(':') => {
                 return Err("a login needs a user and a password: https://USER:PASSWORD@HOST:PORT");
             }
-            Some((login, host)) => (Some(user_and_password(login)), host),
+            Some((login, hosts)) => (Some(user_and_password(login)), hosts),
             None => (None, authority),
         };
-        let origin = format!("{scheme}://{host}");
-        let example = origin.replace(KIND, "x") + &path.replace(['{', '}'], "x");
-        let uri: Uri = example.parse().map_err(|_| "this is not a URL")?;
-        if uri.host().is_none_or(str::is_empty) {
-            return Err("the URL has no host");
-        }
+        let host = |host: &str| {
+            let origin = format!("{scheme}://{host}");
+            let example = origin.replace(KIND, "x") + &path.replace(['{', '}'], "x");
+            let uri: Uri = example.parse().map_err(|_| "this is not a URL")?;
+            if uri.host().is_none_or(str::is_empty) {
+                return Err("the URL has no host");
+            }
+            let login = login.as_ref().map(|(user, password)| Login::new(&origin, user, password));
+            Ok(Host { login: login.transpose()?, origin })
+        };
+        let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
         if scheme == "https" && Connector::new(tls, &[]).is_err() {
             return Err("the certificates for TLS cannot be read: check --cacert, --cert and --key");
         }
         Ok(HttpTarget {
             client: HttpClient::new(tls.clone(), CONNECT_TIMEOUT),
-            login: login.map(|(user, password)| Login::new(&origin, &user, &password)).transpose()?,
-            url: origin + path,
+            hosts,
+            current: AtomicUsize::new(0),
+            path: path.to_owned(),
             timeout,
             credentials: None,
         })
@@ -64,21 +102,41 @@ impl HttpTarget {
         self.credentials = Some(credentials);
     }
 
-    /// Its URL, with placeholders. A consumer may replace them only after the host.
-    pub(crate) fn url(&self) -> &str {
-        &self.url
+    /// What follows the hosts in its URL, with placeholders.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
     }
 
-    /// Sends an event to a form of [`HttpTarget::url`]. Also returns the status, if there is a response.
-    pub(crate) async fn post(&self, url: &str, event: &Event) -> (Outcome, Option<StatusCode>) {
-        match self.send_with_login(url, event).await {
-            Ok(response) => (outcome(&response), Some(response.status())),
-            Err(outcome) => (outcome, None),
+    /// Sends an event to a form of [`HttpTarget::path`]. Also returns the status, if there is a response.
+    ///
+    /// A host that is down or silent gets no further events until the others have failed, too.
+    pub(crate) async fn post(&self, path: &str, event: &Event) -> (Outcome, Option<StatusCode>) {
+        let first = self.current.load(Ordering::Relaxed);
+        let mut tried = 0;
+        loop {
+            let index = (first + tried) % self.hosts.len();
+            let (outcome, status) = match self.send_with_login(&self.hosts[index], path, event).await {
+                Ok(response) => (outcome(&response), Some(response.status())),
+                Err(outcome) => (outcome, None),
+            };
+            tried += 1;
+            let is_unreached = matches!(outcome, Outcome::Unreached { .. });
+            let is_down = matches!(outcome, Outcome::Unavailable { .. })
+                && status.is_none_or(|status| matches!(status.as_u16(), 502..=504));
+            if is_unreached || is_down {
+                // If it fails, another request has chosen a host already.
+                let next = (index + 1) % self.hosts.len();
+                let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+            }
+            if !is_unreached || tried == self.hosts.len() {
+                return (outcome, status);
+            }
         }
     }
 
-    async fn send_with_login(&self, url: &str, event: &Event) -> Result<Response, Outcome> {
-        let Some(login) = &self.login else { return self.send(url, event, None).await };
+    async fn send_with_login(&self, host: &Host, path: &str, event: &Event) -> Result<Response, Outcome> {
+        let url = &url_of(&host.origin, path, event).map_err(|reason| Outcome::Rejected { reason })?;
+        let Some(login) = &host.login else { return self.send(url, event, None).await };
         let authorization = login.authorization().await;
         let response = self.send(url, event, Some(&authorization)).await?;
         if ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status()) {
@@ -118,7 +176,7 @@ impl HttpTarget {
 
     fn request(url: &str, event: &Event) -> http::Result<Request<Bytes>> {
         let kind = escaped(&event.aggregate.kind);
-        let mut request = Request::post(url.replace(KIND, &kind))
+        let mut request = Request::post(url)
             .header("ce-specversion", "1.0")
             .header("ce-id", escaped(&event.id))
             .header("ce-source", kind)
@@ -193,7 +251,27 @@ fn decoded(digits: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Format, HeaderValue, content, header_name, without_secrets};
+    use super::{Event, Format, HeaderValue, content, header_name, url_of, without_secrets};
+    use crate::Aggregate;
+
+    #[test]
+    fn an_event_fills_the_url_but_selects_no_other_path() {
+        let url = |id: &str| {
+            let event = Event {
+                seq: 0,
+                id: "e1".to_owned(),
+                aggregate: Aggregate { kind: "order".to_owned(), id: id.to_owned() },
+                kind: "Placed".to_owned(),
+                payload: None,
+                format: Format::Json,
+                traceparent: None,
+                headers: Vec::new(),
+            };
+            url_of("http://a", "/{aggregatetype}/{aggregateid}?as={type}", &event)
+        };
+        assert_eq!(url("7&{type}").unwrap(), "http://a/order/7%26%7Btype%7D?as=Placed");
+        assert!(url("..").is_err() && url("").is_err());
+    }
 
     #[test]
     fn a_response_that_repeats_a_secret_is_not_shown() {

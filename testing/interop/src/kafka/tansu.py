@@ -136,7 +136,7 @@ consume("post", "--dead-letters", "dead", "--post", f"http://127.0.0.1:{service.
 new = consume("new", *new_only)
 sql(subprocess.check_output([quorate, "relay", "--print-sql"], text=True))
 start("relay", quorate, "relay", database, "--to", url)
-until("--new-only has begun", lambda: data.hlen("consumer:new") == 2)
+until("--new-only has begun", lambda: len(data.keys("quorate:consumer:new:*")) == 2)
 
 for batches, codec in enumerate(CODECS, 1):
     write(100, batches % 2, codec)
@@ -167,5 +167,6 @@ until("each message of the topic is applied once", lambda: applied("all") == top
 until("--new-only has skipped only the first message", lambda: applied("new") == topic[1:])
 until("the service has all messages but one", lambda: len(posted) == written - 1)
 until("the poison message is the only dead letter", lambda: data.llen("dead") == 1 and "poison" in data.lindex("dead", 0))
-until("the saved positions are Kafka's end offsets", lambda: data.hgetall("consumer:all") == ends)
+offsets = lambda: {name: (data.get(f"quorate:consumer:all:{name}") or "").split("#")[0] for name in ends}
+until("the saved positions are Kafka's end offsets", lambda: offsets() == ends)
 reader.close()
