@@ -122,10 +122,8 @@ impl Host {
         self.in_flight -= 1;
         self.uploads -= u32::from(pass.is_upload);
         self.silence.on_end(now, started, outcome);
-        let is_own_fault = pass.blame == Blame::Request;
         let has_failed = match outcome {
             Outcome::Succeeded => Some(false),
-            Outcome::Failed | Outcome::Disconnected | Outcome::TimedOut if is_own_fault => None,
             // One bad request that is sent three times is one failure.
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::TimedOut => {
                 (!is_repeated).then_some(true)
@@ -136,7 +134,6 @@ impl Host {
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => None,
-            Outcome::TimedOut if is_own_fault => None,
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };

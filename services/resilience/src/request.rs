@@ -22,6 +22,4 @@ pub enum Blame {
     Host,
     /// Only that of the operation. The request has failed before, so its failure says little about others.
     Operation,
-    /// None. The request has failed before, while others have succeeded. Its timeout is no sign of overload, either.
-    Request,
 }

@@ -4,6 +4,7 @@
 //! service repeats work instead of doing it. The same service can also fail for certain orders.
 
 use super::{Coordinator, Effect, Input, ServiceCall};
+use crate::bugs;
 use crate::coordinator::StoredDefinition;
 use crate::definition::Definition;
 use crate::json::{Json, json};
@@ -51,6 +52,8 @@ struct World {
     good_sagas: usize,
     /// How many requests were for bad orders.
     bad_requests: u64,
+    /// Whether the service never responds for a bad order, instead of failing.
+    hangs: bool,
 }
 
 impl World {
@@ -70,6 +73,7 @@ impl World {
             ended: Vec::new(),
             good_sagas: 0,
             bad_requests: 0,
+            hangs: false,
         };
         for node in 0..NODES {
             let definition = Definition::parse(PAYMENT).expect("valid");
@@ -159,6 +163,9 @@ impl World {
         let is_bad = call.saga.starts_with("bad") && call.step == "pay";
         self.requests += 1;
         self.bad_requests += u64::from(is_bad);
+        if is_bad && self.hangs {
+            return (timeout, CallResult::Lost("timeout".to_owned()));
+        }
         if is_bad || self.outage.contains(&self.now) {
             let response = CallResult::Response { status: 500, retry_after: None, body: Json::Null };
             return (Duration::from_millis(1), response);
@@ -204,12 +211,12 @@ fn a_service_that_fails_gets_few_requests_until_it_works_again() {
     assert!(took < Duration::from_secs(60), "{took:?}");
 }
 
-#[test]
-fn bad_orders_do_not_delay_good_ones() {
+/// Compares the good orders of a run without bad ones and of a run in which every tenth is bad.
+fn check_good_orders_beside_bad_ones(hangs: bool) {
     // 240 orders a minute, and 5,000.
     for (interval_ms, count) in [(250, 400), (12, 2_500)] {
         let run = |is_bad: fn(u64) -> bool| {
-            let mut world = World::without_outage();
+            let mut world = World { hangs, ..World::without_outage() };
             world.order(Duration::ZERO, Duration::from_millis(interval_ms), count, is_bad);
             world.run();
             world
@@ -220,6 +227,18 @@ fn bad_orders_do_not_delay_good_ones() {
         // Ten attempts until the pauses are longest, and then about one in 45 s.
         assert!(world.bad_requests <= 25 * count / 10, "{} requests for bad orders", world.bad_requests);
     }
+}
+
+#[test]
+fn bad_orders_do_not_delay_good_ones() {
+    check_good_orders_beside_bad_ones(false);
+    let with_bug = bugs::RETRY_IS_FIRST_ATTEMPT.inject_into(|| check_good_orders_beside_bad_ones(false));
+    assert!(with_bug.is_err(), "the check finds a breaker that counts each retry");
+}
+
+#[test]
+fn orders_that_hang_do_not_delay_good_ones() {
+    check_good_orders_beside_bad_ones(true);
 }
 
 #[test]

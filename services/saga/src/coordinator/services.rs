@@ -10,13 +10,17 @@
 //! **Invariant.** Only first attempts open the breaker for first attempts, unless the host cannot be reached. A service
 //! that is down gets at most one call of each saga, besides the probes of the breakers.
 //!
+//! **Problem.** A service can also hang for certain sagas. Their timeouts look like overload, and their retries would
+//! fill the limit. **Idea.** A call that a later one has overtaken did not wait in a queue, so its timeout counts as a
+//! failure. Retries have a limit of their own.
+//!
 //! There is no budget for retries. Each saga must learn the outcome of its call, so it would only delay them.
 
 use crate::response::{CallResult, Unknown, failure};
 use quorate_resilience::{
     Attempt, Blame, LimitPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream,
 };
-use quorate_types::{Rng, Time};
+use quorate_types::{Rng, Time, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -54,7 +58,7 @@ pub(super) struct Caller<'a> {
 enum Lane {
     /// A first attempt. The service is down if most of these fail.
     First,
-    /// A retry, after the URL has worked for another saga. Only the backoff of its saga limits it.
+    /// A retry, after the URL has worked for another saga. It needs no breaker, and has its own limit.
     Retry,
     /// A retry without such a sign. It needs the permission of a breaker.
     Probe,
@@ -71,12 +75,16 @@ pub(super) struct Services {
 struct CallInFlight {
     host: String,
     url_hash: u64,
+    lane: Lane,
     started_at: Time,
     attempt: Attempt,
 }
 
 struct Service {
+    /// For first attempts and probes.
     upstream: Upstream,
+    /// For [`Lane::Retry`].
+    retries: Upstream,
     /// The sagas that wait, by what they want to call. The first queue has the next turn.
     queues: VecDeque<Queue>,
     /// When the newest successful call of each URL began, by its hash. A late response to a call from before an outage
@@ -116,12 +124,25 @@ impl Service {
         let limit = LimitPolicy { start: CALLS_START, min: 1, max: CALLS_MAX };
         // Sagas repeat their calls themselves.
         let policy = Policy { retry: None, limit: Some(limit), ..Policy::default() };
-        let upstream = Upstream::new(policy, &[Arc::from(host)], Rng::new(hash_of(host) ^ seed));
-        let upstream = upstream.expect("this policy does no harm");
-        Service { upstream, queues: VecDeque::new(), succeeded_at: BTreeMap::new(), failure: String::new() }
+        let upstream = |policy| {
+            let upstream = Upstream::new(policy, &[Arc::from(host)], Rng::new(hash_of(host) ^ seed));
+            upstream.expect("this policy does no harm")
+        };
+        Service {
+            retries: upstream(Policy { breaker: None, ..policy.clone() }),
+            upstream: upstream(policy),
+            queues: VecDeque::new(),
+            succeeded_at: BTreeMap::new(),
+            failure: String::new(),
+        }
+    }
+
+    fn upstream_of(&mut self, lane: Lane) -> &mut Upstream {
+        if lane == Lane::Retry { &mut self.retries } else { &mut self.upstream }
     }
 
     fn lane(&self, url_hash: u64, failed_at: Option<Time>) -> Lane {
+        bug!(RETRY_IS_FIRST_ATTEMPT, return Lane::First);
         let Some(failed_at) = failed_at else { return Lane::First };
         let has_worked = self.succeeded_at.get(&url_hash).is_some_and(|at| *at >= failed_at);
         if has_worked { Lane::Retry } else { Lane::Probe }
@@ -129,14 +150,10 @@ impl Service {
 
     /// The error is `None` if the call has to wait for its turn.
     fn admit(&mut self, now: Time, url_hash: u64, lane: Lane) -> Result<Attempt, Option<Unknown>> {
-        let blame = match lane {
-            Lane::First => Blame::Host,
-            Lane::Probe => Blame::Operation,
-            Lane::Retry => Blame::Request,
-        };
-        let operation = Some(Operation(hash_of((url_hash, lane))));
+        let blame = if lane == Lane::Probe { Blame::Operation } else { Blame::Host };
+        let operation = (lane != Lane::Retry).then(|| Operation(hash_of((url_hash, lane))));
         let request = Request { priority: Priority::Critical, operation, is_upload: false, blame };
-        self.upstream.admit(now, now + DEADLINE, request, None).map_err(|refusal| match refusal {
+        self.upstream_of(lane).admit(now, now + DEADLINE, request, None).map_err(|refusal| match refusal {
             // Without a pause, others are trying whether the service works again.
             Refusal::BreakerOpen { retry_after } if !retry_after.is_zero() => {
                 let why = format!("most calls to this service fail, so it gets few: {}", self.failure);
@@ -173,7 +190,8 @@ impl Services {
         }
         match service.admit(now, url_hash, lane) {
             Ok(attempt) => {
-                let in_flight = CallInFlight { host: host.to_owned(), url_hash, started_at: now, attempt };
+                let in_flight =
+                    CallInFlight { host: host.to_owned(), url_hash, lane, started_at: now, attempt };
                 self.calls.insert(caller.number, in_flight);
                 Turn::Now
             }
@@ -187,17 +205,21 @@ impl Services {
 
     /// Ends the call with this number; without a response, it was never made. Returns the host.
     pub(super) fn end(&mut self, now: Time, number: u64, response: Option<&CallResult>) -> Option<String> {
-        let CallInFlight { host, url_hash, started_at, attempt } = self.calls.remove(&number)?;
+        let CallInFlight { host, url_hash, lane, started_at, attempt } = self.calls.remove(&number)?;
         let service = self.by_host.get_mut(&host)?;
         if let Some(why) = response.and_then(failure) {
             service.failure = why;
         }
-        let outcome = response.map_or(Outcome::Canceled, CallResult::outcome);
+        let was_overtaken = service.succeeded_at.get(&url_hash).is_some_and(|at| *at > started_at);
+        let outcome = match response.map_or(Outcome::Canceled, CallResult::outcome) {
+            Outcome::TimedOut if was_overtaken => Outcome::Failed,
+            outcome => outcome,
+        };
         if outcome == Outcome::Succeeded {
             let succeeded_at = service.succeeded_at.entry(url_hash).or_default();
             *succeeded_at = started_at.max(*succeeded_at);
         }
-        service.upstream.on_end(now, attempt, outcome);
+        service.upstream_of(lane).on_end(now, attempt, outcome);
         Some(host)
     }
 
@@ -221,7 +243,7 @@ impl Services {
             let turn = match service.admit(now, url_hash, lane) {
                 Ok(attempt) => {
                     let in_flight =
-                        CallInFlight { host: host.to_owned(), url_hash, started_at: now, attempt };
+                        CallInFlight { host: host.to_owned(), url_hash, lane, started_at: now, attempt };
                     self.calls.insert(call.number, in_flight);
                     Turn::Now
                 }
