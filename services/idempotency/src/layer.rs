@@ -16,7 +16,7 @@
 
 use crate::fingerprint;
 use crate::keys::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys};
-use crate::response::Response as Saved;
+use crate::response::{Response as Saved, is_kept};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header, response};
 use http_body::Body;
@@ -24,6 +24,7 @@ use http_body_util::{BodyExt, Either, Full, Limited};
 use quorate_http::{ErrorCode, json_error};
 use quorate_record_store::RecordStoreError;
 use quorate_types::Bytes;
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ const HEADER: &str = "idempotency-key";
 /// Marks responses that were sent before.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const REQUEST_LEN_MAX_BYTES: usize = 1 << 20;
-/// A longer response is repeated without its body.
+/// A longer response is not saved. A repetition gets an error that says so.
 const KEPT_LEN_MAX_BYTES: usize = 512 << 10;
 /// The headers that belong to a response's content.
 const KEPT_HEADERS: [HeaderName; 5] =
@@ -54,6 +55,11 @@ pub enum Problem {
     InProgress,
     #[error("this idempotency key belongs to another request")]
     Mismatch,
+    #[error(
+        "the same request was sent with this idempotency key and other credentials, and is not carried out again. Only \
+         those credentials get its response"
+    )]
+    OtherCredentials,
     #[error("the request is incomplete, or longer than {REQUEST_LEN_MAX_BYTES} bytes")]
     TooLong,
     #[error("idempotency keys cannot be checked at the moment; send the request again")]
@@ -75,7 +81,7 @@ impl Problem {
         let code = match self {
             Problem::NoKey => ErrorCode::InvalidRequest,
             Problem::InProgress => ErrorCode::InProgress,
-            Problem::Mismatch => ErrorCode::KeyReused,
+            Problem::Mismatch | Problem::OtherCredentials => ErrorCode::KeyReused,
             Problem::TooLong => ErrorCode::TooLarge,
             Problem::Unavailable => ErrorCode::Unavailable,
             Problem::Failed => ErrorCode::Internal,
@@ -111,15 +117,25 @@ type Caller = dyn Fn(&Parts) -> String + Send + Sync;
 ///
 /// The service finds the [`Attempt`] in the extensions of the request. If `is_recovering` is set, an earlier attempt
 /// was interrupted, and it must find out how far that one came.
+#[derive(Clone)]
 pub struct IdempotencyLayer {
     keys: Arc<Keys>,
     caller: Arc<Caller>,
+    may_caller_change: bool,
 }
 
 impl IdempotencyLayer {
     /// `caller` identifies the sender of a request. Different callers can use equal keys.
     pub fn new(keys: Keys, caller: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
-        IdempotencyLayer { keys: Arc::new(keys), caller: Arc::new(caller) }
+        IdempotencyLayer { keys: Arc::new(keys), caller: Arc::new(caller), may_caller_change: false }
+    }
+
+    /// For callers that are identified by tokens, which change. A repetition with a new token looks like the request of
+    /// another caller. So an equal request with an equal key is refused, and gets no saved response. This costs two more
+    /// writes.
+    #[must_use]
+    pub fn with_changing_callers(self) -> Self {
+        IdempotencyLayer { may_caller_change: true, ..self }
     }
 }
 
@@ -127,21 +143,15 @@ impl<S> Layer<S> for IdempotencyLayer {
     type Service = Idempotent<S>;
 
     fn layer(&self, service: S) -> Idempotent<S> {
-        Idempotent { keys: self.keys.clone(), caller: self.caller.clone(), service }
+        Idempotent { layer: self.clone(), service }
     }
 }
 
 /// A service with idempotency keys: see [`IdempotencyLayer`].
+#[derive(Clone)]
 pub struct Idempotent<S> {
-    keys: Arc<Keys>,
-    caller: Arc<Caller>,
+    layer: IdempotencyLayer,
     service: S,
-}
-
-impl<S: Clone> Clone for Idempotent<S> {
-    fn clone(&self) -> Self {
-        Idempotent { keys: self.keys.clone(), caller: self.caller.clone(), service: self.service.clone() }
-    }
 }
 
 /// A body that was read completely, or one that passes.
@@ -200,11 +210,18 @@ impl<S> Idempotent<S> {
         let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
         let request = fingerprint(&[parts.method.as_str(), target], &body);
         // Callers may be identified by secrets, which must not be readable in the record store.
-        let scope = fingerprint(&[&(self.caller)(&parts)], b"");
-        let attempt = match self.keys.begin(&scope, &key, &request).await {
+        let scope = fingerprint(&[&(self.layer.caller)(&parts)], b"");
+        let keys = self.layer.keys.clone();
+        let attempt = match keys.begin(&scope, &key, &request).await {
             Ok(Begun::Run(attempt)) => attempt,
             Ok(begun) => return Ok(repeated(begun)),
             Err(_) => return Ok(Problem::Unavailable.response()),
+        };
+        let claim =
+            if self.layer.may_caller_change { claim_request(&keys, &attempt).await } else { Ok(None) };
+        let claim = match claim {
+            Ok(claim) => claim,
+            Err(problem) => return Ok(problem.response()),
         };
         parts.extensions.insert(attempt.clone());
         // In a task of its own, it is completed even if the client closes the connection.
@@ -213,10 +230,43 @@ impl<S> Idempotent<S> {
             let (parts, body) = self.service.call(request).await?.into_parts();
             // Without the whole response, it is unknown how far the request got. The next attempt has to find out.
             let Ok(body) = body.collect().await else { return Ok(Problem::Failed.response()) };
-            Ok(finish(&self.keys, &attempt, parts, body.to_bytes()).await)
+            if let Some(claim) = claim {
+                // After status 401, this frees the request for the next token. An error only keeps it claimed.
+                let _ = keys.complete(&claim, Saved::new(parts.status.as_u16(), BTreeMap::new(), b"")).await;
+            }
+            Ok(finish(&keys, &attempt, parts, body.to_bytes()).await)
         };
         tokio::spawn(run).await.unwrap_or_else(|_| Ok(Problem::Failed.response()))
     }
+}
+
+/// Claims the request of an attempt for its caller, with a second record in which they change places. Returns `None` if
+/// the caller has claimed it before.
+///
+/// # Errors
+/// The response, if the request must not run. Then the attempt has ended.
+async fn claim_request(keys: &Keys, attempt: &Attempt) -> Result<Option<Attempt>, Problem> {
+    let problem = match keys.begin(&attempt.fingerprint, &attempt.key, &attempt.scope).await {
+        Ok(Begun::Run(claim)) => return Ok(Some(claim)),
+        Ok(Begun::InProgress | Begun::Repeated(_)) => return Ok(None),
+        Ok(Begun::Mismatch) => Problem::OtherCredentials,
+        Err(_) => Problem::Unavailable,
+    };
+    // After an error, the attempt times out.
+    let _ = keys.release(attempt).await;
+    Err(problem)
+}
+
+/// What a repetition gets instead of a response that cannot be saved. Without its body, it would look complete.
+fn lost(status: u16) -> Saved {
+    let text = format!(
+        "the first request with this idempotency key was carried out with status {status}, but its response was too \
+         long to keep. Nothing was done now"
+    );
+    let error = json_error(ErrorCode::ResponseLost, &text);
+    let content_type = error.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let headers = content_type.map(|value| (header::CONTENT_TYPE.to_string(), value.to_owned()));
+    Saved::new(error.status().as_u16(), headers.into_iter().collect(), error.body())
 }
 
 /// Saves a response. Returns what the client gets.
@@ -229,16 +279,18 @@ async fn finish(
     let text =
         |name: &HeaderName| Some((name.to_string(), parts.headers.get(name)?.to_str().ok()?.to_owned()));
     let headers = KEPT_HEADERS.iter().filter_map(text).collect();
-    let kept = if body.len() <= KEPT_LEN_MAX_BYTES { &body[..] } else { b"" };
-    let mut saved = Saved::new(parts.status.as_u16(), headers, kept);
+    let status = parts.status.as_u16();
+    let is_too_long = body.len() > KEPT_LEN_MAX_BYTES && is_kept(status);
+    let mut saved = if is_too_long { lost(status) } else { Saved::new(status, headers, &body) };
     for _ in 0..SAVES_MAX {
         match keys.complete(attempt, saved.clone()).await {
             Ok(Completed::Saved | Completed::Released) => break,
             Ok(Completed::Superseded) => return superseded(keys, attempt).await,
             Err(error @ RecordStoreError::Refused(_)) => {
                 tracing::warn!(%error, key = attempt.key, "cannot save a response with its body");
-                saved.body = String::new();
-                saved.is_base64 = false;
+                if is_kept(status) {
+                    saved = lost(status);
+                }
             }
             Err(error) => tracing::warn!(%error, key = attempt.key, "cannot save a response yet"),
         }

@@ -54,7 +54,9 @@ impl Route {
                 let value = parts.headers.get(&header).map(HeaderValue::as_bytes).unwrap_or_default();
                 String::from_utf8_lossy(value).into_owned()
             };
-            Arc::new(IdempotencyLayer::new(Keys::new(Arc::new(store)), caller))
+            let layer = IdempotencyLayer::new(Keys::new(Arc::new(store)), caller);
+            let has_tokens = config.caller.eq_ignore_ascii_case("authorization");
+            Arc::new(if has_tokens { layer.with_changing_callers() } else { layer })
         });
         let mut prefix = plain(&config.path).unwrap_or_default().into_owned();
         prefix.pop_if(|last| *last == b'/');

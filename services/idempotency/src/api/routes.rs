@@ -12,7 +12,13 @@ pub enum Action {
 pub const OPTIONAL_KEY: Parameter =
     Parameter::header("Idempotency-Key", "string", "Requests with the same key take effect once");
 /// The errors of [`failed`](super::failed).
-pub const STORE_ERRORS: &[ErrorCode] = &[ErrorCode::StoreRefused, ErrorCode::Interrupted];
+pub const STORE_ERRORS: &[ErrorCode] = &[
+    ErrorCode::KeyspaceNotFound,
+    ErrorCode::QuotaExceeded,
+    ErrorCode::StoreRefused,
+    ErrorCode::Interrupted,
+    ErrorCode::OutOfSpace,
+];
 
 const PATH: &str = "/v1/idempotency/{scope}";
 const PARAMETERS: &[Parameter] = &[

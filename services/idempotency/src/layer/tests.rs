@@ -1,6 +1,6 @@
 //! Requests to a service behind the layer.
 
-use super::{IdempotencyLayer, Idempotent, key_of};
+use super::{IdempotencyLayer, Idempotent, KEPT_LEN_MAX_BYTES, key_of};
 use crate::{Attempt, Keys};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Either, Full};
@@ -45,6 +45,9 @@ impl Service<Request<Body>> for Payments {
             if request.uri().path() == "/busy" {
                 *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             }
+            if request.uri().path() == "/long" {
+                *response.body_mut() = Full::new(vec![b'x'; KEPT_LEN_MAX_BYTES + 1].into());
+            }
             Ok(response)
         })
     }
@@ -69,8 +72,8 @@ async fn send(service: &Tested, path: &str, caller: &str, key: &str, body: &str)
     }
     let response = service.clone().call(request).await.expect("it never fails");
     let is_repeated = response.headers().contains_key("idempotent-replayed");
-    assert!(!is_repeated || response.headers()["location"] == "/payments/1");
     let status = response.status().as_u16();
+    assert!(!is_repeated || status == 410 || response.headers()["location"] == "/payments/1");
     let body = response.into_body().collect().await.expect("a whole body").to_bytes();
     (status, String::from_utf8(body.to_vec()).expect("text"), is_repeated)
 }
@@ -131,4 +134,32 @@ fn keys_come_with_and_without_quotes() {
     check("", None);
     check("\"\"", None);
     check(&"x".repeat(256), None);
+}
+
+#[tokio::test]
+async fn a_response_that_is_too_long_is_not_repeated_as_an_empty_one() {
+    let payments = Payments::default();
+    let service = service(&payments);
+    payments.may_respond.notify_one();
+    assert_eq!(send(&service, "/long", "ann", "k", "30").await.1.len(), KEPT_LEN_MAX_BYTES + 1);
+    let (status, body, _) = send(&service, "/long", "ann", "k", "30").await;
+    assert!(status == 410 && body.contains("with status 200"), "{status} {body}");
+}
+
+#[tokio::test]
+async fn a_repetition_with_a_new_token_neither_runs_nor_gets_the_response() {
+    let payments = Payments::default();
+    let service = service(&payments).layer.with_changing_callers().layer(payments.clone());
+    let check = async |path, token, body, expect: (u16, u32)| {
+        payments.may_respond.notify_one();
+        let (status, ..) = send(&service, path, token, "k", body).await;
+        assert_eq!((status, payments.charged.load(Ordering::Relaxed)), expect, "{path} {token} {body}");
+    };
+    // Nothing was done, so the next token may try again.
+    check("/busy", "first", "30", (503, 1)).await;
+    check("/busy", "second", "30", (503, 2)).await;
+    check("/", "first", "30", (200, 3)).await;
+    check("/", "second", "30", (422, 3)).await;
+    check("/", "first", "30", (200, 3)).await;
+    check("/", "of another caller", "40", (200, 4)).await;
 }
