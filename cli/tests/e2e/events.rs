@@ -28,7 +28,7 @@ fn start_cluster() -> Cluster {
     for line in [
         "role add shop",
         "role grant shop readwrite --keyspace redis --prefix shop:",
-        "role grant shop readwrite --keyspace redis --prefix consumer:shop:",
+        "role grant shop readwrite --keyspace redis --prefix quorate:consumer:shop:",
         &format!("user add shop:{PASSWORD} --role shop"),
     ] {
         cluster.run(line);

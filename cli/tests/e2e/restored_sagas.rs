@@ -3,7 +3,6 @@
 use crate::cluster::{Cluster, steady};
 use crate::process::{run, wait_until};
 use crate::web::Web;
-use quorate_processes::Launcher;
 
 const APPROVAL: &str = "[saga]\nname = 'approval'\n[[step]]\nname = 'approve'\nkind = 'wait'\nsignal = true";
 
@@ -16,8 +15,8 @@ fn restored_sagas_wait_for_an_operator() {
     old.run("saga start approval {} --id a1");
     old.run(&format!("snapshot save --all {backup}"));
 
-    let launcher = Launcher::new(env!("CARGO_BIN_EXE_quorate")).nodes(1);
-    let mut new = Cluster::prepare(&launcher.flags(&["--cluster-token", "restored"]));
+    // With the old token and names, the cluster even has the same id.
+    let mut new = Cluster::prepare(&steady().nodes(1));
     let data = new[0].data.display().to_string();
     let members = format!("n1={}", new[0].addresses.peer);
     let restored = run(&[
@@ -25,7 +24,7 @@ fn restored_sagas_wait_for_an_operator() {
         "restore",
         &backup,
         "--cluster-token",
-        "restored",
+        "e2e",
         "--data",
         &data,
         "--cluster",

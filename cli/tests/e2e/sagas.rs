@@ -43,9 +43,10 @@ fn start_cluster(dir: &Path, service: &str, collector: &str) -> Cluster {
     let ca = cluster.ca_file();
     let file = dir.join("credentials.toml");
     let credentials = format!(
-        "['{service}']\nsecrets.token = 'open-sesame'\nsigning_key = '{SIGNING_KEY}'\ncacert = 'trusted.pem'\n\
+        "['{service}']\ndefinitions = ['order']\n\
+         secrets.token = 'open-sesame'\nsigning_key = '{SIGNING_KEY}'\ncacert = 'trusted.pem'\n\
          cert = 'services/client.pem'\nkey = 'services/client-key.pem'\n\
-         ['{redis}']\ncacert = {ca:?}\nuser = 'shop'\npassword = 'p@ss'"
+         ['{redis}']\nkeyspace = 'default'\ncacert = {ca:?}\nuser = 'shop'\npassword = 'p@ss'"
     );
     write(&file, credentials).unwrap();
     let hosts = format!("{service},{redis}");
@@ -58,7 +59,7 @@ fn start_cluster(dir: &Path, service: &str, collector: &str) -> Cluster {
     for line in [
         "role add shop",
         "role grant shop readwrite --keyspace redis --prefix shop:",
-        "role grant shop readwrite --keyspace redis --prefix consumer:shop:",
+        "role grant shop readwrite --keyspace redis --prefix quorate:consumer:shop:",
         "role grant shop write --prefix sagas/rights/start/order",
         "role grant shop read --prefix sagas/rights/read/order",
         "user add shop:p@ss --role shop",
@@ -188,7 +189,8 @@ fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     let mut cluster = Cluster::prepare(&secured());
     let ca = cluster.ca_file();
     let file = dir.path().join("credentials.toml");
-    write(&file, format!("['*']\ncacert = {ca:?}\nuser = 'shop'\npassword = 'pw'")).unwrap();
+    write(&file, format!("['*']\nkeyspace = 'default'\ncacert = {ca:?}\nuser = 'shop'\npassword = 'pw'"))
+        .unwrap();
     cluster[0].flag("--saga-credentials", file).start();
     cluster.run("user add shop:pw --role root");
     let client =
@@ -226,12 +228,14 @@ fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
 
     // One reply lacks a field, and one is trimmed at once.
     command("XADD orders * saga-id t1 payload {}");
-    wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total 1\n");
+    wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total{keyspace=\"default\"} 1\n");
     command("XADD orders MAXLEN 0 * saga-id t1 payload {}");
-    wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total 2\n");
+    wait_for("GET /metrics", "\nquorate_sagas_lost_replies_total{keyspace=\"default\"} 2\n");
     wait_for("GET /v1/health", "saga-replies-lost");
 
     command("SET orders text");
     wait_for("GET /v1/health", "saga-replies-unreadable");
-    assert!(!send("GET /metrics", "").contains("\nquorate_sagas_failed_reads_total 0\n"));
+    assert!(
+        !send("GET /metrics", "").contains("\nquorate_sagas_failed_reads_total{keyspace=\"default\"} 0\n")
+    );
 }

@@ -266,9 +266,19 @@ pub fn may(server: &Server, headers: &HeaderMap, extensions: &Extensions, needs:
 
 /// The name of the user who sends an HTTP request, if access control is enabled.
 pub fn user(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> Option<String> {
+    Some(http_caller(server, headers, extensions)??.name)
+}
+
+/// `None` if the token is invalid. Otherwise the caller, if access control is enabled and the request names one.
+#[expect(clippy::option_option, reason = "the reason for an invalid token does not matter")]
+pub(crate) fn http_caller(
+    server: &Server,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Option<Option<Caller>> {
     let view = server.default_keyspace().keyspace.local_view();
     let certificate = extensions.get().and_then(|PeerIdentity(name)| name.as_deref());
-    identify(server, certificate, token(headers), view.auth()).ok()?.map(|caller| caller.name)
+    identify(server, certificate, token(headers), view.auth()).ok()
 }
 
 /// The user of the token or certificate, if access control is enabled.

@@ -5,7 +5,7 @@
 //! keyspace first, and saves its response there afterwards. If its node dies in between, nobody knows how far it came,
 //! and a repetition gets this as an error. **Invariant.** While a key is kept, at most one of its requests writes.
 
-use crate::sagas::NodeRecordStore;
+use crate::record_store::NodeRecordStore;
 use crate::session;
 use http::{HeaderValue, header};
 use quorate_driver::Handle;
@@ -72,7 +72,7 @@ impl Usage {
 impl CommandKeys {
     pub fn new(handle: &Handle) -> CommandKeys {
         CommandKeys {
-            keys: Keys::new(Arc::new(NodeRecordStore::new(handle))).with_prefix(RECORDS),
+            keys: Keys::new(Arc::new(NodeRecordStore::new(handle.default_keyspace()))).with_prefix(RECORDS),
             running: Arc::new(Semaphore::new(RUNNING_MAX)),
             usage: Mutex::new(Usage { since: Instant::now(), len_bytes: BTreeMap::new() }),
         }

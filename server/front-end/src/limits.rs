@@ -1,14 +1,16 @@
-//! Rate limits for requests of other services. The leader of the Redis keyspace counts them with `CL.THROTTLE`.
+//! Rate limits for requests of other services. The rules are etcd keys. The leader of the client's Redis keyspace counts
+//! with `CL.THROTTLE`, in keys that it neither flushes nor evicts.
 
 use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::redis::RedisSession;
+use crate::server::Server;
+use quorate_driver::Keyspace;
 use quorate_http::parsed_document_len_bytes;
-use quorate_kv::{KeyRange, RangeRequest, View};
-use quorate_limits::driver::{Counter, KEYS, Limits, Uncounted, Verdict, counter_key};
-use quorate_limits::{Count, Demand, Entry, Limit, Rules};
-use quorate_redis_data::Command;
+use quorate_kv::{KeyRange, RangeRequest};
+use quorate_limits::driver::{Counter, KEYS, Limits, Uncounted, Verdict};
+use quorate_limits::{Count, Demand, Limit, Rules};
 use quorate_redis_server::{Memory, Session};
-use quorate_resp::Reply;
+use quorate_resp::{Reply, SERVICE_KEY_PREFIX};
 use quorate_types::{Bytes, Lock, Revision};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,9 +22,9 @@ const REFUSALS: [&str; 4] = ["ERR", "NOPERM", "NOAUTH", "WRONGTYPE"];
 const KEPT_LEN_MAX_BYTES: usize = 16 << 20;
 const DOMAIN_LEN_BYTES: usize = 1 << 10;
 
-/// The state of a node: rules that it has read, and borrowed tokens.
-#[derive(Default)]
+/// The state of a node for the limits of one keyspace: rules that it has read, and borrowed tokens.
 pub struct NodeLimits {
+    keyspace: Keyspace,
     /// By domain.
     rules: Mutex<BTreeMap<String, Parsed>>,
     limits: Limits,
@@ -46,23 +48,14 @@ fn parse(text: &[u8]) -> Result<Rules, String> {
     Rules::parse(str::from_utf8(text).map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
-/// Checks whether the user may change the counter for `entries`. This comes first, so that a refusal does not reveal
-/// which rules exist.
-///
-/// # Errors
-/// The text of the refusal.
-pub fn permit(session: &RedisSession, domain: &str, entries: &[Entry]) -> Result<(), Bytes> {
-    let count = vec![Bytes::from_static(b"incr"), counter_key(domain, entries).into()];
-    let count = Command::parse(count, 0).expect("the command exists");
-    match session.permit(&count).map_err(|refusal| refusal.reply()) {
-        Err(Reply::Error(text)) => Err(text),
-        _ => Ok(()),
-    }
-}
-
 impl NodeLimits {
+    pub(crate) fn new(keyspace: Keyspace) -> NodeLimits {
+        NodeLimits { keyspace, rules: Mutex::default(), limits: Limits::default() }
+    }
+
     /// The rules of a domain, as this node knows them.
-    pub fn rules(&self, view: &View, domain: &str) -> Option<Arc<Rules>> {
+    pub fn rules(&self, domain: &str) -> Option<Arc<Rules>> {
+        let view = self.keyspace.local_view();
         let range = KeyRange::one(Bytes::from(format!("{KEYS}{domain}")));
         let found = view.range(&RangeRequest { range, ..RangeRequest::default() }).ok()?.kvs.pop();
         let mut rules = self.rules.hold();
@@ -85,18 +78,21 @@ impl NodeLimits {
         parsed
     }
 
-    /// Counts a request, if a limit applies to it.
+    /// Counts a request under the limits that apply to its demands, or under none. The caller has checked that the
+    /// client may write their [keys](quorate_limits::driver::counter_key).
     pub async fn check(
         &self,
-        session: &mut RedisSession,
-        memory: &Memory,
-        view: &View,
+        server: &Server,
+        mut session: RedisSession,
         domain: &str,
         rules: &Rules,
-        demand: &Demand,
-    ) -> Result<Option<Verdict>, Uncounted> {
-        let nodes = u32::try_from(view.members().present.len()).unwrap_or(u32::MAX);
-        self.limits.check(&mut Leader { session, memory }, domain, rules, demand, nodes).await
+        demands: &[Demand],
+    ) -> Result<Vec<Option<Verdict>>, Uncounted> {
+        let members = server.default_keyspace().keyspace.local_view().members().present.len();
+        let nodes = u32::try_from(members).unwrap_or(u32::MAX);
+        let memory = &server.options.memory;
+        let mut leader = Leader { session: &mut session, memory, keyspace: self.keyspace.name() };
+        self.limits.check_all(&mut leader, domain, rules, demands, nodes).await
     }
 }
 
@@ -104,17 +100,26 @@ impl NodeLimits {
 struct Leader<'a> {
     session: &'a mut RedisSession,
     memory: &'a Memory,
+    /// The keyspace with the rules. Teams can share a Redis keyspace, and still have their own counters.
+    keyspace: &'a str,
 }
 
 impl Counter for Leader<'_> {
     async fn count(&mut self, key: &str, limit: &Limit, tokens: u32) -> Result<Count, Uncounted> {
         let period_s = limit.unit.duration().as_secs();
         let numbers = [limit.burst() - 1, limit.requests_per_unit].map(u64::from);
-        let mut args = vec![Bytes::from_static(b"cl.throttle"), Bytes::copy_from_slice(key.as_bytes())];
+        let key = format!("{SERVICE_KEY_PREFIX}{}:{key}", self.keyspace);
+        let mut args = vec![Bytes::from_static(b"cl.throttle"), key.into()];
         // The command counts in nanoseconds.
         let numbers = [numbers[0], numbers[1].min(period_s * 1_000_000_000), period_s, tokens.into()];
         args.extend(numbers.map(|number| number.to_string().into()));
-        let numbers = match self.session.run(self.memory, args, 0).await {
+        let database = self.session.first_database();
+        if self.session.is_tenant() && !self.session.has_database(database) {
+            let reason =
+                "ERR rate limits are counted in a home keyspace with Redis data, and this user has none";
+            return Err(Uncounted { reason: reason.to_owned(), is_unavailable: false });
+        }
+        let numbers = match self.session.run(self.memory, args, database).await {
             Reply::Array(numbers) => numbers,
             Reply::Error(text) => {
                 let reason = String::from_utf8_lossy(&text).into_owned();

@@ -1,26 +1,41 @@
-//! The node's own store as the record store of sagas. Their records are ordinary keys of the default keyspace.
+//! The sagas of a node: one driver for the default keyspace, and one for each home keyspace that has any.
+//!
+//! Each driver has its own thread, breakers and limits, so the sagas of one team do not wait for those of another.
+//!
+//! **Invariant.** No other keyspace has a driver. So the sagas in a copy or a restored keyspace call nobody.
 
-use crate::error;
-use quorate_driver::{Freshness, Handle, Keyspace, RequestOptions, counted_if, without_client};
-use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, Envelope, KeyRange, KeyValue,
-    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, Refusal, TxnRequest,
-};
-use quorate_node::declaration::DEFAULT_KEYSPACE;
-use quorate_record_store::{
-    self as record_store, Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write,
-};
-use quorate_saga::driver::{HostPattern, Options};
-use quorate_types::{BoxFuture, Bytes, LeaseId, RequestFailure, Revision};
-use std::io;
+use crate::record_store::NodeRecordStore;
+use quorate_driver::{Handle, Keyspace};
+use quorate_kv::{KeyRange, RangeRequest};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
+use quorate_saga::driver::{HostPattern, Options, Sagas as Driver, Team};
+use quorate_types::{GroupId, Lock};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
+use std::{io, thread};
 
-/// The sagas of a node.
-pub type Sagas = quorate_saga::driver::Sagas;
+pub use quorate_saga::driver::Counters as SagaCounters;
 
-/// Starts the thread that drives a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
+/// How often the node looks for homes with sagas that other nodes have started.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// In the data directory. Other keyspaces than the default one add their names.
+const CRASH_FILE: &str = "saga-crashes";
+
+/// The sagas of a node. Clones share everything. When the last one is dropped, the node stops driving.
+#[derive(Clone)]
+pub struct Sagas(Arc<Drivers>);
+
+struct Drivers {
+    handle: Handle,
+    hosts: Vec<HostPattern>,
+    credentials: Option<PathBuf>,
+    /// By the name of their keyspace. After a swap, that has another id.
+    by_keyspace: Mutex<BTreeMap<String, (GroupId, Driver)>>,
+}
+
+/// Starts to drive a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
 ///
 /// # Errors
 /// If that file is invalid, or the operating system has no more threads or files.
@@ -29,197 +44,97 @@ pub fn start_sagas(
     hosts: Vec<HostPattern>,
     credentials: Option<PathBuf>,
 ) -> io::Result<Sagas> {
-    let dir = handle.data_dir().map(PathBuf::from);
-    let tracer = handle.tracer().cloned();
-    let cluster = Some(format!("{:016x}", handle.cluster_id().0));
-    Sagas::start(
-        handle.name().to_owned(),
-        Arc::new(NodeRecordStore::new(handle)),
-        Options { hosts, credentials, dir, tracer, cluster },
-    )
+    let drivers =
+        Arc::new(Drivers { handle: handle.clone(), hosts, credentials, by_keyspace: Mutex::default() });
+    drivers.get_or_start(&handle.default_keyspace())?;
+    let searched = Arc::downgrade(&drivers);
+    thread::Builder::new().name("saga-homes".to_owned()).spawn(move || follow_homes(&searched))?;
+    Ok(Sagas(drivers))
 }
 
-/// The same limit as that of clients by default.
-const COMMIT_LEN_MAX_BYTES: usize = 3 << 19;
-/// The maximum size of the entries of a scan, unless there is only one.
-const PAGE_LEN_MAX_BYTES: u64 = 4 << 20;
-
-/// A record store in the default keyspace of this node. Its scans and leases do not count as load: an idle node needs
-/// them, too.
-pub struct NodeRecordStore {
-    keyspace: Keyspace,
-}
-
-impl NodeRecordStore {
-    pub fn new(handle: &Handle) -> NodeRecordStore {
-        let keyspace = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
-        NodeRecordStore { keyspace }
-    }
-
-    /// Executes a command for the node itself, which needs no permission.
-    async fn execute(&self, command: Command) -> Result<(Revision, Outcome), RecordStoreError> {
-        quorate_kv::validate(&command).map_err(refused)?;
-        let done = self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await;
-        let response = done.map_err(failure)?;
-        let outcome = response.outcome.map_err(refused)?;
-        Ok((response.revision, outcome))
-    }
-
-    async fn range(
-        &self,
-        mut request: RangeRequest,
-        freshness: record_store::Freshness,
-    ) -> Result<Vec<Entry>, RecordStoreError> {
-        let freshness = match freshness {
-            record_store::Freshness::Linearizable => Freshness::Linearizable,
-            record_store::Freshness::Local => Freshness::Local,
-        };
-        let view = self.keyspace.view(freshness, RequestOptions::default()).await.map_err(failure)?;
-        loop {
-            let response_len_bytes = if request.limit > 1 { PAGE_LEN_MAX_BYTES } else { u64::MAX };
-            match view.range_within(&request, Cost { response_len_bytes, ..Cost::ANY }) {
-                Ok(response) => return Ok(response.kvs.into_iter().filter_map(entry).collect()),
-                Err(ReadError::Refused(Refusal::NeedsLargerBudget)) => {
-                    request.limit = (request.limit / 8).max(1);
-                }
-                Err(error) => {
-                    return Err(RecordStoreError::Refused(error::read(&error).message().to_owned()));
-                }
+fn follow_homes(drivers: &Weak<Drivers>) {
+    loop {
+        thread::sleep(SEARCH_INTERVAL);
+        let Some(drivers) = drivers.upgrade() else { return };
+        let homes = drivers.homes();
+        let is_current = |name: &String, id| homes.iter().any(|home| home.name() == name && home.id() == id);
+        drivers.by_keyspace.hold().retain(|name, (id, _)| is_current(name, *id));
+        for home in homes.iter().filter(|home| has_sagas(home)) {
+            if let Err(error) = drivers.get_or_start(home) {
+                tracing::warn!(keyspace = home.name(), %error, "cannot drive the sagas of a keyspace yet");
             }
         }
     }
 }
 
-fn failure(failure: RequestFailure) -> RecordStoreError {
-    match failure.may_be_done() {
-        true => RecordStoreError::Unknown(failure.to_string()),
-        false => RecordStoreError::Unavailable(failure.to_string()),
+fn has_sagas(keyspace: &Keyspace) -> bool {
+    let range = KeyRange::one(quorate_saga::STORE);
+    let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
+    keyspace.local_view().range(&request).is_ok_and(|response| !response.kvs.is_empty())
+}
+
+impl Drivers {
+    /// The keyspaces that can have sagas.
+    fn homes(&self) -> Vec<Keyspace> {
+        let users = self.handle.default_keyspace().local_view();
+        let mut names = BTreeSet::from([DEFAULT_KEYSPACE]);
+        names.extend(users.auth().users().flat_map(|(_, user)| &user.homes).map(String::as_str));
+        let homes = names.into_iter().filter_map(|name| self.handle.keyspace(name));
+        homes.filter(|home| home.data() == Data::Keys).collect()
+    }
+
+    fn get(&self, keyspace: &Keyspace) -> Option<Driver> {
+        let drivers = self.by_keyspace.hold();
+        drivers.get(keyspace.name()).filter(|(id, _)| *id == keyspace.id()).map(|(_, driver)| driver.clone())
+    }
+
+    fn get_or_start(&self, keyspace: &Keyspace) -> io::Result<Driver> {
+        let name = keyspace.name();
+        let mut drivers = self.by_keyspace.hold();
+        if let Some((_, driver)) = drivers.get(name).filter(|(id, _)| *id == keyspace.id()) {
+            return Ok(driver.clone());
+        }
+        let users = self.handle.default_keyspace();
+        let has_users = Arc::new(move || users.local_view().auth().is_enabled());
+        let crash_file =
+            if name == DEFAULT_KEYSPACE { CRASH_FILE.to_owned() } else { format!("{CRASH_FILE}-{name}") };
+        let options = Options {
+            hosts: self.hosts.clone(),
+            credentials: self.credentials.clone(),
+            team: Some(Team { keyspace: name.to_owned(), has_users }),
+            crash_file: self.handle.data_dir().map(|dir| dir.join(crash_file)),
+            tracer: self.handle.tracer().cloned(),
+            store: Some(format!("{:016x}-{:x}", self.handle.cluster_id().0, keyspace.id().0)),
+        };
+        let record_store = Arc::new(NodeRecordStore::new(keyspace.clone()));
+        let driver = Driver::start(self.handle.name().to_owned(), record_store, options)?;
+        drivers.insert(name.to_owned(), (keyspace.id(), driver.clone()));
+        Ok(driver)
     }
 }
 
-fn refused(refusal: Refusal) -> RecordStoreError {
-    let text = error::refusal(refusal).message().to_owned();
-    match refusal {
-        // The next attempt has another lease, there can be space again, and replicas can be repaired.
-        Refusal::LeaseNotFound | Refusal::NoSpace | Refusal::Corrupt => RecordStoreError::Unavailable(text),
-        _ => RecordStoreError::Refused(text),
+impl Sagas {
+    /// The driver for a keyspace. `None` if that is neither the default keyspace nor the home of a user.
+    ///
+    /// # Errors
+    /// As [`start_sagas`].
+    pub fn of(&self, keyspace: &Keyspace) -> io::Result<Option<Driver>> {
+        if let Some(driver) = self.0.get(keyspace) {
+            return Ok(Some(driver));
+        }
+        let is_home = self.0.homes().iter().any(|home| home.id() == keyspace.id());
+        is_home.then(|| self.0.get_or_start(keyspace)).transpose()
+    }
+
+    /// The drivers that run, with the names of their keyspaces.
+    #[must_use]
+    pub fn all(&self) -> Vec<(String, Driver)> {
+        self.0.by_keyspace.hold().iter().map(|(name, (_, driver))| (name.clone(), driver.clone())).collect()
     }
 }
 
-fn entry(found: KeyValue) -> Option<Entry> {
-    let key = str::from_utf8(&found.key).ok()?.to_owned();
-    Some(Entry { key, value: found.value, revision: found.mod_revision.0 })
-}
-
-fn range_of(key: &str) -> KeyRange {
-    KeyRange::one(Bytes::copy_from_slice(key.as_bytes()))
-}
-
-fn compare(condition: &Condition) -> Compare {
-    Compare {
-        range: range_of(&condition.key),
-        result: CompareResult::Equal,
-        target: CompareTarget::Mod(condition.revision),
-    }
-}
-
-fn len_bytes(write: &Write) -> usize {
-    match write {
-        Write::Put { key, value, .. } => key.len() + value.len(),
-        Write::Delete { key } => key.len(),
-    }
-}
-
-fn operation(write: Write) -> Operation {
-    match write {
-        Write::Put { key, value, lease } => Operation::Put(PutRequest {
-            key: key.into(),
-            value,
-            lease: lease.map(LeaseId),
-            ..PutRequest::default()
-        }),
-        Write::Delete { key } => Operation::Delete(DeleteRequest { range: range_of(&key), prev_kv: false }),
-    }
-}
-
-/// The keys whose conditions do not hold, from the reads of a transaction that did not take effect.
-fn conflicts(conditions: &[Condition], responses: &[OperationResponse]) -> Vec<String> {
-    let has_changed = |(condition, response): &(&Condition, &OperationResponse)| {
-        let OperationResponse::Range(found) = response else { return true };
-        found.kvs.first().map_or(0, |found| found.mod_revision.0) != condition.revision
-    };
-    let changed = conditions.iter().zip(responses).filter(has_changed);
-    changed.map(|(condition, _)| condition.key.clone()).collect()
-}
-
-impl RecordStore for NodeRecordStore {
-    fn scan<'a>(
-        &'a self,
-        prefix: &'a str,
-        after: &'a str,
-        limit: usize,
-        freshness: record_store::Freshness,
-    ) -> BoxFuture<'a, Result<Vec<Entry>, RecordStoreError>> {
-        Box::pin(async move {
-            let mut range = KeyRange::prefix(prefix.as_bytes());
-            if !after.is_empty() {
-                range.key = [after.as_bytes(), &[0]].concat().into();
-            }
-            let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-            counted_if(false, self.range(RangeRequest { range, limit, ..RangeRequest::default() }, freshness))
-                .await
-        })
-    }
-
-    fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
-        Box::pin(async move {
-            let request = RangeRequest { range: range_of(key), ..RangeRequest::default() };
-            Ok(self.range(request, record_store::Freshness::Linearizable).await?.pop())
-        })
-    }
-
-    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
-        Box::pin(async move {
-            let Commit { conditions, writes } = commit;
-            if writes.iter().map(len_bytes).sum::<usize>() > COMMIT_LEN_MAX_BYTES {
-                return Err(refused(Refusal::TooLarge));
-            }
-            let read = |condition: &Condition| {
-                let range = range_of(&condition.key);
-                Operation::Range(RangeRequest { range, keys_only: true, ..RangeRequest::default() })
-            };
-            let request = TxnRequest {
-                compare: conditions.iter().map(compare).collect(),
-                success: writes.into_iter().map(operation).collect(),
-                failure: conditions.iter().map(read).collect(),
-            };
-            let (revision, outcome) = self.execute(Command::Txn(request)).await?;
-            let Outcome::Txn(response) = outcome else { unreachable!("a transaction has its own outcome") };
-            match response.succeeded {
-                true => Ok(Committed::At(revision.0)),
-                false => Ok(Committed::Conflict(conflicts(&conditions, &response.responses))),
-            }
-        })
-    }
-
-    fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
-        Box::pin(async move {
-            let random =
-                getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
-            let id = LeaseId(((random >> 1) as i64).max(1));
-            let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX);
-            without_client(self.execute(Command::LeaseGrant { id, ttl_s })).await?;
-            Ok(id.0)
-        })
-    }
-
-    fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
-        Box::pin(async move {
-            let (_, outcome) =
-                without_client(self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] })).await?;
-            Ok(
-                matches!(outcome, Outcome::LeaseRenewed { ttls_s } if ttls_s.first().copied().flatten().is_some()),
-            )
-        })
+impl std::fmt::Debug for Sagas {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sagas").finish_non_exhaustive()
     }
 }

@@ -12,9 +12,9 @@ use crate::limits::NodeLimits;
 use crate::options::ServerOptions;
 use crate::overviews::Overviews;
 use crate::passwords::{Claim, Passwords};
+use crate::record_store::NodeRecordStore;
 use crate::redis::RedisStore;
 use crate::renewals::Renewals;
-use crate::sagas::NodeRecordStore;
 use crate::slow_log::SlowLog;
 use crate::tls::PeerIdentity;
 use quorate_archive::driver::{Bucket, Settings};
@@ -70,9 +70,7 @@ pub struct Server {
     pub(crate) snapshots: Arc<Semaphore>,
     /// A permit for each call that may wait for its turn.
     pub waiting: Arc<Semaphore>,
-    pub idempotency: Arc<quorate_idempotency::Keys>,
     pub command_keys: Arc<CommandKeys>,
-    pub limits: Arc<NodeLimits>,
     pub overviews: Arc<Overviews>,
     /// The bucket that restores read, with its connections.
     pub bucket: Arc<Mutex<Option<OpenBucket>>>,
@@ -93,6 +91,8 @@ type Keyspaces = (u64, Arc<BTreeMap<String, Arc<Served>>>);
 pub struct Served {
     pub keyspace: Keyspace,
     pub leadership: Arc<Leadership>,
+    pub idempotency: quorate_idempotency::Keys,
+    pub limits: NodeLimits,
     pub(crate) renewals: Renewals,
     status: watch::Receiver<ShardStatus>,
     /// Whether this front end is raising an alarm.
@@ -138,7 +138,6 @@ impl Server {
         let client = clients.of(&PeerIdentity(None), address);
         let tokens = Arc::new(Tokens::new(&options.auth));
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
-        let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(&handle))));
         let command_keys = Arc::new(CommandKeys::new(&handle));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
         tasks.spawn(redis.clone().measure_for_caches(options.memory.clone()));
@@ -162,11 +161,9 @@ impl Server {
             passwords,
             snapshots,
             waiting,
-            idempotency,
             command_keys,
             overviews: Arc::default(),
             bucket: Arc::default(),
-            limits: Arc::default(),
             redis,
             default,
             keyspaces: Arc::new(Mutex::new((0, Arc::new(keyspaces)))),
@@ -271,7 +268,18 @@ impl Served {
         let following = leadership.clone();
         let seen = status.clone();
         let observer = tokio::spawn(async move { following.follow(seen, &timing).await }).abort_handle();
-        Served { keyspace, leadership, renewals, status, is_raising: AtomicBool::new(false), observer }
+        let idempotency = quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(keyspace.clone())));
+        let limits = NodeLimits::new(keyspace.clone());
+        Served {
+            keyspace,
+            leadership,
+            idempotency,
+            limits,
+            renewals,
+            status,
+            is_raising: AtomicBool::new(false),
+            observer,
+        }
     }
 
     /// Raises an alarm and waits until it is active, unless another call is doing this. If it fails, the next rejected

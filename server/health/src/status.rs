@@ -50,7 +50,7 @@ pub struct NodeStatus {
     pub memory: MemoryStatus,
     pub connections: ConnectionStatus,
     pub certificates: Vec<CertificateStatus>,
-    pub sagas: SagaStatus,
+    pub sagas: Vec<SagaStatus>,
     /// When it last sent a backup, since its start.
     pub last_backup_unix_s: Option<u64>,
     /// `None` without a continuous backup.
@@ -376,10 +376,11 @@ pub struct CertificateStatus {
     pub expires_unix_s: u64,
 }
 
-/// The sagas that this node drives.
+/// The sagas of a keyspace that this node drives.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SagaStatus {
+    pub keyspace: String,
     pub driven: u64,
     /// Their current call has been failing or waiting for several seconds.
     pub late: u64,

@@ -34,6 +34,8 @@ const ROW = 24;
 const COUNTERS_MAX = 100;
 /** The longest wait between two updates, also after a timeout. */
 const REFRESH_MAX_MS = 30_000;
+/** The keys of the counters of rate limits begin with this. */
+const COUNTERS = "quorate:default:limits/";
 /** How many sagas continue per second, if all with one cause are called again. */
 const RETRIES = 100;
 const UNITS = /** @type {Record<string, number>} */ ({ second: 1, minute: 60, hour: 3600, day: 86400 });
@@ -222,7 +224,7 @@ async function findCounters(keyspace) {
   /** @type {string[]} */
   const keys = [];
   for (let pages = 0, cursor = "0"; pages < 50 && keys.length < COUNTERS_MAX; pages++) {
-    const [[next, found]] = await redis(keyspace, ["SCAN", cursor, "MATCH", "limits/*", "COUNT", 1000]);
+    const [[next, found]] = await redis(keyspace, ["SCAN", cursor, "MATCH", `${COUNTERS}*`, "COUNT", 1000]);
     keys.push(...found.filter((/** @type {unknown} */ key) => typeof key === "string"));
     if (next === "0") return [keys, true];
     cursor = next;
@@ -247,14 +249,14 @@ async function showLimits(keyspace) {
     ["CL.THROTTLE", key, (limit.burst ?? limit.requests_per_unit) - 1, limit.requests_per_unit, UNITS[limit.unit], 0])) : [];
   const rows = counters.map(({ key, limit }, at) => {
     const [, , left, , reset] = states[at];
-    const shown = row(key.slice("limits/".length), `${count(limit.requests_per_unit)} per ${limit.unit}`, "", count(left), `${count(reset)} s`);
+    const shown = row(key.slice(COUNTERS.length), `${count(limit.requests_per_unit)} per ${limit.unit}`, "", count(left), `${count(reset)} s`);
     const state = html("td", html("span", left ? "admits" : limit.shadow_mode ? "over the limit, but admits" : "refuses"));
     state.className = `state ${left ? "good" : "warning"}`;
     shown.children[2].replaceWith(state);
     return shown;
   });
   const names = [...domains.keys()].join(", ");
-  const none = isAll ? "No request was counted recently." : "There are too many keys to find the counters here. Search for limits/ on the page Data.";
+  const none = isAll ? "No request was counted recently." : "There are too many keys to find the counters here. Search for quorate: on the page Data.";
   fill("limits", rows, 5, names ? `${none} There are rules for ${names}.` : "There are no rules.");
 }
 

@@ -3,13 +3,12 @@
 
 use http::StatusCode;
 use http::request::Parts;
-use quorate_front_end::admission;
 use quorate_front_end::error;
 use quorate_front_end::etcd::queue;
-use quorate_front_end::extract::{Authenticated, Page};
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::home::Home;
 use quorate_front_end::http_request::CAPACITY_TIMEOUT;
 use quorate_front_end::large_requests::MemoryWaiter;
-use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
@@ -25,17 +24,17 @@ const LIST_LEN_BYTES: u64 = 24 * queue::LISTED_LEN_MAX_BYTES as u64;
 const NO_LOCKS: &[u8] = b"idempotency/";
 
 /// The locks whose keys the client may read. The first client of each one holds it.
-pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) -> Page {
+pub(super) async fn locks(Node(server): Node, parts: Parts) -> Result<Page, Page> {
+    let home = Home::enter(server.clone(), &parts).await?;
     let memory_waiter = MemoryWaiter { server: &server, timeout: CAPACITY_TIMEOUT };
-    let server = server.clone();
-    Page(match memory_waiter.on_thread(LIST_LEN_BYTES, move || list(&server, &parts)).await {
+    Ok(Page(match memory_waiter.on_thread(LIST_LEN_BYTES, move || list(&home)).await {
         Ok((page, _)) => page,
         Err(status) => json_error(ErrorCode::Overloaded, status.message()),
-    })
+    }))
 }
 
-fn list(server: &Server, request: &Parts) -> Response {
-    let keyspace = &server.default_keyspace().keyspace;
+fn list(home: &Home) -> Response {
+    let keyspace = &home.served.keyspace;
     let view = keyspace.local_view();
     let now_ns = keyspace.log_time_ns();
     let queues = match queue::all(&view) {
@@ -44,7 +43,7 @@ fn list(server: &Server, request: &Parts) -> Response {
     };
     let may_read = |name: &[u8]| {
         let range = KeyRange::prefix(&[name, b"/"].concat());
-        admission::may(server, &request.headers, &request.extensions, &[Need::Read(&range)])
+        home.may(&[Need::Read(&range)])
     };
     let client = |client: &KeyValue| {
         let lease = client.lease.and_then(|id| view.lease(id, false, now_ns).ok().flatten());

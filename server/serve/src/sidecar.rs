@@ -120,7 +120,7 @@ impl Args {
         let traces = self.traces.start()?;
         let hosts = self.saga_hosts.clone();
         let credentials = self.saga_credentials.clone();
-        let options = Options { hosts, credentials, dir: None, tracer: traces.tracer(&name)?, cluster: None };
+        let options = Options { hosts, credentials, tracer: traces.tracer(&name)?, ..Options::default() };
         let sagas = Sagas::start(name, record_store.clone(), options);
         let blocks = Arc::new(Blocks {
             sagas: sagas.map_err(serving::no_sagas)?,

@@ -79,6 +79,14 @@ impl Loans {
         Decision::RequestTokens { tokens: limit.block() }
     }
 
+    /// Whether [`Loans::decide`] would admit a request. `None` if it would need the leader.
+    #[must_use]
+    pub fn preview(&self, now: Time, key: &str, hits: u32) -> Option<bool> {
+        let loan = self.loans.get(key)?;
+        let has_tokens = loan.until > now && loan.tokens >= hits.max(1);
+        (has_tokens || loan.refused_until > now).then_some(has_tokens)
+    }
+
     /// The state for this key, unless there are too many.
     fn loan(&mut self, now: Time, key: &str) -> Option<&mut Loan> {
         if !self.loans.contains_key(key) {

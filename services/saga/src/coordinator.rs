@@ -55,6 +55,8 @@ const QUEUED_MAX: usize = 128;
 pub struct Coordinator {
     node: String,
     epoch: i64,
+    /// See [`Coordinator::set_store`].
+    store: String,
     definitions: Versions,
     sagas: BTreeMap<String, ActiveSaga>,
     wake_ups: BTreeSet<(Time, String)>,
@@ -75,6 +77,7 @@ impl Coordinator {
         Coordinator {
             node,
             epoch,
+            store: String::new(),
             definitions: Versions::default(),
             sagas: BTreeMap::new(),
             wake_ups: BTreeSet::new(),
@@ -91,6 +94,11 @@ impl Coordinator {
     /// Sets the recorder that saves the id of the current saga, in case this node crashes.
     pub(crate) fn set_recorder(&mut self, recorder: Arc<dyn SagaRecorder>) {
         self.focus = CurrentSaga::new(recorder);
+    }
+
+    /// Names the store of the records. A saga that ran in another one is parked before any call.
+    pub(crate) fn set_store(&mut self, store: String) {
+        self.store = store;
     }
 
     /// Whether it drives no saga.
@@ -134,9 +142,15 @@ impl Coordinator {
         self.definitions.all().map(Definition::retention).collect()
     }
 
-    /// The topics and streams with replies, for all definitions.
-    pub(crate) fn replies(&self) -> BTreeSet<String> {
-        self.definitions.all().flat_map(Definition::replies).cloned().collect()
+    /// The topics and streams with replies, each with the names of the definitions that use it.
+    pub(crate) fn replies(&self) -> BTreeMap<String, BTreeSet<String>> {
+        let mut replies: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for definition in self.definitions.all() {
+            for url in definition.replies() {
+                replies.entry(url.clone()).or_default().insert(definition.name().to_owned());
+            }
+        }
+        replies
     }
 
     /// When to call [`Coordinator::step`] at the latest.
@@ -213,7 +227,9 @@ impl Coordinator {
             _ if !is_valid_id(&id) => Refusal::InvalidId,
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
             Some(stored) => {
-                let saga = Saga::new(id.clone(), &stored.definition, stored.version, input, self.driver(now));
+                let mut saga =
+                    Saga::new(id.clone(), &stored.definition, stored.version, input, self.driver(now));
+                saga.store.clone_from(&self.store);
                 let begun = ActiveSaga::begin(saga.with_origin(origin), stored, request);
                 match begun.and_then(|live| self.memory.add(live, &mut self.sagas, true)) {
                     Ok(()) => return self.save(now, &id, out),
@@ -297,6 +313,11 @@ impl Coordinator {
         let mut live = ActiveSaga::new(saga, revision, definition);
         if is_lost || live.saga.driver().is_none_or(|driver| driver.epoch != self.epoch) {
             live.saga.take_over(self.driver(now));
+        }
+        if live.saga.store != self.store {
+            let reason = live.saga.on_restored(&self.store);
+            live.saga.add_note(unix_ms(now), reason.clone());
+            live.saga.park(reason);
         }
         live
     }

@@ -1,5 +1,6 @@
 //! Definitions of sagas. They are data, and checked before any saga uses them.
 
+mod conditions;
 mod requests;
 mod waits;
 
@@ -9,6 +10,7 @@ pub use waits::Seconds;
 
 use crate::json::Json;
 use crate::template::{self, SECRET, Unclosed};
+use conditions::Pattern;
 use quorate_idempotency::Operation;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -112,6 +114,12 @@ pub struct Step {
     pub name: String,
     #[serde(default)]
     pub kind: Kind,
+    /// The step is skipped unless the input and the earlier results match this.
+    #[serde(default, skip_serializing_if = "Pattern::is_empty")]
+    pub when: Pattern,
+    /// The step is skipped if they match this.
+    #[serde(default, skip_serializing_if = "Pattern::is_empty")]
+    pub unless: Pattern,
     /// Gets a request, or an event. Empty if the step only waits.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub call: String,
@@ -221,6 +229,15 @@ pub enum StepProblem {
     Unclosed,
     #[error("{{{0}}} is neither the input nor an earlier step")]
     UnknownPlaceholder(String),
+    #[error(
+        "it uses the result of {0:?}, which can be skipped: give both steps the same `when` and `unless`"
+    )]
+    MayBeSkipped(String),
+    #[error(
+        "`when` and `unless` compare paths with a text, a number, a boolean or a list of these, as in \
+         {{ check.risk = \"high\" }}"
+    )]
+    Condition,
     #[error("`timeout_ms` must be from 1 to {TIMEOUT_MAX_MS}")]
     Timeout,
     #[error(
@@ -291,7 +308,8 @@ impl Definition {
     /// The first placeholder without a value, and the step that needs it.
     pub(crate) fn check_value(&self, first: usize, root: &str, value: &Json) -> Result<(), String> {
         let scope = template::SingleRoot { root, value };
-        self.steps[first..].iter().try_for_each(|step| {
+        let may_run = |step: &&Step| !step.is_skipped(&scope, &|name| name == root);
+        self.steps[first..].iter().filter(may_run).try_for_each(|step| {
             let urls = std::iter::once(&step.call).chain(&step.undo);
             let mut urls = urls.filter(|url| url.contains('{'));
             let checked = urls.try_for_each(|url| template::url(url, &scope).map(drop));
@@ -315,8 +333,9 @@ impl Definition {
     /// be short, and there is no deadline. From the pivot on, a saga cannot be canceled anyway.
     pub(crate) fn can_run_ahead(&self, at: usize) -> bool {
         let is_short = |step: &Step| step.timeout_ms <= TIMEOUT_DEFAULT_MS;
-        // Another node must know since when a step has waited, and which ones were called at the same time.
-        if self.steps.iter().any(|step| step.waits() || step.parallel) {
+        // Another node must know since when a step has waited, and which ones were called at the same time, or
+        // not at all.
+        if self.steps.iter().any(|step| step.waits() || step.parallel || step.has_condition()) {
             return false;
         }
         at >= self.pivot() || (self.deadline().is_none() && self.steps[..self.pivot()].iter().all(is_short))
@@ -402,20 +421,33 @@ impl Definition {
         }
         // The results of steps that run at the same time are unknown.
         let earlier = &self.steps[..self.first_of_group(position)];
+        let is_earlier = |name: &str| earlier.iter().any(|other| other.name == name);
+        step.check_condition(|path| template::root_of(path) == INPUT || is_earlier(template::root_of(path)))?;
         let known = |path: &str| {
             let root = template::root_of(path);
-            root == INPUT || earlier.iter().any(|other| other.name == root) || self.is_saga_id(path)
+            let has_result = earlier.iter().any(|other| other.name == root && other.runs_with(step));
+            root == INPUT || has_result || self.is_saga_id(path)
         };
-        step.check_requests(known)?;
-        check_paths(step.time_path().as_slice(), known)?;
-        check_paths(&template::paths(&step.call)?, known)?;
-        let body = step.body.as_ref().map(template::paths_of_value).transpose()?;
-        check_paths(&body.unwrap_or_default(), known)?;
-        step.check_undo(|path| known(path) || template::root_of(path) == step.name)
+        match step.check_placeholders(known) {
+            Err(StepProblem::UnknownPlaceholder(name)) if is_earlier(&name) => {
+                Err(StepProblem::MayBeSkipped(name))
+            }
+            checked => checked,
+        }
     }
 }
 
 impl Step {
+    /// `known` says whether a placeholder has a value when the step starts.
+    fn check_placeholders(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
+        self.check_requests(&known)?;
+        check_paths(self.time_path().as_slice(), &known)?;
+        check_paths(&template::paths(&self.call)?, &known)?;
+        let body = self.body.as_ref().map(template::paths_of_value).transpose()?;
+        check_paths(&body.unwrap_or_default(), &known)?;
+        self.check_undo(|path| known(path) || template::root_of(path) == self.name)
+    }
+
     /// `known` says whether a placeholder has a value when the step is done.
     fn check_undo(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
         let has_body = self.undo.is_some() && !matches!(self.undo_method, Some(Method::Get | Method::Delete));
@@ -558,5 +590,20 @@ mod tests {
         assert_eq!(Definition::parse(lock), Err(DefinitionError::StepCount(0)));
         let lock = lock.replace("[]", r#"[{"name": "b", "kind": "pivot", "call": "http://c"}]"#);
         assert_eq!(Definition::parse(&lock), Err(DefinitionError::Lock("{b.id}".to_owned())));
+    }
+
+    #[test]
+    fn no_request_needs_a_step_that_can_be_skipped() {
+        let risky = "kind = 'read-only'\nwhen = { input.risk = ['high'] }";
+        let check = |rest: &str, expect| {
+            assert_eq!(problem(&(step("a", risky) + &step("b", rest))), expect, "{rest}")
+        };
+        check(&format!("{risky}\nbody = '{{a.id}}'"), None);
+        check("kind = 'pivot'\nunless = { 'a.refused' = true }", None);
+        check("kind = 'pivot'\nbody = '{a.id}'", Some(StepProblem::MayBeSkipped("a".to_owned())));
+        check("kind = 'pivot'\nwhen = { b.id = 1 }", Some(StepProblem::UnknownPlaceholder("b".to_owned())));
+        for pattern in ["a.id = []", "a = {}", "a.id = [[1]]", "'{a.id}' = 1"] {
+            check(&format!("kind = 'pivot'\nwhen = {{ {pattern} }}"), Some(StepProblem::Condition));
+        }
     }
 }

@@ -11,10 +11,11 @@
 //! sagas/instances/order/7         the events about the order 7; deleted a month after the last one
 //! sagas/drivers/n1                a node that drives sagas; deleted when it stops renewing its lease
 //! sagas/positions/URL/PARTITION   how far the replies in a topic or stream are read
-//! sagas/cluster                   the cluster in which the sagas ran; another one pauses them
+//! sagas/store                     the cluster and the keyspace in which the sagas ran; others pause them
 //! ```
 
-pub(crate) const CLUSTER: &str = "sagas/cluster";
+/// It exists once a saga has been started.
+pub const STORE: &str = "sagas/store";
 pub const DEFINITIONS: &str = "sagas/definitions/";
 pub const RUNNING: &str = "sagas/running/";
 pub const ENDED: &str = "sagas/ended/";

@@ -43,8 +43,8 @@ pub use definition::{Definition, DefinitionError, Kind, Method, Seconds, Step, S
 pub use filter::{Filter, Group, Summary};
 pub use json::Json;
 pub use keys::{
-    CHOREOGRAPHIES, DEFINITIONS, DRIVEN, DRIVERS, DUE, ENDED, INSTANCES, RUNNING, definition_key, driver_key,
-    ended_key, is_valid_id, running_key,
+    CHOREOGRAPHIES, DEFINITIONS, DRIVEN, DRIVERS, DUE, ENDED, INSTANCES, RUNNING, STORE, definition_key,
+    driver_key, ended_key, is_valid_id, running_key,
 };
 pub use record::{Driver, Note, Origin, Saga, Status, Waiting};
 pub use response::CallResult;

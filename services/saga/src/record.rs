@@ -22,6 +22,11 @@ use std::collections::BTreeMap;
 const DRIVERS_MAX: usize = 16;
 /// How many notes it has. Beyond that, the oldest ones are removed.
 const NOTES_MAX: usize = 32;
+/// Operators select the restored sagas by the start of this text.
+const RESTORED: &str = "restored from a backup: its services may know more than this record. Compare them, and then \
+                        resume or cancel it";
+/// Another text, so that resuming all restored sagas does not end an operator's pause.
+const RESTORED_PAUSED: &str = "paused before a restore: its services may know more than this record";
 
 /// A saga. Times are Unix times of the node that drove it then.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -52,6 +57,12 @@ pub struct Saga {
     /// It is parked because of a restore. It stays so until an operator resumes it, or has it undone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) restored: bool,
+    /// The store in which it runs. In any other one, it has been restored or copied.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) store: String,
+    /// It was restored once. No time limit undoes it, because its services may have completed it after the backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_restored: bool,
     /// It waits in the store, without a driver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
@@ -173,6 +184,8 @@ impl Saga {
             paused: false,
             parked: false,
             restored: false,
+            store: String::new(),
+            was_restored: false,
             waiting: None,
             user: None,
             traceparent: None,
@@ -273,6 +286,16 @@ impl Saga {
         self.parked = true;
         self.waiting = None;
         self.needs_operator = Some(why);
+    }
+
+    /// Its record has come into this store by a restore or a copy. Returns the reason for parking it.
+    pub(crate) fn on_restored(&mut self, store: &str) -> String {
+        let was_paused =
+            self.paused && (!self.restored || self.needs_operator.as_deref() == Some(RESTORED_PAUSED));
+        store.clone_into(&mut self.store);
+        self.restored = true;
+        self.was_restored = true;
+        if was_paused { RESTORED_PAUSED } else { RESTORED }.to_owned()
     }
 
     /// After an operator's order, it is no longer parked.
@@ -409,7 +432,7 @@ impl Saga {
     pub(crate) fn may_be_abandoned(&self, definition: &Definition, is_unreached: bool) -> bool {
         let is_uncalled = |step: &StepRecord| match step.state {
             StepState::Started | StepState::Ready => is_unreached,
-            state => state == StepState::Planned,
+            state => matches!(state, StepState::Planned | StepState::Skipped),
         };
         let is_before_pivot = (is_unreached || !self.may_be_ahead())
             && self.steps[definition.pivot()..].iter().all(is_uncalled);
@@ -434,26 +457,40 @@ impl Saga {
     /// Starts the next step, or ends the saga if nothing is left to do.
     fn advance(&mut self, definition: &Definition, at_ms: u64) {
         match self.status {
-            Status::Running => match self.steps.iter().position(|step| step.state != StepState::Done) {
-                Some(at) if matches!(self.steps[at].state, StepState::Planned | StepState::Ready) => {
-                    for step in &mut self.steps[at..at + definition.group_len(at)] {
-                        step.state = StepState::Started;
-                        step.started_at_ms = Some(at_ms);
-                    }
-                    if definition.can_run_ahead(at) {
-                        let later = self.steps.iter_mut().filter(|step| step.state == StepState::Planned);
-                        later.for_each(|step| step.state = StepState::Ready);
-                    }
-                    if definition.steps[at].kind == Kind::Wait {
-                        self.take_early_signal(definition, at, at_ms);
-                    }
-                }
-                Some(_) => {}
-                None => self.end(Status::Completed, at_ms),
-            },
+            Status::Running => self.start_next(definition, at_ms),
             Status::Compensating if self.next(definition).is_none() => self.end(Status::Compensated, at_ms),
             _ => {}
         }
+    }
+
+    /// Starts the next steps whose conditions hold, unless an earlier one is still started.
+    fn start_next(&mut self, definition: &Definition, at_ms: u64) {
+        let is_open = |step: &StepRecord| !matches!(step.state, StepState::Done | StepState::Skipped);
+        while let Some(first) = self.steps.iter().position(is_open) {
+            if !matches!(self.steps[first].state, StepState::Planned | StepState::Ready) {
+                return;
+            }
+            for at in first..first + definition.group_len(first) {
+                let planned = &definition.steps[at];
+                let is_skipped = planned.has_condition() && planned.is_skipped(&self.values(), &|_| true);
+                let step = &mut self.steps[at];
+                if is_skipped {
+                    step.state = StepState::Skipped;
+                    step.ended_at_ms = Some(at_ms);
+                } else {
+                    step.state = StepState::Started;
+                    step.started_at_ms = Some(at_ms);
+                }
+            }
+            if definition.can_run_ahead(first) {
+                let later = self.steps.iter_mut().filter(|step| step.state == StepState::Planned);
+                later.for_each(|step| step.state = StepState::Ready);
+            }
+            if definition.steps[first].kind == Kind::Wait && self.steps[first].state == StepState::Started {
+                return self.take_early_signal(definition, first, at_ms);
+            }
+        }
+        self.end(Status::Completed, at_ms);
     }
 
     fn end(&mut self, status: Status, at_ms: u64) {

@@ -126,10 +126,13 @@ fn is_refusal(status: u16, body: &Json, refusals: &[String]) -> bool {
 }
 
 fn describe(status: u16, body: &Json) -> String {
-    let text = ["detail", "title", "error"].iter().find_map(|field| body.get(field)?.as_str());
-    match text.map(shortened) {
-        Some(text) => format!("{text} (HTTP status {status})"),
-        None => format!("HTTP status {status}"),
+    let field = |name: &str| Some(shortened(body.get(name)?.as_str()?));
+    let text = ["detail", "title", "error"].into_iter().find_map(field);
+    // RFC 9457 has this type for a problem that says no more than its status.
+    match (text, field("type").filter(|kind| *kind != "about:blank")) {
+        (Some(text), Some(kind)) => format!("{text} ({kind}, HTTP status {status})"),
+        (Some(text), None) | (None, Some(text)) => format!("{text} (HTTP status {status})"),
+        (None, None) => format!("HTTP status {status}"),
     }
 }
 

@@ -43,6 +43,8 @@ pub enum StepState {
     /// It may have been called, and its outcome is unknown.
     Started,
     Done,
+    /// Its condition did not hold, so it was never called.
+    Skipped,
     /// The service refused. There is nothing to undo.
     Refused,
     Undone,

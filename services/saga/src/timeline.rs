@@ -47,7 +47,11 @@ fn add_step(step: &StepRecord, events: &mut Vec<(u64, String)>) {
     let name = &step.name;
     events.extend(step.started_at_ms.map(|at_ms| (at_ms, format!("{name}: started"))));
     if let Some(at_ms) = step.ended_at_ms {
-        let outcome = if step.state == StepState::Refused { "refused" } else { "done" };
+        let outcome = match step.state {
+            StepState::Refused => "refused",
+            StepState::Skipped => "skipped",
+            _ => "done",
+        };
         events.push((at_ms, format!("{name}: {outcome}{}", repeated(step.attempts))));
     }
     if let Some(at_ms) = step.undone_at_ms {

@@ -1,24 +1,25 @@
 //! Sagas, idempotency keys and rate limits as JSON, as described in `docs/using/sagas.md`, `docs/using/idempotency.md`
 //! and `docs/using/rate-limits.md`.
 //!
-//! Their records are ordinary keys, so the caller needs permission to read or write these. Sagas have finer rights.
-//! A user who may only
-//! write them gets no content of a record, neither in a response nor in an error.
+//! Their records are ordinary keys in the [`Home`] of the request, so the caller needs permission to read or write
+//! these. Sagas have finer rights. A user who may only write them gets no content of a record, neither in a response
+//! nor in an error.
 
-use super::redis_command::{failed, session};
+use super::redis_command::failed;
+use axum::body::Body;
 use axum::extract::Request;
 use http::Method;
-use quorate_front_end::admission::{self, Visitor};
+use http::request::Parts;
+use quorate_front_end::NodeRecordStore;
 use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::home::{FOREIGN_LIMIT, Home};
 use quorate_front_end::http_request::{body_of, to_parse};
-use quorate_front_end::sagas::NodeRecordStore;
-use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
-use quorate_limits::driver::{KEYS as RULES, api as limits};
-use quorate_redis_server::Session;
-use quorate_saga::driver::{Client, api as sagas};
+use quorate_limits::Demand;
+use quorate_limits::driver::{KEYS as RULES, api as limits, counter_key};
+use quorate_saga::driver::{Client, Right, api as sagas};
 
 /// Paths of sagas, idempotency keys and rate limits start with these.
 pub(super) const PREFIXES: [&str; 3] = [sagas::PATH, idempotency::PREFIX, limits::PREFIX];
@@ -26,128 +27,98 @@ pub(super) const PREFIXES: [&str; 3] = [sagas::PATH, idempotency::PREFIX, limits
 const SAGA_KEYS: &str = "sagas/";
 const IDEMPOTENCY_KEYS: &str = "idempotency/";
 
-/// The whole request, if its client may access the keys that start with `keys`.
-async fn authorized(
-    server: &Server,
-    request: Request,
-    keys: &str,
-    body_len_max_bytes: usize,
-) -> Result<quorate_http::Request, Response> {
-    let (parts, body) = request.into_parts();
+/// Checks that the client may access the keys that start with `keys`.
+#[expect(clippy::result_large_err, reason = "an error is the response for the client")]
+fn permit(home: &Home, method: &Method, keys: &str) -> Result<(), Response> {
     let range = KeyRange::prefix(keys.as_bytes());
-    let need = if parts.method == Method::GET { Need::Read(&range) } else { Need::Write(&range) };
-    if !admission::may(server, &parts.headers, &parts.extensions, &[need]) {
-        let text = format!(
-            "permission denied: send the token of a user who may access the keys that start with {keys:?}, in the header \
-             Authorization"
-        );
-        // A user without this right is still signed in.
-        let is_known =
-            admission::visitor(server, &parts.headers, &parts.extensions).await != Visitor::Stranger;
-        return Err(json_error(
-            if is_known { ErrorCode::PermissionDenied } else { ErrorCode::Unauthenticated },
-            &text,
-        ));
-    }
-    whole(server, Request::from_parts(parts, body), body_len_max_bytes).await
-}
-
-/// Checks that the client has a valid token, and may use the default keyspace.
-fn authenticate(server: &Server, request: &Request) -> Result<(), Page> {
-    if admission::may(server, request.headers(), request.extensions(), &[Need::Anybody]) {
+    let need = if method == Method::GET { Need::Read(&range) } else { Need::Write(&range) };
+    if home.may(&[need]) {
         return Ok(());
     }
-    // Logging in again would not help a tenant.
-    let is_tenant = session(server, request.headers()).is_ok_and(|session| session.is_tenant());
-    let text = "log in, and send the token in the header Authorization";
-    Err(if is_tenant { Page::not_for_tenants() } else { Page(json_error(ErrorCode::Unauthenticated, text)) })
+    let text =
+        format!("permission denied: the user needs the permission for the keys that start with {keys:?}");
+    Err(json_error(ErrorCode::PermissionDenied, &text))
 }
 
 async fn whole(
-    server: &Server,
-    request: Request,
+    home: &Home,
+    mut parts: Parts,
+    body: Body,
     body_len_max_bytes: usize,
 ) -> Result<quorate_http::Request, Response> {
-    let (mut parts, body) = request.into_parts();
     let body = body_of(&mut parts, body, body_len_max_bytes).await?;
     // Definitions and rules can be TOML.
     let len_bytes =
         if parts.method == Method::PUT { parsed_document_len_bytes(&body) } else { parsed_len_bytes(&body) };
-    Ok(http::Request::from_parts(parts, to_parse(server, body, len_bytes).await?))
+    Ok(http::Request::from_parts(parts, to_parse(&home.server, body, len_bytes).await?))
 }
 
-/// Whether the client may read the keys that start with `keys`.
-fn may_read(server: &Server, request: &quorate_http::Request, keys: &str) -> bool {
-    let range = KeyRange::prefix(keys.as_bytes());
-    admission::may(server, request.headers(), request.extensions(), &[Need::Read(&range)])
+fn saga_client(home: &Home) -> Client {
+    if home.user().is_none() && home.may(&[Need::Write(&KeyRange::prefix(SAGA_KEYS.as_bytes()))]) {
+        return Client::default();
+    }
+    let user = home.user().map(str::to_owned);
+    let home = home.clone();
+    let may = move |right: Right, name: &str| {
+        let key = KeyRange::one(right.key(name));
+        home.may(&[if right.is_write() { Need::Write(&key) } else { Need::Read(&key) }])
+    };
+    Client::new(user, may)
 }
 
 pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, Page> {
-    authenticate(&server, &request)?;
-    let request = whole(&server, request, sagas::BODY_LEN_MAX_BYTES).await?;
-    let headers = request.headers().clone();
-    let extensions = request.extensions().clone();
+    let (parts, body) = request.into_parts();
+    let home = Home::enter(server, &parts).await?;
+    let request = whole(&home, parts, body, sagas::BODY_LEN_MAX_BYTES).await?;
     let none = || json_error(ErrorCode::PathNotFound, "this node does not drive sagas");
-    let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
-    let client = match admission::user(&server, &headers, &extensions) {
-        None if admission::may(
-            &server,
-            &headers,
-            &extensions,
-            &[Need::Write(&KeyRange::prefix(SAGA_KEYS.as_bytes()))],
-        ) =>
-        {
-            Client::default()
-        }
-        user => {
-            let server = server.clone();
-            Client::new(user, move |right, name| {
-                let key = KeyRange::one(right.key(name));
-                admission::may(
-                    &server,
-                    &headers,
-                    &extensions,
-                    &[if right.is_write() { Need::Write(&key) } else { Need::Read(&key) }],
-                )
-            })
-        }
-    };
-    Ok(Page(sagas::respond(&sagas.for_client(client), &request).await))
+    let driver = home.server.options.sagas.as_ref().ok_or_else(none)?.of(&home.served.keyspace);
+    let driver = driver.map_err(|error| json_error(ErrorCode::Unavailable, &error.to_string()))?;
+    let text = "sagas run only in the default keyspace, and in the home of a user";
+    let driver = driver.ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, text))?;
+    if sagas::adds_records(&request) {
+        home.check_space(request.body().len())?;
+    }
+    Ok(Page(sagas::respond(&driver.for_client(saga_client(&home)), &request).await))
 }
 
 pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Result<Page, Page> {
-    let request = authorized(&server, request, IDEMPOTENCY_KEYS, idempotency::BODY_LEN_MAX_BYTES).await?;
-    let may_read = may_read(&server, &request, IDEMPOTENCY_KEYS);
-    Ok(Page(idempotency::respond(&server.idempotency, &request, may_read).await))
+    let (parts, body) = request.into_parts();
+    let home = Home::enter(server, &parts).await?;
+    permit(&home, &parts.method, IDEMPOTENCY_KEYS)?;
+    let request = whole(&home, parts, body, idempotency::BODY_LEN_MAX_BYTES).await?;
+    if request.method() == Method::POST {
+        home.check_space(request.body().len())?;
+    }
+    let may_read = permit(&home, &Method::GET, IDEMPOTENCY_KEYS).is_ok();
+    Ok(Page(idempotency::respond(&home.served.idempotency, &request, may_read).await))
 }
 
 pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, Page> {
-    authenticate(&server, &request)?;
-    let (domain, entries, hits) = match limits::parse(request.method(), request.uri())? {
-        limits::Target::Count { domain, entries, hits } => (domain, entries, hits),
+    let (parts, body) = request.into_parts();
+    let home = Home::enter(server, &parts).await?;
+    let (domain, demand) = match limits::parse(&parts.method, &parts.uri)? {
+        limits::Target::Count { domain, entries, hits } => (domain, Demand { entries, hits, rate: None }),
         limits::Target::Rules { domain } => {
-            let request =
-                authorized(&server, request, RULES, server.options.receive_limit_len_bytes()).await?;
-            return Ok(Page(limits::rules(&NodeRecordStore::new(&server.handle), &domain, &request).await));
+            permit(&home, &parts.method, RULES)?;
+            let request = whole(&home, parts, body, home.server.options.receive_limit_len_bytes()).await?;
+            if request.method() == Method::PUT {
+                home.check_space(request.body().len())?;
+            }
+            let record_store = NodeRecordStore::new(home.served.keyspace.clone());
+            return Ok(Page(limits::rules(&record_store, &domain, &request).await));
         }
     };
-    let mut session = session(&server, request.headers())?;
-    if session.is_tenant() {
-        return Err(Page::not_for_tenants());
+    // This comes first, so that a refusal does not reveal which rules exist.
+    if !home.may(&[Need::WriteKey(counter_key(&domain, &demand.entries).as_bytes())]) {
+        let text =
+            format!("permission denied: the user needs the permission to write the keys {RULES}DOMAIN/…");
+        return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
+    } else if !home.is_own {
+        return Err(Page(json_error(ErrorCode::InvalidRequest, FOREIGN_LIMIT)));
     }
-    quorate_front_end::limits::permit(&session, &domain, &entries).map_err(|refusal| failed(&refusal))?;
-    let view = server.default_keyspace().keyspace.local_view();
-    let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;
-    let checked = server
-        .limits
-        .check(
-            &mut session,
-            &server.options.memory,
-            &view,
-            &domain,
-            &rules,
-            &quorate_limits::Demand { entries, hits, rate: None },
-        )
-        .await;
-    Ok(Page(limits::counted(checked).map_err(|uncounted| failed(uncounted.reason.as_bytes()))?))
+    let node_limits = &home.served.limits;
+    let rules = node_limits.rules(&domain).ok_or_else(limits::no_rules)?;
+    let checked = node_limits.check(&home.server, home.counter_session(), &domain, &rules, &[demand]).await;
+    let verdict = checked.map(|verdicts| verdicts[0]);
+    Ok(Page(limits::counted(verdict).map_err(|uncounted| failed(uncounted.reason.as_bytes()))?))
 }

@@ -11,8 +11,6 @@ pub(crate) enum Right {
     User,
     /// Like [`Right::User`], but the user must have the keyspace as a home, or a permission in it.
     Admitted,
-    /// Any user except a tenant.
-    Cluster,
     /// An owner of the keyspace.
     Owner,
     /// The root role.
@@ -25,7 +23,6 @@ impl Right {
             Right::Open => &[],
             Right::User => &[Need::Anybody],
             Right::Admitted => &[Need::Admitted],
-            Right::Cluster => &[Need::Cluster],
             Right::Owner => &[Need::Owner],
             Right::Root => &[Need::Root],
         }
@@ -59,7 +56,7 @@ pub fn of(method: Method) -> Right {
         // Changing an alarm needs the root role, which is checked with the change.
         Method::Status | Method::Alarm => Right::Admitted,
         Method::MemberList | Method::UserGet | Method::RoleGet => Right::User,
-        Method::ShouldRateLimit => Right::Cluster,
+        Method::ShouldRateLimit => Right::Admitted,
         Method::Compact | Method::Snapshot | Method::Hash | Method::HashKv => Right::Owner,
         _ => Right::Root,
     }

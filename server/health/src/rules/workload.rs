@@ -203,30 +203,43 @@ fn leases(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
 }
 
 fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
-    let total = |count: fn(&SagaStatus) -> u64| {
-        let sum: u64 = cluster.statuses.iter().map(|(_, status)| count(&status.sagas)).sum();
-        (sum > 0).then(|| counted(sum, "saga"))
-    };
-    out.extend(total(|sagas| sagas.late).map(|sagas| {
-        Finding::new(
-            Kind::SagasLate,
-            Severity::Warning,
-            format!("The calls of {sagas} fail or have to wait."),
-        )
-        .impact("These sagas end late, and keep their locks meanwhile.")
-        .fix("quorate saga count --status active", "shows the steps and their errors: repair that service")
-    }));
-    out.extend(total(|sagas| sagas.needing_operator).map(|sagas| {
-        Finding::new(Kind::SagasNeedOperator, Severity::Warning, format!("An operator must look at {sagas}."))
-            .impact("These sagas make no progress, and keep their locks.")
-            .fix("quorate saga count --needs-operator", "shows the causes")
-            .fix("quorate saga retry --needs-operator --yes", "after you have repaired them")
-    }));
+    let mut totals: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for sagas in cluster.statuses.iter().flat_map(|(_, status)| &status.sagas) {
+        let (late, needing_operator) = totals.entry(&sagas.keyspace).or_default();
+        *late += sagas.late;
+        *needing_operator += sagas.needing_operator;
+    }
+    for (keyspace, (late, needing_operator)) in totals {
+        let is_default = keyspace == DEFAULT_KEYSPACE;
+        let option = if is_default { String::new() } else { format!(" --keyspace {keyspace}") };
+        let place = if is_default { String::new() } else { format!(" in {keyspace}") };
+        if late > 0 {
+            let problem = format!("The calls of {}{place} fail or have to wait.", counted(late, "saga"));
+            let finding = Finding::new(Kind::SagasLate, Severity::Warning, problem)
+                .impact("These sagas end late, and keep their locks meanwhile.")
+                .fix(
+                    format!("quorate saga count --status active{option}"),
+                    "shows the steps and their errors: repair that service",
+                );
+            out.push(finding.keyspace(keyspace));
+        }
+        if needing_operator > 0 {
+            let problem = format!("An operator must look at {}{place}.", counted(needing_operator, "saga"));
+            let finding = Finding::new(Kind::SagasNeedOperator, Severity::Warning, problem)
+                .impact("These sagas make no progress, and keep their locks.")
+                .fix(format!("quorate saga count --needs-operator{option}"), "shows the causes")
+                .fix(
+                    format!("quorate saga retry --needs-operator --yes{option}"),
+                    "after you have repaired them",
+                );
+            out.push(finding.keyspace(keyspace));
+        }
+    }
 }
 
 fn saga_replies(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
     let nodes = |is_affected: fn(&SagaStatus) -> bool| {
-        let affected = cluster.statuses.iter().filter(|(_, status)| is_affected(&status.sagas));
+        let affected = cluster.statuses.iter().filter(|(_, status)| status.sagas.iter().any(is_affected));
         Some(list(affected.map(|(name, _)| name))).filter(|nodes| !nodes.is_empty())
     };
     let log = "journalctl -u quorate --grep saga";

@@ -129,11 +129,11 @@ const CASES: &[Case] = &[
         "",
     ),
     (|world| world.history(|history| history.lease_overdue_ms = 6_000), "warning timers-late default"),
-    (|world| world.node(2).sagas.failed_reads = 2, ""),
-    (|world| world.node(2).sagas.failed_reads = 3, "warning saga-replies-unreadable"),
-    (|world| world.node(2).sagas.lost_replies = 1, "warning saga-replies-lost"),
-    (|world| world.node(2).sagas.late = 1, "warning sagas-late"),
-    (|world| world.node(2).sagas.needing_operator = 1, "warning sagas-need-operator"),
+    (|world| sagas(world).failed_reads = 2, ""),
+    (|world| sagas(world).failed_reads = 3, "warning saga-replies-unreadable"),
+    (|world| sagas(world).lost_replies = 1, "warning saga-replies-lost"),
+    (|world| sagas(world).late = 1, "warning sagas-late shop"),
+    (|world| sagas(world).needing_operator = 1, "warning sagas-need-operator shop"),
     (|world| certify(world, NOW_S + 40 * DAY_S), ""),
     (|world| certify(world, NOW_S + DAY_S), "warning certificate-expires n2"),
     (|world| certify(world, NOW_S - 1), "critical certificate-expires n2"),
@@ -232,6 +232,12 @@ fn begin_split(world: &mut World, lasted_s: u64) {
 fn use_key(world: &mut World, keyspace: usize, requests_per_s: u64) {
     let load = KeyLoad { key: Some("secret".to_owned()), shard: 0, requests_per_s };
     world.statuses.iter_mut().for_each(|status| status.keyspaces[keyspace].busiest_key = Some(load.clone()));
+}
+
+fn sagas(world: &mut World) -> &mut crate::status::SagaStatus {
+    let sagas = &mut world.node(2).sagas;
+    sagas.push(crate::status::SagaStatus { keyspace: "shop".to_owned(), ..Default::default() });
+    &mut sagas[0]
 }
 
 fn certify(world: &mut World, expires_unix_s: u64) {

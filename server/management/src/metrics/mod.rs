@@ -17,7 +17,7 @@ use quorate_front_end::extract::{Node, Page, admit};
 use quorate_front_end::grpc::Code;
 use quorate_front_end::options::Port;
 use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
-use quorate_front_end::sagas::Sagas;
+use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::{Served, Server};
 use quorate_http::{MetricsText, Response};
 use quorate_types::NodeId;
@@ -159,20 +159,30 @@ fn log(text: &mut MetricsText, server: &Server) {
 }
 
 fn sagas(text: &mut MetricsText, server: &Server) {
-    let Some(counters) = server.options.sagas.as_ref().map(Sagas::counters) else { return };
+    let Some(drivers) = server.options.sagas.as_ref().map(Sagas::all) else { return };
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    text.family("quorate_sagas_ended_total", "counter", "Sagas that ended while this member drove them.");
-    text.sample("quorate_sagas_ended_total", &[("status", "completed")], read(&counters.completed));
-    text.sample("quorate_sagas_ended_total", &[("status", "compensated")], read(&counters.compensated));
-    let calls = read(&counters.calls);
-    text.counter("quorate_sagas_calls_total", "Requests to the services of sagas, with repetitions.", calls);
-    text.gauge("quorate_sagas_driven", "Sagas that this member drives.", read(&counters.driven));
-    let stuck = read(&counters.stuck);
-    text.gauge("quorate_sagas_needing_operator", "Those that make no progress by themselves.", stuck);
+    let ended = "quorate_sagas_ended_total";
+    text.family(ended, "counter", "Sagas that ended while this member drove them.");
+    for (keyspace, driver) in &drivers {
+        let SagaCounters { completed, compensated, .. } = driver.counters();
+        text.sample(ended, &[("keyspace", keyspace), ("status", "completed")], read(completed));
+        text.sample(ended, &[("keyspace", keyspace), ("status", "compensated")], read(compensated));
+    }
+    let mut family = |name: &str, kind: &str, help: &str, counter: fn(&SagaCounters) -> &AtomicU64| {
+        text.family(name, kind, help);
+        for (keyspace, driver) in &drivers {
+            text.sample(name, &[("keyspace", keyspace)], read(counter(driver.counters())));
+        }
+    };
+    let help = "Requests to the services of sagas, with repetitions.";
+    family("quorate_sagas_calls_total", "counter", help, |counters| &counters.calls);
+    family("quorate_sagas_driven", "gauge", "Sagas that this member drives.", |counters| &counters.driven);
+    let help = "Those that make no progress by themselves.";
+    family("quorate_sagas_needing_operator", "gauge", help, |counters| &counters.stuck);
     let help = "Replies that were deleted unread, or that their saga cannot use.";
-    text.counter("quorate_sagas_lost_replies_total", help, read(&counters.lost_replies.total));
+    family("quorate_sagas_lost_replies_total", "counter", help, |counters| &counters.lost_replies.total);
     let help = "Failed attempts to read replies from a topic or stream.";
-    text.counter("quorate_sagas_failed_reads_total", help, read(&counters.failed_reads.total));
+    family("quorate_sagas_failed_reads_total", "counter", help, |counters| &counters.failed_reads.total);
 }
 
 fn keyspaces(text: &mut MetricsText, server: &Server) {

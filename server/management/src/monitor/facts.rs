@@ -5,7 +5,7 @@ use super::names::Names;
 use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
 use quorate_front_end::counters::Method;
 use quorate_front_end::grpc::Code;
-use quorate_front_end::sagas::Sagas;
+use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::Server;
 use quorate_health::status::{
     BackupStatus, CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceBackup, KeyspaceStatus,
@@ -158,10 +158,14 @@ fn memory(server: &Server) -> MemoryStatus {
     }
 }
 
-fn sagas(sagas: &Sagas) -> SagaStatus {
-    let counters = sagas.counters();
+fn sagas(sagas: &Sagas) -> Vec<SagaStatus> {
+    sagas.all().into_iter().map(|(keyspace, driver)| saga_status(keyspace, driver.counters())).collect()
+}
+
+fn saga_status(keyspace: String, counters: &SagaCounters) -> SagaStatus {
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     SagaStatus {
+        keyspace,
         driven: read(&counters.driven),
         late: read(&counters.late),
         needing_operator: read(&counters.stuck),

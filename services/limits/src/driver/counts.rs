@@ -48,6 +48,8 @@ struct Key {
 struct CachedCounter {
     due: Time,
     revision: i64,
+    /// A lease for the key, and until when it lasts. A busy counter would otherwise use up many leases.
+    lease: Option<(i64, Time)>,
 }
 
 struct Waiting {
@@ -91,7 +93,7 @@ impl Counts {
     ) -> Result<Vec<Count>, RecordStoreError> {
         // Such a request saves nothing, so no conflict would show that others have counted.
         if waiting.iter().any(|waiting| waiting.tokens == 0) {
-            *known = self.read(name).await?;
+            self.read(name, known).await?;
         }
         for _ in 0..ROUNDS_MAX {
             let now = now();
@@ -106,12 +108,12 @@ impl Counts {
                 // All are refused. Others make the counter smaller only after the limit was raised.
                 return Ok(counts);
             }
-            match self.save(name, known.revision, now, due).await {
+            match self.save(name, known, now, due).await {
                 Ok(Committed::At(revision)) => {
-                    *known = CachedCounter { due, revision };
+                    *known = CachedCounter { due, revision, ..*known };
                     return Ok(counts);
                 }
-                Ok(Committed::Conflict(_)) => *known = self.read(name).await?,
+                Ok(Committed::Conflict(_)) => self.read(name, known).await?,
                 Err(error) => {
                     bug!(UNKNOWN_IS_COUNTED, {
                         if let RecordStoreError::Unknown(_) = error {
@@ -119,6 +121,7 @@ impl Counts {
                         }
                     });
                     known.revision = UNKNOWN;
+                    known.lease = None;
                     return Err(error);
                 }
             }
@@ -131,17 +134,20 @@ impl Counts {
     async fn save(
         &self,
         key: &str,
-        revision: i64,
+        known: &mut CachedCounter,
         now: Time,
         due: Time,
     ) -> Result<Committed, RecordStoreError> {
         let leases = LIFETIMES.iter().zip(&self.leases).find(|(lifetime, _)| **lifetime >= due.since(now));
-        let lease = match leases {
-            Some((_, leases)) => Some(leases.take(&*self.record_store).await?),
-            None => None,
+        known.lease = match (known.lease.filter(|(_, until)| *until >= due), leases) {
+            (None, Some((lifetime, leases))) => {
+                Some((leases.take(&*self.record_store).await?, now + *lifetime))
+            }
+            (lease, _) => lease,
         };
+        let lease = known.lease.map(|(id, _)| id);
         let key = key.to_owned();
-        let mut conditions = vec![Condition { key: key.clone(), revision }];
+        let mut conditions = vec![Condition { key: key.clone(), revision: known.revision }];
         bug!(COUNT_OVERWRITTEN, conditions.clear());
         let writes = vec![Write::Put { key, value: due.0.to_string().into(), lease }];
         let committed = self.record_store.commit(Commit { conditions, writes }).await;
@@ -151,11 +157,15 @@ impl Counts {
         committed
     }
 
-    async fn read(&self, key: &str) -> Result<CachedCounter, RecordStoreError> {
-        let Some(entry) = self.record_store.get(key).await? else { return Ok(CachedCounter::default()) };
+    async fn read(&self, key: &str, known: &mut CachedCounter) -> Result<(), RecordStoreError> {
+        let Some(entry) = self.record_store.get(key).await? else {
+            *known = CachedCounter::default();
+            return Ok(());
+        };
         let due = str::from_utf8(&entry.value).ok().and_then(|due| due.parse().ok());
         let due = due.ok_or_else(|| RecordStoreError::Refused(format!("{key} contains no counter")))?;
-        Ok(CachedCounter { due: Time(due), revision: entry.revision })
+        *known = CachedCounter { due: Time(due), revision: entry.revision, ..*known };
+        Ok(())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::{Count, Decision, Demand, Entry, Limit, Loans, Rules};
 use quorate_types::{Lock, Time, bug};
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -63,6 +64,49 @@ impl Limits {
         act(&mut self.loans.hold(), now)
     }
 
+    /// Counts a request under several limits, or under none if one refuses it. Otherwise, a user above its own limit
+    /// could use up the limit for all. Requests at the same moment can still count under the first limits only.
+    ///
+    /// # Errors
+    /// [`Uncounted`].
+    pub async fn check_all(
+        &self,
+        counter: &mut impl Counter,
+        domain: &str,
+        rules: &Rules,
+        demands: &[Demand],
+        nodes: u32,
+    ) -> Result<Vec<Option<Verdict>>, Uncounted> {
+        let mut verdicts = vec![None; demands.len()];
+        let limited = |at: usize| Some((at, rules.limit(&demands[at])?));
+        let mut order: VecDeque<(usize, Limit)> = (0..demands.len()).filter_map(limited).collect();
+        // The first one needs no look ahead, because nothing is counted before it.
+        for place in 1..order.len() {
+            let (at, limit) = order[place];
+            let demand = &demands[at];
+            let key = key_of(domain, demand, &limit);
+            let is_admitted = match self.with_loans(|loans, now| loans.preview(now, &key, demand.hits)) {
+                Some(is_admitted) => is_admitted,
+                None => {
+                    let query = Demand { hits: 0, ..demand.clone() };
+                    verdicts[at] = self.check(counter, domain, rules, &query, nodes).await?;
+                    verdicts[at].is_none_or(|verdict| verdict.left >= demand.hits)
+                }
+            };
+            if !is_admitted && !limit.shadow_mode {
+                order.swap(0, place);
+                break;
+            }
+        }
+        for (at, _) in order {
+            verdicts[at] = self.check(counter, domain, rules, &demands[at], nodes).await?;
+            if verdicts[at].is_some_and(|verdict| !verdict.is_admitted) {
+                break;
+            }
+        }
+        Ok(verdicts)
+    }
+
     /// Counts a request, if a limit applies to it. While the counter does not respond,
     /// each of `nodes` decides alone, if the rule has a fallback.
     ///
@@ -80,12 +124,8 @@ impl Limits {
         if limit.requests_per_unit == 0 {
             return Ok(Some(Verdict { retry: None, ..alone(limit, false, 0) }));
         }
-        let mut key = counter_key(domain, &demand.entries);
+        let key = key_of(domain, demand, limit);
         let hits = demand.hits;
-        // A request under a limit per second would reset a shared counter that has counted a day.
-        if demand.rate.is_some() {
-            key = format!("{key}/{}", limit.unit.name());
-        }
         if key.len() > COUNTER_LEN_MAX_BYTES {
             let reason = "the description of the request is too long".to_owned();
             return Err(Uncounted { reason, is_unavailable: false });
@@ -146,6 +186,12 @@ impl Limits {
         };
         Ok((!request_again).then_some(verdict))
     }
+}
+
+fn key_of(domain: &str, demand: &Demand, limit: &Limit) -> String {
+    let key = counter_key(domain, &demand.entries);
+    // A request under a limit per second would reset a shared counter that has counted a day.
+    if demand.rate.is_some() { format!("{key}/{}", limit.unit.name()) } else { key }
 }
 
 fn alone(limit: &Limit, is_admitted: bool, left: u32) -> Verdict {

@@ -69,13 +69,10 @@ impl RecordStoreLimits {
         let refused = |reason| Uncounted { reason, is_unavailable: false };
         let descriptors = envoy::descriptors(request).map_err(refused)?;
         let rules = self.rules(&domain).await.map_err(|error| uncounted(&error))?;
-        let mut verdicts = Vec::with_capacity(descriptors.len());
-        for demand in descriptors {
-            verdicts.push(match &rules {
-                Some(rules) => self.check(&domain, rules, &demand).await?,
-                None => None,
-            });
-        }
+        let verdicts = match &rules {
+            Some(rules) => self.limits.check_all(&mut &self.counts, &domain, rules, &descriptors, 1).await?,
+            None => vec![None; descriptors.len()],
+        };
         Ok(envoy::response(&verdicts))
     }
 
@@ -173,5 +170,36 @@ mod tests {
         check(bob, None, Some(0), "+++++").await;
         check(bob, None, Some(3), "+").await;
         check(bob, None, Some(0), "--").await;
+    }
+
+    #[tokio::test]
+    async fn a_refused_request_counts_under_no_limit() {
+        for (fast, keys) in [(false, ["all", "user"]), (false, ["user", "all"]), (true, ["all", "user"])] {
+            let limits = RecordStoreLimits::new(Arc::new(MemoryRecordStore::default()));
+            let rule = |key, count| {
+                format!(
+                    "[[descriptors]]\nkey = '{key}'\nrate_limit = {{ unit = 'day', requests_per_unit = {count}, fast = {fast} }}\n"
+                )
+            };
+            let define = Request::put("/v1/limits/api").body(Bytes::from(rule("all", 7) + &rule("user", 3)));
+            assert_eq!(limits.respond(&define.expect("valid")).await.status(), 200);
+            for (user, expect) in [("ann", 3), ("bob", 3), ("cem", 1)] {
+                let descriptor = |key: &str| {
+                    let value = if key == "user" { user } else { "x" }.to_owned();
+                    RateLimitDescriptor {
+                        entries: vec![Entry { key: key.to_owned(), value }],
+                        ..Default::default()
+                    }
+                };
+                let descriptors = keys.map(descriptor).into();
+                let request = RateLimitRequest { domain: "api".to_owned(), descriptors, hits_addend: 0 };
+                let mut admitted = 0;
+                for _ in 0..10 {
+                    let response = limits.respond_to_envoy(request.clone()).await.expect("it works");
+                    admitted += usize::from(response.overall_code() == Code::Ok);
+                }
+                assert_eq!(admitted, expect, "{user}, {keys:?}, {fast}");
+            }
+        }
     }
 }

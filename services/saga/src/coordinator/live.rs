@@ -83,7 +83,7 @@ pub(super) enum Phase {
 }
 
 fn is_uncalled(step: &StepRecord) -> bool {
-    matches!(step.state, StepState::Planned | StepState::Ready)
+    matches!(step.state, StepState::Planned | StepState::Ready | StepState::Skipped)
 }
 
 /// PostgreSQL stores no text with a zero byte.
@@ -330,7 +330,8 @@ impl ActiveSaga {
 
     /// When it is undone if it has not come to its pivot.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let limit = self.definition.deadline().filter(|_| self.may_be_abandoned())?;
+        let limit =
+            self.definition.deadline().filter(|_| !self.saga.was_restored && self.may_be_abandoned())?;
         Some(Time::from_millis(self.saga.created_at_ms) + limit)
     }
 
@@ -517,6 +518,7 @@ impl ActiveSaga {
         bug!(KEY_PER_ATTEMPT, idempotency_key += &format!("/{attempts}"));
         Ok(ServiceCall {
             saga: self.saga.id.clone(),
+            definition: self.saga.definition.clone(),
             run,
             number,
             step: step.name.clone(),

@@ -236,6 +236,8 @@ pub(super) fn check_input(input: &Json) -> Result<(), Refusal> {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServiceCall {
     pub saga: String,
+    /// The name of its definition.
+    pub definition: String,
     /// See [`Saga::run`].
     pub run: String,
     /// Identifies the call in [`Input::Responded`].

@@ -4,6 +4,7 @@
 //! [index](crate::index) lists at its due time. One that needs an operator stays, so that its driver reports it.
 
 use super::live::{ActiveSaga, FAILURES_ALLOWED, unix_ms};
+use crate::definition::Kind;
 use crate::record::Waiting;
 use crate::response::CallResult;
 use crate::step::Operation;
@@ -19,9 +20,13 @@ impl ActiveSaga {
     /// Until when the current step waits, if it does.
     fn wait(&self) -> Option<Waiting> {
         let (at, since_ms) = self.saga.waiting_step(&self.definition)?;
+        let step = &self.definition.steps[at];
+        // The signal may have come after the backup.
+        if self.saga.was_restored && step.kind == Kind::Wait && step.takes_signal() {
+            return Some(Waiting { until_ms: None });
+        }
         // Each value was checked before it became a part of the record.
-        let until_ms =
-            self.definition.steps[at].end_of_wait_ms(since_ms, &self.saga.values()).unwrap_or_default();
+        let until_ms = step.end_of_wait_ms(since_ms, &self.saga.values()).unwrap_or_default();
         Some(Waiting { until_ms: until_ms.map(|until_ms| until_ms.min(UNIX_MAX_MS)) })
     }
 

@@ -41,6 +41,18 @@ pub fn respond<'a>(sagas: &'a Sagas, request: &'a Request) -> BoxFuture<'a, Resp
     Box::pin(async move { route(sagas, request).await.unwrap_or_else(|refusal| refusal) })
 }
 
+/// Whether a request adds a saga, a definition or an event. Other requests must also work in a store that is almost
+/// full, so that its sagas can end.
+#[must_use]
+pub fn adds_records(request: &Request) -> bool {
+    ROUTES.find(request.method(), request.uri()).is_ok_and(|(action, _)| {
+        matches!(
+            action,
+            Action::StartSaga | Action::PutDefinition | Action::PutChoreography | Action::AddEvent
+        )
+    })
+}
+
 async fn route(sagas: &Sagas, request: &Request) -> Result<Response, Response> {
     let (action, arguments) = ROUTES.find(request.method(), request.uri())?;
     let name = &*arguments.text("name");

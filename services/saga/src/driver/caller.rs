@@ -3,7 +3,7 @@
 use crate::definition::{hosts_of, is_broker};
 use crate::driver::brokers::Brokers;
 use crate::driver::choreographies::now_ms;
-use crate::driver::credentials::{Credentials, CredentialsFile, HostPattern};
+use crate::driver::credentials::{Credentials, CredentialsFile, HostPattern, Owner, Team};
 use crate::{CallResult, HeaderPart, ServiceCall};
 use http::{HeaderName, HeaderValue, Request, header};
 use quorate_http::{HttpError, JSON, retry_after};
@@ -19,6 +19,7 @@ pub(crate) struct Caller {
     /// The hosts that it may call.
     allowed: Vec<HostPattern>,
     credentials: Mutex<CredentialsFile>,
+    team: Option<Team>,
     brokers: Brokers,
     pub(crate) tracer: Option<Tracer>,
 }
@@ -27,22 +28,23 @@ impl Caller {
     pub(crate) fn new(
         allowed: Vec<HostPattern>,
         credentials: CredentialsFile,
+        team: Option<Team>,
         tracer: Option<Tracer>,
     ) -> Caller {
-        Caller { allowed, credentials: Mutex::new(credentials), brokers: Brokers::default(), tracer }
+        Caller { allowed, credentials: Mutex::new(credentials), team, brokers: Brokers::default(), tracer }
     }
 
-    /// The credentials for a URL.
+    /// The credentials for a URL in a definition.
     ///
     /// # Errors
-    /// Why this node may not connect to it.
-    pub(crate) fn admit(&self, url: &str) -> Result<Arc<Credentials>, String> {
+    /// Why this node or this definition may not connect to it.
+    pub(crate) fn admit(&self, definition: &str, url: &str) -> Result<Arc<Credentials>, String> {
         let hosts = hosts_of(url).ok_or("the URL has no valid host")?;
         match hosts.iter().find(|host| !self.allowed.iter().any(|allowed| allowed.matches(**host))) {
             Some((host, port)) => {
                 Err(format!("this node may not call {host}:{port}: add it to its --saga-hosts"))
             }
-            None => Ok(self.credentials.hold().of(&hosts)),
+            None => self.credentials.hold().of(&Owner::new(self.team.as_ref(), definition), &hosts),
         }
     }
 
@@ -71,7 +73,7 @@ impl Caller {
 
     /// An error means that nothing was sent.
     async fn send(&self, call: &ServiceCall) -> Result<CallResult, String> {
-        let credentials = self.admit(&call.url)?;
+        let credentials = self.admit(&call.definition, &call.url)?;
         let headers = headers(call, &credentials)?;
         if is_broker(&call.url) {
             return self.brokers.publish(call, headers, credentials).await;

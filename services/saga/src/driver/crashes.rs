@@ -22,7 +22,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
 
-const FILE_NAME: &str = "saga-crashes";
 /// The width of the first line. No id is longer.
 const WIDTH: usize = 128;
 /// How many crashes the node remembers.
@@ -40,10 +39,9 @@ pub(crate) struct Crashes {
 }
 
 impl Crashes {
-    /// Continues from the file in `dir`.
-    pub(crate) fn open(dir: Option<&Path>) -> Crashes {
-        let path = dir.map(|dir| dir.join(FILE_NAME));
-        let text = path.as_ref().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+    /// Continues from this file.
+    pub(crate) fn open(path: Option<&Path>) -> Crashes {
+        let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
         let mut lines = text.lines().map(|line| line.trim().to_owned());
         let last = lines.next().unwrap_or_default();
         let earlier = lines.collect();
@@ -206,14 +204,14 @@ mod tests {
         })
         .await;
         for (killed_at, expect) in [("a", false), ("", false), ("b", false), ("a", true)] {
-            Crashes::open(Some(dir.path())).record(killed_at);
-            Crashes::open(Some(dir.path())).park(&*record_store, "n2").await.unwrap();
+            Crashes::open(Some(&dir.path().join("crashes"))).record(killed_at);
+            Crashes::open(Some(&dir.path().join("crashes"))).park(&*record_store, "n2").await.unwrap();
             assert_eq!(
                 (get("a").await.is_parked(), get("b").await.is_parked()),
                 (expect, false),
                 "{killed_at}"
             );
         }
-        assert_eq!(*Crashes::open(Some(dir.path())).earlier.hold(), ["b"]);
+        assert_eq!(*Crashes::open(Some(&dir.path().join("crashes"))).earlier.hold(), ["b"]);
     }
 }

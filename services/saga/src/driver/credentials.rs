@@ -1,8 +1,8 @@
 //! Which hosts a node may call, and how it authenticates there.
 //!
 //! **Problem.** Whoever may save a definition chooses where requests go. **Idea.** Secrets are in a file on each node,
-//! and each belongs to a host. So no API, backup or log of the store contains one, and no definition can send one
-//! elsewhere.
+//! and each belongs to a host and to a keyspace or its definitions. So no API, backup or log of the store contains one,
+//! and no definition can send one elsewhere, or use that of another team.
 
 use quorate_http::{HttpClient, Signer};
 use quorate_tls::{Identity, TlsOptions};
@@ -19,6 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 /// A shorter secret can be a part of a response by chance.
 const HIDDEN_LEN_MIN_BYTES: usize = 8;
+/// The keyspace of a table that names only definitions.
+const DEFAULT_KEYSPACE: &str = "default";
 
 /// `HOST:PORT`, `HOST` for all its ports, or `*` for all hosts.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,10 +62,41 @@ impl FromStr for HostPattern {
     }
 }
 
+/// Whose sagas a driver has.
+#[derive(Clone)]
+pub struct Team {
+    pub keyspace: String,
+    /// Whether access control is enabled at the moment.
+    pub has_users: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl std::fmt::Debug for Team {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Team").field("keyspace", &self.keyspace).finish_non_exhaustive()
+    }
+}
+
+/// The definition that wants to call a host.
+pub(crate) struct Owner<'a> {
+    keyspace: &'a str,
+    definition: &'a str,
+    /// Without access control, everybody can change every definition, so an owner would protect nothing.
+    has_users: bool,
+}
+
+impl<'a> Owner<'a> {
+    pub(crate) fn new(team: Option<&'a Team>, definition: &'a str) -> Owner<'a> {
+        let keyspace = team.map_or(DEFAULT_KEYSPACE, |team| &team.keyspace);
+        Owner { keyspace, definition, has_users: team.is_some_and(|team| (team.has_users)()) }
+    }
+}
+
 /// A table of the file.
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 struct Declared {
+    keyspace: Option<String>,
+    definitions: Option<Vec<String>>,
     secrets: BTreeMap<String, String>,
     signing_key: Option<String>,
     cacert: Option<PathBuf>,
@@ -87,7 +120,7 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Paths are relative to `dir`.
     fn new(declared: Declared, dir: &Path) -> Result<Credentials, String> {
-        let Declared { secrets, signing_key, cacert, cert, key, user, password } = declared;
+        let Declared { secrets, signing_key, cacert, cert, key, user, password, .. } = declared;
         let [cacert, cert, key] = [cacert, cert, key].map(|path| path.map(|path| dir.join(path)));
         for path in [&cacert, &cert, &key].into_iter().flatten() {
             std::fs::File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -119,30 +152,75 @@ impl Credentials {
     }
 }
 
+/// The credentials for a host, and who may use them.
+struct Table {
+    host: HostPattern,
+    keyspace: Option<String>,
+    definitions: Option<Vec<String>>,
+    credentials: Arc<Credentials>,
+}
+
+impl Table {
+    fn has_owner(&self) -> bool {
+        self.keyspace.is_some() || self.definitions.is_some()
+    }
+
+    fn is_for(&self, owner: &Owner<'_>) -> bool {
+        if !self.has_owner() {
+            let Credentials { secrets, signer, tls, login, .. } = &*self.credentials;
+            let is_public =
+                secrets.is_empty() && signer.is_none() && tls.identity.is_none() && login.is_none();
+            return is_public || !owner.has_users;
+        }
+        let is_listed = |names: &Vec<String>| names.iter().any(|name| name == owner.definition);
+        self.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE) == owner.keyspace
+            && self.definitions.as_ref().is_none_or(is_listed)
+    }
+}
+
 /// The credentials for all hosts. They follow their file, so secrets can be replaced without a restart.
 pub(crate) struct CredentialsFile {
     /// The path, the content that was read last, and when.
     source: Option<(PathBuf, String, Instant)>,
-    by_host: Vec<(HostPattern, Arc<Credentials>)>,
+    /// The most exact host first, and for each host, the most exact owner.
+    tables: Vec<Table>,
     none: Arc<Credentials>,
 }
 
-fn parse(text: &str, dir: &Path) -> Result<Vec<(HostPattern, Arc<Credentials>)>, String> {
-    let tables: BTreeMap<String, Declared> = toml::from_str(text).map_err(|error| {
-        // The whole error would quote the line.
-        let line = text.bytes().take(error.span().map_or(0, |span| span.start)).filter(|byte| *byte == b'\n').count() + 1;
+fn parse(text: &str, dir: &Path) -> Result<Vec<Table>, String> {
+    // The errors of the library would quote the line.
+    let invalid = |place: String| {
         format!(
-            "line {line} is not valid. A table such as [\"payments:8443\"] can have `secrets`, `signing_key`, `cacert`, `cert`, \
-             `key`, `user` and `password`"
+            "{place} is not valid. A table such as [\"payments:8443\"] can have `keyspace`, `definitions`, `secrets`, \
+             `signing_key`, `cacert`, `cert`, `key`, `user` and `password`"
         )
-    })?;
-    let table = |(host, declared): (String, Declared)| {
-        let credentials = Credentials::new(declared, dir).map_err(|why| format!("{host}: {why}"))?;
-        Ok((host.parse()?, Arc::new(credentials)))
     };
-    let mut by_host: Vec<(HostPattern, _)> = tables.into_iter().map(table).collect::<Result<_, String>>()?;
-    by_host.shared_sort_by_key(|(pattern, _)| (pattern.host.is_none(), pattern.port.is_none()));
-    Ok(by_host)
+    let by_host: toml::Table = toml::from_str(text).map_err(|error| {
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        invalid(format!("line {}", before.filter(|byte| *byte == b'\n').count() + 1))
+    })?;
+    let mut tables = Vec::new();
+    for (host, value) in by_host {
+        let values = if let toml::Value::Array(values) = value { values } else { vec![value] };
+        for value in values {
+            let mut declared: Declared =
+                value.try_into().map_err(|_| invalid(format!("the table for {host}")))?;
+            let keyspace = declared.keyspace.take();
+            let definitions = declared.definitions.take();
+            let credentials =
+                Arc::new(Credentials::new(declared, dir).map_err(|why| format!("{host}: {why}"))?);
+            tables.push(Table { host: host.parse()?, keyspace, definitions, credentials });
+        }
+    }
+    tables.shared_sort_by_key(|table| {
+        (
+            table.host.host.is_none(),
+            table.host.port.is_none(),
+            table.definitions.is_none(),
+            !table.has_owner(),
+        )
+    });
+    Ok(tables)
 }
 
 impl CredentialsFile {
@@ -150,7 +228,7 @@ impl CredentialsFile {
     /// What is wrong with the file. The text contains no secret.
     pub(crate) fn open(path: Option<PathBuf>) -> Result<CredentialsFile, String> {
         let source = path.map(|path| (path, String::new(), Instant::now()));
-        let mut file = CredentialsFile { source, by_host: Vec::new(), none: Arc::default() };
+        let mut file = CredentialsFile { source, tables: Vec::new(), none: Arc::default() };
         file.read().map(|()| file)
     }
 
@@ -160,36 +238,60 @@ impl CredentialsFile {
         let text = std::fs::read_to_string(&path)
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         if text != *known {
-            self.by_host = parse(&text, path.parent().unwrap_or(path))
+            self.tables = parse(&text, path.parent().unwrap_or(path))
                 .map_err(|why| format!("{}: {why}", path.display()))?;
             *known = text;
         }
         Ok(())
     }
 
-    /// Those of the most exact table that matches all these hosts.
-    pub(crate) fn of(&mut self, hosts: &[(&str, u16)]) -> Arc<Credentials> {
+    /// Those of the owner's most exact table that matches all these hosts.
+    ///
+    /// # Errors
+    /// If a host belongs to others.
+    pub(crate) fn of(
+        &mut self,
+        owner: &Owner<'_>,
+        hosts: &[(&str, u16)],
+    ) -> Result<Arc<Credentials>, String> {
         if self.source.as_ref().is_some_and(|(.., read_at)| read_at.elapsed() >= READ_INTERVAL)
             && let Err(error) = self.read()
         {
             tracing::warn!(error, "sagas keep their previous credentials");
         }
-        let table = |host| {
-            self.by_host
-                .iter()
-                .find(|(pattern, _)| pattern.matches(host))
-                .map_or(&self.none, |(_, found)| found)
-        };
-        let first = hosts.first().map_or(&self.none, |host| table(*host));
+        let all: Vec<_> = hosts.iter().map(|host| self.of_host(owner, *host)).collect::<Result<_, _>>()?;
         // A list of brokers must not be a way to send a password to another host.
-        let is_shared = hosts.iter().all(|host| table(*host).login == first.login);
-        if is_shared { first } else { &self.none }.clone()
+        let shared = all.first().filter(|first| all.iter().all(|other| other.login == first.login));
+        Ok(shared.copied().unwrap_or(&self.none).clone())
+    }
+
+    fn of_host(&self, owner: &Owner<'_>, (host, port): (&str, u16)) -> Result<&Arc<Credentials>, String> {
+        let matching: Vec<&Table> =
+            self.tables.iter().filter(|table| table.host.matches((host, port))).collect();
+        let Some(first) = matching.first() else { return Ok(&self.none) };
+        // A table for a whole host, or for all, gives no access to a port that belongs to others.
+        let exactness = |table: &Table| (table.host.host.is_some(), table.host.port.is_some());
+        let rivals = || matching.iter().filter(|table| exactness(table) == exactness(first));
+        if let Some(own) = rivals().find(|table| table.is_for(owner)) {
+            return Ok(&own.credentials);
+        }
+        // One team's table for all hosts takes none from the others.
+        if first.host.host.is_none() && rivals().all(|table| table.has_owner()) {
+            return Ok(&self.none);
+        }
+        let Owner { keyspace, definition, .. } = owner;
+        Err(format!(
+            "the credentials for {host}:{port} do not belong to this saga. To allow it, their table in \
+             --saga-credentials needs keyspace = {keyspace:?}, and {definition:?} in `definitions` if it lists any"
+        ))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CredentialsFile, HostPattern};
+    use super::{CredentialsFile, HostPattern, Owner};
+
+    const ANYBODY: &Owner<'_> = &Owner { keyspace: "default", definition: "order", has_users: false };
 
     #[test]
     fn a_pattern_can_have_a_port() {
@@ -219,10 +321,14 @@ mod tests {
         };
         let mut file =
             open("[a]\nsecrets.t = 'all'\n['a:81']\nsecrets.t = 'se\"same-81'\npassword = 'p'").unwrap();
-        let found = [("a", 80), ("a", 81), ("b", 81)].map(|host| file.of(&[host]).secrets.get("t").cloned());
+        let found = [("a", 80), ("a", 81), ("b", 81)]
+            .map(|host| file.of(ANYBODY, &[host]).unwrap().secrets.get("t").cloned());
         assert_eq!(found, [Some("all".to_owned()), Some("se\"same-81".to_owned()), None]);
-        assert!(file.of(&[("a", 81), ("b", 81)]).login.is_none());
-        assert_eq!(file.of(&[("a", 81)]).hidden(br#"["no se\"same\u002D81"]"#), r#"["no [secret]"]"#);
+        assert!(file.of(ANYBODY, &[("a", 81), ("b", 81)]).unwrap().login.is_none());
+        assert_eq!(
+            file.of(ANYBODY, &[("a", 81)]).unwrap().hidden(br#"["no se\"same\u002D81"]"#),
+            r#"["no [secret]"]"#
+        );
         for text in [
             "[a]\nsecrets = 'sesame'",
             "[a]\nsigning_key = 'sesame'",
@@ -232,10 +338,37 @@ mod tests {
             assert!(!open(text).err().expect(text).contains("sesame"), "{text}");
         }
         assert!(
-            file.read().is_err() && file.of(&[("a", 80)]).secrets.len() == 1,
+            file.read().is_err() && file.of(ANYBODY, &[("a", 80)]).unwrap().secrets.len() == 1,
             "a broken file changes nothing"
         );
         open("[a]\nsecrets.t = 'new'").unwrap();
-        assert!(file.read().is_ok() && file.of(&[("a", 81)]).secrets["t"] == "new");
+        assert!(file.read().is_ok() && file.of(ANYBODY, &[("a", 81)]).unwrap().secrets["t"] == "new");
+    }
+
+    #[test]
+    fn a_secret_and_its_host_belong_to_a_team_or_a_definition() {
+        let text = "
+            [['pay:1']]\nkeyspace = 'shop'\nsecrets.t = 'shop'
+            [['pay:1']]\nkeyspace = 'shop'\ndefinitions = ['refund']\nsecrets.t = 'refund'
+            [['pay:1']]\ndefinitions = ['order']\nsecrets.t = 'order'
+            [mail]\nsecrets.t = 'nobody'
+            ['*']\nkeyspace = 'blog'\nsecrets.t = 'blog'";
+        let path = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&path, text).unwrap();
+        let mut file = CredentialsFile::open(Some(path.path().to_owned())).unwrap();
+        // `-` stands for a call without a secret, and `!` for no call.
+        let mut check = |keyspace, definition, expect: [&str; 3]| {
+            let owner = Owner { keyspace, definition, has_users: true };
+            let secret = |host| match file.of(&owner, &[(host, 1)]) {
+                Ok(credentials) => credentials.secrets.get("t").cloned().unwrap_or("-".to_owned()),
+                Err(_) => "!".to_owned(),
+            };
+            assert_eq!(["pay", "mail", "other"].map(secret), expect, "{keyspace} {definition}");
+        };
+        check("shop", "order", ["shop", "!", "-"]);
+        check("shop", "refund", ["refund", "!", "-"]);
+        check("default", "order", ["order", "!", "-"]);
+        check("default", "blog", ["!", "!", "-"]);
+        check("blog", "order", ["!", "!", "blog"]);
     }
 }

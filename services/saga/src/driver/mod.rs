@@ -26,7 +26,7 @@ mod search;
 mod sweep;
 
 pub use counters::{Counters, Failures};
-pub use credentials::HostPattern;
+pub use credentials::{HostPattern, Team};
 
 pub use rights::{Client, Right};
 pub use sagas::{Changed, Deleted, Found, Options, Page, SagaError, Sagas, Started};

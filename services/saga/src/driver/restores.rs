@@ -2,54 +2,50 @@
 //!
 //! **Problem.** A restored record is older than what its services have done. The saga may have been canceled after the
 //! backup, and would now charge its customer. A restore for practice could call the services of production. **Idea.**
-//! The store records the cluster in which its sagas ran. A restored cluster has another id, so its first driver notices
-//! the restore, whichever command made it.
+//! One key names the store in which the sagas ran. A restore or a copy gives the store another name, or empties that
+//! key. So the first driver parks all sagas, and operators can list them. A record that arrives later names its store
+//! itself, and the coordinator parks it.
 //!
-//! **Invariant.** No driver registers until the store names its cluster. By then, each restored saga is paused.
+//! **Invariant.** No driver registers until the key names its store. By then, each restored saga is paused.
 
 use crate::driver::choreographies::now_ms;
 use crate::driver::sweep::record_of;
-use crate::keys::{CLUSTER, RUNNING};
+use crate::keys::{RUNNING, STORE};
 use quorate_record_store::{
     Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
 };
 
-/// Operators select the sagas by the start of this text.
-const REASON: &str = "restored from a backup: its services may know more than this record. Compare them, and then \
-                      resume or cancel it";
-/// Another text, so that resuming all restored sagas does not end an operator's pause.
-const REASON_IF_PAUSED: &str = "paused before a restore: its services may know more than this record";
 /// Each saga needs three writes, and a commit can have 128.
 const PAGE_LEN: usize = 32;
 /// A commit has no further records once it has this size. So it fits if its last record fits alone.
 const COMMIT_LEN_BYTES: usize = 128 << 10;
 
-/// Whether the sagas ran in another cluster. This only reads the node's own data.
-pub(crate) async fn is_pending(record_store: &dyn RecordStore, cluster: &str) -> bool {
-    let found = record_store.scan(CLUSTER, "", 1, Freshness::Local).await.unwrap_or_default();
-    found.iter().any(|entry| entry.key == CLUSTER && entry.value != cluster)
+/// Whether the sagas ran in another store. This only reads the node's own data.
+pub(crate) async fn is_pending(record_store: &dyn RecordStore, store: &str) -> bool {
+    let found = record_store.scan(STORE, "", 1, Freshness::Local).await.unwrap_or_default();
+    found.iter().any(|entry| entry.key == STORE && entry.value != store)
 }
 
-/// Makes the sagas those of `cluster`. If they ran in another one, it first parks all that have not ended.
+/// Makes the sagas those of `store`. If they ran in another one, it first parks all that have not ended.
 ///
 /// # Errors
 /// If the store fails, or another node does the same. Some sagas may be parked; the next call continues.
 pub(crate) async fn adopt(
     record_store: &dyn RecordStore,
-    cluster: &str,
+    store: &str,
     node: &str,
 ) -> Result<(), RecordStoreError> {
-    let found = record_store.get(CLUSTER).await?;
-    if found.as_ref().is_some_and(|entry| entry.value == cluster) {
+    let found = record_store.get(STORE).await?;
+    if found.as_ref().is_some_and(|entry| entry.value == store) {
         return Ok(());
     }
     // Once another node has finished, operators resume sagas. This node must not park them again.
     let unfinished =
-        Condition { key: CLUSTER.to_owned(), revision: found.as_ref().map_or(0, |entry| entry.revision) };
+        Condition { key: STORE.to_owned(), revision: found.as_ref().map_or(0, |entry| entry.revision) };
     if found.is_some() {
-        park_all(record_store, node, &unfinished).await?;
+        park_all(record_store, store, node, &unfinished).await?;
     }
-    let write = Write::Put { key: CLUSTER.to_owned(), value: cluster.to_owned().into(), lease: None };
+    let write = Write::Put { key: STORE.to_owned(), value: store.to_owned().into(), lease: None };
     let commit = Commit { conditions: vec![unfinished], writes: vec![write] };
     // After a conflict, another node of this cluster has written the same.
     record_store.commit(commit).await.map(drop)
@@ -57,6 +53,7 @@ pub(crate) async fn adopt(
 
 async fn park_all(
     record_store: &dyn RecordStore,
+    store: &str,
     node: &str,
     unfinished: &Condition,
 ) -> Result<(), RecordStoreError> {
@@ -65,7 +62,10 @@ async fn park_all(
     loop {
         let page = record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Linearizable).await?;
         if page.is_empty() {
-            tracing::warn!(parked, "the cluster was restored; its unfinished sagas wait for an operator");
+            tracing::warn!(
+                parked,
+                "the records were restored or copied; unfinished sagas wait for an operator"
+            );
             return Ok(());
         }
         let mut commit = Commit { conditions: vec![unfinished.clone()], writes: Vec::new() };
@@ -74,7 +74,7 @@ async fn park_all(
             if len_bytes >= COMMIT_LEN_BYTES {
                 break;
             }
-            if park(&entry, node, &mut commit) {
+            if park(&entry, store, node, &mut commit) {
                 parked += 1;
                 len_bytes += entry.value.len();
             }
@@ -89,22 +89,21 @@ async fn park_all(
 }
 
 /// Returns false if there is nothing to change.
-fn park(entry: &Entry, node: &str, commit: &mut Commit) -> bool {
+fn park(entry: &Entry, store: &str, node: &str, commit: &mut Commit) -> bool {
     let Some(mut saga) = record_of(entry) else { return false };
     // The commit for a record under a wrong key could never succeed.
     let is_misplaced = entry.key.strip_prefix(RUNNING) != Some(&saga.id);
-    if saga.restored || saga.has_ended() || is_misplaced {
+    if (saga.restored && saga.store == store) || saga.has_ended() || is_misplaced {
         return false;
     }
-    let reason = if saga.paused { REASON_IF_PAUSED } else { REASON };
-    saga.restored = true;
-    saga.park_in(commit, entry.revision, node, now_ms(), reason.to_owned());
+    let reason = saga.on_restored(store);
+    saga.park_in(commit, entry.revision, node, now_ms(), reason);
     true
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CLUSTER, PAGE_LEN, RUNNING, adopt, is_pending, park_all, record_of};
+    use super::{PAGE_LEN, RUNNING, STORE, adopt, is_pending, park_all, record_of};
     use crate::record::{Driver, Saga, Waiting};
     use crate::{DRIVEN, DUE, Definition, Json, running_key};
     use quorate_record_store::{Commit, Condition, MemoryRecordStore, Write};
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_another_cluster_parks_the_sagas() {
+    async fn only_another_store_parks_the_sagas() {
         let record_store = backup().await;
         assert!(!is_pending(&record_store, "old").await);
         adopt(&record_store, "old", "n2").await.unwrap();
@@ -157,10 +156,10 @@ mod tests {
     async fn a_late_node_parks_nothing_after_another_one_has_finished() {
         let record_store = backup().await;
         let unfinished =
-            Condition { key: CLUSTER.to_owned(), revision: record_store.entry(CLUSTER).unwrap().revision };
-        let finish = Write::Put { key: CLUSTER.to_owned(), value: "new".into(), lease: None };
+            Condition { key: STORE.to_owned(), revision: record_store.entry(STORE).unwrap().revision };
+        let finish = Write::Put { key: STORE.to_owned(), value: "new".into(), lease: None };
         record_store.apply(Commit { conditions: Vec::new(), writes: vec![finish] });
-        assert!(park_all(&record_store, "n2", &unfinished).await.is_err());
+        assert!(park_all(&record_store, "new", "n2", &unfinished).await.is_err());
         assert_eq!(parked(&record_store), 0);
     }
 }

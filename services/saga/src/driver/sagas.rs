@@ -10,7 +10,7 @@ use crate::driver::caller::Caller;
 use crate::driver::choreographies::Choreographies;
 use crate::driver::counters::Counters;
 use crate::driver::crashes::Crashes;
-use crate::driver::credentials::{CredentialsFile, HostPattern};
+use crate::driver::credentials::{CredentialsFile, HostPattern, Team};
 use crate::driver::rights::{Client, Right};
 use crate::driver::sweep::record_of;
 use crate::json::Json;
@@ -54,13 +54,14 @@ pub struct Options {
     pub hosts: Vec<HostPattern>,
     /// The file with secrets and certificates for these hosts.
     pub credentials: Option<PathBuf>,
-    /// In a file in this directory, the node records the saga at which it crashes. Without it, the node parks only
-    /// sagas at which it panics.
-    pub dir: Option<PathBuf>,
+    /// The keyspace with the records, in a cluster. Credentials and hosts can belong to it.
+    pub team: Option<Team>,
+    /// In this file, the node records the saga at which it crashes. Without it, the node parks only sagas at which it
+    /// panics.
+    pub crash_file: Option<PathBuf>,
     pub tracer: Option<Tracer>,
-    /// The id of the cluster that stores the records, if a restore changes it. Sagas that ran in another cluster are
-    /// parked.
-    pub cluster: Option<String>,
+    /// A name of the record store that a restore or a copy changes. Sagas that ran in another one are parked.
+    pub store: Option<String>,
 }
 
 /// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
@@ -193,14 +194,14 @@ impl Sagas {
         let own = Sagas {
             record_store,
             choreographies: Arc::new(Choreographies::new()),
-            caller: Arc::new(Caller::new(options.hosts, credentials, options.tracer)),
+            caller: Arc::new(Caller::new(options.hosts, credentials, options.team, options.tracer)),
             counters: Arc::default(),
             client: Client::default(),
             requests: keeper.downgrade(),
             keeper: None,
         };
-        let crashes = Arc::new(Crashes::open(options.dir.as_deref()));
-        let engine = Engine { node, cluster: options.cluster, sagas: own.clone(), requests, crashes };
+        let crashes = Arc::new(Crashes::open(options.crash_file.as_deref()));
+        let engine = Engine { node, store: options.store, sagas: own.clone(), requests, crashes };
         Ok((Sagas { keeper: Some(keeper), ..own }, engine))
     }
 
@@ -351,12 +352,21 @@ impl Sagas {
     /// # Errors
     /// [`SagaError`].
     pub async fn operate(&self, id: &str, filter: &Filter, order: &Order) -> Result<bool, SagaError> {
+        self.operate_if(id, &|saga| filter.selects(saga), order).await
+    }
+
+    async fn operate_if(
+        &self,
+        id: &str,
+        is_selected: &(dyn Fn(&Saga) -> bool + Sync),
+        order: &Order,
+    ) -> Result<bool, SagaError> {
         let deadline = Instant::now() + ORDER_TIMEOUT;
         let mut is_refreshed = false;
         loop {
             let Some(entry) = find(&*self.record_store, id).await? else { return Ok(false) };
             let Some(saga) = record_of(&entry) else { return Ok(false) };
-            if !filter.selects(&saga) {
+            if !is_selected(&saga) {
                 return Ok(false);
             }
             let (saved, is_saved) = oneshot::channel();

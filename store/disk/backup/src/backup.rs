@@ -52,6 +52,8 @@ pub struct Backup {
     pub(crate) path: PathBuf,
     pub(crate) database: Database<BackupFile>,
     origin: Origin,
+    /// See [`Backup::emptying`].
+    pub(crate) emptied: Option<&'static str>,
 }
 
 impl Backup {
@@ -74,7 +76,7 @@ impl Backup {
             return Err(BackupError::InUse { path });
         }
         match Database::open(file) {
-            Ok(database) => Ok(Backup { path, database, origin }),
+            Ok(database) => Ok(Backup { path, database, origin, emptied: None }),
             Err(source) => Err(BackupError::Database { path, source }),
         }
     }

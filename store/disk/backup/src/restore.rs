@@ -44,6 +44,13 @@ pub struct Filled {
 }
 
 impl Backup {
+    /// [`Backup::fill`] gives this key an empty value, if the backup has it. So its readers can notice the restore.
+    #[must_use]
+    pub fn emptying(mut self, key: &'static str) -> Backup {
+        self.emptied = Some(key);
+        self
+    }
+
     /// Checks whether [`Backup::fill`] accepts a revision.
     ///
     /// # Errors
@@ -94,9 +101,14 @@ impl Backup {
             if layout::revision(&entry.key).is_some_and(is_bump) {
                 continue;
             }
-            let record = layout::decode(&entry.key, value).ok_or_else(|| self.no_record())?;
+            let mut record = layout::decode(&entry.key, value).ok_or_else(|| self.no_record())?;
             if upto.is_some_and(|upto| record.revision() > upto) {
                 break;
+            }
+            if let quorate_kv::Record::Put(pair) = &mut record
+                && self.emptied.is_some_and(|key| pair.key == key)
+            {
+                pair.value.clear();
             }
             import.add(record).map_err(failed)?;
         }

@@ -333,14 +333,14 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "service-unavailable",
         cause: |nodes| start_saga(nodes, StatusCode::SERVICE_UNAVAILABLE),
-        findings: &["sagas-late warning"],
+        findings: &["sagas-late warning keyspace=default"],
         repair: repair_service,
         ..BASE
     },
     Fault {
         name: "service-misbehaves",
         cause: |nodes| start_saga(nodes, StatusCode::FOUND),
-        findings: &["sagas-need-operator warning"],
+        findings: &["sagas-need-operator warning keyspace=default"],
         repair: repair_service,
         ..BASE
     },

@@ -68,8 +68,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let brokers = Brokers::start(root, &libraries, &data)?;
     let credentials = data.join("credentials.toml");
     let [user, password] = LOGIN;
-    write(&credentials, format!("['*']\ncacert = 'tls/ca.pem'\nuser = '{user}'\npassword = '{password}'"))
-        .map_err(|error| error.to_string())?;
+    write(
+        &credentials,
+        format!(
+            "['*']\nkeyspace = 'default'\ncacert = 'tls/ca.pem'\nuser = '{user}'\npassword = '{password}'"
+        ),
+    )
+    .map_err(|error| error.to_string())?;
     let launcher = Launcher::new(&binary).dir(data.join("nodes"));
     let cluster = launcher.flags(&["--saga-credentials", &credentials.to_string_lossy()]).start();
     let nodes = Supervisor::start(cluster, DOWNTIME);

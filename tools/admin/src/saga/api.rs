@@ -19,6 +19,7 @@ pub(super) struct Api {
     endpoints: Vec<String>,
     has_tls: bool,
     token: Option<String>,
+    keyspace: Option<String>,
 }
 
 impl Api {
@@ -27,7 +28,13 @@ impl Api {
         let token = connection.client()?.login_token().await?;
         let has_tls = tls.is_some();
         let client = HttpClient::new(tls.unwrap_or_default(), TIMEOUT);
-        Ok(Api { client, endpoints: connection.endpoints(), has_tls, token })
+        Ok(Api {
+            client,
+            endpoints: connection.endpoints(),
+            has_tls,
+            token,
+            keyspace: connection.keyspace.clone(),
+        })
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
@@ -81,6 +88,9 @@ impl Api {
         let mut request = Request::builder().method(method).uri(url(endpoint, path, self.has_tls));
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, token);
+        }
+        if let Some(keyspace) = &self.keyspace {
+            request = request.header("quorate-keyspace", keyspace);
         }
         let request = request.body(body.to_owned().into());
         let request = request.map_err(|error| Failure::Usage(format!("{endpoint}: {error}")))?;

@@ -217,7 +217,8 @@ impl Args {
         let backup = Backup::open(file, self.skip_hash_check).map_err(|error| stopped(&error))?;
         say_origin(&backup);
         backup.check_revision(self.revision.map(Revision)).map_err(|error| stopped(&error))?;
-        Ok(backup)
+        // Restored sagas must wait for an operator, even if the new cluster has the token of the old one.
+        Ok(backup.emptying(quorate_saga::STORE))
     }
 }
 

@@ -4,7 +4,7 @@ use super::{Node, cancel};
 use crate::json::{Json, json};
 use crate::keys::{LOCKS, definition_key};
 use crate::response::CallResult;
-use crate::{NoSignal, Order, Refusal, Reply, Signal, Status, Waiting};
+use crate::{Input, NoSignal, Order, Refusal, Reply, Signal, Status, Waiting};
 use quorate_record_store::{Commit, MemoryRecordStore, Write};
 
 fn trip<'a>(record_store: &'a MemoryRecordStore, header: &str, steps: &[&str]) -> Node<'a> {
@@ -172,4 +172,67 @@ fn a_compensation_has_its_own_body_with_the_result_of_its_step() {
     node.respond(402);
     let bodies: Vec<Json> = node.calls.into_iter().filter_map(|call| call.body).collect();
     assert_eq!(bodies, [json!([1]), json!([1]), json!({}), json!([7])]);
+}
+
+#[test]
+fn a_step_runs_only_if_its_condition_holds() {
+    let steps = [
+        "name = 'check'; kind = 'read-only'; call = 'http://a/check'",
+        "name = 'hold'; when = { check.risk = ['medium', 'high'] }; call = 'http://a/hold'; undo = 'http://a/free'",
+        "name = 'wrap'; parallel = true; when = { input.gift = true }; call = 'http://a/{input.paper}'; undo = 'http://a/'",
+        "name = 'pay'; kind = 'pivot'; unless = { input.amount = 0 }; call = 'http://a/pay'; refusals = ['402']",
+    ];
+    let check = |input: Json, risk: &str, expect: &str, status| {
+        let record_store = MemoryRecordStore::default();
+        let mut node = trip(&record_store, "", &steps);
+        node.start(input);
+        node.respond_with(CallResult::Response {
+            status: 200,
+            retry_after: None,
+            body: json!({ "risk": risk }),
+        });
+        let mut responded = 1;
+        while let Some(call) = node.calls.get(responded) {
+            let status = if call.step == "pay" { 402 } else { 200 };
+            let response = CallResult::Response { status, retry_after: None, body: Json::Null };
+            node.step(Input::Responded { saga: "t".to_owned(), call: call.number, response });
+            responded += 1;
+        }
+        let paths: Vec<&str> = node.calls.iter().map(|call| &call.url["http://a".len()..]).collect();
+        assert_eq!((paths.join(" ").as_str(), node.status()), (expect, status));
+    };
+    check(json!({ "amount": 0 }), "low", "/check", Status::Completed);
+    check(json!({ "amount": 0, "gift": true, "paper": "red" }), "low", "/check /red", Status::Completed);
+    check(json!({ "amount": 5 }), "low", "/check /pay", Status::Compensated);
+    check(json!({}), "high", "/check /hold /pay /free", Status::Compensated);
+
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &steps);
+    node.start(json!({ "gift": true }));
+    assert!(matches!(node.refusal, Some(Refusal::NoValue(_))), "a gift needs its paper");
+}
+
+#[test]
+fn a_saga_from_another_store_is_parked_and_no_time_limit_undoes_it() {
+    let steps = [
+        "name = 'hotel'; call = 'http://a/hotel'; undo = 'http://a/cancel'",
+        "name = 'approve'; kind = 'wait'; signal = true; wait_s = 2",
+    ];
+    let record_store = MemoryRecordStore::default();
+    let mut old = trip(&record_store, "deadline_ms = 5000", &steps);
+    old.start(json!({}));
+    old.respond(200);
+
+    let mut new = trip(&record_store, "deadline_ms = 5000", &steps);
+    new.coordinator.set_store("restored".to_owned());
+    new.pass(9_000);
+    assert!(new.record("t").expect("it exists").0.is_parked());
+    assert_eq!(new.order(Order::Resume), None);
+    new.pass(9_000);
+    assert_eq!((new.calls.len(), waiting(&new)), (0, Some(Waiting { until_ms: None })));
+    assert_eq!(
+        new.order(Order::Signal { step: "approve".to_owned(), signal: Signal::Done(Json::Null) }),
+        None
+    );
+    assert_eq!(new.status(), Status::Completed);
 }

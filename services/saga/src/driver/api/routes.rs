@@ -92,7 +92,7 @@ const SCHEMAS: &[(&str, &str)] = &[
         "StepDefinition",
         "{name: string, kind?: 'compensatable' | 'pivot' | 'retriable' | 'read-only' | 'wait', call?: string, \
          undo?: string, method?: Method, undo_method?: Method, headers?: {*: string}, body?: any, \
-         undo_body?: any, \
+         undo_body?: any, when?: {*: any}, unless?: {*: any}, \
          refusals?: [string], timeout_ms?: 0.., parallel?: boolean, signal?: boolean, replies?: string, \
          reply_types?: [string], wait_s?: 0.. | string, wait_until?: string}",
     ),
@@ -102,7 +102,7 @@ const SCHEMAS: &[(&str, &str)] = &[
         "Saga",
         "{id: string, definition: string, version: integer, status: SagaStatus, reason?: string, \
          repeated_because?: string, next_attempt_at_ms?: integer, needs_operator?: string, paused?: boolean, \
-         parked?: boolean, restored?: boolean, \
+         parked?: boolean, restored?: boolean, store?: string, was_restored?: boolean, \
          waiting?: Waiting, user?: string, traceparent?: string, created_at_ms: integer, \
          ended_at_ms?: integer, notes?: [{at_ms: integer, text: string}], \
          drivers: [{node: string, epoch: integer, since_ms: integer, after_wait?: boolean}], epoch: integer, \
@@ -111,7 +111,8 @@ const SCHEMAS: &[(&str, &str)] = &[
     ),
     (
         "Step",
-        "{name: string, state: 'planned' | 'ready' | 'started' | 'done' | 'refused' | 'undone', attempts?: integer, \
+        "{name: string, state: 'planned' | 'ready' | 'started' | 'done' | 'skipped' | 'refused' | 'undone', \
+         attempts?: integer, \
          undo_attempts?: integer, started_at_ms?: integer, sent_at_ms?: integer, unanswered?: integer, \
          ended_at_ms?: integer, undone_at_ms?: integer, result?: any}",
     ),

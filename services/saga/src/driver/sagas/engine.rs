@@ -8,6 +8,7 @@ use crate::index::Turns;
 use crate::{
     Coordinator, Effect, Input, Json, Order, Origin, Refusal, Saga, driver_key, ended_key, running_key,
 };
+use quorate_idempotency::LEASE_KEYS_MAX;
 use quorate_record_store::{Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write};
 use quorate_types::{Bytes, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,8 +86,8 @@ enum Event {
 
 pub(crate) struct Engine {
     pub(crate) node: String,
-    /// See [`Options::cluster`](super::Options::cluster).
-    pub(crate) cluster: Option<String>,
+    /// See [`Options::store`](super::Options::store).
+    pub(crate) store: Option<String>,
     /// For the requests of its own tasks. It does not keep the engine running.
     pub(crate) sagas: Sagas,
     pub(crate) requests: mpsc::Receiver<Request>,
@@ -108,8 +109,8 @@ struct Driver {
     search: Search,
     /// The revisions of the definitions that it knows, and whether they are deleted, by their keys.
     known: BTreeMap<String, (i64, bool)>,
-    /// The tasks that read replies, by their URLs.
-    readers: BTreeMap<String, AbortHandle>,
+    /// The tasks that read replies, by their URLs, with the definitions that use them.
+    readers: BTreeMap<String, (BTreeSet<String>, AbortHandle)>,
     idle_rounds: u32,
     is_renewing: bool,
     is_maintenance_running: bool,
@@ -118,6 +119,8 @@ struct Driver {
     refreshing: Option<Vec<oneshot::Sender<()>>>,
     /// When to replace the leases for ended sagas.
     retention_due: Instant,
+    /// How many sagas have ended since they were replaced.
+    ended: usize,
 }
 
 /// Unix time that never runs backward.
@@ -194,8 +197,8 @@ impl Engine {
     /// Whether a driver may have something to do. This only reads the node's own data.
     async fn is_needed(&self) -> bool {
         let record_store = &*self.sagas.record_store;
-        if let Some(cluster) = &self.cluster
-            && restores::is_pending(record_store, cluster).await
+        if let Some(store) = &self.store
+            && restores::is_pending(record_store, store).await
         {
             return true;
         }
@@ -203,8 +206,8 @@ impl Engine {
     }
 
     async fn register(&self) -> Result<Driver, RecordStoreError> {
-        if let Some(cluster) = &self.cluster {
-            restores::adopt(&*self.sagas.record_store, cluster, &self.node).await?;
+        if let Some(store) = &self.store {
+            restores::adopt(&*self.sagas.record_store, store, &self.node).await?;
         }
         self.crashes.park(&*self.sagas.record_store, &self.node).await?;
         let lease = self.sagas.record_store.lease(LEASE).await?;
@@ -232,7 +235,9 @@ impl Engine {
             is_maintenance_running: false,
             refreshing: None,
             retention_due: Instant::now() + RETENTION_RENEWAL,
+            ended: 0,
         };
+        driver.coordinator.set_store(self.store.clone().unwrap_or_default());
         driver.coordinator.set_recorder(self.crashes.clone());
         driver.learn(&definitions::read(&*self.sagas.record_store, Freshness::Linearizable).await?.0, true);
         for time in driver.coordinator.retention() {
@@ -344,15 +349,20 @@ impl Driver {
     }
 
     /// Each topic or stream with replies is read by one driver.
-    fn share_replies(&mut self, urls: &BTreeSet<String>) {
+    fn share_replies(&mut self, mut replies: BTreeMap<String, BTreeSet<String>>) {
         let turns = self.turns();
-        let is_own = |url: &String| urls.contains(url) && turns.is_own(url, 0);
-        self.readers.iter().filter(|(url, _)| !is_own(url)).for_each(|(_, reader)| reader.abort());
-        self.readers.retain(|url, _| is_own(url));
-        for url in urls.iter().filter(|url| is_own(url)) {
+        replies.retain(|url, _| turns.is_own(url, 0));
+        self.readers.retain(|url, (definitions, reader)| {
+            let is_current = replies.get(url) == Some(definitions);
+            if !is_current {
+                reader.abort();
+            }
+            is_current
+        });
+        for (url, definitions) in replies {
             self.readers.entry(url.clone()).or_insert_with(|| {
-                let reader = self.sagas.clone().read_replies(url.clone());
-                self.tasks.spawn(async move { match reader.await {} })
+                let reader = self.sagas.clone().read_replies(url, definitions.clone());
+                (definitions, self.tasks.spawn(async move { match reader.await {} }))
             });
         }
     }
@@ -393,6 +403,7 @@ impl Driver {
                 }
                 Effect::Ended(saga) => {
                     self.idle_rounds = 0;
+                    self.ended += 1;
                     self.sagas.counters.on_end(&saga);
                     for waiting in self.waiting.remove(&saga.id).unwrap_or_default() {
                         let _ = waiting.send(saga.clone());
@@ -496,9 +507,10 @@ impl Driver {
         let is_idle =
             self.coordinator.is_idle() && self.search.parked + self.search.late() == 0 && replies.is_empty();
         self.idle_rounds = if is_idle { self.idle_rounds + 1 } else { 0 };
-        self.share_replies(&replies);
+        self.share_replies(replies);
         self.count();
-        if self.retention_due <= Instant::now() {
+        if self.retention_due <= Instant::now() || self.ended >= LEASE_KEYS_MAX {
+            self.ended = 0;
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
             self.coordinator.retention().into_iter().for_each(|time| self.renew_retention(time));
         }

@@ -7,11 +7,11 @@ use super::{SagaError, Sagas};
 use crate::driver::brokers::address;
 use crate::driver::caller::{SAGA_ID, SAGA_RUN, SAGA_STEP};
 use crate::keys::{POSITIONS, idempotency_key};
-use crate::{Filter, Json, NoSignal, Order, Refusal, Reply, is_valid_id};
+use crate::{Json, NoSignal, Order, Refusal, Reply, Saga, is_valid_id};
 use quorate_record_store::{Commit, Write};
 use quorate_relay::{Message, Partition, Source};
 use quorate_trace::{SpanKind, TRACEPARENT};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
@@ -63,11 +63,11 @@ fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
 }
 
 impl Sagas {
-    /// Gives the events of a topic or stream to their sagas. It never ends.
-    pub(crate) async fn read_replies(self, url: String) -> Infallible {
+    /// Gives the events of a topic or stream to their sagas. It never ends. These definitions use the URL.
+    pub(crate) async fn read_replies(self, url: String, definitions: BTreeSet<String>) -> Infallible {
         let mut logged_at: Option<Instant> = None;
         loop {
-            if let Err(error) = self.read_partitions(&url).await {
+            if let Err(error) = self.read_partitions(&url, &definitions).await {
                 self.counters.failed_reads.add(1);
                 if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                     logged_at = Some(Instant::now());
@@ -79,12 +79,17 @@ impl Sagas {
     }
 
     /// Ends when the credentials have changed.
-    async fn read_partitions(&self, url: &str) -> Result<(), Failure> {
-        let credentials = self.caller.admit(url)?;
+    async fn read_partitions(&self, url: &str, definitions: &BTreeSet<String>) -> Result<(), Failure> {
+        // A definition that may not use the host must not stop the replies for one that may.
+        let admit = || {
+            let admitted = definitions.iter().map(|definition| self.caller.admit(definition, url));
+            admitted.reduce(Result::or).expect("a definition has named the URL")
+        };
+        let credentials = admit()?;
         let (server, stream) = address(url, &credentials);
         let source = Source::new(&server, stream.as_deref(), &credentials.tls)?;
         let mut readers = JoinSet::new();
-        while Arc::ptr_eq(&credentials, &self.caller.admit(url)?) {
+        while Arc::ptr_eq(&credentials, &admit()?) {
             for partition in source.partitions(readers.len()).await? {
                 readers.spawn(self.clone().read_partition(url.to_owned(), partition));
             }
@@ -144,7 +149,10 @@ impl Sagas {
                 tracer.open("saga reply", SpanKind::Consumer, Some(parent.as_bytes()))
             });
             span.iter_mut().for_each(|span| span.set_text("saga.id", &id));
-            match self.operate(&id, &Filter::default(), &Order::Reply(reply)).await {
+            // The reader may have the login of another definition, which must not show events to this one.
+            let url = reply.url.clone();
+            let may_read = |saga: &Saga| self.caller.admit(&saga.definition, &url).is_ok();
+            match self.operate_if(&id, &may_read, &Order::Reply(reply)).await {
                 Ok(_) | Err(SagaError::Refused(Refusal::Ended | Refusal::NoSignal(NoSignal::Unknown))) => {}
                 Err(SagaError::Refused(refusal))
                     if !matches!(refusal, Refusal::Busy | Refusal::Overloaded) =>

@@ -87,7 +87,6 @@ impl Auth {
                 Need::Owner => {
                     self.permissions(user, scope).any(|permission| permission.access == Access::Owner)
                 }
-                Need::Cluster => !user.is_tenant(),
                 Need::Root => false,
             };
             if !has {

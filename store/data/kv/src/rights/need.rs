@@ -26,8 +26,6 @@ pub enum Need<'a> {
     Admitted,
     /// An owner of the keyspace.
     Owner,
-    /// A user who may see the state of the cluster: no tenant.
-    Cluster,
     Root,
 }
 

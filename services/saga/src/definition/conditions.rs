@@ -1,0 +1,67 @@
+//! Steps that run only for certain inputs or results.
+//!
+//! **Invariant.** A request uses the result of a step with a condition only if it has the same condition. So no
+//! placeholder refers to a step that was skipped.
+
+use super::{Step, StepProblem, check_paths};
+use crate::json::Json;
+use crate::template::{Scope, root_of};
+use serde_json::{Map, Value};
+
+/// Each path must have one of its values: `{ check.risk = ["medium", "high"], input.gift = true }`.
+pub type Pattern = Map<String, Value>;
+
+/// The paths of a pattern, with the values that each may have. In TOML, a key with dots is a nested table.
+fn tests_of(pattern: &Pattern) -> Vec<(String, &[Value])> {
+    let mut tests = Vec::new();
+    for (name, expected) in pattern {
+        match expected {
+            Value::Object(inner) if !inner.is_empty() => {
+                tests.extend(
+                    tests_of(inner).into_iter().map(|(path, values)| (format!("{name}.{path}"), values)),
+                );
+            }
+            Value::Array(values) => tests.push((name.clone(), &values[..])),
+            value => tests.push((name.clone(), std::slice::from_ref(value))),
+        }
+    }
+    tests
+}
+
+/// A path without a value passes no test.
+fn passes((path, values): &(String, &[Value]), scope: &impl Scope) -> bool {
+    scope.find(path).is_some_and(|found| values.iter().any(|value| *found == Json::from(value.clone())))
+}
+
+impl Step {
+    pub(crate) fn has_condition(&self) -> bool {
+        !self.when.is_empty() || !self.unless.is_empty()
+    }
+
+    /// Whether the values for which `is_known` holds are enough to say that it does not run. `is_known` gets the input
+    /// or a step by its name.
+    pub(crate) fn is_skipped(&self, scope: &impl Scope, is_known: &dyn Fn(&str) -> bool) -> bool {
+        let fails_when =
+            tests_of(&self.when).iter().any(|test| is_known(root_of(&test.0)) && !passes(test, scope));
+        let unless = tests_of(&self.unless);
+        let passes_unless = unless.iter().all(|test| is_known(root_of(&test.0)) && passes(test, scope));
+        fails_when || (!unless.is_empty() && passes_unless)
+    }
+
+    /// Whether it has a result whenever the `later` step runs.
+    pub(super) fn runs_with(&self, later: &Step) -> bool {
+        !self.has_condition() || (self.when == later.when && self.unless == later.unless)
+    }
+
+    /// `known` says whether a path belongs to the input or to an earlier step.
+    pub(super) fn check_condition(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
+        let is_plain = |value: &Value| matches!(value, Value::String(_) | Value::Number(_) | Value::Bool(_));
+        for (path, values) in tests_of(&self.when).iter().chain(&tests_of(&self.unless)) {
+            if values.is_empty() || !values.iter().all(is_plain) || path.contains(['{', '}']) {
+                return Err(StepProblem::Condition);
+            }
+            check_paths(&[path], &known)?;
+        }
+        Ok(())
+    }
+}
