@@ -17,6 +17,7 @@ use quorate_saga::{Saga, Status};
 use quorate_serve::redis_port::Followers;
 use quorate_serve::serving::{self, StopSignals};
 use serde_json::json;
+use services::{is_bad, number_of};
 use shop::{Fault, Shop};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,6 +48,7 @@ const FAULTS: [(u32, Fault); 5] = [
   quorate demo orders
   quorate demo orders --rate 12000 --duration 1m
   quorate demo orders --html orders.html
+  quorate demo orders --bad-orders 10
   quorate demo orders --in-flight 64
   quorate demo orders --postgres postgres://postgres@127.0.0.1/postgres
   quorate demo orders --json")]
@@ -57,6 +59,10 @@ pub(super) struct Args {
     /// How long customers place orders
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration)]
     duration: Duration,
+    /// Instead of the other troubles, the payment service responds with status 500 to this share of the orders. It is
+    /// repaired only after all others have ended. Compare their times with those for 0
+    #[arg(long, value_name = "PERCENT", conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(0..=40))]
+    bad_orders: Option<u32>,
     /// Measure the throughput instead: keep this number of orders in flight, without any trouble
     #[arg(long, value_name = "N", conflicts_with = "rate", value_parser = clap::value_parser!(u16).range(1..=4096))]
     in_flight: Option<u16>,
@@ -126,7 +132,8 @@ impl Args {
         let started = Instant::now();
         let mut orders = tokio::time::interval(Duration::from_secs(60) / self.rate);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
-        let mut faults = FAULTS.into_iter().peekable();
+        let mut faults = FAULTS.into_iter().filter(|_| self.bad_orders.is_none()).peekable();
+        shop.set_bad_orders(self.bad_orders.unwrap_or_default());
         let mut placing = JoinSet::new();
         let mut count = 0;
         let mut caused = Vec::new();
@@ -152,6 +159,24 @@ impl Args {
             placed.push(order.map_err(Failure::new)?);
         }
         eprintln!("        no more orders; waiting until each one has ended …");
+        let (sagas, repaired) = self.finish(&shop, count).await?;
+        let books = shop.books().await?;
+        verdict::check(&sagas, &books).map_err(Failure::new)?;
+        Ok(Ended { sagas, books, repaired, placed, faults: caused })
+    }
+
+    /// Waits until all orders have ended. Also returns how many an operator has repaired meanwhile.
+    async fn finish(&self, shop: &Shop, count: u32) -> Result<(BTreeMap<String, Saga>, u64), Failure> {
+        let all: Vec<u32> = (0..count).collect();
+        let good: Vec<u32> = (0..count).filter(|number| self.is_good((*number).into())).collect();
+        let ended = async {
+            if good.len() < all.len() {
+                shop.ended(&good).await?;
+                eprintln!("        all good orders have ended; the payment service works for the others now");
+                shop.set_bad_orders(0);
+            }
+            shop.ended(&all).await
+        };
         let mut repaired = 0;
         let operator = async {
             loop {
@@ -160,12 +185,21 @@ impl Args {
             }
         };
         let sagas = tokio::select! {
-            sagas = shop.ended(count) => sagas?,
+            sagas = ended => sagas?,
             () = operator => unreachable!("operators do not stop"),
         };
-        let books = shop.books().await?;
-        verdict::check(&sagas, &books).map_err(Failure::new)?;
-        Ok(Ended { sagas, books, repaired, placed, faults: caused })
+        Ok((sagas, repaired))
+    }
+
+    fn is_good(&self, number: u64) -> bool {
+        !is_bad(number, self.bad_orders.unwrap_or_default())
+    }
+
+    /// The percentiles of the time until a good order was confirmed.
+    fn good_times_ms(&self, sagas: &BTreeMap<String, Saga>) -> [u64; 2] {
+        let is_measured =
+            |saga: &&Saga| saga.status == Status::Completed && self.is_good(number_of(&saga.id));
+        percentiles(sagas.values().filter(is_measured).map(took_ms))
     }
 
     fn report(&self, ended: &Ended, busy: Option<&str>) -> Result<(), Failure> {
@@ -180,6 +214,7 @@ impl Args {
         let taken_over = sagas.values().filter(|saga| saga.was_taken_over()).count();
         let waited = percentiles(placed.iter().map(|time| time.as_millis() as u64));
         let total = percentiles(sagas.values().map(took_ms));
+        let good = self.good_times_ms(sagas);
         let services = [
             ("inventory", &books.inventory),
             ("courier", &books.courier),
@@ -193,6 +228,7 @@ impl Args {
                 "taken_over": taken_over, "repaired": repaired,
                 "placed_p50_ms": waited[0], "placed_p99_ms": waited[1],
                 "ended_p50_ms": total[0], "ended_p99_ms": total[1],
+                "good_p50_ms": good[0], "good_p99_ms": good[1],
                 "requests": services.iter().map(|(_, books)| books.requests).sum::<u64>(),
                 "too_busy": busy,
             });
@@ -205,13 +241,7 @@ impl Args {
             let [requests, repeated, done, undone] = numbers.map(grouped);
             println!("{name:<11}{requests:>9}{repeated:>10}{done:>8}{undone:>8}");
         }
-        let interesting = |saga: &&Saga| (saga.drivers.len(), saga.reason.is_none(), took_ms(saga));
-        if let Some(saga) = sagas.values().max_by_key(interesting) {
-            println!("\nWhat happened to {}:", saga.id);
-            for moment in saga.timeline() {
-                println!("{:>9} ms  {}", grouped(moment.after_ms), moment.text);
-            }
-        }
+        print_example(sagas);
         println!(
             "\nOf {} orders, {} are confirmed and {} are completely undone. None is half done.",
             grouped(sagas.len() as u64),
@@ -219,7 +249,15 @@ impl Args {
             grouped(undone as u64)
         );
         println!("Nobody was charged twice, or without a reservation.");
-        println!("  {} orders were taken over from the killed node", grouped(taken_over as u64));
+        match self.bad_orders {
+            None => println!("  {} orders were taken over from the killed node", grouped(taken_over as u64)),
+            Some(percent) => {
+                println!(
+                    "  beside {percent} % bad orders, a good one took: p50 {} ms, p99 {} ms",
+                    good[0], good[1]
+                );
+            }
+        }
         println!(
             "  each confirmed order got one mail {} s later, through a stream",
             shop::MAIL_AFTER.as_secs()
@@ -232,6 +270,16 @@ impl Args {
         println!("  until it was confirmed or undone: p50 {} ms, p99 {} ms", total[0], grouped(total[1]));
         busy.iter().for_each(|busy| println!("{busy}"));
         Ok(())
+    }
+}
+
+/// Prints the timeline of the order with the most events.
+fn print_example(sagas: &BTreeMap<String, Saga>) {
+    let interesting = |saga: &&Saga| (saga.drivers.len(), saga.reason.is_none(), took_ms(saga));
+    let Some(saga) = sagas.values().max_by_key(interesting) else { return };
+    println!("\nWhat happened to {}:", saga.id);
+    for moment in saga.timeline() {
+        println!("{:>9} ms  {}", grouped(moment.after_ms), moment.text);
     }
 }
 

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -61,6 +61,8 @@ pub(super) struct Books {
 struct ServiceState {
     role: Role,
     delay_ms: AtomicU64,
+    /// See [`Service::fail_for`].
+    bad_percent: AtomicU32,
     /// With a database, only the numbers of requests, and whose work is done.
     books: Mutex<Books>,
     database: Option<Database>,
@@ -80,8 +82,13 @@ impl Service {
             Some(config) => Some(Database::open(config, role).await?),
             None => None,
         };
-        let state =
-            Arc::new(ServiceState { role, delay_ms: AtomicU64::new(0), books: Mutex::default(), database });
+        let state = Arc::new(ServiceState {
+            role,
+            delay_ms: AtomicU64::new(0),
+            bad_percent: AtomicU32::new(0),
+            books: Mutex::default(),
+            database,
+        });
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let mut service = Service { address, state, server: None };
         service.resume().await?;
@@ -108,6 +115,11 @@ impl Service {
         self.state.delay_ms.store(delay.as_millis() as u64, Ordering::Relaxed);
     }
 
+    /// Responds with status 500 to this share of the orders, however often they come.
+    pub(super) fn fail_for(&self, bad_percent: u32) {
+        self.state.bad_percent.store(bad_percent, Ordering::Relaxed);
+    }
+
     pub(super) async fn books(&self) -> Result<Books, Failure> {
         let books = self.state.books.hold().clone();
         match &self.state.database {
@@ -120,6 +132,15 @@ impl Service {
     pub(super) fn done(&self) -> usize {
         self.state.books.hold().done.len()
     }
+}
+
+pub(super) fn number_of(order: &str) -> u64 {
+    order.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0)
+}
+
+/// Whether an order is among the bad ones. The factor spreads them over each hundred orders.
+pub(super) fn is_bad(number: u64, bad_percent: u32) -> bool {
+    number.wrapping_mul(37) % 100 < bad_percent.into()
 }
 
 async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
@@ -146,6 +167,10 @@ async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result
     let order = header("saga-id");
     let operation = header("saga-operation");
     let (status, body) = match &state.database {
+        _ if is_bad(number_of(order), state.bad_percent.load(Ordering::Relaxed)) => {
+            state.books.hold().requests += 1;
+            (500, json!({ "title": "this order hits a bug" }))
+        }
         None => state.books.hold().on_request(state.role, order, operation),
         Some(database) => {
             let (response, is_repeated) =
@@ -207,7 +232,7 @@ impl Books {
 impl Role {
     /// The response if this order cannot be carried out.
     fn refusal(self, order: &str) -> Option<(u16, Value)> {
-        let number: u64 = order.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0);
+        let number = number_of(order);
         match self {
             Role::Inventory if number % OUT_OF_STOCK_ONE_IN == 3 => {
                 Some((409, json!({ "type": "out-of-stock", "title": "out of stock" })))

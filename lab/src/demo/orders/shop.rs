@@ -31,7 +31,7 @@ pub(super) const MAIL_AFTER: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 const RESPONSE_LEN_MAX_BYTES: usize = 1 << 20;
 /// How many customers look at their orders at once.
-const READERS: u32 = 16;
+const READERS: usize = 16;
 
 /// What goes wrong, or works again.
 #[derive(Clone, Copy, Debug)]
@@ -136,6 +136,11 @@ impl Shop {
         0
     }
 
+    /// From now on, the payment service fails for this share of the orders.
+    pub(super) fn set_bad_orders(&self, percent: u32) {
+        self.payment.fail_for(percent);
+    }
+
     /// The node that this customer prefers.
     pub(super) fn node(&self, customer: usize) -> &str {
         &self.nodes[customer % self.nodes.len()]
@@ -171,16 +176,17 @@ impl Shop {
         })
     }
 
-    /// Waits until all orders have ended, and returns their records.
-    pub(super) async fn ended(&self, count: u32) -> Result<BTreeMap<String, Saga>, Failure> {
+    /// Waits until the orders with these numbers have ended, and returns their records.
+    pub(super) async fn ended(&self, numbers: &[u32]) -> Result<BTreeMap<String, Saga>, Failure> {
         let deadline = Instant::now() + END_TIMEOUT;
         let mut readers = JoinSet::new();
         for first in 0..READERS {
+            let numbers: Vec<u32> = numbers.iter().copied().skip(first).step_by(READERS).collect();
             let client = self.client.clone();
             let nodes = self.nodes.clone();
             readers.spawn(async move {
                 let mut sagas = Vec::new();
-                for number in (first..count).step_by(READERS as usize) {
+                for number in numbers {
                     sagas.push(ended(&client, &nodes, number, deadline).await?);
                 }
                 Ok(sagas)
