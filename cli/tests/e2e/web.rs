@@ -20,6 +20,7 @@ pub struct Web {
 pub struct Reply {
     pub status: u16,
     pub headers: HeaderMap,
+    pub body: String,
 }
 
 impl Web {
@@ -44,6 +45,7 @@ impl Web {
         // A new connection, because the node may have restarted.
         let client = HttpClient::new(TlsOptions::default(), TIMEOUT);
         let response = self.runtime.block_on(client.send(request, TIMEOUT, RESPONSE_LEN_MAX_BYTES)).unwrap();
-        Reply { status: response.status().as_u16(), headers: response.headers().clone() }
+        let body = String::from_utf8_lossy(response.body()).into_owned();
+        Reply { status: response.status().as_u16(), headers: response.headers().clone(), body }
     }
 }
