@@ -54,6 +54,14 @@ impl Arrivals {
         let phi = PHI_THOUSANDTHS_PER_MEAN_GAP * silence / arrival.mean_gap.as_nanos().max(1);
         u64::try_from(phi).unwrap_or(u64::MAX)
     }
+
+    /// The shortest silence at which φ is above this value.
+    pub fn silence_above(&self, id: NodeId, phi_thousandths: u32) -> Duration {
+        // A backlog of messages arrives at once, and shrinks the mean. The usual gaps after it are not suspicious.
+        let mean_gap = self.by_member.get(&id).unwrap_or(&self.initial).mean_gap.max(self.initial.mean_gap);
+        let nanos = mean_gap.as_nanos() * (u128::from(phi_thousandths) + 1);
+        Duration::from_nanos(u64::try_from(nanos.div_ceil(PHI_THOUSANDTHS_PER_MEAN_GAP)).unwrap_or(u64::MAX))
+    }
 }
 
 #[cfg(test)]
@@ -74,6 +82,18 @@ mod tests {
         assert_eq!(arrivals.phi_thousandths(Time::from_millis(10_000), id), 0);
         assert_eq!(arrivals.phi_thousandths(Time::from_millis(15_000), id), 2_170);
         assert_eq!(arrivals.silence(Time::from_millis(15_000), id), Duration::from_secs(5));
+    }
+
+    #[test]
+    fn the_silence_for_a_threshold_is_exact_and_a_backlog_does_not_shorten_it() {
+        let id = NodeId(1);
+        let mut arrivals = Arrivals::default();
+        arrivals.reset(Time(0), Duration::from_secs(1));
+        let silence = arrivals.silence_above(id, 2_000);
+        assert_eq!(arrivals.phi_thousandths(Time(0) + silence, id), 2_001);
+        assert_eq!(arrivals.phi_thousandths(Time(0) + silence - Duration::from_nanos(1), id), 2_000);
+        (0..50).for_each(|_| arrivals.record(Time(0), id));
+        assert_eq!(arrivals.silence_above(id, 2_000), silence);
     }
 
     #[test]

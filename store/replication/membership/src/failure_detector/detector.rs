@@ -3,6 +3,7 @@
 use crate::failure_detector::arrivals::Arrivals;
 use crate::failure_detector::members::Members;
 use crate::failure_detector::message::{Kind, MemberState, Message, Update};
+use crate::failure_detector::phi_suspects::{PhiSuspects, PhiThreshold};
 use crate::failure_detector::round::Round;
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::VecDeque;
@@ -28,6 +29,10 @@ pub enum Input {
     SetMembers {
         members: Arc<[NodeId]>,
     },
+    /// From now on, a member also becomes a suspect when its φ exceeds `threshold`.
+    SetPhiThreshold {
+        threshold: PhiThreshold,
+    },
     Message {
         from: NodeId,
         message: Message,
@@ -50,6 +55,8 @@ pub struct Detector {
     rng: Rng,
     members: Members,
     arrivals: Arrivals,
+    phi_threshold: Option<PhiThreshold>,
+    phi_suspects: PhiSuspects,
     /// The order in which members are probed: each is probed once before any is probed again.
     round: Round,
     /// The present period's probe while it is unanswered.
@@ -94,6 +101,8 @@ impl Detector {
             rng,
             members: Members::default(),
             arrivals: Arrivals::default(),
+            phi_threshold: None,
+            phi_suspects: PhiSuspects::default(),
             round: Round::default(),
             probe: None,
             indirect: VecDeque::new(),
@@ -106,6 +115,10 @@ impl Detector {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::SetMembers { members } => self.on_set_members(now, members),
+            Input::SetPhiThreshold { threshold } => {
+                self.phi_threshold = Some(threshold);
+                self.restart_phi_deadlines(now);
+            }
             Input::Message { from, message } => self.on_message(now, from, message, out),
             Input::Tick => self.on_tick(now, out),
         }
@@ -120,12 +133,18 @@ impl Detector {
     pub fn next_deadline(&self) -> Time {
         let indirect = self.probe.as_ref().and_then(|probe| probe.indirect_at);
         let nack = self.indirect.front().map(|probe| probe.nack_at);
-        [indirect, nack].into_iter().flatten().fold(self.period_end, Time::min)
+        [indirect, nack, self.phi_suspects.next_deadline()]
+            .into_iter()
+            .flatten()
+            .fold(self.period_end, Time::min)
     }
 
     #[must_use]
     pub fn state(&self, id: NodeId) -> MemberState {
-        self.members.get(id).state
+        match self.members.get(id).state {
+            MemberState::Alive if self.phi_suspects.contains(id) => MemberState::Suspect,
+            state => state,
+        }
     }
 
     /// How long ago the last message of this member arrived.
@@ -154,6 +173,7 @@ impl Detector {
     /// If an invariant is broken.
     pub fn check_invariants(&self) {
         self.members.check_invariants();
+        self.phi_suspects.check_invariants();
         assert_eq!(self.state(self.id), MemberState::Alive, "no member doubts that it is alive");
     }
 
@@ -162,18 +182,21 @@ impl Detector {
         self.arrivals.reset(now, PERIOD * (members.len().max(2) as u32 - 1) / 2);
         self.members.set(members);
         self.round = Round::default();
+        self.phi_suspects.retain(|id| self.members.contains(id));
+        self.restart_phi_deadlines(now);
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Vec<Effect>) {
         if self.members.contains(from) {
             self.arrivals.record(now, from);
+            self.on_sign_of_life(now, from, out);
         }
         for update in message.updates {
             self.learn(now, update, out);
         }
         match message.kind {
             Kind::Ping => self.send(from, Kind::Ack, message.number, out),
-            Kind::Ack => self.on_ack(message.number, out),
+            Kind::Ack => self.on_ack(now, message.number, out),
             Kind::PingReq { target } => self.on_ping_req(now, from, target, message.number, out),
             Kind::Nack => {
                 if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == message.number) {
@@ -183,9 +206,10 @@ impl Detector {
         }
     }
 
-    fn on_ack(&mut self, number: u32, out: &mut Vec<Effect>) {
-        if self.probe.as_ref().is_some_and(|probe| probe.number == number) {
-            self.probe = None;
+    fn on_ack(&mut self, now: Time, number: u32, out: &mut Vec<Effect>) {
+        if let Some(probe) = self.probe.take_if(|probe| probe.number == number) {
+            // The response may have come through a helper. A broken link must not keep a member a suspect.
+            self.on_sign_of_life(now, probe.target, out);
             self.local_health = self.local_health.saturating_sub(1);
         } else if let Some(at) = self.indirect.iter().position(|probe| probe.number == number)
             && let Some(probe) = self.indirect.remove(at)
@@ -209,6 +233,7 @@ impl Detector {
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
+        self.suspect_by_phi(now, out);
         while let Some(probe) = self.indirect.front().filter(|probe| now >= probe.nack_at) {
             let requester = probe.requester;
             let request = probe.request;
@@ -220,6 +245,52 @@ impl Detector {
             self.begin_period(now, out);
         } else if self.probe.as_ref().and_then(|probe| probe.indirect_at).is_some_and(|at| now >= at) {
             self.probe_indirectly(out);
+        }
+    }
+
+    fn suspect_by_phi(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if now >= self.next_deadline() + PERIOD {
+            // This process was paused, so the silence says nothing about the others.
+            self.restart_phi_deadlines(now);
+        }
+        while let Some(id) = self.phi_suspects.suspect_next(now) {
+            if self.members.get(id).state == MemberState::Alive {
+                out.push(Effect::Changed { id, state: MemberState::Suspect });
+            }
+        }
+    }
+
+    fn on_sign_of_life(&mut self, now: Time, id: NodeId, out: &mut Vec<Effect>) {
+        let before = self.state(id);
+        self.restart_phi_deadline(now, id);
+        self.report_change(id, before, out);
+    }
+
+    /// Counts the silence of all members from now on. Suspects stay suspects.
+    fn restart_phi_deadlines(&mut self, now: Time) {
+        if self.phi_threshold.is_none() {
+            return;
+        }
+        for id in self.members.ids().to_vec() {
+            if !self.phi_suspects.contains(id) {
+                self.restart_phi_deadline(now, id);
+            }
+        }
+    }
+
+    fn restart_phi_deadline(&mut self, now: Time, id: NodeId) {
+        if let Some(threshold) = self.phi_threshold
+            && id != self.id
+            && self.members.contains(id)
+        {
+            self.phi_suspects.trust_until(id, now + self.arrivals.silence_above(id, threshold.thousandths()));
+        }
+    }
+
+    fn report_change(&self, id: NodeId, before: MemberState, out: &mut Vec<Effect>) {
+        let state = self.state(id);
+        if state != before {
+            out.push(Effect::Changed { id, state });
         }
     }
 
@@ -289,9 +360,12 @@ impl Detector {
 
     fn learn(&mut self, now: Time, update: Update, out: &mut Vec<Effect>) {
         if update.id != self.id {
-            if self.members.apply(now, update) {
-                out.push(Effect::Changed { id: update.id, state: update.state });
+            let before = self.state(update.id);
+            if self.members.apply(now, update) && update.state == MemberState::Alive {
+                // A refutation comes from the member itself, whoever passes it on.
+                self.restart_phi_deadline(now, update.id);
             }
+            self.report_change(update.id, before, out);
         } else if update.state != MemberState::Alive {
             self.refute(update.incarnation);
         }

@@ -9,7 +9,7 @@
 //! data may depend on it, because two members can disagree at any time.
 //!
 //! **Invariants:** a member's incarnation never falls, and only the member itself raises it; the work per period does
-//! not depend on the number of members.
+//! not depend on the number of members; a [`PhiThreshold`] adds suspects, but changes no message and no death.
 //!
 //! Sources: Das, Gupta, Motivala: "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol"
 //! (2002); Dadgar, Phillips, Currey: "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2018);
@@ -20,8 +20,10 @@ mod arrivals;
 mod detector;
 mod members;
 mod message;
+mod phi_suspects;
 mod round;
 mod wire;
 
 pub use detector::{Detector, Effect, Input, MAX_LOCAL_HEALTH, PERIOD};
 pub use message::{Kind, MAX_UPDATES, MemberState, Message, Update};
+pub use phi_suspects::PhiThreshold;

@@ -2,4 +2,5 @@
 
 mod beside_foca;
 mod claims;
+mod phi_threshold;
 mod world;
