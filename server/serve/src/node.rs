@@ -15,7 +15,7 @@ use quorate_api::{InitialRoot, ServerOptions, start_sagas};
 use quorate_command::args::{or, parse_file};
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_driver::{EntryId, Handle, Member, NodeConfig, Timing, is_exposed, node_id, start};
+use quorate_driver::{EntryId, Handle, Member, NodeConfig, PhiThreshold, Timing, is_exposed, node_id, start};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, is_name};
 use quorate_saga::driver::HostPattern;
 use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
@@ -142,6 +142,10 @@ struct Options {
     /// than this number of millionths [default: off]
     #[arg(long, value_name = "PPM")]
     lease_read_drift_ppm: Option<u32>,
+    /// Also suspect a member when its φ, a measure of its silence, exceeds this number from 1 to 16; only failed probes
+    /// declare it dead [default: off]
+    #[arg(long, value_name = "NUMBER")]
+    phi_threshold: Option<f64>,
     /// Origins of web pages that may use the HTTP API, comma-separated; `*` stands for all [default: none]
     #[arg(long, value_name = "ORIGIN,…")]
     cors: Option<String>,
@@ -418,6 +422,7 @@ impl Options {
             declarations,
             storage: self.limits.storage()?,
             timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
+            phi_threshold: self.phi_threshold.map(phi_threshold).transpose()?,
             watch_progress_interval: self.limits.watch_progress_interval()?,
             maintenance: self.maintenance.options()?,
             allows_data_loss,
@@ -455,6 +460,15 @@ fn region(name: Option<String>) -> Result<String, Failure> {
         return Ok(name);
     }
     Err(Failure::Usage(format!("--region: {name:?} is invalid: use lowercase letters, digits and '-'")))
+}
+
+/// The given threshold, if it is valid.
+fn phi_threshold(phi: f64) -> Result<PhiThreshold, Failure> {
+    // The cast saturates, and turns NaN into 0. So no invalid number ends up in the valid range.
+    let threshold = PhiThreshold::from_thousandths((phi * 1e3).round() as u32);
+    threshold.ok_or_else(|| {
+        Failure::Usage(format!("--phi-threshold: {phi} is invalid: use a number from 1 to 16"))
+    })
 }
 
 /// The given values, and defaults for the others.
@@ -565,6 +579,25 @@ mod tests {
             assert!(refusal(settings).is_some_and(|error| error.contains(advice)), "{settings}");
         }
         assert_eq!(refusal("listen-client = 'https://a:1,unixs://b'\ncert-file = 'c'\nkey-file = 'k'"), None);
+    }
+
+    #[test]
+    fn the_phi_threshold_is_off_or_between_1_and_16() {
+        let thousandths = |text: &str| {
+            let options: Options = parse_file(text).expect("a number");
+            let options = or(&Options::default(), &options).expect("the settings merge");
+            let settings =
+                options.settings(Declarations::default(), false).map_err(|error| error.to_string())?;
+            Ok::<_, String>(settings.node.phi_threshold.map(|threshold| threshold.thousandths()))
+        };
+        assert_eq!(thousandths(""), Ok(None));
+        for (value, expected) in [("1", 1_000), ("2.5", 2_500), ("16", 16_000)] {
+            assert_eq!(thousandths(&format!("phi-threshold = {value}")), Ok(Some(expected)));
+        }
+        for value in ["0", "0.9", "-3", "16.1", "1e30", "inf", "nan"] {
+            let found = thousandths(&format!("phi-threshold = {value}"));
+            assert!(found.is_err_and(|error| error.contains("from 1 to 16")), "{value}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::peer_auth::PeerSecret;
 use quorate_membership::Member;
+use quorate_membership::failure_detector::PhiThreshold;
 use quorate_node::declaration::Declarations;
 use quorate_node::{EntryId, MaintenanceOptions};
 use quorate_redis_data::MemoryMeter;
@@ -47,6 +48,8 @@ pub struct NodeConfig {
     pub declarations: Declarations,
     pub storage: StorageOptions,
     pub timing: Timing,
+    /// A member also becomes a suspect when its φ exceeds this. `None`: only failed probes cause suspicions.
+    pub phi_threshold: Option<PhiThreshold>,
     /// How many instructions a Redis script may execute. `None`: [`quorate_redis_data::STEPS_MAX`].
     pub script_instructions_max: Option<u64>,
     /// How long a watcher without events waits for a progress report, if it requested them. Default: 10 minutes.

@@ -105,7 +105,8 @@ impl Executor {
             shards: BTreeMap::new(),
             peers,
             disk,
-            health: (position == 0).then(|| HealthMonitor::new(node.me, now, seed)),
+            health: (position == 0)
+                .then(|| HealthMonitor::new(node.me, now, seed, node.config.phi_threshold)),
             suspected: Arc::default(),
             unreachable: Arc::default(),
             distances: Arc::default(),

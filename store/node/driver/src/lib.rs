@@ -122,7 +122,7 @@ pub use peers::is_exposed;
 pub use pubsub::PubSub;
 pub use quorate_kv::Quota;
 pub use quorate_membership::Member;
-pub use quorate_membership::failure_detector::MemberState;
+pub use quorate_membership::failure_detector::{MemberState, PhiThreshold};
 pub use quorate_node::links::LinkStatus;
 pub use quorate_node::{AutoCompaction, EntryId, MaintenanceOptions};
 pub use quorate_recovery::{OpenError, RESTORED, RestoreError, RestoredData};

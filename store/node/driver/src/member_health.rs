@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** the result is advice. No guarantee depends on it.
 
-use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState, Message};
+use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState, Message, PhiThreshold};
 use quorate_types::{CollectMap, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,10 +29,14 @@ pub struct HealthMonitor {
 impl HealthMonitor {
     /// Knows no members yet. The seed must differ between nodes and starts: responses to an earlier process must not
     /// count.
-    pub fn new(me: NodeId, now: Time, seed: u64) -> HealthMonitor {
-        let detector = Detector::new(me, now, seed);
+    pub fn new(me: NodeId, now: Time, seed: u64, phi_threshold: Option<PhiThreshold>) -> HealthMonitor {
+        let mut detector = Detector::new(me, now, seed);
+        let mut effects = Vec::new();
+        if let Some(threshold) = phi_threshold {
+            detector.step(now, Input::SetPhiThreshold { threshold }, &mut effects);
+        }
         let members = Arc::from([]);
-        HealthMonitor { me, detector, members, effects: Vec::new() }
+        HealthMonitor { me, detector, members, effects }
     }
 
     /// When [`HealthMonitor::tick`] must be called.
@@ -94,14 +98,26 @@ impl HealthMonitor {
 #[cfg(test)]
 mod tests {
     use super::HealthMonitor;
-    use quorate_membership::failure_detector::MemberState;
+    use quorate_membership::failure_detector::{MemberState, PhiThreshold};
     use quorate_types::{NodeId, Time};
     use std::time::Duration;
 
     #[test]
+    fn a_threshold_suspects_members_that_no_probe_has_reached() {
+        let suspects_all = |threshold| {
+            let mut node = HealthMonitor::new(NodeId(1), Time(0), 1, threshold);
+            node.set_members(Time(0), (1..=7).map(NodeId));
+            (0..5_000).step_by(10).for_each(|ms| node.tick(Time::from_millis(ms)));
+            node.health(Time::from_millis(5_000)).values().all(|health| health.state != MemberState::Alive)
+        };
+        assert!(suspects_all(PhiThreshold::from_thousandths(1_000)));
+        assert!(!suspects_all(None));
+    }
+
+    #[test]
     fn a_silent_member_is_suspected_and_one_that_responds_is_not() {
         let ids = [3, 1, 2].map(NodeId);
-        let mut nodes = [1, 2].map(|id| HealthMonitor::new(NodeId(id), Time(0), id));
+        let mut nodes = [1, 2].map(|id| HealthMonitor::new(NodeId(id), Time(0), id, None));
         nodes.iter_mut().for_each(|node| node.set_members(Time(0), ids));
         for ms in (0..3_000).step_by(10) {
             let now = Time(0) + Duration::from_millis(ms);
