@@ -53,6 +53,8 @@ fn exit_codes_tell_how_it_ended() {
     ends(&[&CALM[..], &["--seeds", "3..5"]].concat(), 0, "2 seeds, 3..5");
     ends(&[&CALM[..], &["--minutes", "0"]].concat(), 0, "0 seeds");
     ends(&["--list"], 0, "vote-twice");
+    ends(&["--lesson", "commit-wait", "--seed", "7"], 0, "0 of 1 seeds violate");
+    ends(&["--lesson", "commit-wait", "--nodes", "5"], 3, "cannot be used with");
     ends(&["--scenario", "slow.toml"], 1, "a healed cluster serves");
     ends(&[&CALM[..], &["--seeds", "0..1", "--require-coverage=all"]].concat(), 2, "inconclusive");
     ends(&["--scenario", "bad.toml"], 3, "bad.toml: line 8: operation 0: there is no node 4");

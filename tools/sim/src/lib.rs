@@ -21,6 +21,7 @@
 //! | [`compare`](mod@compare) | compares the protocols |
 //! | [`protocols`] | Multi-Paxos, Viewstamped Replication, ZAB and PBFT |
 //! | `protocol_world` | runs a single consensus protocol, to compare it with others |
+//! | [`lessons`] | three-phase commit and commit wait, each in a small world of its own |
 //! | [`coverage`] | the rare situations that a campaign must reach |
 //! | [`outcome`] | the result of a run |
 //! | [`explain`] | shows a run as text or as an HTML page |
@@ -37,6 +38,7 @@ pub mod coverage;
 pub mod draw;
 pub mod explain;
 pub mod judge;
+pub mod lessons;
 pub mod oracle;
 pub mod outcome;
 mod protocol_world;

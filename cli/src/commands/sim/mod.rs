@@ -9,9 +9,11 @@ mod list;
 mod single;
 mod summary;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use drawn::Drawn;
 use quorate_command::failure::Failure;
 use quorate_sim::Scenario;
+use quorate_sim::lessons::Lesson;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -22,6 +24,9 @@ use std::time::Duration;
 pub(super) const BAD_INPUT: u8 = 3;
 /// Takes about half a minute.
 const DEFAULT_SEEDS: Range<u64> = 0..200;
+/// A lesson has its own nodes and faults, and only prints text. `Drawn` is the group of all options in that struct.
+const NOT_WITH_LESSON: [&str; 10] =
+    ["Drawn", "minutes", "scenario", "json", "html", "save", "stats", "trace", "require_coverage", "compare"];
 
 /// Simulate a whole cluster under faults, and check its consistency guarantees.
 ///
@@ -40,10 +45,11 @@ const DEFAULT_SEEDS: Range<u64> = 0..200;
   quorate sim --protocol vr --inject-bug truncate-before-transfer --html bug.html
   quorate sim --protocol pbft --nodes 4 --liars 2
   quorate sim --compare
+  quorate sim --lesson three-phase-commit
   quorate sim --list
 
 Exit codes:
-  0  all guarantees held
+  0  all guarantees held, or a lesson was shown
   1  a guarantee was violated, or two runs of a seed differed
   2  no violation was found, but a history was not decided,
      or --require-coverage found that a situation did not occur
@@ -93,6 +99,9 @@ pub(crate) struct Args {
     /// Compare the consensus protocols: messages, delays, failures
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "scenario", "html", "save", "trace", "protocol"])]
     compare: bool,
+    /// Show when a protocol from the textbooks keeps its guarantee and when it does not, for --seeds or one --seed
+    #[arg(long, value_name = "NAME", value_parser = lesson(), conflicts_with_all = NOT_WITH_LESSON)]
+    lesson: Option<Lesson>,
     /// List all faults, workloads, scenarios, guarantees and bugs
     #[arg(long, exclusive = true)]
     list: bool,
@@ -129,6 +138,11 @@ impl Args {
         }
         if self.compare {
             comparison::print(self.json)?;
+            return Ok(ExitReason::Held);
+        }
+        if let Some(lesson) = self.lesson {
+            let seeds = self.seed.map_or_else(|| self.range(), |seed| seed..seed.saturating_add(1));
+            write!(io::stdout(), "{}", lesson.report(&seeds))?;
             return Ok(ExitReason::Held);
         }
         if let Some(path) = &self.scenario {
@@ -176,6 +190,12 @@ impl Args {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         self.threads.map_or_else(cores, |threads| usize::try_from(threads).unwrap_or(usize::MAX))
     }
+}
+
+fn lesson() -> impl TypedValueParser<Value = Lesson> {
+    let named = |name: String| Lesson::ALL.into_iter().find(|lesson| lesson.name == name);
+    PossibleValuesParser::new(Lesson::ALL.map(|lesson| lesson.name))
+        .map(move |name| named(name).expect("only these names are possible"))
 }
 
 /// The scenario in a file, or else the built-in one with this name.
