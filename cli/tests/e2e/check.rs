@@ -65,6 +65,23 @@ fn exit_codes_tell_how_it_ended() {
 }
 
 #[test]
+fn a_history_without_a_success_is_unknown() {
+    let is_unknown = |arguments: &[&str], operation: &str| {
+        let event = |kind: &str| format!("{{:type :{kind}, :process 0, {operation}}}\n");
+        for end in ["info", "fail"] {
+            let input = event("invoke") + &event(end);
+            let (code, text) = code_and_text(&check(&[&["-"], arguments].concat(), &input));
+            assert!(code == 2 && text.contains("no operation succeeded"), "{arguments:?} {input}: {text}");
+        }
+    };
+    is_unknown(&[], ":f :write, :value 1");
+    is_unknown(&[], ":f :txn, :value [[:w 1 1] [:r 2 nil]]");
+    is_unknown(&["--level", "read-committed"], ":f :txn, :value [[:append 1 1]]");
+    is_unknown(&["--model", "bank"], ":f :read, :value nil");
+    is_unknown(&["--model", "register", "--stream"], ":f :write, :value 1");
+}
+
+#[test]
 fn the_worst_of_several_files_counts() {
     let dir = tempfile::tempdir().unwrap();
     let good = file(&dir, "good.edn", GOOD);

@@ -201,6 +201,8 @@ pub enum Cause {
     NotPursued,
     /// No method decides this level for such a history. `progress` contains the reason.
     NoMethod,
+    /// No operation of the history succeeded.
+    NoSuccess,
 }
 
 impl fmt::Display for Unknown {
@@ -210,6 +212,7 @@ impl fmt::Display for Unknown {
             Cause::NoRealTime => f.write_str("the history has no real-time order")?,
             Cause::NotPursued => f.write_str("not checked")?,
             Cause::NoMethod => f.write_str("this check does not decide it")?,
+            Cause::NoSuccess => f.write_str("no operation succeeded, so there is nothing to check")?,
         }
         if self.progress.is_empty() { Ok(()) } else { write!(f, "; {}", self.progress) }
     }

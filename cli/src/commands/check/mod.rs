@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressState};
 use quorate_admin::check_limits::{Meter, Metered, Threads};
 use quorate_check::explain;
 use quorate_check::format::{self, BadInput, Format, Loaded, Reason};
-use quorate_check::history::{History, Value};
+use quorate_check::history::{History, Outcome, Value};
 use quorate_check::judge::{self, BadHistory, Settings};
 use quorate_check::level::Level;
 use quorate_check::subject::Subject;
@@ -49,7 +49,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 Exit codes:
   0  every history satisfies the requested level
   1  a history violates it
-  2  no history violates it, but one was not decided within the limits
+  2  no history violates it, but one was not decided: a limit was reached, or no operation succeeded
   3  a file or an argument is invalid")]
 pub(crate) struct Args {
     /// Files with histories; `-` for standard input
@@ -154,7 +154,10 @@ impl Args {
         let settings = Settings { level: self.level, allowance: &**meter, runner: &threads };
         let demanded = self.level.unwrap_or_else(|| judge::demanded(subject, &history));
         let bad = |bad: BadHistory| CheckError::Input(at_line(name, &history, &bad));
-        let report = judge::judge(&history, subject, settings).map_err(bad)?;
+        let mut report = judge::judge(&history, subject, settings).map_err(bad)?;
+        if !history.ops.iter().any(|op| op.outcome == Outcome::Ok) {
+            report.mark_no_success();
+        }
         let confirmed = judge::confirm(&history, subject, &report, &**meter).map_err(bad)?;
         let name = name.to_owned();
         let took = meter.progress().1;

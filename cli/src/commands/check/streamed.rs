@@ -2,7 +2,8 @@
 
 use super::CheckError;
 use quorate_admin::check_limits::Meter;
-use quorate_check::format::{self, Format};
+use quorate_check::format::{self, Event, EventKind, Format};
+use quorate_check::history::Outcome;
 use quorate_check::judge::{Allowance, Share};
 use quorate_check::level::Level;
 use quorate_check::stream::{self, StreamError};
@@ -32,7 +33,9 @@ pub(super) fn judge(
 ) -> Result<Streamed, CheckError> {
     let budget = meter.budget("reading and checking", Share::Rest);
     let events = format::events(name, input, format)?;
-    let (demanded, report) =
+    let mut has_success = false;
+    let events = events.inspect(|event| has_success |= event.as_ref().is_ok_and(is_success));
+    let (demanded, mut report) =
         stream::check(events, name, model, level, &budget).map_err(|error| match error {
             StreamError::Input(bad) => CheckError::from(bad),
             StreamError::Stopped(stop) => CheckError::Limit(format!("{name}: {stop}")),
@@ -41,7 +44,19 @@ pub(super) fn judge(
                 "{name}: {error}: check the file without --stream, or put the keys into the field :key"
             )),
         })?;
+    // An undecided check may not have read all events, so it keeps its own reason.
+    if !has_success && matches!(report.verdict(demanded), Some(Verdict::Holds(_))) {
+        report.mark_no_success();
+    }
     Ok(Streamed { name: name.to_owned(), demanded, report })
+}
+
+fn is_success(event: &Event) -> bool {
+    match &event.what {
+        EventKind::Return(outcome) => *outcome == Outcome::Ok,
+        EventKind::Whole(whole) => whole.outcome == Outcome::Ok,
+        _ => false,
+    }
 }
 
 impl Streamed {

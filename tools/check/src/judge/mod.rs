@@ -180,6 +180,17 @@ impl Report {
         self.levels.iter().find(|(at, _)| *at == level).map(|(_, verdict)| verdict)
     }
 
+    /// Makes each level unknown that is not violated, because no operation succeeded. Such a history satisfies every
+    /// level, but a test of a system that was down must not pass. [`judge`] leaves this to its caller: a part of a
+    /// test, such as one keyspace, may well have no success.
+    pub fn mark_no_success(&mut self) {
+        for (_, verdict) in &mut self.levels {
+            if verdict.kind() != VerdictKind::Violated {
+                *verdict = Verdict::Unknown(Unknown { cause: Cause::NoSuccess, progress: String::new() });
+            }
+        }
+    }
+
     /// The levels that hold and are not implied by another level that holds. Usually there is one.
     pub fn strongest(&self) -> Vec<Level> {
         let holding = || {
