@@ -171,9 +171,10 @@ fn origins(found: &Diagnosis) -> String {
     let Some((first, others)) = found.origins.split_first() else {
         return "\nThe traces do not show where it began.\n".to_owned();
     };
-    let mut text = format!("\nIt began here\n  {}, at {:.2} s\n", first.place, first.since_s);
+    let mut text =
+        format!("\nIt began here, in {}\n  {}, at {:.2} s\n", first.service, first.place, first.since_s);
     text += &format!(
-        "  usually {:.1} ms, then {:.1} ms; {} of {} failed\n",
+        "  own time usually {:.1} ms, then {:.1} ms; {} of {} failed\n",
         first.usual_ms,
         first.bad_ms,
         grouped(first.errors),
@@ -181,10 +182,10 @@ fn origins(found: &Diagnosis) -> String {
     );
     text += &format!("  for example trace {}\n", first.traces[0]);
     if !others.is_empty() {
-        text += "\nThese followed. They may wait for the same resource\n";
+        text += "\nThese were in trouble, too. They may wait for the same resource\n";
     }
     for origin in others {
-        text += &format!("  {}, {:.2} s later\n", origin.place, origin.since_s - first.since_s);
+        text += &format!("  {}, at {:.2} s\n", origin.place, origin.since_s);
     }
     text
 }

@@ -1,54 +1,25 @@
 //! Finds where an incident began, and what keeps it alive.
 //!
 //! **Problem.** In a cascade, every service reports errors, and the loudest one is rarely the cause. **Idea.** A span
-//! is bad if it fails or is much slower than before the incident. A bad span with a bad child is a consequence. What
-//! remains are the places where trouble begins, and the first of them is the origin: the others wait for the same
-//! resource, or were overloaded later. **Invariant.** Without a healthy time before, or with few requests, there is no
-//! answer, but the reason why.
+//! that only waits for a slow call, or fails because of a bad one, is a consequence. What remains are the places where
+//! trouble begins ([`crate::places`]), and [`crate::origins`] ranks them. **Invariant.** Without a healthy time before,
+//! or with few requests, there is no answer, but the reason why.
 
+use crate::clocks;
+use crate::incident::{self, REQUESTS_MIN};
 use crate::metrics::Metrics;
+use crate::origins::{self, Origin};
+use crate::places::{Baseline, Places};
 use crate::saturation::{self, Saturation, Times};
 use crate::span::{ServiceOperation, Span, Spans};
-use crate::{clocks, incident};
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
-/// Minimum number of requests before the incident and during it.
-const REQUESTS_MIN: usize = 20;
-/// A span is slow if it exceeds the 95th percentile from before the incident by this factor.
-const SLOW_FACTOR: u64 = 2;
-/// A slow span must also be at least this much longer.
-const SLOW_MIN_NS: u64 = 2_000_000;
-/// A place is in trouble from the first bad span in a run of this length with [`RUN_BAD`] bad spans.
-const RUN: usize = 8;
-/// Minimum number of bad spans in such a run.
-const RUN_BAD: usize = 6;
-/// Number of bad spans from which the latency is computed.
-const FIRST: usize = 50;
 /// Calls count as amplified if their number per request reaches this percentage of the usual one.
 const AMPLIFIED_PERCENT: u64 = 150;
-/// Candidates and traces in the result.
-const SHOWN_MAX: usize = 5;
-
-/// Where trouble began.
-#[derive(Clone, PartialEq, Debug, Serialize)]
-pub struct Origin {
-    /// `service: operation`.
-    pub place: String,
-    pub service: String,
-    /// Since the first span, in seconds.
-    pub since_s: f64,
-    /// Spans here that failed or were slow, while everything below them was well.
-    pub bad_spans: u64,
-    /// How many of them failed.
-    pub errors: u64,
-    /// The median time before the incident and of the first bad spans, in milliseconds.
-    pub usual_ms: f64,
-    pub bad_ms: f64,
-    /// The first traces with such a span.
-    pub traces: Vec<String>,
-}
+/// An operation that failed this often before the incident says nothing by its failures.
+const USUAL_FAILURES_PERCENT: usize = 10;
 
 /// Calls that are repeated, and so add to an overload.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -76,8 +47,7 @@ pub struct Diagnosis {
     pub to_s: f64,
     /// The most affected ones first.
     pub affected: Vec<Affected>,
-    /// In the order in which they began. The first one is the most likely cause. Empty only if there is a
-    /// `bottleneck`.
+    /// The first one is the most likely cause. Empty only if there is a `bottleneck`.
     pub origins: Vec<Origin>,
     /// The saturated resource that explains the first origin.
     pub bottleneck: Option<Saturation>,
@@ -104,18 +74,8 @@ pub enum Unknown {
     NoBaseline(usize),
     #[error("there are only {0} requests during the incident: add more traces")]
     TooFew(usize),
-    #[error(
-        "requests failed or were slow, but no service below them reports anything unusual: the cause is outside of the traces"
-    )]
+    #[error("no service was unusually slow or failed in this time: the cause is outside of the traces")]
     Outside,
-}
-
-/// What the spans of a place were like before the incident.
-#[derive(Default)]
-struct Baseline {
-    median_ns: u64,
-    /// Longer ones are slow.
-    slow_ns: u64,
 }
 
 /// Finds the cause of the incident in these spans and metrics. `window` is its time since the first span, in seconds;
@@ -140,14 +100,14 @@ pub fn diagnose(
     let parents = parents(&spans.all);
     // The parent of a span can be missing. If none has begun a trace, all parents are outside of the data.
     let has_beginnings = spans.all.iter().any(|span| span.parent == 0);
-    let is_root = |(at, span): &(usize, &Span)| match has_beginnings {
-        true => span.parent == 0,
-        false => parents[*at].is_none(),
-    };
-    let roots: Vec<&Span> = spans.all.iter().enumerate().filter(is_root).map(|(_, span)| span).collect();
+    let is_root = |at: usize| if has_beginnings { spans.all[at].parent == 0 } else { parents[at].is_none() };
+    let roots: Vec<&Span> = (0..spans.all.len()).filter(|at| is_root(*at)).map(|at| &spans.all[at]).collect();
+    let places = Places::new(&spans.all, &parents);
     let window = match window {
         Some(Range { start: from, end: to }) => start + (from * 1e9) as u64..start + (to * 1e9) as u64,
-        None => incident::find(&roots).ok_or(Unknown::Healthy)?,
+        // A failure that no user notices is no incident.
+        None => incident::find(&places, &roots, &|at| spans.all[at].is_error && is_root(at))
+            .ok_or(Unknown::Healthy)?,
     };
     let before = roots.iter().filter(|root| root.start_ns < window.start).count();
     if before < REQUESTS_MIN {
@@ -162,13 +122,11 @@ pub fn diagnose(
         let is_slow = |usual: &Baseline| span.duration_ns > usual.slow_ns;
         span.is_error || usual.get(&span.place).is_some_and(is_slow)
     };
-    let bad: Vec<bool> = spans.all.iter().map(is_bad).collect();
-    let mut has_bad_child = vec![false; bad.len()];
-    for (parent, _) in parents.iter().zip(&bad).filter(|(_, is_bad)| **is_bad) {
-        parent.iter().for_each(|parent| has_bad_child[*parent as usize] = true);
-    }
-    let origin = |at: usize| bad[at] && !has_bad_child[at];
-    let origins = origins(spans, start, &window, &usual, origin);
+    let own_failures = own_failures(&spans.all, &parents, window.start, is_bad);
+    // A slow span can have begun before the first request that was noticed.
+    let earliest = window.start.saturating_sub((window.end - window.start) / 10);
+    let troubles = places.troubles(window.start, &(earliest..window.end), &|at| own_failures[at]);
+    let origins = origins::rank(spans, &places, troubles, start);
     let order = order(spans, &parents);
     let first = origins.first();
     let ms = |ns: u64| ns / 1_000_000;
@@ -209,68 +167,36 @@ fn parents(spans: &[Span]) -> Vec<Option<u32>> {
     parents
 }
 
+/// The whole durations of each operation before `end`.
 fn usual(spans: &[Span], end: u64) -> HashMap<ServiceOperation, Baseline> {
     let mut durations: HashMap<ServiceOperation, Vec<u64>> = HashMap::new();
-    for span in spans.iter().filter(|span| span.start_ns + span.duration_ns < end && !span.is_error) {
+    for span in spans.iter().filter(|span| span.end_ns() < end && !span.is_error) {
         durations.entry(span.place).or_default().push(span.duration_ns);
     }
-    let of = |(place, mut all): (ServiceOperation, Vec<u64>)| {
-        all.sort_unstable();
-        let high = all[(all.len() * 95 / 100).min(all.len() - 1)];
-        let slow_ns = (high * SLOW_FACTOR).max(high + SLOW_MIN_NS);
-        (place, Baseline { median_ns: all[all.len() / 2], slow_ns })
-    };
-    durations.into_iter().map(of).collect()
+    durations.into_iter().filter_map(|(place, all)| Some((place, Baseline::of(all)?))).collect()
 }
 
-/// The places where trouble begins, in the order of the time when it did.
-fn origins(
-    spans: &Spans,
-    start: u64,
-    window: &Range<u64>,
-    usual: &HashMap<ServiceOperation, Baseline>,
-    is_origin: impl Fn(usize) -> bool,
-) -> Vec<Origin> {
-    let mut by_operation: BTreeMap<ServiceOperation, Vec<(u64, usize, bool)>> = BTreeMap::new();
-    // A slow span can have begun before the first request that was noticed.
-    let earliest = window.start.saturating_sub((window.end - window.start) / 10);
-    for (at, span) in spans.all.iter().enumerate() {
-        if (earliest..window.end).contains(&span.start_ns) {
-            by_operation.entry(span.place).or_default().push((span.start_ns, at, is_origin(at)));
-        }
+/// For each span, whether it failed although everything below it was well, and its operation rarely failed before.
+fn own_failures(
+    spans: &[Span],
+    parents: &[Option<u32>],
+    healthy_end: u64,
+    is_bad: impl Fn(&Span) -> bool,
+) -> Vec<bool> {
+    let mut counts: HashMap<ServiceOperation, (usize, usize)> = HashMap::new();
+    for span in spans.iter().filter(|span| span.end_ns() < healthy_end) {
+        let (all, failed) = counts.entry(span.place).or_default();
+        *all += 1;
+        *failed += usize::from(span.is_error);
     }
-    let mut found = Vec::new();
-    for (place, mut all) in by_operation {
-        all.sort_unstable();
-        let is_run = |run: &[(u64, usize, bool)]| {
-            run[0].2 && run.iter().filter(|(.., is_bad)| *is_bad).count() >= RUN_BAD
-        };
-        let Some(first) = all.windows(RUN).position(is_run) else { continue };
-        let bad: Vec<&Span> =
-            all[first..].iter().filter(|(.., is_bad)| *is_bad).map(|all| &spans.all[all.1]).collect();
-        // Later ones can be very short, because an overloaded service refuses them.
-        let mut durations: Vec<u64> = bad.iter().take(FIRST).map(|span| span.duration_ns).collect();
-        let middle = durations.len() / 2;
-        let bad_ms = *durations.select_nth_unstable(middle).1 as f64 / 1e6;
-        let mut traces: Vec<String> = bad.iter().map(|span| format!("{:032x}", span.trace)).collect();
-        traces.dedup();
-        traces.truncate(SHOWN_MAX);
-        found.push((
-            all[first].0,
-            Origin {
-                place: spans.name(place),
-                service: spans.names.name(place.service).to_owned(),
-                since_s: all[first].0.saturating_sub(start) as f64 / 1e9,
-                bad_spans: bad.len() as u64,
-                errors: bad.iter().filter(|span| span.is_error).count() as u64,
-                usual_ms: usual.get(&place).map_or(0.0, |usual| usual.median_ns as f64 / 1e6),
-                bad_ms,
-                traces,
-            },
-        ));
+    let is_unusual = |span: &Span| {
+        counts.get(&span.place).is_none_or(|(all, failed)| failed * 100 < all * USUAL_FAILURES_PERCENT)
+    };
+    let mut failures: Vec<bool> = spans.iter().map(|span| span.is_error && is_unusual(span)).collect();
+    for (_, parent) in spans.iter().zip(parents).filter(|(span, _)| is_bad(span)) {
+        parent.iter().for_each(|parent| failures[*parent as usize] = false);
     }
-    found.sort_by_key(|(since, _)| *since);
-    found.into_iter().map(|(_, origin)| origin).take(SHOWN_MAX).collect()
+    failures
 }
 
 fn affected(

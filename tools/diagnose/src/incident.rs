@@ -1,59 +1,40 @@
-//! Finds the incident: the time in which many requests failed or were slow.
+//! Finds the incident: the time in which a place was slow, or many requests failed.
 
-use crate::span::{ServiceOperation, Span};
-use std::collections::HashMap;
+use crate::places::{Places, Trouble};
+use crate::span::Span;
 use std::ops::Range;
 
-/// Maximum number of intervals into which the time is split.
-const INTERVALS: u64 = 200;
-/// Minimum length of an interval.
-const INTERVAL_MIN_NS: u64 = 500_000_000;
-/// A request is slow if it takes this many times as long as a fast one of the same kind.
-const SLOW_FACTOR: u64 = 4;
-/// A slow request must also take at least this much longer.
-const SLOW_MIN_NS: u64 = 5_000_000;
-/// The fast requests of a kind: this share, in percent.
-const FAST_PERCENT: usize = 10;
-/// An interval belongs to an incident if at least this percentage of its requests is bad.
-const BAD_PERCENT: u64 = 10;
-/// An interval with fewer requests says nothing.
-const REQUESTS_MIN: u64 = 5;
+/// Minimum number of requests before the incident and during it.
+pub(crate) const REQUESTS_MIN: usize = 20;
+/// The healthy time is not known. So the first half of the requests is tried as it, the first quarter, and so on.
+const HEALTHY_DIVISORS: [usize; 4] = [2, 4, 8, 16];
+/// The evidence for an incident. It is more than an origin needs, because all times are searched.
+const EVIDENCE_MIN: f64 = 16.0;
+/// A short pause delays many spans at once, but it is no incident.
+const LENGTH_MIN_NS: u64 = 3_000_000_000;
 
-/// How long fast requests of each kind take.
-fn fast_ns(roots: &[&Span]) -> HashMap<ServiceOperation, u64> {
-    let mut by_operation: HashMap<ServiceOperation, Vec<u64>> = HashMap::new();
-    for root in roots.iter().filter(|root| !root.is_error) {
-        by_operation.entry(root.place).or_default().push(root.duration_ns);
-    }
-    let fast = |(place, mut all): (ServiceOperation, Vec<u64>)| {
-        let rank = all.len() * FAST_PERCENT / 100;
-        (place, *all.select_nth_unstable(rank).1)
+/// The time of the clearest trouble, and of all that overlap it. `None` if there is none.
+pub(crate) fn find(
+    places: &Places<'_>,
+    roots: &[&Span],
+    is_failed_root: &dyn Fn(usize) -> bool,
+) -> Option<Range<u64>> {
+    let mut starts: Vec<u64> = roots.iter().map(|root| root.start_ns).collect();
+    starts.sort_unstable();
+    let is_incident = |trouble: &Trouble| {
+        trouble.evidence >= EVIDENCE_MIN && trouble.time.end - trouble.time.start >= LENGTH_MIN_NS
     };
-    by_operation.into_iter().map(fast).collect()
-}
-
-/// Whether a request failed, or took much longer than the fast ones.
-fn is_bad(root: &Span, fast_ns: &HashMap<ServiceOperation, u64>) -> bool {
-    let slow = |fast: &u64| root.duration_ns > (fast * SLOW_FACTOR).max(fast + SLOW_MIN_NS);
-    root.is_error || fast_ns.get(&root.place).is_some_and(slow)
-}
-
-/// The time from the first to the last interval with many bad requests. `None` if there is none.
-pub(crate) fn find(roots: &[&Span]) -> Option<Range<u64>> {
-    let start = roots.iter().map(|root| root.start_ns).min()?;
-    let end = roots.iter().map(|root| root.start_ns).max()?;
-    let length = ((end - start) / INTERVALS).max(INTERVAL_MIN_NS);
-    let mut intervals = vec![(0_u64, 0_u64); ((end - start) / length) as usize + 1];
-    let fast_ns = fast_ns(roots);
-    for root in roots {
-        let (requests, bad) = &mut intervals[((root.start_ns - start) / length) as usize];
-        *requests += 1;
-        *bad += u64::from(is_bad(root, &fast_ns));
-    }
-    let is_in_incident =
-        |(requests, bad): &(u64, u64)| *requests >= REQUESTS_MIN && bad * 100 >= requests * BAD_PERCENT;
-    // One interval can be a coincidence. Two in a row are not.
-    let first = intervals.windows(2).position(|two| two.iter().all(is_in_incident))?;
-    let last = intervals.iter().rposition(is_in_incident)?;
-    Some(start + first as u64 * length..start + (last as u64 + 1) * length)
+    let with_healthy_part = |divisor: &usize| {
+        let healthy_end = *starts.get((starts.len() / divisor).max(REQUESTS_MIN))?;
+        let mut troubles = places.troubles(healthy_end, &(0..u64::MAX), is_failed_root);
+        troubles.retain(is_incident);
+        let clearest = troubles.iter().max_by(|left, right| left.evidence.total_cmp(&right.evidence))?;
+        let overlaps = |time: &&Range<u64>| time.start < clearest.time.end && clearest.time.start < time.end;
+        let times = troubles.iter().map(|trouble| &trouble.time).filter(overlaps);
+        let from = times.clone().map(|time| time.start).min()?;
+        let to = times.map(|time| time.end).max()?;
+        Some((clearest.evidence, from..to))
+    };
+    let found = HEALTHY_DIVISORS.iter().filter_map(with_healthy_part);
+    found.max_by(|left, right| left.0.total_cmp(&right.0)).map(|(_, time)| time)
 }

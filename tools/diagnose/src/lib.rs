@@ -11,14 +11,17 @@ mod diagnosis;
 mod formats;
 mod incident;
 mod metrics;
+mod origins;
+mod places;
 mod reader;
 mod resources;
 mod saturation;
 mod span;
 
-pub use diagnosis::{Affected, Amplification, Diagnosis, Origin, Unknown, diagnose};
+pub use diagnosis::{Affected, Amplification, Diagnosis, Unknown, diagnose};
 pub use formats::ReadError;
 pub use metrics::{Metrics, MetricsError, Scrape};
+pub use origins::Origin;
 pub use resources::{ResourceKind, metric_names};
 pub use saturation::{Onset, Saturation};
 pub use span::{Received, Spans};

@@ -57,6 +57,12 @@ pub(crate) struct Span {
     pub(crate) is_error: bool,
 }
 
+impl Span {
+    pub(crate) fn end_ns(&self) -> u64 {
+        self.start_ns.saturating_add(self.duration_ns)
+    }
+}
+
 /// A span that a program has sent, in OpenTelemetry's terms.
 #[derive(Clone, Copy, Debug)]
 pub struct Received<'a> {

@@ -239,12 +239,113 @@ fn the_resource_that_was_saturated_first_is_the_bottleneck() {
 
 #[test]
 fn metrics_can_show_a_cause_that_traces_do_not() {
-    // Each operation of the gateway is slow only now and then.
-    let fault = |number: u64| if number.is_multiple_of(3) { Fault::SlowGateway } else { Fault::None };
-    assert_eq!(diagnose_with_metrics(fault, ""), Err(Unknown::Outside));
-    let throttled =
-        series("container_cpu_cfs_throttled_periods_total{container=\"gateway\"}", 0.0, 4.0, 10..30)
-            + &series("container_cpu_cfs_periods_total{container=\"gateway\"}", 10.0, 0.0, 0..0);
-    let found = diagnose_with_metrics(fault, &throttled).expect("a cause");
+    let diagnose_with = |text: &str| {
+        let mut shop = Shop { spans: Spans::default(), next_id: 0, noise: None };
+        (1..3_000).for_each(|number| shop.request(number, number * 10, Fault::None, None));
+        let mut metrics = Metrics::default();
+        metrics.read(text, None).expect("valid");
+        diagnose(&mut shop.spans, &metrics, Some(&(10.5..30.0)))
+    };
+    assert_eq!(diagnose_with(""), Err(Unknown::Outside));
+    let found = diagnose_with(&throttled_gateway()).expect("a cause");
+    assert_eq!(found.origins, []);
     assert_eq!(found.bottleneck.and_then(|found| found.service).as_deref(), Some("gateway"));
+}
+
+fn throttled_gateway() -> String {
+    series("container_cpu_cfs_throttled_periods_total{container=\"gateway\"}", 0.0, 4.0, 10..30)
+        + &series("container_cpu_cfs_periods_total{container=\"gateway\"}", 10.0, 0.0, 0..0)
+}
+
+#[test]
+fn a_service_that_is_slow_now_and_then_is_the_origin() {
+    let fault = |number: u64| if number.is_multiple_of(3) { Fault::SlowGateway } else { Fault::None };
+    assert_eq!(diagnose_with_metrics(fault, "").expect("a cause").origins[0].service, "gateway");
+    let found = diagnose_with_metrics(fault, &throttled_gateway()).expect("a cause");
+    assert_eq!(found.bottleneck.and_then(|found| found.service).as_deref(), Some("gateway"));
+}
+
+/// Four minutes with `rate` requests a second. `request` gets a trace and its start in milliseconds, and adds its
+/// spans. Returns the service and the place of the first origin.
+fn first_origin(rate: u64, request: impl Fn(&mut Shop, u64, u64)) -> Result<String, Unknown> {
+    let mut shop = Shop { spans: Spans::default(), next_id: 0, noise: None };
+    for trace in 0..240 * rate {
+        request(&mut shop, trace, trace * 1_000 / rate);
+    }
+    let found = diagnose(&mut shop.spans, &Metrics::default(), None)?;
+    Ok(format!("{} ({})", found.origins[0].service, found.origins[0].place))
+}
+
+/// The time of something that becomes slow after two minutes.
+fn slowed(at_ms: u64, usual_ms: u64, slow_ms: u64) -> u64 {
+    if at_ms < 120_000 { usual_ms } else { slow_ms }
+}
+
+#[test]
+fn few_requests_and_pages_under_one_name_hide_no_cause() {
+    let check = |rate: u64, pages_ms: &[u64]| {
+        let with_query = |slow_ms: u64| {
+            first_origin(rate, |shop, trace, at| {
+                let query_ms = slowed(at, 10, slow_ms);
+                let page_ms = pages_ms[trace as usize % pages_ms.len()];
+                let root = shop.add(trace, 0, "web", "get", at, query_ms + page_ms, false);
+                shop.add(trace, root, "db", "get", at + 1, query_ms, false);
+            })
+        };
+        assert_eq!(with_query(5_000).as_deref(), Ok("db (db: get)"), "{rate} {pages_ms:?}");
+        assert_eq!(with_query(10), Err(Unknown::Healthy), "{rate} {pages_ms:?}");
+    };
+    check(20, &[5]);
+    check(3, &[5]);
+    check(1, &[5]);
+    check(20, &[5, 5, 5, 5, 100]);
+}
+
+#[test]
+fn slow_calls_point_to_the_service_that_they_share() {
+    let with_delays = |delays_ms: [u64; 2]| {
+        first_origin(1, |shop, trace, at| {
+            let calls_ms = delays_ms.map(|delay_ms| 10 + slowed(at, 0, delay_ms));
+            let root = shop.add(trace, 0, "web", "get", at, calls_ms[0] + calls_ms[1] + 4, false);
+            // It waits for the calls, but is not their parent.
+            shop.add(trace, root, "web", "filter", at + 1, calls_ms[0] + calls_ms[1] + 2, false);
+            for (callee, began, ms) in
+                [("cart", at + 2, calls_ms[0]), ("ads", at + 2 + calls_ms[0], calls_ms[1])]
+            {
+                let call = shop.add(trace, root, "web", "call", began, ms, false);
+                shop.add(trace, call, callee, "get", began + 1, 8, false);
+            }
+        })
+    };
+    assert_eq!(with_delays([500, 0]).as_deref(), Ok("cart (web: call → cart)"));
+    assert_eq!(with_delays([0, 500]).as_deref(), Ok("ads (web: call → ads)"));
+    assert_eq!(with_delays([500, 400]).as_deref(), Ok("web (web: call → cart)"));
+}
+
+#[test]
+fn the_largest_rise_is_the_cause_unless_it_clearly_followed_another() {
+    // `large` becomes slow `later_ms` after `small`.
+    let check = |small_ms: u64, later_ms: u64, expect: &str| {
+        let found = first_origin(2, |shop, trace, at| {
+            shop.add(trace, 0, "small", "get", at, slowed(at, 1, small_ms), false);
+            shop.add(trace, 0, "large", "get", at, slowed(at.saturating_sub(later_ms), 1, 3_000), false);
+        });
+        assert_eq!(found, Ok(format!("{expect} ({expect}: get)")), "{small_ms} {later_ms}");
+    };
+    check(300, 1_000, "large");
+    check(300, 10_000, "small");
+    check(10, 10_000, "large");
+}
+
+#[test]
+fn a_pause_and_usual_failures_are_no_incident() {
+    let with_query = |query_ms: fn(u64) -> u64| {
+        first_origin(10, |shop, trace, at| {
+            let root = shop.add(trace, 0, "web", "get", at, query_ms(at) + 3, false);
+            shop.add(trace, root, "cache", "get", at, 1, true);
+            shop.add(trace, root, "db", "get", at + 1, query_ms(at), false);
+        })
+    };
+    assert_eq!(with_query(|at| if at / 1_000 == 150 { 500 } else { 10 }), Err(Unknown::Healthy));
+    assert_eq!(with_query(|at| slowed(at, 10, 100)).as_deref(), Ok("db (db: get)"));
 }
