@@ -1,9 +1,8 @@
-//! Rate limits for requests of other services. The rules are etcd keys. The leader of the client's Redis keyspace counts
-//! with `CL.THROTTLE`, in keys that it neither flushes nor evicts.
+//! Rate limits for requests of other services. The rules are etcd keys. The leader of the client's Redis keyspace
+//! counts with `CL.THROTTLE`, in keys that it neither flushes nor evicts.
 
 use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::redis::RedisSession;
-use crate::server::Server;
 use quorate_driver::Keyspace;
 use quorate_http::parsed_document_len_bytes;
 use quorate_kv::{KeyRange, RangeRequest};
@@ -79,18 +78,18 @@ impl NodeLimits {
     }
 
     /// Counts a request under the limits that apply to its demands, or under none. The caller has checked that the
-    /// client may write their [keys](quorate_limits::driver::counter_key).
+    /// client may write their [keys](quorate_limits::driver::counter_key). `members` is the number of nodes that
+    /// borrow tokens.
     pub async fn check(
         &self,
-        server: &Server,
+        memory: &Memory,
+        members: usize,
         mut session: RedisSession,
         domain: &str,
         rules: &Rules,
         demands: &[Demand],
     ) -> Result<Vec<Option<Verdict>>, Uncounted> {
-        let members = server.default_keyspace().keyspace.local_view().members().present.len();
         let nodes = u32::try_from(members).unwrap_or(u32::MAX);
-        let memory = &server.options.memory;
         let mut leader = Leader { session: &mut session, memory, keyspace: self.keyspace.name() };
         self.limits.check_all(&mut leader, domain, rules, demands, nodes).await
     }

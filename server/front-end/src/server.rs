@@ -213,6 +213,11 @@ impl Server {
         &self.default
     }
 
+    /// The number of members, as far as this node has applied the log.
+    pub fn member_count(&self) -> usize {
+        self.default.keyspace.local_view().members().present.len()
+    }
+
     /// The active cluster version, as far as this node has applied the log.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.default_keyspace().keyspace.local_view().members().version

@@ -131,8 +131,8 @@ impl IdempotencyLayer {
     }
 
     /// For callers that are identified by tokens, which change. A repetition with a new token looks like the request of
-    /// another caller. So an equal request with an equal key is refused, and gets no saved response. This costs two more
-    /// writes.
+    /// another caller. So an equal request with an equal key is refused, and gets no saved response. This costs two
+    /// more writes.
     #[must_use]
     pub fn with_changing_callers(self) -> Self {
         IdempotencyLayer { may_caller_change: true, ..self }

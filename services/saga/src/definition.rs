@@ -596,7 +596,7 @@ mod tests {
     fn no_request_needs_a_step_that_can_be_skipped() {
         let risky = "kind = 'read-only'\nwhen = { input.risk = ['high'] }";
         let check = |rest: &str, expect| {
-            assert_eq!(problem(&(step("a", risky) + &step("b", rest))), expect, "{rest}")
+            assert_eq!(problem(&(step("a", risky) + &step("b", rest))), expect, "{rest}");
         };
         check(&format!("{risky}\nbody = '{{a.id}}'"), None);
         check("kind = 'pivot'\nunless = { 'a.refused' = true }", None);

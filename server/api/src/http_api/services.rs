@@ -118,7 +118,10 @@ pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, 
     }
     let node_limits = &home.served.limits;
     let rules = node_limits.rules(&domain).ok_or_else(limits::no_rules)?;
-    let checked = node_limits.check(&home.server, home.counter_session(), &domain, &rules, &[demand]).await;
+    let memory = &home.server.options.memory;
+    let members = home.server.member_count();
+    let checked =
+        node_limits.check(memory, members, home.counter_session(), &domain, &rules, &[demand]).await;
     let verdict = checked.map(|verdicts| verdicts[0]);
     Ok(Page(limits::counted(verdict).map_err(|uncounted| failed(uncounted.reason.as_bytes()))?))
 }

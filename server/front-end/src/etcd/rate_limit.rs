@@ -22,7 +22,9 @@ pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) 
         return Reply::new(&envoy::response(&vec![None; demands.len()]));
     };
     let session = call.server.redis.service_session(user.map(|user| user.name.as_str()), call.server.address);
-    let checked = limits.check(&call.server, session, &domain, &rules, &demands).await;
+    let members = call.server.member_count();
+    let checked =
+        limits.check(&call.server.options.memory, members, session, &domain, &rules, &demands).await;
     let verdicts = checked.map_err(|uncounted| match uncounted.is_unavailable {
         true => Status::unavailable(uncounted.reason),
         false => Status::invalid_argument(uncounted.reason),

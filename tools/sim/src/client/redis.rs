@@ -187,6 +187,10 @@ fn send(request: RedisRequest) -> Next {
     Next::Send(Request::Redis(RedisWork::Execute(request)))
 }
 
+fn exec(watched: Vec<Watched>, commands: Vec<Command>) -> Next {
+    send(RedisRequest::Transaction { watched, commands, is_strict: false })
+}
+
 /// Increments a counter `times` times. In causal keyspaces, every second counter is incremented in transactions.
 fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     let increment = parse(&["INCR", &format!("counter/{counter}")]);
@@ -376,7 +380,7 @@ impl Step {
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
                 let set = parse(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
-                send(RedisRequest::Transaction { watched, commands: vec![set], is_strict: false })
+                exec(watched, vec![set])
             }
             (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
@@ -388,11 +392,7 @@ impl Step {
                 }
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
-                send(RedisRequest::Transaction {
-                    watched,
-                    commands: moves(*from, *to, *amount, knows),
-                    is_strict: false,
-                })
+                exec(watched, moves(*from, *to, *amount, knows))
             }
             (Step::Pipeline(expected), _, Response::Replies(replies)) => {
                 let (first, last) = replies.split_at(expected.len());

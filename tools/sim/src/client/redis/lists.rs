@@ -3,7 +3,7 @@
 //! Most are a single `MULTI`. Every third transaction that both reads and appends first watches and reads its lists,
 //! and then appends in a separate `MULTI`. Then only the locks on watched keys prevent write skew.
 
-use super::{Step, end, parse, send, watch};
+use super::{Step, end, exec, parse, send, watch};
 use crate::client::state::{End, Next, Why};
 use crate::scenario::ApiCall;
 use quorate_redis_data::{Command, Request, Response, Watched};
@@ -30,7 +30,7 @@ pub(super) fn commands(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
 }
 
 fn multi(watched: Vec<Watched>, reads: &[u64], appends: &[(u64, u64)]) -> Next {
-    send(Request::Transaction { watched, commands: commands(reads, appends), is_strict: false })
+    exec(watched, commands(reads, appends))
 }
 
 /// The first request of a transaction.
