@@ -4,7 +4,7 @@
 //! error, and a script copies the values of other shards. **Idea:** two-phase commit can abort after an error, even
 //! with one shard. A write to a leaderboard with shards becomes a write to each of them in the same transaction.
 //!
-//! **Invariant:** either all commands take effect and no reply is an error, or nothing is done.
+//! **Invariant:** either all commands succeed and take effect, or nothing is done.
 
 use crate::batch::Batch;
 use crate::context::Context;
@@ -123,9 +123,8 @@ impl Strict {
     }
 }
 
-/// The reply to each command of the client.
+/// The reply to each command of the client. The transaction has committed, so an error only replaces a long reply.
 fn merge(splits: Vec<Option<PlayerSplit>>, replies: Vec<Reply>) -> Vec<Reply> {
-    assert!(!replies.iter().any(Reply::is_error), "an error aborts the transaction");
     let mut replies = replies.into_iter();
     let reply = |split: Option<PlayerSplit>| match split {
         Some(split) => split.merge(&mut replies),

@@ -45,8 +45,12 @@ pub(crate) fn split_by_player(command: &Command, spread: &Spread) -> Option<(Pla
 impl PlayerSplit {
     /// The reply of a leaderboard without shards. It takes one of `replies` for each shard.
     pub fn merge(self, replies: &mut dyn Iterator<Item = Reply>) -> Reply {
+        let replies: Vec<Reply> = replies.take(self.positions.len()).collect();
+        if let Some(error) = replies.iter().find(|reply| reply.is_error()) {
+            return error.clone();
+        }
         if !self.returns_scores {
-            return Reply::count(replies.take(self.positions.len()).map(|reply| count(&reply)).sum());
+            return Reply::count(replies.iter().map(count).sum());
         }
         let mut scores = vec![Reply::Null; self.positions.iter().map(Vec::len).sum()];
         for (positions, reply) in self.positions.into_iter().zip(replies) {
