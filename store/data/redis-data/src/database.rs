@@ -217,7 +217,7 @@ impl Database {
 
     /// Removes all keys, except [service keys](crate::keys::is_service_key). Returns their number.
     pub(crate) fn flush(&mut self, undo_log: &mut UndoLog) -> usize {
-        let count = self.len() - self.keys.service_len();
+        let count = self.len() - self.keys.service().len;
         if count == 0 {
             return 0;
         }

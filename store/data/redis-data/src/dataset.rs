@@ -259,6 +259,10 @@ impl Dataset {
         self.eviction().is_some_and(|limit| limit.can_evict(&self.state))
     }
 
+    pub(crate) fn has_room_for_service_key(&self) -> bool {
+        self.eviction().is_none_or(|limit| limit.has_room_for_service_key(&self.state))
+    }
+
     /// Whether the data exceeds the limit and keys can be evicted.
     #[must_use]
     pub fn must_evict(&self) -> bool {

@@ -35,10 +35,16 @@ impl Eviction {
     pub(crate) fn can_evict(self, state: &ReplicatedState) -> bool {
         state.selectable().iter().any(|database| match self.policy {
             NoEviction => false,
-            policy if policy.takes_any() => database.len() > database.keys().service_len(),
-            // Few service keys have no expiry, so this is nearly exact.
-            _ => database.keys().deadlines().len() > database.keys().service_len(),
+            policy if policy.takes_any() => database.len() > database.keys().service().len,
+            _ => database.keys().deadlines().len() > database.keys().service().expiring,
         })
+    }
+
+    /// Whether the service keys leave half of a cache to its data. Anybody who chooses the names of counters could
+    /// otherwise fill it with keys that neither an eviction nor a flush removes.
+    pub(crate) fn has_room_for_service_key(self, state: &ReplicatedState) -> bool {
+        let sizes = state.selectable().iter().map(|database| database.keys().service().memory_bytes as u64);
+        self.policy == NoEviction || sizes.sum::<u64>() < self.max_memory_bytes / 2
     }
 
     /// Whether `more` bytes stay within the limit, if necessary after evictions.
@@ -89,7 +95,7 @@ impl Eviction {
     /// Any key, if service keys hide it from the samples. The search begins at a random key, so that successive ones do
     /// not pass the same service keys.
     fn among_service_keys<'a>(self, state: &'a ReplicatedState, rng: &mut Rng) -> Option<(u16, Entry<'a>)> {
-        let has_service_keys = state.selectable().iter().any(|database| database.keys().service_len() > 0);
+        let has_service_keys = state.selectable().iter().any(|database| database.keys().service().len > 0);
         if !has_service_keys || state.prepared_transactions().lock_all() {
             return None;
         }

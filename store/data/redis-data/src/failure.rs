@@ -25,6 +25,8 @@ impl Failure {
         Failure::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     pub(crate) const OVERFLOW: Failure = Failure::fixed("ERR increment or decrement would overflow");
     pub(crate) const INFINITE: Failure = Failure::fixed("ERR increment would produce NaN or Infinity");
+    pub(crate) const NO_ROOM_FOR_COUNTER: Failure =
+        Failure::fixed("OOM the keys that begin with quorate: fill half of this cache: raise its maxmemory");
     pub(crate) const NO_DATABASE: Failure = Failure::fixed("ERR DB index is out of range");
     pub(crate) const SAME_OBJECT: Failure = Failure::fixed("ERR source and destination objects are the same");
 

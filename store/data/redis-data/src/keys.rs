@@ -29,8 +29,7 @@ pub(crate) struct Keys {
     /// The number of keys in each bucket, together so that a random key is found quickly.
     lens: Vec<u32>,
     len: usize,
-    /// How many of them are [service keys](is_service_key).
-    service_len: usize,
+    service: ServiceTotals,
     deadlines: Deadlines,
     field_deadlines: Deadlines,
     hash: StateHash,
@@ -45,7 +44,32 @@ struct Bucket {
     table: NameTable<Record>,
     hash: u128,
     memory_bytes: usize,
-    service_len: usize,
+    service: ServiceTotals,
+}
+
+/// Sums over the [service keys](is_service_key).
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct ServiceTotals {
+    pub len: usize,
+    /// How many of them have an expiry.
+    pub expiring: usize,
+    pub memory_bytes: usize,
+}
+
+impl ServiceTotals {
+    fn of(share: &Share) -> ServiceTotals {
+        if !share.is_service {
+            return ServiceTotals::default();
+        }
+        let expiring = usize::from(share.expiries_ms[0].is_some());
+        ServiceTotals { len: 1, expiring, memory_bytes: share.memory_bytes }
+    }
+
+    fn replace(&mut self, old: ServiceTotals, new: ServiceTotals) {
+        self.len = self.len + new.len - old.len;
+        self.expiring = self.expiring + new.expiring - old.expiring;
+        self.memory_bytes = self.memory_bytes + new.memory_bytes - old.memory_bytes;
+    }
 }
 
 /// Whether a key holds the state of a service. A flush or an eviction would make the service repeat its work, or reset
@@ -67,6 +91,7 @@ struct Share {
     /// The size of a string, which is one row. A change of a large collection only writes the changed elements.
     text_len_bytes: usize,
     expiries_ms: [Option<i64>; 2],
+    is_service: bool,
 }
 
 /// The expiry of a key, and the earliest of its fields.
@@ -94,6 +119,7 @@ impl Share {
             memory_bytes: Share::memory_bytes(body, expiries_ms),
             text_len_bytes,
             expiries_ms,
+            is_service: is_service_key(name),
         }
     }
 
@@ -111,7 +137,7 @@ impl Keys {
             buckets: Vec::new(),
             lens: Vec::new(),
             len: 0,
-            service_len: 0,
+            service: ServiceTotals::default(),
             deadlines: Deadlines::default(),
             field_deadlines: Deadlines::default(),
             hash: StateHash::default(),
@@ -129,13 +155,13 @@ impl Keys {
         self.len
     }
 
-    pub(crate) fn service_len(&self) -> usize {
-        self.service_len
+    pub(crate) fn service(&self) -> ServiceTotals {
+        self.service
     }
 
     /// The [service keys](is_service_key). This reads only the buckets that have any.
     pub(crate) fn service_keys(&self) -> impl Iterator<Item = &Record> {
-        let buckets = self.buckets.iter().flatten().filter(|bucket| bucket.service_len > 0);
+        let buckets = self.buckets.iter().flatten().filter(|bucket| bucket.service.len > 0);
         buckets.flat_map(|bucket| bucket.table.iter()).filter(|record| is_service_key(record.name()))
     }
 
@@ -261,6 +287,12 @@ impl Keys {
         bucket.memory_bytes = bucket.memory_bytes + new.memory_bytes - old.memory_bytes;
         self.hash.0 = self.hash.0.wrapping_add(difference.0);
         self.memory_bytes = self.memory_bytes + new.memory_bytes - old.memory_bytes;
+        if old.is_service || new.is_service {
+            let before = ServiceTotals::of(old);
+            let after = ServiceTotals::of(new);
+            self.bucket_mut(position.bucket).service.replace(before, after);
+            self.service.replace(before, after);
+        }
         self.reindex(position, old.expiries_ms, new.expiries_ms);
     }
 
@@ -308,12 +340,7 @@ impl Keys {
 
     /// A key was added at `position`.
     fn begin(&mut self, position: Position) {
-        let record = self.at(position);
-        let share = Share::of(&record.body);
-        if is_service_key(record.name()) {
-            self.bucket_mut(position.bucket).service_len += 1;
-            self.service_len += 1;
-        }
+        let share = Share::of(&self.at(position).body);
         self.count(position, &Share::default(), &share);
         self.unwritten_len_bytes += share.text_len_bytes;
         self.lens[usize::from(position.bucket)] += 1;
@@ -338,10 +365,6 @@ impl Keys {
         self.moved(last, position);
         self.lens[usize::from(position.bucket)] -= 1;
         self.len -= 1;
-        if is_service_key(record.name()) {
-            self.bucket_mut(position.bucket).service_len -= 1;
-            self.service_len -= 1;
-        }
         record
     }
 
@@ -351,14 +374,14 @@ impl Keys {
         for (number, place) in (0..=u8::MAX).zip(&mut self.buckets).skip(at.into()) {
             let Some(bucket) = place.take() else { continue };
             upper.len += bucket.table.len();
-            upper.service_len += bucket.service_len;
+            upper.service.replace(ServiceTotals::default(), bucket.service);
             upper.hash.0 = upper.hash.0.wrapping_add(bucket.hash);
             upper.memory_bytes += bucket.memory_bytes;
             *upper.bucket_mut(number) = *bucket;
             upper.lens[usize::from(number)] = std::mem::take(&mut self.lens[usize::from(number)]);
         }
         self.len -= upper.len;
-        self.service_len -= upper.service_len;
+        self.service.replace(upper.service, ServiceTotals::default());
         self.hash.0 = self.hash.0.wrapping_sub(upper.hash.0);
         self.memory_bytes -= upper.memory_bytes;
         Keys {
@@ -456,7 +479,7 @@ impl Keys {
         let mut hash = StateHash::default();
         let mut memory_bytes = 0;
         let mut len = 0;
-        let mut service_len = 0;
+        let mut service = ServiceTotals::default();
         let mut deadlines = Vec::new();
         let mut field_deadlines = Vec::new();
         for (bucket, table) in self.tables() {
@@ -468,7 +491,7 @@ impl Keys {
                 share.row.iter().for_each(|row| hash.add_item(row));
                 memory_bytes += share.memory_bytes;
                 len += 1;
-                service_len += usize::from(is_service_key(name));
+                service.replace(ServiceTotals::default(), ServiceTotals::of(&share));
                 assert_eq!(bucket_of(record.name()), bucket, "a key is in the bucket of its slot");
                 assert!(!content.value().is_empty(), "an empty collection goes with its key");
                 assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");
@@ -485,9 +508,9 @@ impl Keys {
             }
         }
         assert_eq!((hash, memory_bytes, len), (self.hash, self.memory_bytes, self.len), "sums over the keys");
-        assert_eq!(service_len, self.service_len, "all service keys are counted");
-        if service_len > 0 {
-            assert_eq!(self.service_keys().count(), service_len, "each bucket knows its service keys");
+        assert_eq!(service, self.service, "all service keys are counted");
+        if service.len > 0 {
+            assert_eq!(self.service_keys().count(), service.len, "each bucket knows its service keys");
         }
         self.deadlines.check(&deadlines);
         self.field_deadlines.check(&field_deadlines);

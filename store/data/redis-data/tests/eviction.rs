@@ -183,3 +183,26 @@ fn no_policy_evicts_a_service_key() {
         assert!(cache.leader.is_full(), "{policy:?}");
     }
 }
+
+#[test]
+fn service_keys_without_an_expiry_do_not_hide_keys_that_have_one() {
+    let mut cache = Cache::new(EvictionPolicy::VolatileLru);
+    for number in 0..20 {
+        cache.run(&format!("SET quorate:{number} position"));
+    }
+    cache.run("SET 0 value EX 1000");
+    assert_eq!(cache.shrink(1).len(), 1);
+}
+
+#[test]
+fn counters_leave_half_of_a_cache_to_its_data() {
+    let mut cache = Cache::new(EvictionPolicy::AllkeysLru);
+    cache
+        .leader
+        .set_eviction(Some(Eviction { policy: EvictionPolicy::AllkeysLru, max_memory_bytes: 20_000 }));
+    let mut count = |number: usize| cache.run(&format!("CL.THROTTLE quorate:{number} 5 1 3600"));
+    assert!((0..KEYS).any(|number| count(number).is_error()));
+    assert!(!count(0).is_error(), "a counter that exists still counts");
+    assert!((10_000..11_000).contains(&cache.leader.memory_bytes()), "{}", cache.leader.memory_bytes());
+    cache.leader.check_invariants();
+}

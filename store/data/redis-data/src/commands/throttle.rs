@@ -9,6 +9,7 @@ use crate::argument::integer;
 use crate::context::Edit;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
+use crate::keys::is_service_key;
 use crate::spec::CommandResult;
 use crate::value::StringEncoding;
 use quorate_resp::{Reply, parse_integer};
@@ -50,6 +51,9 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     let now_ns = i128::from(edit.now.0) * NS_PER_MS;
     let found_ns = match edit.view().text(key)? {
         Some(text) => i128::from(parse_integer(text.bytes()).ok_or(Failure::NOT_INTEGER)?).max(now_ns),
+        None if is_service_key(key) && !edit.dataset.has_room_for_service_key() => {
+            return Err(Failure::NO_ROOM_FOR_COUNTER);
+        }
         None => now_ns,
     };
     // A counter that is further ahead had a lower limit before. Now all of this one is used up, and not more.
