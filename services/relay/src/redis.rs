@@ -68,7 +68,7 @@ fn accepted(reply: Reply) -> io::Result<()> {
 /// Whether a server refuses a command permanently. Other errors are transient: it is loading its data, has no leader,
 /// or is full.
 pub(crate) fn is_rejection(error: &str) -> bool {
-    matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "CROSSSLOT"))
+    matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "CROSSSLOT" | "SPREAD"))
         && !NOT_THE_COMMAND.iter().any(|start| error.starts_with(start))
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn is_rejection(error: &str) -> bool {
 pub(crate) enum Subject {
     /// The server refuses the command whatever its arguments contain.
     Command,
-    /// The key has another type, or does not exist.
+    /// The key has another type. A missing one says nothing about a message: it may have been flushed.
     Key,
     Argument,
     /// Nothing says that another message would fare better.
@@ -96,7 +96,7 @@ const SUBJECTS: [(Subject, &[&str]); 3] = [
             "exec.strict",
         ],
     ),
-    (Subject::Key, &["wrongtype", "no such", "hash value is not", "crossslot"]),
+    (Subject::Key, &["wrongtype", "hash value is not", "crossslot"]),
     (
         Subject::Argument,
         &[
@@ -139,7 +139,9 @@ mod tests {
         check("ERR The user executing the script can't run this command", None);
         check("LOADING Redis is loading the dataset in memory", None);
         check("ERR value is not a valid float", Some(Subject::Argument));
-        check("ERR no such leaderboard: create it with LB.CREATE", Some(Subject::Key));
+        check("ERR no such leaderboard: create it with LB.CREATE", Some(Subject::Unknown));
+        check("SPREAD highest 4: this leaderboard has shards", Some(Subject::Unknown));
+        check("WRONGTYPE Operation against a key holding the wrong kind of value", Some(Subject::Key));
         check("ERR this is new", Some(Subject::Unknown));
         check("ERR Unknown Redis command called from script script: f_1", Some(Subject::Command));
         check("ERR wrong number of arguments for 'get' command", Some(Subject::Command));

@@ -255,3 +255,16 @@ async fn a_running_consumer_saves_a_lost_position_again() {
     }
     assert_eq!(metrics.failures.load(Ordering::Relaxed), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_was_created_again_is_noticed() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    send_request(&mut connection, "XADD scores 1-0 player ann score 1");
+    consumer(&redis, None, &Arc::default()).run(pending()).await.unwrap();
+    for line in ["DEL scores", "XADD scores 1-0 player bob score 1", "XADD scores 2-0 player bob score 1"] {
+        send_request(&mut connection, line);
+    }
+    let error = consumer(&redis, None, &Arc::default()).run(pending()).await.unwrap_err();
+    assert!(error.contains("created again"), "{error}");
+}

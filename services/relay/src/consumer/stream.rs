@@ -16,6 +16,8 @@ const READ_MAX: usize = 1000;
 const WAIT_MS: &[u8] = b"500";
 /// Between the id in a position and the number of entries that were added up to it.
 const COUNT: char = '#';
+/// Before the checksum of the entry, at the end of a position.
+const CHECKSUM: char = '~';
 /// The fields of an entry from `quorate relay`.
 const EVENT_FIELDS: [&str; 4] = ["id", "aggregatetype", "aggregateid", "type"];
 /// How the error begins if a response would be too long.
@@ -64,12 +66,16 @@ impl Stream {
     }
 
     pub async fn read(&mut self, from: &str) -> Result<Vec<Message>, Failure> {
+        let (from, last_checksum) = from.split_once(CHECKSUM).unwrap_or((from, ""));
         let (from_text, saved) =
             from.split_once(COUNT).map_or((from, None), |(id, count)| (id, count.parse().ok()));
         let from = entry_id(from_text).ok_or_else(|| {
             Failure::Final(format!("the saved position {from:?} is no id: use another name for the consumer"))
         })?;
         let entries = self.entries(from_text).await?;
+        if !entries.is_empty() && !last_checksum.is_empty() {
+            self.compare(from_text, last_checksum).await?;
+        }
         let totals = self.totals().await?;
         let ids: Vec<EntryId> = entries.iter().map(|(id, _)| *id).collect();
         // The new count is less than the saved one if the stream was created again.
@@ -82,6 +88,18 @@ impl Stream {
             self.message(id, passed.map(|passed| passed + number), &fields)
         };
         Ok(entries.into_iter().zip(1..).map(message).collect())
+    }
+
+    /// Checks that the entry with this id is still the one that was read, unless it is gone.
+    async fn compare(&mut self, id: &str, expected: &str) -> Result<(), Failure> {
+        let request = [b"XRANGE", self.key.as_bytes(), id.as_bytes(), id.as_bytes()];
+        let Reply::Array(entries) = self.connection.send_request(&request).await? else { return Ok(()) };
+        if entries.into_iter().find_map(entry).is_none_or(|(_, fields)| checksum(&fields) == expected) {
+            return Ok(());
+        }
+        Err(Failure::Final(format!(
+            "the entry {id} has changed: the stream was created again. Use another name for the consumer"
+        )))
     }
 
     async fn totals(&mut self) -> Result<Totals, Failure> {
@@ -130,6 +148,7 @@ impl Stream {
     /// The value of a message is a JSON object with the fields of the entry. An event of the relay has the key and the
     /// headers that it has in Kafka.
     fn message(&self, id: EntryId, count: Option<u64>, fields: &[Reply]) -> Message {
+        let after = format!("{}{CHECKSUM}{}", position(id, count), checksum(fields));
         let (pairs, _) = fields.as_chunks::<2>();
         let fields: Map<String, Value> =
             pairs.iter().map(|[name, value]| (text(name), text(value).into())).collect();
@@ -139,7 +158,7 @@ impl Stream {
         Message {
             id: format!("{}/{}", self.key, position(id, None)),
             timestamp_ms: i64::try_from(id.0).unwrap_or_default(),
-            position: position(id, count),
+            position: after,
             key: field("aggregateid").filter(|_| is_event),
             event: is_event.then(|| {
                 let kind = String::from_utf8_lossy(&field("aggregatetype").unwrap_or_default()).into_owned();
@@ -156,6 +175,12 @@ fn position((ms, sequence): EntryId, count: Option<u64>) -> String {
         Some(count) => format!("{ms}-{sequence}{COUNT}{count}"),
         None => format!("{ms}-{sequence}"),
     }
+}
+
+fn checksum(fields: &[Reply]) -> String {
+    let texts =
+        fields.iter().filter_map(|field| if let Reply::Bulk(text) = field { Some(&text[..]) } else { None });
+    format!("{:08x}", texts.fold(0, crc32c::crc32c_append))
 }
 
 fn entry_id(text: &str) -> Option<EntryId> {
