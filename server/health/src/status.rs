@@ -385,6 +385,8 @@ pub struct SagaStatus {
     /// Their current call has been failing or waiting for several seconds.
     pub late: u64,
     pub needing_operator: u64,
+    /// Those of them that are parked because of a restore.
+    pub restored: u64,
     /// Recent replies that were deleted before they were read, or that their saga cannot use.
     pub lost_replies: u64,
     /// Recent attempts to read replies that have failed.

@@ -322,6 +322,23 @@ impl Definition {
         })
     }
 
+    /// Checks that a result from an operator decides the conditions that test it. A forgotten field would skip a step.
+    ///
+    /// # Errors
+    /// The first path without a value, and the step that tests it.
+    pub(crate) fn check_conditions(&self, root: &str, value: &Json) -> Result<(), String> {
+        let scope = template::SingleRoot { root, value };
+        for step in &self.steps {
+            if let Some(path) = step.untestable_path(&scope, root) {
+                return Err(format!(
+                    "{path} has no value, and the condition of the step {} tests it",
+                    step.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// The first step that cannot be undone; the number of steps if there is none.
     pub(crate) fn pivot(&self) -> usize {
         let is_final = |step: &Step| matches!(step.kind, Kind::Pivot | Kind::Retriable);

@@ -472,7 +472,11 @@ impl Saga {
             }
             for at in first..first + definition.group_len(first) {
                 let planned = &definition.steps[at];
-                let is_skipped = planned.has_condition() && planned.is_skipped(&self.values(), &|_| true);
+                // A refusal that came early was acknowledged, so it must take effect.
+                let is_refused = planned.kind == Kind::Wait
+                    && matches!(self.signals.get(&planned.name), Some(Signal::Refused(_)));
+                let is_skipped =
+                    planned.has_condition() && !is_refused && planned.is_skipped(&self.values(), &|_| true);
                 let step = &mut self.steps[at];
                 if is_skipped {
                     step.state = StepState::Skipped;

@@ -404,6 +404,10 @@ impl Args {
     }
 
     fn show(&self, saga: &Json) -> Result<(), Failure> {
+        if saga.get("id").is_none() {
+            // The API has other resources in the place of some ids, such as `definitions`.
+            return Err(Failure::new("there is no saga with this id".to_owned()));
+        }
         if self.json { Ok(print_json(saga)?) } else { Ok(print::saga(saga)?) }
     }
 }

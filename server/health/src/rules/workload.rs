@@ -203,13 +203,14 @@ fn leases(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
 }
 
 fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
-    let mut totals: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    let mut totals: BTreeMap<&str, (u64, u64, u64)> = BTreeMap::new();
     for sagas in cluster.statuses.iter().flat_map(|(_, status)| &status.sagas) {
-        let (late, needing_operator) = totals.entry(&sagas.keyspace).or_default();
+        let (late, needing_operator, restored) = totals.entry(&sagas.keyspace).or_default();
         *late += sagas.late;
         *needing_operator += sagas.needing_operator;
+        *restored += sagas.restored;
     }
-    for (keyspace, (late, needing_operator)) in totals {
+    for (keyspace, (late, needing_operator, restored)) in totals {
         let is_default = keyspace == DEFAULT_KEYSPACE;
         let option = if is_default { String::new() } else { format!(" --keyspace {keyspace}") };
         let place = if is_default { String::new() } else { format!(" in {keyspace}") };
@@ -223,7 +224,16 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
                 );
             out.push(finding.keyspace(keyspace));
         }
-        if needing_operator > 0 {
+        if restored > 0 {
+            let problem = format!("A restore has parked {}{place}.", counted(restored, "saga"));
+            let filter = format!("--because 'restored from a backup'{option}");
+            let finding = Finding::new(Kind::SagasNeedOperator, Severity::Warning, problem)
+                .impact("These sagas make no progress, and keep their locks. Their services may know more than they do.")
+                .fix(format!("quorate saga list --needs-operator{option}"), "shows them: compare each with its services")
+                .fix(format!("quorate saga cancel ID --reason TEXT{option}"), "undoes one")
+                .fix(format!("quorate saga resume {filter} --yes"), "continues the others");
+            out.push(finding.keyspace(keyspace));
+        } else if needing_operator > 0 {
             let problem = format!("An operator must look at {}{place}.", counted(needing_operator, "saga"));
             let finding = Finding::new(Kind::SagasNeedOperator, Severity::Warning, problem)
                 .impact("These sagas make no progress, and keep their locks.")

@@ -134,6 +134,7 @@ const CASES: &[Case] = &[
     (|world| sagas(world).lost_replies = 1, "warning saga-replies-lost"),
     (|world| sagas(world).late = 1, "warning sagas-late shop"),
     (|world| sagas(world).needing_operator = 1, "warning sagas-need-operator shop"),
+    (|world| sagas(world).restored = 1, "warning sagas-need-operator shop"),
     (|world| certify(world, NOW_S + 40 * DAY_S), ""),
     (|world| certify(world, NOW_S + DAY_S), "warning certificate-expires n2"),
     (|world| certify(world, NOW_S - 1), "critical certificate-expires n2"),

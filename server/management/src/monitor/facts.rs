@@ -169,6 +169,7 @@ fn saga_status(keyspace: String, counters: &SagaCounters) -> SagaStatus {
         driven: read(&counters.driven),
         late: read(&counters.late),
         needing_operator: read(&counters.stuck),
+        restored: read(&counters.restored),
         lost_replies: counters.lost_replies.recent(),
         failed_reads: counters.failed_reads.recent(),
     }

@@ -397,6 +397,9 @@ impl ActiveSaga {
                     return Err(Refusal::OtherStep);
                 }
                 self.check_result(at, operation, result).map_err(Refusal::NoValue)?;
+                if self.saga.status == Status::Running {
+                    self.definition.check_conditions(step, result).map_err(Refusal::NoValue)?;
+                }
                 self.saga.on_done(&self.definition, at, operation, result.clone(), at_ms);
                 format!("an operator declares the {} of {step} done: {reason}", operation.name())
             }
@@ -419,13 +422,12 @@ impl ActiveSaga {
                 return Ok(());
             }
             Order::Edit { reason, input } => {
-                self.definition.check_value(0, INPUT, input).map_err(Refusal::NoValue)?;
-                let previous = std::mem::replace(&mut self.saga.input, input.clone());
-                self.saga.first_input.get_or_insert(previous);
+                self.edit(input).map_err(Refusal::NoValue)?;
                 format!("an operator changes the input: {reason}")
             }
             Order::Upgrade => format!("an operator continues it with version {}", self.saga.version),
             Order::Reply(_) => unreachable!("the coordinator has turned it into a signal"),
+            Order::Retry if self.saga.restored => return Err(Refusal::Restored),
             Order::Retry => {
                 let started = self.saga.steps.iter_mut().filter(|step| step.state == StepState::Started);
                 started.for_each(|step| (step.sent_at_ms, step.unanswered) = (None, 0));
@@ -436,11 +438,33 @@ impl ActiveSaga {
         };
         // Other orders are also given to many sagas at once, without a look at their services.
         let decides = matches!(order, Order::Resume | Order::Cancel { .. } | Order::NotDone { .. });
+        if decides && self.saga.restored {
+            self.saga.take_held_signal(&self.definition, at_ms);
+        }
         if decides || !self.saga.restored {
             self.saga.set_paused(*order == Order::Pause);
             self.saga.forget_failures();
         }
         self.saga.add_note(at_ms, note);
+        Ok(())
+    }
+
+    /// Replaces the input, unless later steps need another one, or earlier ones were chosen for another one.
+    fn edit(&mut self, input: &Json) -> Result<(), String> {
+        self.definition.check_value(0, INPUT, input)?;
+        let mut edited = self.saga.clone();
+        let previous = std::mem::replace(&mut edited.input, input.clone());
+        for (step, record) in self.definition.steps.iter().zip(&self.saga.steps) {
+            let is_skipped = |saga: &Saga| step.is_skipped(&saga.values(), &|_| true);
+            if record.state != StepState::Planned && is_skipped(&self.saga) != is_skipped(&edited) {
+                return Err(format!(
+                    "this input changes the condition of the step {}, which is decided",
+                    step.name
+                ));
+            }
+        }
+        edited.first_input.get_or_insert(previous);
+        self.saga = edited;
         Ok(())
     }
 

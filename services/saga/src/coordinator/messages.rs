@@ -107,6 +107,10 @@ pub enum Refusal {
          `not-done` for its steps"
     )]
     MayBePastPivot,
+    #[error(
+        "this saga was restored from a backup; compare it with its services, and then resume or cancel it"
+    )]
+    Restored,
     #[error("the saga is at another step")]
     OtherStep,
     #[error("version {version} has steps with other names or kinds, so this saga cannot continue with it")]

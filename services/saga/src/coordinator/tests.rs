@@ -772,7 +772,8 @@ fn a_restored_saga_calls_nobody_until_an_operator_decides() {
     assert_eq!(node.order(cancel()), Some(Refusal::MayBePastPivot));
     let reason = "the hotel has the booking".to_owned();
     let done = Order::Done { step: "hotel".to_owned(), reason, result: Json::Null };
-    for order in [Order::Retry, Order::Pause, Order::Upgrade, done] {
+    assert_eq!(node.order(Order::Retry), Some(Refusal::Restored));
+    for order in [Order::Pause, Order::Upgrade, done] {
         assert_eq!(node.order(order), None);
         assert_eq!(node.record("t").expect("it exists").0.needs_operator.as_deref(), Some("restored"));
     }

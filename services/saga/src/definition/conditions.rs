@@ -48,6 +48,12 @@ impl Step {
         fails_when || (!unless.is_empty() && passes_unless)
     }
 
+    /// The first path in `root` that its condition tests, and that has no value.
+    pub(crate) fn untestable_path(&self, scope: &impl Scope, root: &str) -> Option<String> {
+        let paths = tests_of(&self.when).into_iter().chain(tests_of(&self.unless)).map(|(path, _)| path);
+        paths.filter(|path| root_of(path) == root).find(|path| scope.find(path).is_none())
+    }
+
     /// Whether it has a result whenever the `later` step runs.
     pub(super) fn runs_with(&self, later: &Step) -> bool {
         !self.has_condition() || (self.when == later.when && self.unless == later.unless)

@@ -35,22 +35,25 @@ const NO_SAGA: &str = "there is no such saga; the records of ended ones are dele
 const ANY_NAME: &str = "DEFINITION";
 /// The longest time that a client can wait for the end of a saga.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A signal or an order of this size is accepted by a store that is almost full.
+const SMALL_BODY_LEN_BYTES: usize = 1 << 10;
 
 /// Handles a request whose path starts with [`PATH`], if the [client](Sagas::for_client) has the right.
 pub fn respond<'a>(sagas: &'a Sagas, request: &'a Request) -> BoxFuture<'a, Response> {
     Box::pin(async move { route(sagas, request).await.unwrap_or_else(|refusal| refusal) })
 }
 
-/// Whether a request adds a saga, a definition or an event. Other requests must also work in a store that is almost
-/// full, so that its sagas can end.
+/// Whether a request adds a saga, a definition, an event or a large value. Other requests must also work in a store
+/// that is almost full, so that its sagas can end.
 #[must_use]
 pub fn adds_records(request: &Request) -> bool {
-    ROUTES.find(request.method(), request.uri()).is_ok_and(|(action, _)| {
-        matches!(
-            action,
-            Action::StartSaga | Action::PutDefinition | Action::PutChoreography | Action::AddEvent
-        )
-    })
+    request.body().len() > SMALL_BODY_LEN_BYTES
+        || ROUTES.find(request.method(), request.uri()).is_ok_and(|(action, _)| {
+            matches!(
+                action,
+                Action::StartSaga | Action::PutDefinition | Action::PutChoreography | Action::AddEvent
+            )
+        })
 }
 
 async fn route(sagas: &Sagas, request: &Request) -> Result<Response, Response> {
@@ -455,6 +458,7 @@ fn code_of(error: &SagaError) -> ErrorCode {
         SagaError::Refused(
             Refusal::PastPivot
             | Refusal::MayBePastPivot
+            | Refusal::Restored
             | Refusal::OtherStep
             | Refusal::OtherSteps { .. }
             | Refusal::CannotCompensate(_)

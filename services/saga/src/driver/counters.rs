@@ -18,6 +18,8 @@ pub struct Counters {
     pub driven: AtomicU64,
     /// Driven sagas that make no progress by themselves.
     pub stuck: AtomicU64,
+    /// Those of the stuck sagas that are parked because of a restore.
+    pub restored: AtomicU64,
     /// Other sagas whose current call has been failing or waiting for several seconds, or that have needed a driver for
     /// so long.
     pub late: AtomicU64,

@@ -41,6 +41,8 @@ impl Saga {
             }
             _ if early.is_some_and(|early| discriminant(early) == discriminant(&signal)) => {}
             _ if early.is_some() => return Err(NoSignal::TooLate),
+            // The next step may be the pivot. An operator could not cancel the saga after its start.
+            (StepState::Started, _) if self.restored => drop(self.signals.insert(name.to_owned(), signal)),
             (StepState::Started, _) => self.end_wait(definition, at, signal, at_ms),
             (StepState::Planned, _) if self.status == Status::Running => {
                 self.signals.insert(name.to_owned(), signal);
@@ -56,6 +58,13 @@ impl Saga {
     pub(crate) fn on_sent(&mut self, definition: &Definition, at: usize, at_ms: u64) {
         self.steps[at].sent_at_ms = Some(at_ms);
         self.take_early_signal(definition, at, at_ms);
+    }
+
+    /// Ends the current wait if its signal came while the saga was parked after a restore.
+    pub(crate) fn take_held_signal(&mut self, definition: &Definition, at_ms: u64) {
+        if let Some((at, _)) = self.waiting_step(definition) {
+            self.take_early_signal(definition, at, at_ms);
+        }
     }
 
     pub(super) fn take_early_signal(&mut self, definition: &Definition, at: usize, at_ms: u64) {

@@ -236,3 +236,56 @@ fn a_saga_from_another_store_is_parked_and_no_time_limit_undoes_it() {
     );
     assert_eq!(new.status(), Status::Completed);
 }
+
+#[test]
+fn a_signal_for_a_restored_saga_waits_for_the_operator() {
+    let steps = [
+        "name = 'approve'; kind = 'wait'; signal = true",
+        "name = 'charge'; kind = 'pivot'; call = 'http://a/charge'",
+    ];
+    for (order, calls) in [(Order::Resume, 1), (cancel(), 0)] {
+        let record_store = MemoryRecordStore::default();
+        trip(&record_store, "", &steps).start(json!({}));
+        let mut new = trip(&record_store, "", &steps);
+        new.coordinator.set_store("restored".to_owned());
+        let signal = Order::Signal { step: "approve".to_owned(), signal: Signal::Done(Json::Null) };
+        assert_eq!(new.order(signal), None);
+        assert_eq!((new.calls.len(), new.coordinator.count_restored()), (0, 1));
+
+        assert_eq!(new.order(order), None);
+        assert_eq!((new.calls.len(), new.coordinator.count_restored()), (calls, 0));
+    }
+}
+
+const REVIEWED: [&str; 4] = [
+    "name = 'wrap'; call = 'http://a/wrap'; undo = 'http://a/unwrap'; when = { input.gift = true }",
+    "name = 'check'; call = 'http://a/check'; undo = 'http://a/uncheck'",
+    "name = 'review'; kind = 'wait'; signal = true; when = { check.risk = 'high' }",
+    "name = 'charge'; kind = 'pivot'; call = 'http://a/charge'",
+];
+
+#[test]
+fn an_operator_decides_no_condition_by_accident() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &REVIEWED);
+    node.start(json!({}));
+    let edit = |input| Order::Edit { reason: "a mistake".to_owned(), input };
+    assert!(matches!(node.order(edit(json!({ "gift": true }))), Some(Refusal::NoValue(_))));
+    assert_eq!(node.order(edit(json!({ "gift": false }))), None);
+
+    let done = |result| Order::Done { step: "check".to_owned(), reason: "by hand".to_owned(), result };
+    assert!(matches!(node.order(done(Json::Null)), Some(Refusal::NoValue(_))));
+    assert_eq!(node.order(done(json!({ "risk": "low" }))), None);
+    assert_eq!(node.last_step(), "http://a/charge");
+}
+
+#[test]
+fn an_early_refusal_counts_although_its_step_would_be_skipped() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = trip(&record_store, "", &REVIEWED);
+    node.start(json!({}));
+    let signal = Signal::Refused("fraud".to_owned());
+    assert_eq!(node.order(Order::Signal { step: "review".to_owned(), signal }), None);
+    node.respond(200);
+    assert_eq!(node.status(), Status::Compensating);
+}

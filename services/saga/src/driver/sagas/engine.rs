@@ -498,6 +498,7 @@ impl Driver {
         let (driven, stuck) = self.coordinator.counts();
         self.sagas.counters.driven.store(driven as u64, Ordering::Relaxed);
         self.sagas.counters.stuck.store((stuck + self.search.parked) as u64, Ordering::Relaxed);
+        self.sagas.counters.restored.store(self.coordinator.count_restored() as u64, Ordering::Relaxed);
     }
 
     /// Starts a round of maintenance. Returns true if this node has had no sagas for a while.
