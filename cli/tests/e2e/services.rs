@@ -214,6 +214,26 @@ fn the_services_of_a_team_count_for_its_quota() {
     let started = (0..40).take_while(|number| start(*number) == 202).count();
     assert!((10..20).contains(&started), "{started} sagas of 50 kB in 1 MB");
     assert_eq!(start(99), 507);
+    let large = json!("x".repeat(50_000)).to_string();
+    assert_eq!(shop.send("POST /v1/sagas/0/signal/end", "a", &large).status, 507);
     assert_eq!(shop.send("POST /v1/sagas/0/signal/approve", "a", "").status, 200, "running sagas can end");
     assert!(!root(&cluster, "saga list").contains("approval"), "the default keyspace has none of them");
+}
+
+#[test]
+fn a_swap_parks_the_sagas_of_a_team_and_so_does_the_swap_back() {
+    let cluster = start(steady().nodes(1));
+    let shop = Team::log_in(&cluster, "shop");
+    assert_eq!(shop.send("PUT /v1/sagas/definitions/approval", "a", APPROVAL).status, 200);
+    assert_eq!(shop.send("POST /v1/sagas/approval?id=a", "a", "").status, 202);
+    let is_parked = || json_of(&shop.send("GET /v1/sagas/a", "a", ""))["parked"] == true;
+    let shown: Value = serde_json::from_str(&root(&cluster, "keyspace show shop --json")).unwrap();
+
+    root(&cluster, "keyspace create copy --level linearizable");
+    root(&cluster, "keyspace copy shop copy --swap");
+    wait_until("the copy of the saga is parked", is_parked);
+    root(&cluster, "saga cancel a --reason test --keyspace shop");
+
+    root(&cluster, &format!("keyspace swap shop copy --different-data --id {}", shown["id"]));
+    wait_until("the original is parked", is_parked);
 }

@@ -31,8 +31,16 @@ struct Drivers {
     handle: Handle,
     hosts: Vec<HostPattern>,
     credentials: Option<PathBuf>,
-    /// By the name of their keyspace. After a swap, that has another id.
-    by_keyspace: Mutex<BTreeMap<String, (GroupId, Driver)>>,
+    /// By the name of their keyspace.
+    by_keyspace: Mutex<BTreeMap<String, (Tenure, Driver)>>,
+}
+
+/// The id of a keyspace, and how often it was swapped. One that is swapped out and in again has missed what happened to
+/// the copies of its sagas, so it counts as another store.
+type Tenure = (GroupId, u32);
+
+fn tenure_of(keyspace: &Keyspace) -> Tenure {
+    (keyspace.id(), keyspace.declaration().swaps)
 }
 
 /// Starts to drive a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
@@ -57,8 +65,9 @@ fn follow_homes(drivers: &Weak<Drivers>) {
         thread::sleep(SEARCH_INTERVAL);
         let Some(drivers) = drivers.upgrade() else { return };
         let homes = drivers.homes();
-        let is_current = |name: &String, id| homes.iter().any(|home| home.name() == name && home.id() == id);
-        drivers.by_keyspace.hold().retain(|name, (id, _)| is_current(name, *id));
+        let is_current =
+            |name: &String, tenure| homes.iter().any(|home| home.name() == name && tenure_of(home) == tenure);
+        drivers.by_keyspace.hold().retain(|name, (tenure, _)| is_current(name, *tenure));
         for home in homes.iter().filter(|home| has_sagas(home)) {
             if let Err(error) = drivers.get_or_start(home) {
                 tracing::warn!(keyspace = home.name(), %error, "cannot drive the sagas of a keyspace yet");
@@ -85,13 +94,15 @@ impl Drivers {
 
     fn get(&self, keyspace: &Keyspace) -> Option<Driver> {
         let drivers = self.by_keyspace.hold();
-        drivers.get(keyspace.name()).filter(|(id, _)| *id == keyspace.id()).map(|(_, driver)| driver.clone())
+        let (tenure, driver) = drivers.get(keyspace.name())?;
+        (*tenure == tenure_of(keyspace)).then(|| driver.clone())
     }
 
     fn get_or_start(&self, keyspace: &Keyspace) -> io::Result<Driver> {
         let name = keyspace.name();
+        let tenure @ (id, swaps) = tenure_of(keyspace);
         let mut drivers = self.by_keyspace.hold();
-        if let Some((_, driver)) = drivers.get(name).filter(|(id, _)| *id == keyspace.id()) {
+        if let Some((_, driver)) = drivers.get(name).filter(|(known, _)| *known == tenure) {
             return Ok(driver.clone());
         }
         let users = self.handle.default_keyspace();
@@ -104,11 +115,11 @@ impl Drivers {
             team: Some(Team { keyspace: name.to_owned(), has_users }),
             crash_file: self.handle.data_dir().map(|dir| dir.join(crash_file)),
             tracer: self.handle.tracer().cloned(),
-            store: Some(format!("{:016x}-{:x}", self.handle.cluster_id().0, keyspace.id().0)),
+            store: Some(format!("{:016x}-{:x}-{swaps}", self.handle.cluster_id().0, id.0)),
         };
         let record_store = Arc::new(NodeRecordStore::new(keyspace.clone()));
         let driver = Driver::start(self.handle.name().to_owned(), record_store, options)?;
-        drivers.insert(name.to_owned(), (keyspace.id(), driver.clone()));
+        drivers.insert(name.to_owned(), (tenure, driver.clone()));
         Ok(driver)
     }
 }

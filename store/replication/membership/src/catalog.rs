@@ -36,6 +36,8 @@ pub struct CatalogEntry {
     pub splits: ShardSet,
     /// The one of them whose split is not complete: it may not exist yet, or lack a quorum.
     pub splitting: Option<u8>,
+    /// How often it has taken the name of another keyspace.
+    pub swaps: u32,
     pub has_leader: bool,
     /// The number of replicas of each shard. `None`: all members.
     pub replication_factor: Option<u8>,

@@ -131,6 +131,7 @@ pub(crate) mod tests {
             shards,
             splits: Default::default(),
             splitting: None,
+            swaps: 0,
             has_leader,
             replication_factor,
             awaited_version: 0,

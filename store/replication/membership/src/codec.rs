@@ -35,7 +35,7 @@ layout! {
     struct ClusterVersion(number)
     struct Usage { len_bytes, busy_permille, hot_bucket }
     struct CatalogChange { version, first_candidate, keyspaces }
-    struct CatalogEntry { declaration, state, shards, splits, splitting, has_leader, replication_factor, awaited_version }
+    struct CatalogEntry { declaration, state, shards, splits, splitting, swaps, has_leader, replication_factor, awaited_version }
     enum KeyspaceState: "keyspace state" {
         1 = Creating { until_s },
         2 = Serving,
@@ -111,6 +111,7 @@ mod tests {
         let entry = CatalogEntry {
             splits: quorate_types::ShardSet::default(),
             splitting: None,
+            swaps: 0,
             declaration: "d".to_owned(),
             state: KeyspaceState::Dropped { until_s: 9 },
             shards: 4,

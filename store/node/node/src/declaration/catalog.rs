@@ -28,6 +28,7 @@ impl Keyspace {
             shards: self.first_shard_count(),
             splits: self.splits,
             splitting: self.splitting,
+            swaps: self.swaps,
             has_leader: self.level.has_leader(),
             replication_factor: self.replicas,
             awaited_version,
@@ -44,12 +45,13 @@ impl Declarations {
     pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
         let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
         declared.last_id = declared.last_id.max(catalog.last_id);
-        for (id, CatalogEntry { declaration, state, splits, splitting, .. }) in &catalog.keyspaces {
+        for (id, CatalogEntry { declaration, state, splits, splitting, swaps, .. }) in &catalog.keyspaces {
             let unreadable = |_| UnreadableCatalog { declaration: declaration.clone() };
             let keyspace = Keyspace {
                 id: *id,
                 splits: *splits,
                 splitting: *splitting,
+                swaps: *swaps,
                 ..serde_json::from_str(declaration).map_err(unreadable)?
             };
             match *state {

@@ -323,7 +323,9 @@ impl Planner<'_> {
         self.check_confirmed(old)?;
         let renamed = |keyspace: &Keyspace, like: &Keyspace| {
             let Keyspace { name, select, other_databases, .. } = like.clone();
-            let renamed = Keyspace { name, select, other_databases, read_only: true, ..keyspace.clone() };
+            let swaps = keyspace.swaps.wrapping_add(1);
+            let renamed =
+                Keyspace { name, select, other_databases, swaps, read_only: true, ..keyspace.clone() };
             renamed.entry(KeyspaceState::Serving, self.next_version())
         };
         Ok([renamed(new, old), renamed(old, new)])

@@ -38,6 +38,7 @@ impl Keyspace {
             id: was.id,
             splits: was.splits,
             splitting: was.splitting,
+            swaps: was.swaps,
             other_databases,
             ..self.clone()
         };

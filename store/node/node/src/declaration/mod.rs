@@ -156,6 +156,9 @@ pub struct Keyspace {
     /// The one of them whose split is not complete.
     #[serde(skip)]
     pub splitting: Option<u8>,
+    /// How often it was swapped. Clients have used another keyspace in its place since it had a lower number.
+    #[serde(skip)]
+    pub swaps: u32,
     /// The size at which a shard splits, with [`Level::Linearizable`] and `replicas`. Default: 1 GiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_bytes: Option<MemorySize>,
@@ -207,6 +210,7 @@ impl Keyspace {
             shards: None,
             splits: ShardSet::default(),
             splitting: None,
+            swaps: 0,
             split_bytes: None,
             maxmemory: None,
             eviction: None,
@@ -391,7 +395,7 @@ impl Declarations {
         self.check_conflicts(&keyspace)?;
         keyspace.id =
             if keyspace.name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { Catalog::id_after(self.last_id) };
-        (keyspace.splits, keyspace.splitting) = Default::default();
+        (keyspace.splits, keyspace.splitting, keyspace.swaps) = Default::default();
         self.last_id = self.last_id.max(keyspace.id);
         Ok(self.keyspaces.entry(keyspace.name.clone()).or_insert(keyspace))
     }
