@@ -114,12 +114,6 @@ impl Coordinator {
         (self.sagas.len(), self.sagas.values().filter(is_stuck).count())
     }
 
-    /// How many of the sagas that it drives are parked because of a restore.
-    #[must_use]
-    pub fn count_restored(&self) -> usize {
-        self.sagas.values().filter(|live| live.saga.restored).count()
-    }
-
     /// How many sagas are late, but need no operator yet. Must be called regularly, because it measures their delays.
     pub fn count_late(&mut self, now: Time) -> usize {
         let unaided = self.sagas.values_mut().filter(|live| live.saga.needs_operator.is_none());

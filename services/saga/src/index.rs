@@ -17,6 +17,8 @@ use quorate_types::Bytes;
 const TURN_MS: u64 = 1_000;
 /// Stands for the driver of a parked saga.
 const PARKED: &str = "parked";
+/// The same, if a restore is the reason.
+pub(crate) const RESTORED: &str = "restored";
 
 /// The key and the value with which the index lists a saga.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +33,7 @@ impl Saga {
         let (key, value) = match self.waiting {
             _ if self.has_ended() => return None,
             Some(waiting) => (format!("{DUE}{:015}/{}", waiting.until_ms?, self.id), String::new()),
+            None if self.restored => (format!("{DRIVEN}{}", self.id), RESTORED.to_owned()),
             None if self.is_parked() => (format!("{DRIVEN}{}", self.id), PARKED.to_owned()),
             None => {
                 (format!("{DRIVEN}{}", self.id), self.driver().map_or(0, |driver| driver.epoch).to_string())
@@ -119,7 +122,7 @@ impl Turns {
             (Some(due_ms), _) => due_ms,
             (None, Some(epoch)) if epoch == self.own => return Verdict::Own,
             (None, Some(epoch)) if self.drivers.contains(&epoch) => return Verdict::Other,
-            _ if entry.value == PARKED => {
+            _ if entry.value == PARKED || entry.value == RESTORED => {
                 return if self.is_own(id, 0) { Verdict::Parked } else { Verdict::Other };
             }
             _ => 0,

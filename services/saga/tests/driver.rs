@@ -129,7 +129,7 @@ async fn a_refused_step_undoes_the_earlier_ones() {
     let sagas = sagas(MemoryRecordStore::default(), address, "full").await;
     let started = sagas.begin("trip", None, city("Oslo"), WAIT, None).await.unwrap();
     let saga = started.saga.unwrap();
-    assert_eq!(saga.reason.as_deref(), Some("flight refused: no seat is left (HTTP status 409)"));
+    assert_eq!(saga.reason.as_deref(), Some("flight refused: no seat is left (full, HTTP status 409)"));
     assert_eq!(*calls.lock().unwrap(), ["action /hotels/Oslo", "action /full", "compensation /cancel/7"]);
     let undone = Filter { status: Some(Status::Compensated), ..Filter::default() };
     assert_eq!(list(&sagas, &undone).await, [saga]);

@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(parked(&record_store), SAGAS);
         assert_eq!(record_store.entries(DUE, "", usize::MAX), []);
         let index = record_store.entries(DRIVEN, "", usize::MAX);
-        assert_eq!(index.iter().filter(|entry| entry.value == "parked").count(), SAGAS);
+        assert_eq!(index.iter().filter(|entry| entry.value == "restored").count(), SAGAS);
     }
 
     #[tokio::test]

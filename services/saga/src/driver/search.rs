@@ -2,7 +2,7 @@
 
 use crate::coordinator::LATE_AFTER;
 use crate::driver::sweep::Due;
-use crate::index::{Turns, Verdict, id_of};
+use crate::index::{RESTORED, Turns, Verdict, id_of};
 use quorate_record_store::Entry;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -36,6 +36,8 @@ pub(crate) struct Search {
     late_due: usize,
     /// The parked sagas that this driver reports.
     pub(crate) parked: usize,
+    /// Those of them that a restore has parked.
+    pub(crate) restored: usize,
 }
 
 impl Search {
@@ -51,6 +53,7 @@ impl Search {
             orphaned: None,
             late_due: 0,
             parked: 0,
+            restored: 0,
         }
     }
 
@@ -79,11 +82,13 @@ impl Search {
         let mut taken = 0;
         self.orphans = VecDeque::new();
         self.parked = 0;
+        self.restored = 0;
         for entry in entries {
             let verdict = turns.verdict(&entry);
             is_any |= matches!(verdict, Verdict::Take | Verdict::Leave);
             taken += usize::from(verdict == Verdict::Take);
             self.parked += usize::from(verdict == Verdict::Parked);
+            self.restored += usize::from(verdict == Verdict::Parked && entry.value == RESTORED);
             own.extend((verdict == Verdict::Own).then(|| id_of(&entry).to_owned()));
             if matches!(verdict, Verdict::Own | Verdict::Take) && !drives(id_of(&entry)) {
                 self.orphans.push_back(entry);

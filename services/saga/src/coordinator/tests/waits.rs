@@ -250,10 +250,10 @@ fn a_signal_for_a_restored_saga_waits_for_the_operator() {
         new.coordinator.set_store("restored".to_owned());
         let signal = Order::Signal { step: "approve".to_owned(), signal: Signal::Done(Json::Null) };
         assert_eq!(new.order(signal), None);
-        assert_eq!((new.calls.len(), new.coordinator.count_restored()), (0, 1));
+        assert_eq!(new.calls, []);
 
         assert_eq!(new.order(order), None);
-        assert_eq!((new.calls.len(), new.coordinator.count_restored()), (calls, 0));
+        assert_eq!(new.calls.len(), calls);
     }
 }
 

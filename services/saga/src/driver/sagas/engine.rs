@@ -179,6 +179,8 @@ impl Engine {
 
     /// Waits for a request, or until there are sagas that may need a driver. Returns `None` at the end.
     async fn wait_for_work(&mut self) -> Option<Option<Request>> {
+        // Reads must not delay the next check: a client may poll a saga that needs a driver.
+        let mut check_at = Instant::now() + MAINTENANCE;
         loop {
             tokio::select! {
                 request = self.requests.recv() => match request {
@@ -187,8 +189,11 @@ impl Engine {
                     Some(Request::GetDriven { .. }) => {}
                     request => return request.map(Some),
                 },
-                () = sleep(MAINTENANCE) => if self.is_needed().await {
-                    return Some(None);
+                () = sleep_until(check_at) => {
+                    if self.is_needed().await {
+                        return Some(None);
+                    }
+                    check_at = Instant::now() + MAINTENANCE;
                 }
             }
         }
@@ -498,7 +503,7 @@ impl Driver {
         let (driven, stuck) = self.coordinator.counts();
         self.sagas.counters.driven.store(driven as u64, Ordering::Relaxed);
         self.sagas.counters.stuck.store((stuck + self.search.parked) as u64, Ordering::Relaxed);
-        self.sagas.counters.restored.store(self.coordinator.count_restored() as u64, Ordering::Relaxed);
+        self.sagas.counters.restored.store(self.search.restored as u64, Ordering::Relaxed);
     }
 
     /// Starts a round of maintenance. Returns true if this node has had no sagas for a while.
