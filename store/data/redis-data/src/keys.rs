@@ -15,6 +15,7 @@ use crate::usage::Usage;
 use crate::value::{Body, Opened, Value, digest};
 use quorate_resp::SERVICE_KEY_PREFIX;
 use quorate_types::StateHash;
+use std::collections::BTreeMap;
 
 const BUCKETS: usize = quorate_types::BUCKETS as usize;
 /// The bits of a cursor of `SCAN` from this one on are a bucket.
@@ -30,6 +31,8 @@ pub(crate) struct Keys {
     lens: Vec<u32>,
     len: usize,
     service: ServiceTotals,
+    /// The same for each bucket that has any. Most datasets have none, so it is not a part of [`Bucket`].
+    service_by_bucket: BTreeMap<u8, ServiceTotals>,
     deadlines: Deadlines,
     field_deadlines: Deadlines,
     hash: StateHash,
@@ -44,7 +47,6 @@ struct Bucket {
     table: NameTable<Record>,
     hash: u128,
     memory_bytes: usize,
-    service: ServiceTotals,
 }
 
 /// Sums over the [service keys](is_service_key).
@@ -138,6 +140,7 @@ impl Keys {
             lens: Vec::new(),
             len: 0,
             service: ServiceTotals::default(),
+            service_by_bucket: BTreeMap::new(),
             deadlines: Deadlines::default(),
             field_deadlines: Deadlines::default(),
             hash: StateHash::default(),
@@ -161,8 +164,8 @@ impl Keys {
 
     /// The [service keys](is_service_key). This reads only the buckets that have any.
     pub(crate) fn service_keys(&self) -> impl Iterator<Item = &Record> {
-        let buckets = self.buckets.iter().flatten().filter(|bucket| bucket.service.len > 0);
-        buckets.flat_map(|bucket| bucket.table.iter()).filter(|record| is_service_key(record.name()))
+        let tables = self.service_by_bucket.keys().filter_map(|bucket| self.table(*bucket));
+        tables.flat_map(NameTable::iter).filter(|record| is_service_key(record.name()))
     }
 
     /// The hash of all keys.
@@ -290,7 +293,11 @@ impl Keys {
         if old.is_service || new.is_service {
             let before = ServiceTotals::of(old);
             let after = ServiceTotals::of(new);
-            self.bucket_mut(position.bucket).service.replace(before, after);
+            let in_bucket = self.service_by_bucket.entry(position.bucket).or_default();
+            in_bucket.replace(before, after);
+            if in_bucket.len == 0 {
+                self.service_by_bucket.remove(&position.bucket);
+            }
             self.service.replace(before, after);
         }
         self.reindex(position, old.expiries_ms, new.expiries_ms);
@@ -374,13 +381,16 @@ impl Keys {
         for (number, place) in (0..=u8::MAX).zip(&mut self.buckets).skip(at.into()) {
             let Some(bucket) = place.take() else { continue };
             upper.len += bucket.table.len();
-            upper.service.replace(ServiceTotals::default(), bucket.service);
             upper.hash.0 = upper.hash.0.wrapping_add(bucket.hash);
             upper.memory_bytes += bucket.memory_bytes;
             *upper.bucket_mut(number) = *bucket;
             upper.lens[usize::from(number)] = std::mem::take(&mut self.lens[usize::from(number)]);
         }
         self.len -= upper.len;
+        upper.service_by_bucket = self.service_by_bucket.split_off(&at);
+        for totals in upper.service_by_bucket.values() {
+            upper.service.replace(ServiceTotals::default(), *totals);
+        }
         self.service.replace(upper.service, ServiceTotals::default());
         self.hash.0 = self.hash.0.wrapping_sub(upper.hash.0);
         self.memory_bytes -= upper.memory_bytes;
