@@ -34,7 +34,7 @@ const SCHEMAS: &[(&str, &str)] = &[
         "{name: string, node_id: string, cluster_id: string, version: string, cluster_version: integer, \
          unix_s: integer, uptime_ms: integer, failure: string | null, access_control: boolean, members: [object], \
          keyspaces: [object], disk: object, memory: object, connections: object, certificates: [object], \
-         sagas: object, *: any}",
+         sagas: [object], *: any}",
     ),
     ("LockClient", "{fencing_token: integer, key: string, value: string, expires_in_s: integer | null}"),
     (

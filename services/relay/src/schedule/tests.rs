@@ -209,7 +209,8 @@ fn a_rejected_event_holds_up_only_its_aggregate() {
 fn everything_is_retried_when_an_outage_ends() {
     let now = Time::default();
     let away = || Outcome::Unavailable { reason: String::new(), retry_after: None };
-    let mut schedule = Schedule::new(32, 1, None, 1);
+    // Retries may use half of these requests.
+    let mut schedule = Schedule::new(40, 1, None, 1);
     schedule.add(now, (0..20).map(|seq| event(seq, &seq.to_string())).collect());
     let due = |schedule: &mut Schedule| {
         let next = || Some(schedule.next_batch(now)).filter(|batch| !batch.is_empty());

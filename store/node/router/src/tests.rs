@@ -642,9 +642,9 @@ fn a_strict_transaction_writes_to_the_shards_of_a_leaderboard() {
     let scores = |scores: &[f64]| Reply::Array(scores.iter().copied().map(Reply::Double).collect());
     let mut test = strict(UNSHARDED, "lb.add a 1 x 2 y 3 z; set b 1");
     test.round(&["0 lb.info a"], [replies([Reply::error("SPREAD highest 2: elsewhere")])]);
-    let committed = vec![vec![scores(&[2.0]), scores(&[1.0, 3.0]), Reply::OK]];
+    let committed = vec![vec![scores(&[2.0, 3.0]), scores(&[1.0]), Reply::OK]];
     test.round(
-        &["0 commit [0: lb.add a@{14} 2 y; lb.add a@{171} 1 x 3 z; set b 1]"],
+        &["0 commit [0: lb.add a@{14} 2 y 3 z; lb.add a@{171} 1 x; set b 1]"],
         [Ok(ShardResponse::Committed(committed))],
     )
     .ends_with([Reply::Array(vec![scores(&[1.0, 2.0, 3.0]), Reply::OK])]);
@@ -657,7 +657,7 @@ fn a_strict_transaction_that_has_committed_can_lose_a_long_reply() {
     test.round(&["0 lb.info a"], [replies([Reply::error("SPREAD highest 2: elsewhere")])]);
     let committed = vec![vec![dropped.clone(), dropped.clone(), Reply::OK]];
     test.round(
-        &["0 commit [0: lb.add a@{14} 2 y; lb.add a@{171} 1 x 3 z; set b 1]"],
+        &["0 commit [0: lb.add a@{14} 2 y 3 z; lb.add a@{171} 1 x; set b 1]"],
         [Ok(ShardResponse::Committed(committed))],
     )
     .ends_with([Reply::Array(vec![dropped, Reply::OK])]);

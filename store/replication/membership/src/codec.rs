@@ -121,7 +121,7 @@ mod tests {
         };
         let keyspaces =
             CatalogChange { version: 1, keyspaces: [(GroupId(256), entry)].into(), first_candidate: id };
-        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 1, 3, 2];
+        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 0, 1, 1, 3, 2];
         check(&MemberCommand::Keyspaces(keyspaces.clone()), &[&[67], &change]);
         let bootstrap =
             MemberCommand::Bootstrap { members: vec![member.clone()], bootstrap_id: 7, keyspaces };
