@@ -30,6 +30,12 @@ fn seconds(ns: i128) -> Reply {
     Reply::Integer(i64::try_from((ns + NS_PER_S - 1).div_euclid(NS_PER_S)).unwrap_or(i64::MAX))
 }
 
+/// The stored time, moved into the millisecond that ends at `at_ms`. The key expires when it is due. A copy to another
+/// shard converts the expiry to the clock of that shard, but not the value.
+fn in_millisecond(at_ms: i64, stored_ns: i128) -> i128 {
+    i128::from(at_ms) * NS_PER_MS - (-stored_ns).rem_euclid(NS_PER_MS)
+}
+
 /// Replies whether the request is refused, the limit, what is left of it, when to retry (-1 if admitted), and when the
 /// whole limit will be available again, in seconds.
 pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
@@ -50,7 +56,11 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1);
     let now_ns = i128::from(edit.now.0) * NS_PER_MS;
     let found_ns = match edit.view().text(key)? {
-        Some(text) => i128::from(parse_integer(text.bytes()).ok_or(Failure::NOT_INTEGER)?).max(now_ns),
+        Some(text) => {
+            let stored_ns = i128::from(parse_integer(text.bytes()).ok_or(Failure::NOT_INTEGER)?);
+            let expires_at_ms = edit.view().entry(key).and_then(|entry| entry.expires_at_ms);
+            expires_at_ms.map_or(stored_ns, |at_ms| in_millisecond(at_ms, stored_ns)).max(now_ns)
+        }
         None if is_service_key(key) && !edit.dataset.has_room_for_service_key() => {
             return Err(Failure::NO_ROOM_FOR_COUNTER);
         }
