@@ -24,6 +24,8 @@ pub(crate) struct Pipeline {
     left: VecDeque<Command>,
     outcomes: Vec<Outcome>,
     has_failed: bool,
+    /// Whether the shards of a leaderboard have failed a command. The next one may depend on it.
+    has_leaderboard_failed: bool,
     /// The commands of the last batch that may concern a leaderboard, with their positions.
     leaderboards: VecDeque<(usize, Command)>,
     running: Option<Running>,
@@ -48,6 +50,7 @@ impl Pipeline {
             left: commands.into(),
             outcomes: Vec::new(),
             has_failed: false,
+            has_leaderboard_failed: false,
             leaderboards: VecDeque::new(),
             running: None,
         }
@@ -60,11 +63,13 @@ impl Pipeline {
             Some(Running::Batch(batch)) => self.outcomes.append(&mut ready!(batch.advance(context))),
             Some(Running::Alone(transaction)) => self.outcomes.push(ready!(transaction.advance(context))),
             Some(Running::Leaderboard(position, leaderboard)) => {
-                self.outcomes[*position] = ready!(leaderboard.advance(context));
+                let outcome = ready!(leaderboard.advance(context));
+                self.has_leaderboard_failed |= outcome.is_err();
+                self.outcomes[*position] = outcome;
             }
             None => {}
         }
-        self.has_failed |= self.outcomes[done..].iter().any(Result::is_err);
+        self.has_failed |= self.has_leaderboard_failed || self.outcomes[done..].iter().any(Result::is_err);
         self.running = self.next_leaderboard(context).or_else(|| self.next_commands(context));
         let begins_commands = matches!(self.running, Some(Running::Batch(_) | Running::Alone(_)));
         assert!(!(self.has_failed && begins_commands), "after a failure, no further command begins");
@@ -82,6 +87,10 @@ impl Pipeline {
                 continue;
             };
             match context.limit_replies().refusal().filter(|_| command.spec().is_read()) {
+                // New rules are there, and need their shards.
+                _ if self.has_leaderboard_failed && !is_new => {
+                    self.outcomes[position] = Err(RequestFailure::NotApplied);
+                }
                 Some(refusal) => *reply = refusal,
                 None => {
                     return Some(Running::Leaderboard(
