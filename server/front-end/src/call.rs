@@ -293,7 +293,8 @@ impl Rpc {
             member_id: self.server.handle.node_id().0,
             // It would show how much the users of the default keyspace write.
             revision: if self.is_tenant && self.method.is_about_cluster() { 0 } else { revision.0 },
-            raft_term: self.served.term().0,
+            // Clients such as Patroni require that it never decreases, whichever keyspace responds.
+            raft_term: self.server.default_keyspace().term().0,
         }
     }
 

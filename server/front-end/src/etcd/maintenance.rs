@@ -33,7 +33,7 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
         db_size,
         leader: status.leader.map_or(0, |leader| leader.0),
         raft_index: status.commit.max(applied).0,
-        raft_term: status.term.0,
+        raft_term: call.server.default_keyspace().term().0,
         raft_applied_index: applied.0,
         errors,
         db_size_in_use: len_bytes(view.live_len_bytes()).clamp(1, db_size),
