@@ -43,6 +43,7 @@ codes! {
     WebPageRefused = FORBIDDEN "web_page_refused" "This web page may not use the server",
     PathNotFound = NOT_FOUND "path_not_found" "This port does not serve the path",
     KeyspaceNotFound = NOT_FOUND "keyspace_not_found" "The keyspace or its database does not exist",
+    JobNotFound = NOT_FOUND "job_not_found" "The job does not exist, or has ended more than a week ago",
     KeyNotFound = NOT_FOUND "key_not_found" "The key does not exist",
     LeaderboardNotFound = NOT_FOUND "leaderboard_not_found" "The leaderboard does not exist",
     PlayerNotFound = NOT_FOUND "player_not_found" "The player has no score",

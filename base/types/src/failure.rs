@@ -28,6 +28,8 @@ pub enum RequestFailure {
     NoKeyspace,
     /// Nothing was done: the keyspace is declared read-only.
     ReadOnly,
+    /// Nothing was done: a job is switching the keyspace to other shards. The request can be repeated in a moment.
+    Fenced,
     /// The node is shutting down. A write in progress **may have been done**.
     Stopped,
 }
@@ -46,6 +48,7 @@ crate::layout! {
         10 = NoMajority,
         11 = NoKeyspace,
         12 = ReadOnly,
+        13 = Fenced,
     }
 }
 
@@ -75,6 +78,7 @@ impl fmt::Display for RequestFailure {
             }
             RequestFailure::NoKeyspace => "the keyspace was dropped or swapped; nothing was done",
             RequestFailure::ReadOnly => "the keyspace is read-only; nothing was done",
+            RequestFailure::Fenced => "a job is switching the keyspace to other shards; nothing was done",
             RequestFailure::Stopped => "the node is shutting down",
         })
     }

@@ -24,7 +24,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use quorate_admin::{
-    audit, backup, bench, doctor, import, init, keyspace, member, recover, role, saga, snapshot, status, user,
+    audit, backup, bench, doctor, import, init, job, keyspace, member, recover, role, saga, snapshot, status,
+    user,
 };
 use quorate_command::failure::{EXIT_CODES, Failure};
 use quorate_lab::{demo, up};
@@ -61,6 +62,7 @@ enum Command {
     Experiment(experiment::Args),
     Diagnose(diagnose::Args),
     Keyspace(keyspace::Args),
+    Job(job::Args),
     User(user::Args),
     Role(role::Args),
     Audit(audit::Args),
@@ -132,6 +134,7 @@ impl Cli {
             Command::Role(args) => args.run(),
             Command::Audit(args) => args.run(),
             Command::Member(args) => args.run(),
+            Command::Job(args) => args.run(),
             Command::Recover(args) => args.run(),
             Command::Backup(args) => args.run(),
             Command::Snapshot(args) => args.run(),

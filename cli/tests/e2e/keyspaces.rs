@@ -98,7 +98,7 @@ fn refusals_change_nothing(cluster: &Cluster) {
         ("create carts --level causal --data redis --select 5", "the same `select` number"),
         ("create carts --level causal --data redis --select 7", "would hide the keys"),
         ("create team --level sequential", "exists with other settings"),
-        ("alter team --level causal", "needs a new keyspace"),
+        ("alter team --level causal", "not confirmed"),
         ("alter team --unset colour", "unknown field `colour`"),
         ("alter missing --level sequential", "there is no keyspace"),
         ("drop default --yes", "cannot be dropped"),

@@ -23,6 +23,7 @@ mod experiments;
 mod full_disk;
 mod history;
 mod imports;
+mod jobs;
 mod json_api;
 mod keyspaces;
 mod lab;

@@ -59,7 +59,7 @@ impl Growing {
         self.member(&["remove", name], true, "was already removed");
     }
 
-    /// Replaces a member with n6. The first command ends early, and the second one continues.
+    /// Replaces a member with n6. The first command ends early, and its job waits for the consent of the second one.
     async fn replace(&mut self, dead: &str) {
         let peer = self.nodes.add().addresses.peer.clone();
         let endpoints = self.nodes.started_endpoints();
@@ -75,7 +75,7 @@ impl Growing {
         self.nodes.last_mut().unwrap().start();
         assert!(!interrupted.join().unwrap().status.success());
         self.wait_until_newest_votes().await;
-        self.member(&["replace", dead, &same, "--accept-lost-data"], true, "already added; continuing");
+        self.member(&["replace", dead, &same, "--accept-lost-data"], true, "replaced member");
         self.member(&["replace", dead, &same], true, "was already removed");
         self.member(&["promote", "n6"], true, "already a voting member");
     }

@@ -226,12 +226,6 @@ fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     for level in ["linearizable", "eventual", "causal"] {
         check(&cluster, &format!("keyspace drop {level} --yes"), 0, "");
     }
-    wait_until("a repair would count their size", || {
-        survey(&cluster.endpoints())
-            .statuses()
-            .flat_map(|status| &status.dropped_shards)
-            .any(|shard| shard.1 >= 10_000)
-    });
     check(&cluster, &remove, 1, "the dropped keyspace \"linearizable\"");
     check(&cluster, &remove, 1, "the dropped keyspace \"eventual\"");
     check(&cluster, &format!("{remove} --force"), 1, "\"causal\"");

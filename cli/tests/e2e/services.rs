@@ -229,8 +229,8 @@ fn a_swap_parks_the_sagas_of_a_team_and_so_does_the_swap_back() {
     let is_parked = || json_of(&shop.send("GET /v1/sagas/a", "a", ""))["parked"] == true;
     let shown: Value = serde_json::from_str(&root(&cluster, "keyspace show shop --json")).unwrap();
 
-    root(&cluster, "keyspace create copy --level linearizable");
-    root(&cluster, "keyspace copy shop copy --swap");
+    root(&cluster, "keyspace copy shop copy");
+    root(&cluster, "keyspace swap shop copy --different-data");
     wait_until("the copy of the saga is parked", is_parked);
     root(&cluster, "saga cancel a --reason test --keyspace shop");
 

@@ -1,12 +1,11 @@
 //! Teams with keyspaces of their own on a cluster of three: homes, scripts, quotas, copies and the audit log.
 
 use crate::cluster::{Cluster, steady};
-use crate::process::{quorate, run};
+use crate::process::run;
 use quorate_client::{Client, Config, User, pb};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
 use serde_json::Value;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -178,8 +177,8 @@ fn quotas(cluster: &Cluster) {
     Redis::log_in(cluster, 0, "app").check("GET app/0", "Bulk");
     drop(first);
     Redis::log_in(cluster, 0, "small").until("GET small", "Bulk");
-    root(cluster, "keyspace create larger --level linearizable --data redis --quota-connections 5");
-    check(cluster, "root", "keyspace copy small larger --swap", true, "causal -> linearizable");
+    let convert = "keyspace alter small --level linearizable --quota-connections 5 --yes";
+    check(cluster, "root", convert, true, "causal -> linearizable");
     root(cluster, "keyspace alter small --unset quota-requests-per-s");
     Redis::log_in(cluster, 0, "small").until(&append, "The keyspace has a quota of 65536 bytes");
     root(cluster, "keyspace drop small --yes --keep 0s");
@@ -202,9 +201,8 @@ fn copy_redis_data(cluster: &Cluster) {
     ] {
         assert!(!shop.reply(line).is_error(), "{line}");
     }
-    root(cluster, "keyspace create sharded --level linearizable --data redis --shards 4");
-    root(cluster, "keyspace create eventual --level eventual --data redis");
-    check(cluster, "root", "keyspace copy carts sharded --swap", false, "leaderboard b would not work");
+    let sharded = "keyspace alter carts --level linearizable --shards 4 --yes";
+    check(cluster, "root", sharded, false, "a leaderboard in a sharded keyspace needs SHARDS");
     shop.check("LB.DROP b", "");
     let is_done = AtomicBool::new(false);
     let count = |mut redis: Redis| {
@@ -223,15 +221,12 @@ fn copy_redis_data(cluster: &Cluster) {
     let [(one, unknown_one), (two, unknown_two)] = std::thread::scope(|scope| {
         let clients = [1, 2].map(|at| Redis::log_in(cluster, at, "shop"));
         let counting = clients.map(|redis| scope.spawn(|| count(redis)));
-        check(cluster, "root", "keyspace copy carts sharded --swap --replace", true, "are swapped");
+        check(cluster, "root", sharded, true, "converted keyspace carts");
         shop.check("LB.TOP {b} 1", "ann");
-        check(cluster, "root", "keyspace copy carts eventual", false, "leaderboard {b} would not work");
+        let eventual = "keyspace alter carts --level eventual --unset shards --yes";
+        check(cluster, "root", eventual, false, "{b}");
         shop.check("LB.DROP {b}", "");
-        let line = arguments(cluster, "root", "keyspace copy carts eventual --follow --replace");
-        let mut follower = quorate().args(line).stdout(Stdio::piped()).spawn().unwrap();
-        std::io::Read::read_exact(follower.stdout.as_mut().unwrap(), &mut [0; 6]).unwrap();
-        check(cluster, "root", "keyspace swap carts eventual", true, "are swapped");
-        assert!(follower.wait().unwrap().success());
+        check(cluster, "root", eventual, true, "converted keyspace carts");
         is_done.store(true, Ordering::Relaxed);
         counting.map(|thread| thread.join().unwrap())
     });
@@ -259,15 +254,19 @@ fn lists_and_streams(cluster: &Cluster) {
     ] {
         assert!(!app.reply(line).is_error(), "{line}");
     }
-    root(cluster, "keyspace create weak --level causal --data redis");
-    check(cluster, "root", "keyspace copy jobs weak --swap", false, "for key app/");
-    root(cluster, "keyspace create jobs-new --level sequential --data redis");
+    check(
+        cluster,
+        "root",
+        "keyspace alter jobs --level causal --unset shards --yes",
+        false,
+        "a list needs a leader",
+    );
     app.check("WATCH app/l", "OK");
     let mut blocked = Redis::log_in(cluster, 1, "app");
     let blocked = std::thread::spawn(move || blocked.reply("BLPOP app/empty 0"));
-    check(cluster, "root", "keyspace copy jobs jobs-new --swap", true, "are swapped");
-    assert!(blocked.join().unwrap().is_error());
-    app.until("SET app/0 2", "OK");
+    root(cluster, "keyspace alter jobs --level sequential --unset shards --yes");
+    app.check("RPUSH app/empty served", "Integer(1)");
+    assert!(format!("{:?}", blocked.join().unwrap()).contains("served"));
     for (line, expect) in [
         ("MULTI", "OK"),
         ("DEL app/l", "QUEUED"),
@@ -293,14 +292,12 @@ async fn copy_etcd_keys(cluster: &Cluster) {
         shop.range(pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() })
     };
     let before = all().await.unwrap();
-    root(cluster, "keyspace create shop-new --level linearizable");
-    root(cluster, "kv put stray 1 --keyspace shop-new");
-    check(cluster, "root", "keyspace copy shop shop-new", false, "has 1 keys, so nothing was copied");
-    check(cluster, "root", "keyspace copy shop shop-new --replace --swap", true, "are swapped");
+    check(cluster, "root", "keyspace copy shop shop-new", true, "1 left behind");
+    check(cluster, "root", "keyspace copy shop shop-new", false, "choose another name");
+    root(cluster, "keyspace swap shop shop-new --different-data");
     let after = all().await.unwrap();
-    assert_eq!(after.kvs, before.kvs);
+    assert!(after.kvs.iter().eq(before.kvs.iter().filter(|pair| pair.lease == 0)));
     assert!(after.header.unwrap().revision > before.header.unwrap().revision);
-    assert!(shop.lease_ttl(lease, false).await.unwrap().ttl > 0);
     let dir = tempfile::tempdir().unwrap();
     check(cluster, "shop", &format!("snapshot save {}/copied", dir.path().display()), true, "");
 }
@@ -317,7 +314,8 @@ fn audit(cluster: &Cluster) {
         ("root", "UserAdd", None, "ok"),
         ("root", "RoleGrantKeyspace", None, "ok"),
         ("root", "create keyspace", Some("shop"), "ok"),
-        ("root", "swap keyspace", Some("carts"), "ok"),
+        ("root", "convert keyspace", Some("carts"), "ok"),
+        ("root", "swap keyspace", Some("shop"), "ok"),
         ("root", "split keyspace", Some("grows"), "ok"),
         ("shop", "DeleteRange", Some("shop"), "ok"),
         ("shop", "Snapshot", Some("carts"), "started"),

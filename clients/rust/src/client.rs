@@ -276,16 +276,6 @@ impl Client {
         unary!(self, Rpc::read("member list"), ClusterClient.member_list(request), member: "removed")
     }
 
-    /// Adds a member with this id, which must be below 2^63. etcd chooses another id.
-    pub fn member_add_with_id(
-        &self,
-        peer_urls: Vec<String>,
-        id: u64,
-    ) -> CallFuture<'_, pb::MemberAddResponse> {
-        let request = pb::MemberAddRequest { peer_ur_ls: peer_urls, is_learner: false };
-        unary!(self, Rpc::write_once("member add"), ClusterClient.member_add(request), member: format!("id={id:x}"))
-    }
-
     /// Removes a member even if some shards are left with too few replicas to accept writes.
     pub fn member_remove_forced(
         &self,

@@ -118,6 +118,7 @@ pub fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
         RequestFailure::ReadOnly => {
             (Code::FailedPrecondition, "the keyspace is read-only, so nothing was done")
         }
+        RequestFailure::Fenced => (Code::Unavailable, "a job is switching the keyspace, so nothing was done"),
         RequestFailure::Stopped => return stopped(),
     };
     status(code, text)
@@ -218,42 +219,11 @@ pub(crate) fn not_enough_started() -> Status {
     status(Code::FailedPrecondition, "re-configuration failed due to not enough started members")
 }
 
-/// Without `member`, too few replicas of some shards would respond. `silent` are the replicas that do not.
-pub(crate) fn too_few_replicas(member: &str, shards: &[String], silent: &[String]) -> Status {
-    let text = format!(
-        "re-configuration failed: without member {member}, too few replicas would respond to accept writes in {}. The \
-         member was not removed. First start the replicas that do not respond: {}. If they are lost, use `quorate \
-         recover`; --force only removes the member, and these shards then accept no writes",
-        shards.join(", "),
-        silent.join(", ")
-    );
-    status(Code::FailedPrecondition, &text)
-}
-
 /// The login does not match the users that this node has, but they may be out of date.
 pub(crate) fn auth_failed_without_majority() -> Status {
     let text = "authentication failed: this node reaches no majority, and the name or the password does not match the \
                 users that it knows";
     status(Code::Unavailable, text)
-}
-
-/// Without this member, too few would be left that have all data of a keyspace.
-pub(crate) fn still_copying(keyspace: &str) -> Status {
-    let text = format!(
-        "re-configuration failed: other members are still copying the keyspace {keyspace:?}; try again later. \
-         `quorate status` shows the progress"
-    );
-    status(Code::FailedPrecondition, &text)
-}
-
-/// The member may have accepted writes while it was cut off.
-pub(crate) fn may_have_writes(member: &str, keyspace: &str) -> Status {
-    let text = format!(
-        "re-configuration failed: member {member:?} does not respond, and may have accepted writes in the keyspace {keyspace:?} \
-         that no other member has. Connect it again first, so that it can hand them over. If it is lost, repeat the command with \
-         --accept-lost-data"
-    );
-    status(Code::FailedPrecondition, &text)
 }
 
 /// The data of a causal or eventual keyspace would be lost.

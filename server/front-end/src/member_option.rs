@@ -1,7 +1,5 @@
 //! The metadata `quorate-member`: options of the Cluster service that etcd's messages have no fields for.
 
-use quorate_types::NodeId;
-
 pub const HEADER: &str = "quorate-member";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -10,8 +8,6 @@ pub(crate) enum MemberOption {
     Removed,
     /// `force`: `MemberRemove` accepts that shards are left with too few replicas that respond.
     Force,
-    /// `id=HEX`: `MemberAdd` gives the new member this id.
-    Id(NodeId),
 }
 
 impl MemberOption {
@@ -19,10 +15,7 @@ impl MemberOption {
         match str::from_utf8(value).ok()? {
             "removed" => Some(MemberOption::Removed),
             "force" => Some(MemberOption::Force),
-            other => {
-                let id = u64::from_str_radix(other.strip_prefix("id=")?, 16).ok()?;
-                (1..1 << 63).contains(&id).then_some(MemberOption::Id(NodeId(id)))
-            }
+            _ => None,
         }
     }
 }

@@ -1,9 +1,7 @@
 //! What the ports of a node share of its monitor.
 
 use quorate_health::{Finding, Health, NodeStatus, Tracker};
-use quorate_membership::Withheld;
-use quorate_types::{Lock, NodeId};
-use std::collections::BTreeMap;
+use quorate_types::Lock;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
@@ -14,9 +12,6 @@ pub struct Monitor {
     pub tracker: Mutex<Tracker>,
     /// Held by the port that observes the node.
     pub observing: tokio::sync::Mutex<()>,
-    /// Held by the port that drives the repair.
-    pub repairing: tokio::sync::Mutex<()>,
-    pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
     pub collected: tokio::sync::Mutex<Option<Arc<Collected>>>,
     /// Finding this out can take long, because it resolves names.
     pub is_exposed: OnceLock<bool>,

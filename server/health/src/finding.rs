@@ -46,6 +46,7 @@ quorate_types::named! {
         RepairWithheld = "repair-withheld",
         RegionHoldsMajority = "region-holds-majority",
         ClientsPaused = "clients-paused",
+        JobStuck = "job-stuck",
         SplitStuck = "split-stuck",
         ShardTooLarge = "shard-too-large",
         HotShard = "hot-shard",

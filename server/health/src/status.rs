@@ -44,8 +44,9 @@ pub struct NodeStatus {
     pub members: Vec<MemberStatus>,
     /// Sorted by name.
     pub keyspaces: Vec<KeyspaceStatus>,
-    /// The group id and the size in bytes of its replicas of dropped keyspaces.
-    pub dropped_shards: Vec<(u32, u64)>,
+    /// The newest version of the catalog that it knows, and the jobs that run in it.
+    pub catalog_version: u64,
+    pub jobs: Vec<JobStatus>,
     pub disk: DiskStatus,
     pub memory: MemoryStatus,
     pub connections: ConnectionStatus,
@@ -59,6 +60,21 @@ pub struct NodeStatus {
     pub onsets: Vec<Onset>,
 }
 
+/// A running job.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobStatus {
+    pub id: u64,
+    /// What it does, in a few words.
+    pub summary: String,
+    /// What it waits for, or why it began again.
+    pub note: Option<String>,
+    /// Whether it waits for a decision.
+    pub needs_operator: bool,
+    /// When it last made progress, in Unix seconds.
+    pub advanced_s: u64,
+}
+
 impl NodeStatus {
     /// Removes the names of keys, which only root may see.
     pub fn hide_keys(&mut self) {
@@ -69,19 +85,6 @@ impl NodeStatus {
     #[must_use]
     pub fn keyspace(&self, name: &str) -> Option<&KeyspaceStatus> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
-    }
-
-    /// How much more data fits in 80 % of its memory and of its `maxmemory`, and in half of its spare disk space.
-    #[must_use]
-    pub fn room_bytes(&self) -> u64 {
-        let resident = self.memory.resident_bytes.unwrap_or(0);
-        let left = |limit: Option<u64>, used| limit.map(|limit| (limit / 5 * 4).saturating_sub(used));
-        let limits = [
-            left(self.memory.limit_bytes, resident),
-            left(self.memory.max_bytes, resident.saturating_sub(self.evictable_bytes())),
-            self.disk.free_bytes.map(|free| free.saturating_sub(self.disk.reserve_bytes) / 2),
-        ];
-        limits.into_iter().flatten().min().unwrap_or(u64::MAX)
     }
 
     pub(crate) fn evictable_bytes(&self) -> u64 {

@@ -3,8 +3,8 @@
 //! That command reads the objects through a node, so it needs no access to the bucket. It restores them in its own
 //! memory, and sends the result to a new keyspace.
 
-use super::catalog::{authenticate, parse, unavailable};
-use crate::copy::{self, CopyError};
+use crate::compare::{self, CompareError};
+use crate::request::{parse, require_root};
 use axum::extract::Request;
 use http::StatusCode;
 use http::request::Parts;
@@ -142,25 +142,15 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
             } else {
                 ENTRY_LEN_MAX_BYTES
             };
-            match without_client(copy::load(&to, body_of(&mut parts, body, limit).await?)).await {
+            match without_client(compare::load(&to, body_of(&mut parts, body, limit).await?)).await {
                 Ok(()) => json_response(StatusCode::OK, &serde_json::json!({})),
-                Err(CopyError::Failed(failure)) => json_error(ErrorCode::Interrupted, &failure.to_string()),
-                Err(CopyError::Refused(text)) => json_error(ErrorCode::Conflict, &text),
+                Err(CompareError::Failed(failure)) => {
+                    json_error(ErrorCode::Interrupted, &failure.to_string())
+                }
+                Err(CompareError::Refused(text)) => json_error(ErrorCode::Conflict, &text),
             }
         }
     }))
-}
-
-/// Checks with the newest users that the client has the role root.
-pub(super) async fn require_root(server: &Server, parts: &Parts, purpose: &str) -> Result<(), Page> {
-    authenticate(server, parts).await?;
-    server.handle.sync_catalog().await.map_err(unavailable)?;
-    authenticate(server, parts).await?;
-    if !admission::is_root(server, &parts.headers, &parts.extensions) {
-        let text = format!("permission denied: only a user with the role root can {purpose}");
-        return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
-    }
-    Ok(())
 }
 
 fn info(server: &Server) -> Response {

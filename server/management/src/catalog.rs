@@ -1,15 +1,17 @@
-//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `split`, `drop`, `undrop`, `swap`
-//! and `copy`.
+//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `convert`, `copy`, `split`,
+//! `drop`, `undrop`, `swap` and `compare`.
 //!
 //! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
 //! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
 //! change that needs all of them.
 
 pub(crate) mod routes;
+pub(crate) mod transfer;
 
 pub(super) use routes::ROUTES;
 
-use crate::copy::{self, CopyError, CopyMode, CopyRequest};
+use crate::compare::{self, CompareError, CompareRequest};
+use crate::request::{authenticate, failed, invalid, is_admitted, parse, refused, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 use http::request::Parts;
@@ -22,13 +24,11 @@ use quorate_front_end::extract::{Node, Page};
 use quorate_front_end::http_request::{body_of, routed};
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error, json_response};
-use quorate_kv::{By, Need, Scope};
 use quorate_membership::{Members, Usage};
 use quorate_node::declaration::{
     Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
 };
 use routes::Action;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Reverse;
@@ -38,13 +38,13 @@ use std::time::{Duration, Instant};
 /// How long a split waits for current reports of the replicas. Members renew theirs each second.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a dropped keyspace keeps its data by default.
-const KEEP_S: u64 = 24 * 3600;
+const KEEP_S: u64 = quorate_control::jobs::DROPPED_KEPT_S;
 const KEEP_MAX_S: u64 = 30 * KEEP_S;
 const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
 /// In this time, a continuous backup gets the last writes of a dropped keyspace.
 const BACKUP_KEEP_S: u64 = 10;
-/// The position of a copy contains a key.
-const COPY_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
+/// The position of a comparison contains a key.
+const COMPARE_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
 
 /// The response to `GET /v1/keyspaces`.
 #[derive(Serialize, Deserialize, Debug)]
@@ -66,7 +66,7 @@ pub struct KeyspaceInfo {
     /// It stays with the data in a swap, and is never used again.
     pub id: u32,
     pub state: KeyspacePhase,
-    /// The Unix time in seconds at which it is purged, if it is dropped or being created.
+    /// The Unix time in seconds at which it is purged, if it is dropped.
     pub until_s: Option<u64>,
     pub declaration: Keyspace,
     /// The numbers of its shards.
@@ -99,7 +99,7 @@ impl KeyspaceList {
         let selected: Vec<_> = selected.collect();
         let describe = |keyspace: &Keyspace, state| {
             let (state, until_s) = match state {
-                KeyspaceState::Creating { until_s } => (KeyspacePhase::Creating, Some(until_s)),
+                KeyspaceState::Creating => (KeyspacePhase::Creating, None),
                 KeyspaceState::Serving => (KeyspacePhase::Serving, None),
                 KeyspaceState::Dropped { until_s } => (KeyspacePhase::Dropped, Some(until_s)),
                 KeyspaceState::Purged => (KeyspacePhase::Purged, None),
@@ -138,16 +138,8 @@ impl KeyspaceList {
 
     /// Only the keyspaces that a client may see.
     fn seen_by(mut self, server: &Server, visitor: &Visitor) -> KeyspaceList {
-        if let Visitor::Tenant(name) = visitor {
-            let users = server.default_keyspace().keyspace.local_view();
-            let by = By::User { name: name.clone(), auth_revision: users.auth().revision() };
-            let is_admitted = |keyspace: &KeyspaceInfo| {
-                let scope = Scope { keyspace: &keyspace.name, is_shared: false };
-                users.permit_with(users.auth(), Some(&by), scope, &[Need::Admitted]).is_ok()
-            };
-            self.keyspaces.retain(is_admitted);
-            self.hidden.retain(is_admitted);
-        }
+        self.keyspaces.retain(|keyspace| is_admitted(server, visitor, &keyspace.name));
+        self.hidden.retain(|keyspace| is_admitted(server, visitor, &keyspace.name));
         self
     }
 
@@ -186,7 +178,8 @@ async fn create(
         check_no_heirs(server, &keyspace.name)?;
     }
     let audited = begin_audit(server, parts, "create", &keyspace.name, vec![keyspace.line()]);
-    report(audited, described(server, server.handle.create_keyspace(&keyspace).await))
+    let user = admission::user(server, &parts.headers, &parts.extensions).unwrap_or_default();
+    report(audited, described(server, server.handle.create_keyspace_as(&keyspace, &user).await))
 }
 
 /// Rights name their keyspace, so those of a dropped one would open the next one with this name.
@@ -229,12 +222,20 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
     }
     let list = authorize(server, &parts).await?;
-    let limit = if action == Action::CopyKeyspace { COPY_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES };
+    let limit =
+        if action == Action::CompareKeyspaces { COMPARE_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES };
     let body = body_of(&mut parts, body, limit).await?;
     if action == Action::CreateKeyspace {
         return create(server, &parts, &list, parse(&body)?, query.has("keep_rights")).await;
     } else if action == Action::CopyKeyspace {
-        return Ok(Page(copy(server, &parts, target, &parse(&body)?).await?));
+        let job = transfer::copy(server, &parts, target, &parse(&body)?).await?;
+        return Ok(Page(json_response(StatusCode::ACCEPTED, &job)));
+    } else if action == Action::ConvertKeyspace {
+        let conversion = transfer::convert(server, &parts, target, &parse(&body)?).await?;
+        let status = if conversion.job.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
+        return Ok(Page(json_response(status, &conversion)));
+    } else if action == Action::CompareKeyspaces {
+        return Ok(Page(compare(server, target, &parse(&body)?).await?));
     }
     let mut settings = parse::<Map<String, Value>>(&body)?;
     // Only in a change of settings does `null` differ from a missing field.
@@ -248,20 +249,20 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
         Action::UndropKeyspace => undrop(server, &list, name, parse(&body)?).await,
         Action::SwapKeyspace => swap(server, target, parse(&body)?).await,
-        Action::ListKeyspaces | Action::GetKeyspace | Action::CreateKeyspace | Action::CopyKeyspace => {
+        Action::ListKeyspaces
+        | Action::GetKeyspace
+        | Action::CreateKeyspace
+        | Action::CopyKeyspace
+        | Action::ConvertKeyspace
+        | Action::CompareKeyspaces => {
             unreachable!("they have their response")
         }
     };
     report(audited, info)
 }
 
-/// One step of a copy into the keyspace `to`.
-async fn copy(
-    server: &Server,
-    parts: &Parts,
-    to: Target<'_>,
-    request: &CopyRequest,
-) -> Result<Response, Response> {
+/// One step of a comparison with the keyspace `to`.
+async fn compare(server: &Server, to: Target<'_>, request: &CompareRequest) -> Result<Response, Response> {
     let find = |target: Target<'_>| {
         let found = server.handle.keyspace(target.name).ok_or_else(|| refused(&not_found(target.name)))?;
         let is_meant = target.id.is_none_or(|id| id == found.id().0);
@@ -269,17 +270,10 @@ async fn copy(
     };
     let from = find(Target { name: &request.from, id: request.from_id })?;
     let to = find(to)?;
-    if request.mode == CopyMode::Copy && request.position.is_none() {
-        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "copy keyspace");
-        let keyspace = Some(to.name().to_owned());
-        let targets = vec![format!("from {}", from.name())];
-        let event = || AuditEvent { keyspace, targets, outcome: "started".to_owned(), ..event };
-        server.handle.audit().record(AuditKind::Keyspace, event);
-    }
-    match without_client(copy::step(&server.handle, &from, &to, request)).await {
+    match without_client(compare::step(&server.handle, &from, &to, request)).await {
         Ok(response) => Ok(json_response(StatusCode::OK, &response)),
-        Err(CopyError::Failed(failure)) => Err(json_error(ErrorCode::Interrupted, &failure.to_string())),
-        Err(CopyError::Refused(text)) => Err(json_error(ErrorCode::Conflict, &text)),
+        Err(CompareError::Failed(failure)) => Err(json_error(ErrorCode::Interrupted, &failure.to_string())),
+        Err(CompareError::Refused(text)) => Err(json_error(ErrorCode::Conflict, &text)),
     }
 }
 
@@ -509,13 +503,6 @@ async fn swap(
     described(server, server.handle.change_keyspace(change).await)
 }
 
-pub(super) async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
-    match admission::visitor(server, &parts.headers, &parts.extensions).await {
-        Visitor::Stranger => Err(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED)),
-        visitor => Ok(visitor),
-    }
-}
-
 /// Checks that the client is root according to the newest users, and returns the newest catalog.
 async fn authorize(server: &Server, parts: &Parts) -> Result<KeyspaceList, Response> {
     let list = server.handle.sync_catalog().await.map_err(unavailable)?;
@@ -529,13 +516,6 @@ async fn authorize(server: &Server, parts: &Parts) -> Result<KeyspaceList, Respo
 
 async fn fresh(server: &Server) -> Result<KeyspaceList, Response> {
     KeyspaceList::of(&*server.handle.sync_catalog().await.map_err(unavailable)?)
-}
-
-/// An empty body stands for an object without fields.
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
-    let json = serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
-    let parsed = json.and_then(|fields| serde_json::from_value(fields.into()));
-    parsed.map_err(|error| invalid(&format!("invalid request: {error}")))
 }
 
 /// The state of a keyspace after a change; `None` if it is gone.
@@ -565,42 +545,4 @@ fn report(audited: audit::Pending, info: Result<KeyspaceInfo, Response>) -> Resu
 
 fn not_found(name: &str) -> ChangeRefusal {
     ChangeRefusal::NotFound { name: name.to_owned() }
-}
-
-fn invalid(text: &str) -> Response {
-    json_error(ErrorCode::InvalidRequest, text)
-}
-
-pub(super) fn unavailable(failure: RequestFailure) -> Response {
-    let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
-    json_error(ErrorCode::Unavailable, &text)
-}
-
-fn refused(refusal: &ChangeRefusal) -> Response {
-    use quorate_node::declaration::DeclarationError::{DeclaredTwice, SelectedTwice};
-    let code = match refusal {
-        ChangeRefusal::Invalid(DeclaredTwice { .. } | SelectedTwice { .. })
-        | ChangeRefusal::Exists { .. }
-        | ChangeRefusal::BeingCreated { .. }
-        | ChangeRefusal::Overtaken
-        | ChangeRefusal::Splitting { .. }
-        | ChangeRefusal::BoundaryExists { .. }
-        | ChangeRefusal::Unconfirmed { .. }
-        | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
-        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
-        ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
-        _ => ErrorCode::InvalidRequest,
-    };
-    json_error(code, &refusal.to_string())
-}
-
-fn failed(error: &ChangeError) -> Response {
-    let code = match error {
-        ChangeError::Refused(refusal) => return refused(refusal),
-        ChangeError::Failed(failure) if failure.may_be_done() => ErrorCode::OutcomeUnknown,
-        ChangeError::Failed(_) => ErrorCode::Unavailable,
-        ChangeError::DiskIsLow => ErrorCode::OutOfSpace,
-        _ => ErrorCode::Conflict,
-    };
-    json_error(code, &error.to_string())
 }

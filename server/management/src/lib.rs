@@ -9,21 +9,24 @@
 mod audit_log;
 mod backup;
 mod catalog;
+mod compare;
 pub mod console;
-mod copy;
 mod health;
+mod jobs;
 mod locks;
 mod metrics;
 mod monitor;
 mod recovery;
-mod repair;
+mod request;
 pub mod routes;
 mod status;
 mod vars;
 
 pub use backup::{BackupInfo, BackupRequest};
+pub use catalog::transfer::{Conversion, ConvertRequest, CopyRequest, LIMITS_OF_SHARDS, MisfitInfo};
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
-pub use copy::{CopyMode, CopyPosition, CopyRequest, CopyResponse};
+pub use compare::{CompareMode, ComparePosition, CompareRequest, CompareResponse};
+pub use jobs::{JobInfo, JobKind, JobList, JobPhase, ReplaceRequest};
 pub use metrics::METRICS;
 pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 
@@ -31,8 +34,7 @@ use quorate_front_end::server::Server;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Adds the tasks that observe a node and drive repairs. Of several ports of a node, only one runs them.
+/// Adds the task that observes a node. Of several ports of a node, only one runs it.
 pub fn start(server: &Arc<Server>, tasks: &mut JoinSet<()>) {
     tasks.spawn(monitor::observe(server.clone()));
-    tasks.spawn(repair::run(server.clone()));
 }

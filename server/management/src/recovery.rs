@@ -1,20 +1,18 @@
-//! `/v1/recovery`: one round of `quorate recover`. Only for root. [`Recovery::plan`] decides.
+//! `/v1/recovery`: the plan of `quorate recover`, and the start of its job. Only for root. [`Recovery::plan`] decides.
 
-use super::backup::require_root;
-use super::catalog::parse;
+use crate::jobs::{self, JobInfo};
+use crate::request::{parse, require_root};
 use axum::extract::Request;
 use http::StatusCode;
-use http::request::Parts;
-use quorate_driver::{AuditEvent, AuditKind, Member, RecoveryReport};
+use quorate_control::jobs::describe_obstacle;
+use quorate_driver::{AuditEvent, Member, RecoveryReport};
+use quorate_front_end::admission;
 use quorate_front_end::extract::{Node, Page};
 use quorate_front_end::http_request::{body_of, routed};
-use quorate_front_end::server::Server;
-use quorate_front_end::{admission, audit};
 use quorate_http::{ErrorCode, Operation, Response, Routes, Topic, json_error, json_response};
-use quorate_kv::Refusal;
-use quorate_membership::{MemberRefusal, Members};
+use quorate_membership::{Members, Task};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
-use quorate_node::forced_recovery::{INDEX_GAP, Obstacle, Plan, Recovery, Verdict};
+use quorate_node::forced_recovery::{INDEX_GAP, Plan, Recovery, Verdict};
 use quorate_types::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,15 +28,15 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
     topic: Topic { name: "Recovery", page: "operating/repair.md", schemas: &[], errors: &[ErrorCode::Conflict] },
     table: &[(
         Action::RecoverShards,
-        Operation::new("POST", "/v1/recovery", "Plan the recovery of shards, or take its next step, for `quorate recover`")
+        Operation::new("POST", "/v1/recovery", "Plan the recovery of shards, or start its job")
             .body("{lost: [string], allow_empty?: boolean, execute?: boolean}", r#"{"lost": []}"#)
             .responses(&[(
                 200,
                 "{lost: [string], is_fenced: boolean, shards: [{keyspace: string, shard: integer, outcome: string, node: \
                  string | null, keys: integer}], transactions: [{keyspace: string, shard: integer, coordinator: integer, \
-                 keys: [string]}]}",
+                 keys: [string]}], job: Job | null}",
             )])
-            .errors(&[ErrorCode::Interrupted]),
+            .errors(&[ErrorCode::OutcomeUnknown]),
     )],
 };
 
@@ -54,7 +52,7 @@ pub struct RecoveryRequest {
     pub execute: bool,
 }
 
-/// The state before this round.
+/// The state before the job.
 #[derive(Clone, Default, Serialize, Deserialize, Debug)]
 pub struct RecoveryPlan {
     /// The names of the nodes that are not recorded as lost yet.
@@ -64,6 +62,8 @@ pub struct RecoveryPlan {
     pub shards: Vec<AffectedShard>,
     /// Those that involve one of `shards`. Only without `execute`.
     pub transactions: Vec<OpenTransaction>,
+    /// Only with `execute`.
+    pub job: Option<JobInfo>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
@@ -109,43 +109,25 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     };
     let reports = server.handle.recovery_reports(!request.execute).await;
     let groups = reports.iter().map(|(id, report)| (*id, report.groups.clone())).collect();
-    let plan = recovery.plan(&list, &groups).map_err(|obstacle| refusal(&list, obstacle))?;
+    let refusal = |obstacle| {
+        let text = server.handle.with_cluster(list.clone(), |cluster| describe_obstacle(cluster, obstacle));
+        json_error(ErrorCode::Conflict, &text)
+    };
+    let plan = recovery.plan(&list, &groups).map_err(refusal)?;
     let new = &recovery.lost - &list.lost;
-    let lost = new.iter().map(|id| name(&list, *id)).collect();
+    let lost = new.iter().map(|id| list.name_of(*id)).collect();
     let mut shown = RecoveryPlan { lost, is_fenced: plan.is_fenced, ..RecoveryPlan::default() };
     for keyspace in server.handle.declarations().hosted() {
         shown.add_shards(keyspace, &list, &new, &plan, &reports);
         shown.add_transactions(keyspace, &plan, &reports);
     }
-    if request.execute && (plan.command.is_some() || !plan.orders.is_empty()) {
-        execute(server, &parts, plan, &shown).await?;
+    if request.execute {
+        let targets = recovery.lost.iter().map(|id| format!("member {}", list.name_of(*id))).collect();
+        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "recover");
+        let task = Task::Recover { lost: recovery.lost, allows_empty: request.allow_empty };
+        shown.job = Some(jobs::start(server, task, AuditEvent { targets, ..event }).await?);
     }
     Ok(Page(json_response(StatusCode::OK, &shown)))
-}
-
-async fn execute(server: &Server, parts: &Parts, plan: Plan, shown: &RecoveryPlan) -> Result<(), Response> {
-    let members = shown.lost.iter().map(|name| format!("member {name}"));
-    let targets = members.chain(plan.orders.iter().map(|order| format!("group {}", order.group))).collect();
-    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "recover");
-    let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
-    if let Some(command) = plan.command {
-        let done = server.handle.default_keyspace().execute_own(command).await;
-        if let Err(refusal) =
-            done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?
-        {
-            let text = match refusal {
-                Refusal::Members(MemberRefusal::LastReplica) => {
-                    "only these nodes have a shard of a causal or eventual keyspace: add --allow-empty to give it up".to_owned()
-                }
-                other => quorate_front_end::error::refusal(other).message().to_owned(),
-            };
-            audited.end(Some(text.clone()));
-            return Err(json_error(ErrorCode::Conflict, &text));
-        }
-    }
-    plan.orders.into_iter().for_each(|order| server.handle.order_recovery(order));
-    audited.end(Some(audit::OK.to_owned()));
-    Ok(())
 }
 
 /// A name means the present member that has it, or else all removed ones.
@@ -154,7 +136,7 @@ fn resolve(list: &Members, names: &[String]) -> Result<BTreeSet<NodeId>, Respons
     for given in names {
         let find = |members: &BTreeMap<NodeId, Member>| {
             let is_meant =
-                |id: &NodeId| name(list, *id) == *given || u64::from_str_radix(given, 16) == Ok(id.0);
+                |id: &NodeId| list.name_of(*id) == *given || u64::from_str_radix(given, 16) == Ok(id.0);
             Some(members.keys().copied().filter(is_meant).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())
         };
         let unknown = || {
@@ -164,36 +146,6 @@ fn resolve(list: &Members, names: &[String]) -> Result<BTreeSet<NodeId>, Respons
         ids.extend(find(&list.present).or_else(|| find(&list.removed)).ok_or_else(unknown)?);
     }
     Ok(ids)
-}
-
-fn name(list: &Members, id: NodeId) -> String {
-    let member = list.present.get(&id).or_else(|| list.removed.get(&id));
-    member
-        .filter(|member| !member.name.is_empty())
-        .map_or_else(|| id.to_string(), |member| member.name.clone())
-}
-
-fn refusal(list: &Members, obstacle: Obstacle) -> Response {
-    let text = match obstacle {
-        Obstacle::Responds(id) => {
-            format!("{} responds, so it is not lost: leave it out, or turn it off", name(list, id))
-        }
-        Obstacle::Silent(id) if list.removed.contains_key(&id) => format!(
-            "a shard needs the vote of the removed member {} ({id}): start it, or turn it off and name it, too",
-            name(list, id)
-        ),
-        Obstacle::Silent(id) => {
-            format!(
-                "{} does not respond or has failed, and may have newer data: restart it, or name it, too",
-                name(list, id)
-            )
-        }
-        Obstacle::NoMajority(group) => format!(
-            "the keyspace with the id {group} has etcd keys and no majority: follow \
-             docs/operating/members.md#recover-from-a-lost-majority"
-        ),
-    };
-    json_error(ErrorCode::Conflict, &text)
 }
 
 impl RecoveryPlan {
@@ -222,7 +174,7 @@ impl RecoveryPlan {
                 keyspace: keyspace.name.clone(),
                 shard: group.0 - keyspace.id.0,
                 outcome,
-                node: node.map(|id| name(list, id)),
+                node: node.map(|id| list.name_of(id)),
                 keys: node.and_then(|id| reports[&id].keys.get(&group).copied()).unwrap_or(0),
             });
         }

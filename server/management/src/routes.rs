@@ -5,7 +5,7 @@ mod pages;
 pub use crate::catalog::routes::ROUTES as CATALOG;
 
 use crate::console::handlers as console;
-use crate::{audit_log, backup, catalog, health, locks, metrics, recovery, status, vars};
+use crate::{audit_log, backup, catalog, health, jobs, locks, metrics, recovery, status, vars};
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::routing::{MethodRouter, any, get};
@@ -23,6 +23,7 @@ pub fn sections() -> Vec<Section> {
     vec![
         catalog::ROUTES.section(),
         backup::ROUTES.section(),
+        jobs::ROUTES.section(),
         recovery::ROUTES.section(),
         pages::ROUTES.section(),
     ]
@@ -36,6 +37,9 @@ pub fn all(description: fn() -> Bytes) -> Vec<(&'static str, MethodRouter)> {
     let others = [
         ("/v1/backup", any(backup::respond)),
         ("/v1/backup/*", any(backup::respond)),
+        ("/v1/jobs", any(jobs::respond)),
+        ("/v1/jobs/*", any(jobs::respond)),
+        ("/v1/members/replace", any(jobs::respond)),
         ("/v1/recovery", any(recovery::respond)),
         ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
         ("/health", page(health::health)),

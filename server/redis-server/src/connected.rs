@@ -58,8 +58,10 @@ pub(crate) struct ClientInfo {
     pub(crate) user: String,
     pub(crate) login: Option<Login>,
     pub(crate) homes: Homes,
-    /// The databases and keyspaces of its subscriptions and cached keys. It ends if one gets another keyspace.
+    /// The databases of its subscriptions, with the ids of their topics. It ends if one gets another id.
     pub(crate) listens_to: BTreeSet<(u16, GroupId)>,
+    /// The same for its cached keys, with the ids of their keyspaces.
+    pub(crate) caches_from: BTreeSet<(u16, GroupId)>,
     pub(crate) protocol: Protocol,
     pub(crate) database: u16,
     pub(crate) command: &'static str,
@@ -117,6 +119,7 @@ impl Connected {
             login: None,
             homes: Homes::default(),
             listens_to: BTreeSet::new(),
+            caches_from: BTreeSet::new(),
             protocol: Protocol::default(),
             database: 0,
             command: "NULL",

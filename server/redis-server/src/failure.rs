@@ -45,14 +45,12 @@ impl From<RequestFailure> for CommandFailure {
     }
 }
 
+fn unable(f: &mut fmt::Formatter<'_>, why: &dyn fmt::Display) -> fmt::Result {
+    write!(f, "MISCONF this node cannot serve the command ({why}), so nothing was done: use another node")
+}
+
 impl fmt::Display for CommandFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unable = |f: &mut fmt::Formatter<'_>, why: &dyn fmt::Display| {
-            write!(
-                f,
-                "MISCONF this node cannot serve the command ({why}), so nothing was done: use another node"
-            )
-        };
         f.write_str(match self {
             CommandFailure::Failed(RequestFailure::NoLeader) => {
                 "CLUSTERDOWN no leader is known, so nothing was done: try again, or use another node"
@@ -67,6 +65,9 @@ impl fmt::Display for CommandFailure {
                 "ERR no keyspace has this database or this name, so nothing was done: `quorate keyspace list` shows the keyspaces, also dropped ones"
             }
             CommandFailure::Failed(RequestFailure::ReadOnly) => "READONLY the keyspace is read-only, so nothing was done",
+            CommandFailure::Failed(RequestFailure::Fenced) => {
+                "TRYAGAIN a job is switching the keyspace to other shards, so nothing was done: try again; `quorate job list` shows the job"
+            }
             CommandFailure::Failed(RequestFailure::Loading) => {
                 "LOADING this node is new and still copies the data, so nothing was done: use another node"
             }

@@ -110,7 +110,8 @@ fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u
         let waits_in_vain = is_due && outages::waits_in_vain(&seen, &store);
         count += usize::from(waits_in_vain);
         if waits_in_vain
-            || seen.listens_to.iter().any(|(database, id)| store.keyspace_id(*database) != Some(*id))
+            || seen.listens_to.iter().any(|(database, id)| store.channels_id(*database) != Some(*id))
+            || seen.caches_from.iter().any(|(database, id)| store.keyspace_id(*database) != Some(*id))
         {
             connected.end();
         }

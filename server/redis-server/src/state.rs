@@ -117,6 +117,10 @@ impl ConnectionState {
         self.connected().seen().listens_to.insert((database, keyspace));
     }
 
+    pub(crate) fn cache_from(&self, database: u16, keyspace: GroupId) {
+        self.connected().seen().caches_from.insert((database, keyspace));
+    }
+
     pub(crate) fn is_caching(&self) -> bool {
         self.tracking.is_some()
     }

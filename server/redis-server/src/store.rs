@@ -49,6 +49,11 @@ pub trait Store: Clone + Send + Sync + 'static {
         Some(GroupId::default())
     }
 
+    /// The id in the topics of this database. It stays the same when a conversion replaces the keyspace.
+    fn channels_id(&self, database: u16) -> Option<GroupId> {
+        self.keyspace_id(database)
+    }
+
     /// The number of databases. Clients select them by number, starting with 0.
     fn databases(&self) -> u16;
 

@@ -1,6 +1,6 @@
 //! `quorate audit`: the newest events in the audit logs of all members.
 
-use crate::keyspace::Api;
+use crate::api::Api;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_columns;

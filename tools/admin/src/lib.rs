@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod api;
 pub mod audit;
 pub mod backup;
 pub mod bench;
@@ -13,6 +14,7 @@ pub mod doctor;
 mod findings;
 pub mod import;
 pub mod init;
+pub mod job;
 pub mod keyspace;
 pub mod member;
 pub mod recover;
@@ -21,4 +23,5 @@ pub mod saga;
 pub mod snapshot;
 pub mod status;
 pub mod survey;
+mod time_text;
 pub mod user;

@@ -1,17 +1,15 @@
-//! `quorate recover`: shows the plan of a node, and lets it take steps until none is left.
+//! `quorate recover`: shows the plan of a node, and starts the job that carries it out.
 
-use crate::keyspace::{Api, confirm};
+use crate::api::Api;
+use crate::job;
+use crate::keyspace::confirm;
 use quorate_command::args::duration;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json};
 use quorate_management::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 use serde_json::json;
-use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// A shard counts as having no copy when nothing else has changed for this long. A recovered shard may still split.
-const SETTLING: Duration = Duration::from_secs(3);
+use std::time::Duration;
 
 /// Continue shards from their last replica, after most of their nodes are lost
 #[derive(clap::Args, Debug)]
@@ -20,7 +18,7 @@ const SETTLING: Duration = Duration::from_secs(3);
   quorate recover n4 n5
   quorate recover n4 n5 n6 --allow-empty --yes
 
-This can lose acknowledged writes, and break transactions across shards. If a node still has its disk, start it instead. Turn the lost nodes off first: they are removed, and can never return. All other nodes must respond, and be a majority of the cluster. The command prints what may be lost, and asks before it changes anything. You can repeat it, also after an interruption.")]
+This can lose acknowledged writes, and break transactions across shards. If a node still has its disk, start it instead. Turn the lost nodes off first: they are removed, and can never return. All other nodes must respond, and be a majority of the cluster. The command prints what may be lost, and asks before it changes anything. The cluster then runs a job, which continues if you interrupt the command: see `quorate job`.")]
 pub struct Args {
     /// The names or ids of all lost nodes
     #[arg(value_name = "NODE", required = true)]
@@ -34,7 +32,7 @@ pub struct Args {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Stop after this time without progress, with exit code 4
+    /// Stop waiting after this time, with exit code 4. The job continues
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
     wait: Duration,
     /// Print the plan as JSON
@@ -50,7 +48,7 @@ impl Args {
     pub fn run(&self) -> Result<(), Failure> {
         block_on(async {
             let api = Api::new(&self.connection)?;
-            let plan = self.round(&api, false, false).await.map_err(|failure| match failure {
+            let plan = self.request(&api, false).await.map_err(|failure| match failure {
                 Failure::Unreachable(text) => Failure::Unreachable(format!(
                     "{text}. This command needs a majority of the nodes. Without one, follow \
                      docs/operating/members.md#recover-from-a-lost-majority"
@@ -69,7 +67,10 @@ impl Args {
                 confirm("This cannot be undone. Type `recover` to continue: ", &["recover"])?;
             }
             let may_empty = plan.shards.iter().any(|shard| shard.outcome == ShardOutcome::NoCopy);
-            self.execute(&api, plan).await?;
+            let started = self.request(&api, true).await?.job;
+            let started =
+                started.ok_or_else(|| Failure::new("the node has started no job: repeat the command"))?;
+            job::follow(&api, started, Some(self.wait)).await?;
             if may_empty && self.allow_empty {
                 eprintln!(
                     "Shards that restarted empty have no functions: load yours with FUNCTION LOAD REPLACE."
@@ -80,47 +81,10 @@ impl Args {
         })
     }
 
-    async fn round(&self, api: &Api, execute: bool, allow_empty: bool) -> Result<RecoveryPlan, Failure> {
-        let request = RecoveryRequest { lost: self.lost.clone(), allow_empty, execute };
+    async fn request(&self, api: &Api, execute: bool) -> Result<RecoveryPlan, Failure> {
+        let request =
+            RecoveryRequest { lost: self.lost.clone(), allow_empty: execute && self.allow_empty, execute };
         api.send("/v1/recovery", Some(&json!(request))).await
-    }
-
-    async fn execute(&self, api: &Api, mut plan: RecoveryPlan) -> Result<(), Failure> {
-        if !plan.lost.is_empty() {
-            // This round only records the lost nodes. If it is refused, nothing was changed.
-            plan = self.round(api, true, self.allow_empty).await?;
-        }
-        let mut changed_at = Instant::now();
-        let mut empties = false;
-        while !plan.is_fenced || !plan.shards.is_empty() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let obstacle = match self.round(api, true, empties).await {
-                Ok(next) => {
-                    if (next.is_fenced, &next.shards) != (plan.is_fenced, &plan.shards) {
-                        changed_at = Instant::now();
-                    }
-                    plan = next;
-                    let only_empty = plan.shards.iter().all(|shard| shard.outcome == ShardOutcome::NoCopy);
-                    empties = plan.is_fenced && only_empty && changed_at.elapsed() >= SETTLING;
-                    match plan.is_fenced {
-                        true => format!("there is no leader for {}", named(&plan.shards)),
-                        false => "not all nodes have confirmed the loss".to_owned(),
-                    }
-                }
-                Err(failure) => failure.to_string(),
-            };
-            if empties && !self.allow_empty {
-                return Err(Failure::new(format!(
-                    "no node has a copy of {}. All other shards work. To restart these without their keys, add --allow-empty",
-                    named(&plan.shards)
-                )));
-            } else if changed_at.elapsed() >= self.wait {
-                return Err(Failure::OutcomeUnknown(format!(
-                    "the recovery is not complete: {obstacle}. Repeat this command"
-                )));
-            }
-        }
-        Ok(())
     }
 
     fn print(&self, plan: &RecoveryPlan) {
@@ -166,12 +130,4 @@ impl Args {
 
 fn print_table(header: [&str; 4], rows: impl Iterator<Item = [String; 4]>) {
     print_columns(&std::iter::once(header.map(str::to_owned)).chain(rows).collect::<Vec<_>>());
-}
-
-fn named(shards: &[AffectedShard]) -> String {
-    shards
-        .iter()
-        .map(|shard| format!("shard {} of {}", shard.shard, shard.keyspace))
-        .collect::<Vec<_>>()
-        .join(", ")
 }

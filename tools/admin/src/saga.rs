@@ -4,7 +4,8 @@ mod api;
 mod many;
 mod print;
 
-use api::{Api, escaped, path_of};
+use api::{Sagas, escaped, path_of};
+use http::Method;
 use many::{Filter, Target};
 use quorate_command::args::duration;
 use quorate_command::connection::{ConnectionArgs, block_on};
@@ -230,7 +231,7 @@ impl Args {
     }
 
     async fn go(&self) -> Result<(), Failure> {
-        let api = &Api::connect(&self.connection).await?;
+        let api = &Sagas::connect(&self.connection).await?;
         match &self.command {
             Command::Define { file } => self.define(api, file).await,
             Command::Definitions { name: None, .. } if self.json => {
@@ -298,12 +299,12 @@ impl Args {
         }
     }
 
-    async fn define(&self, api: &Api, file: &Path) -> Result<(), Failure> {
+    async fn define(&self, api: &Sagas, file: &Path) -> Result<(), Failure> {
         let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| in_file(&error))?;
         let definition = quorate_saga::Definition::parse(&text).map_err(|error| in_file(&error))?;
         let path = definition_path(definition.name(), None);
-        let saved: Value = api.send("PUT", &path, &text, Duration::ZERO).await?;
+        let saved: Value = api.send(Method::PUT, &path, &text, Duration::ZERO).await?;
         if self.json {
             return Ok(print_json(&saved)?);
         }
@@ -311,8 +312,9 @@ impl Args {
         Ok(())
     }
 
-    async fn delete(&self, api: &Api, name: &str, version: Option<u32>) -> Result<(), Failure> {
-        let deleted: Value = api.send("DELETE", &definition_path(name, version), "", DELETE_TIMEOUT).await?;
+    async fn delete(&self, api: &Sagas, name: &str, version: Option<u32>) -> Result<(), Failure> {
+        let deleted: Value =
+            api.send(Method::DELETE, &definition_path(name, version), "", DELETE_TIMEOUT).await?;
         if self.json {
             return Ok(print_json(&deleted)?);
         }
@@ -325,7 +327,7 @@ impl Args {
         Ok(())
     }
 
-    async fn list(&self, api: &Api, limit: usize, filter: &Filter) -> Result<(), Failure> {
+    async fn list(&self, api: &Sagas, limit: usize, filter: &Filter) -> Result<(), Failure> {
         let filter = filter.query();
         let mut sagas = Vec::new();
         let mut next = Some(String::new());
@@ -349,7 +351,7 @@ impl Args {
 
     async fn start(
         &self,
-        api: &Api,
+        api: &Sagas,
         definition: &str,
         input: &str,
         id: Option<&str>,
@@ -367,14 +369,14 @@ impl Args {
                 let left =
                     until.saturating_duration_since(Instant::now()).clamp(Duration::from_secs(1), WAIT_MAX);
                 let path = format!("{path}&wait={}", left.as_secs());
-                let saga: Json = api.send("POST", &path, &input, left).await?;
+                let saga: Json = api.send(Method::POST, &path, &input, left).await?;
                 if !matches!(outcome(&saga), Err(Failure::OutcomeUnknown(_))) || Instant::now() >= until {
                     self.show(&saga)?;
                     return outcome(&saga);
                 }
             }
         }
-        let saga: Json = api.send("POST", &path, &input, Duration::ZERO).await?;
+        let saga: Json = api.send(Method::POST, &path, &input, Duration::ZERO).await?;
         if self.json {
             return Ok(print_json(&saga)?);
         }
@@ -385,7 +387,7 @@ impl Args {
     /// Carries out an operation for one saga, or for all that options select.
     async fn operate(
         &self,
-        api: &Api,
+        api: &Sagas,
         target: &Target,
         operation: &str,
         mut body: Fields,

@@ -6,19 +6,15 @@
 //!
 //! **Invariant:** it draws no conclusion; [`assess`] does.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use crate::api::{Api, ApiRequest, decoded};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use http::{Request, StatusCode, header};
-use quorate_client::User;
-use quorate_command::connection::{ConnectionArgs, url};
+use http::StatusCode;
+use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_health::status::KeyspaceStatus;
 use quorate_health::text::address;
 use quorate_health::{Health, NodeHealth, NodeState, NodeStatus, Unreached, assess};
-use quorate_http::{HttpClient, HttpError};
-use quorate_types::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -27,8 +23,6 @@ use tokio::net::TcpStream;
 
 /// How long each node may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Enough for the statuses of a hundred nodes with a thousand shards.
-const PAGE_LEN_MAX_BYTES: usize = 64 << 20;
 /// Within this time, a node that runs publishes a newer status.
 const PAUSE: Duration = Duration::from_millis(1200);
 /// How often the nodes are asked again while they cannot tell whether a member runs.
@@ -235,29 +229,13 @@ async fn page<T: DeserializeOwned>(
     endpoint: &str,
     path: &str,
 ) -> Result<T, String> {
-    let limit = connection.timeout.unwrap_or(TIMEOUT);
-    let user = connection.user().map_err(|error| error.to_string())?;
-    let tls = connection.tls.options();
-    let mut request = Request::get(url(endpoint, path, tls.is_some()));
-    if let Some(User { name, password }) = &user {
-        let login = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
-        request = request.header(header::AUTHORIZATION, login);
-    }
-    let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
-    let client = HttpClient::new(tls.unwrap_or_default(), limit).for_endpoint(endpoint);
-    let response = client.send(request, limit, PAGE_LEN_MAX_BYTES).await.map_err(|error| match error {
-        HttpError::NotHttp => {
-            format!("{error}: use https:// or --cacert if the port uses TLS, or another port")
-        }
-        HttpError::Unreached(_) | HttpError::Lost(_) => error.to_string(),
-    })?;
+    let api = Api::at(connection, Vec::new()).map_err(|failure| failure.to_string())?;
+    let call = ApiRequest::get(path, connection.timeout.unwrap_or(TIMEOUT));
+    let response = api.send_to(endpoint, &call).await.map_err(|failure| failure.reason)?;
     match response.status() {
-        StatusCode::OK => serde_json::from_slice(response.body())
-            .map_err(|error| format!("this release of Quorate cannot read its status: {error}")),
-        StatusCode::UNAUTHORIZED if user.is_some() => {
-            Err("the user name or the password is wrong".to_owned())
+        StatusCode::OK | StatusCode::UNAUTHORIZED => {
+            api.body_of(&response).and_then(|body| decoded(&body)).map_err(|failure| failure.to_string())
         }
-        StatusCode::UNAUTHORIZED => Err("authentication is required: use --user".to_owned()),
         StatusCode::FORBIDDEN => {
             Err("permission denied: a user with a home cannot see the cluster".to_owned())
         }

@@ -4,6 +4,7 @@ use quorate_types::Bug;
 
 pub use quorate_archive::bugs::*;
 pub use quorate_consensus::bugs::*;
+pub use quorate_control::bugs::*;
 pub use quorate_crdt::bugs::*;
 pub use quorate_kv::bugs::*;
 pub use quorate_leaderless::bugs::*;
@@ -16,7 +17,7 @@ pub use quorate_storage::bugs::*;
 pub use quorate_table::bugs::*;
 
 /// The list of each crate. It hides their lists, which have the same name.
-pub const ALL: [&[Bug]; 12] = [
+pub const ALL: [&[Bug]; 13] = [
     quorate_consensus::bugs::ALL,
     quorate_leaderless::bugs::ALL,
     quorate_node::bugs::ALL,
@@ -29,6 +30,7 @@ pub const ALL: [&[Bug]; 12] = [
     quorate_recovery::bugs::ALL,
     quorate_membership::bugs::ALL,
     quorate_storage::bugs::ALL,
+    quorate_control::bugs::ALL,
 ];
 
 /// All bugs, crate by crate.

@@ -3,11 +3,12 @@
 use quorate_types::CoveragePoint;
 
 /// The coverage points of the simulator and of all crates that it runs.
-pub const COVERAGE_POINTS: [&[CoveragePoint]; 10] = [
+pub const COVERAGE_POINTS: [&[CoveragePoint]; 11] = [
     quorate_consensus::raft::COVERAGE_POINTS,
     quorate_leaderless::COVERAGE_POINTS,
     quorate_node::COVERAGE_POINTS,
     quorate_router::COVERAGE_POINTS,
+    quorate_control::COVERAGE_POINTS,
     quorate_redis_data::COVERAGE_POINTS,
     quorate_kv::COVERAGE_POINTS,
     quorate_membership::COVERAGE_POINTS,
@@ -83,6 +84,12 @@ pub fn of_shards() -> impl Iterator<Item = &'static str> {
 #[must_use]
 pub fn needs_splits(name: &str) -> bool {
     name.starts_with("split: ")
+}
+
+/// Whether only a campaign with jobs reaches this coverage point.
+#[must_use]
+pub fn needs_jobs(name: &str) -> bool {
+    name.starts_with("job: ") || name.starts_with("fence: ")
 }
 
 #[cfg(test)]

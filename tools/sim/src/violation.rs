@@ -37,6 +37,8 @@ quorate_types::named! {
         Durability = "acknowledged writes are never lost",
         /// Each listed moment can be restored, with the writes before it, and without half a transaction.
         Backup = "a continuous backup restores each moment that it lists",
+        /// A job ends as done or undone. Its copy has the data that the source had at its fence.
+        Jobs = "a job ends as done or undone, and its copy has the data of the source",
         /// A request is applied at most once, and never if the response said that it failed.
         ExactlyOnce = "a request is applied at most once, and not at all if it was rejected",
         /// A response contains the log index, revision and result of its request.

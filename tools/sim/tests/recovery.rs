@@ -109,6 +109,7 @@ fn begin_split(list: &mut Members) {
         has_leader: true,
         replication_factor: Some(3),
         awaited_version: 0,
+        gate: quorate_membership::Gate::default(),
     };
     list.catalog.keyspaces.insert(LOW, entry);
 }

@@ -34,13 +34,14 @@ const NARROWER: [(&str, &[&str]); 8] = [
 
 /// Folders and crates that are pure. They may use each other and the listed libraries, none of which does any I/O. The
 /// module `driver` of such a crate is not pure, so the crate may use other libraries, too.
-const PURE: [&str; 16] = [
+const PURE: [&str; 17] = [
     "base/types",
     "base/resp",
     "base/table",
     "base/page",
     "store/replication",
     "store/data",
+    "store/node/control",
     "store/node/router",
     "store/node/node",
     "store/node/archive",

@@ -162,7 +162,8 @@ impl Campaign<'_> {
         let is_demanded = |name: &&str| match self.args.require_coverage {
             None => false,
             Some(RequiredCoverage::Splits) => quorate_sim::needs_splits(name),
-            Some(_) if quorate_sim::needs_splits(name) => false,
+            Some(RequiredCoverage::Jobs) => quorate_sim::needs_jobs(name),
+            Some(_) if quorate_sim::needs_splits(name) || quorate_sim::needs_jobs(name) => false,
             Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name) && !needs_shards(name),
             Some(RequiredCoverage::Shards) => needs_shards(name),
             Some(RequiredCoverage::All) => true,

@@ -13,8 +13,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 9] =
-    ["backup", "repair", "recover", "splits", "new_members", "redis", "leaderless", "sharded", "workload"];
+const PRODUCT_ONLY: [&str; 10] = [
+    "backup",
+    "repair",
+    "recover",
+    "splits",
+    "jobs",
+    "new_members",
+    "redis",
+    "leaderless",
+    "sharded",
+    "workload",
+];
 const ALL: &str = "all";
 const NONE: &str = "none";
 
@@ -50,6 +60,9 @@ pub(super) struct Drawn {
     /// Split the shards of a Redis keyspace while its clients work
     #[arg(long)]
     splits: bool,
+    /// Convert and copy keyspaces, replace members, and cancel such jobs while clients work
+    #[arg(long, conflicts_with_all = ["recover", "backup"])]
+    jobs: bool,
     /// Lose two of five nodes, and recover their shards by force
     #[arg(long, conflicts_with_all = ["repair", "nodes", "new_members", "leaderless"])]
     recover: bool,
@@ -145,6 +158,7 @@ impl Drawn {
             backup: self.backup,
             repair: self.repair,
             splits: self.splits,
+            jobs: self.jobs,
             recover: self.recover,
             ..options
         })
@@ -172,17 +186,15 @@ impl Drawn {
                 again += &format!(" {flag} {requested}");
             }
         }
-        if self.recover {
-            again += " --recover";
-        }
-        if self.repair {
-            again += " --repair";
-        }
-        if self.splits {
-            again += " --splits";
-        }
-        if self.backup {
-            again += " --backup";
+        let modes = [
+            ("--recover", self.recover),
+            ("--repair", self.repair),
+            ("--splits", self.splits),
+            ("--jobs", self.jobs),
+            ("--backup", self.backup),
+        ];
+        for (flag, _) in modes.into_iter().filter(|(_, is_set)| *is_set) {
+            again += &format!(" {flag}");
         }
         for (flag, names) in [("--faults", &self.faults), ("--workload", &self.workload)] {
             if let Some(names) = names {

@@ -51,7 +51,10 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
             "GET redis/siblings/s?reads=N",
             "POST redis/commands",
             "POST redis/alter",
+            "POST redis/convert",
+            "POST redis/copy",
         ],
+        "/v1/jobs/*" => &["GET N", "GET N?wait_ms=N", "POST N/cancel"],
         "/v1/backup/*" => {
             &["POST enable", "GET manifest", "GET objects/../N", "POST load?id=256", "POST load?id=N"]
         }

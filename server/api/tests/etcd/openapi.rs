@@ -15,6 +15,8 @@ const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\
 const REFUSED: &[(&str, &str)] = &[
     ("SplitKeyspace", "invalid_request"),
     ("SwapKeyspace", "keyspace_not_found"),
+    ("CancelJob", "conflict"),
+    ("ReplaceMember", "conflict"),
     ("MarkStepDone", "conflict"),
     ("MarkStepNotDone", "conflict"),
     // This node has no data directory, so it can have no backup.
@@ -89,6 +91,7 @@ async fn each_example_gets_a_described_response() {
     }
     let mut ids = BTreeSet::new();
     let mut wrong = Vec::new();
+    let mut job = String::new();
     for (id, operation) in api_sections().into_iter().flat_map(|section| section.operations) {
         let described = &description["paths"][operation.template()][operation.method.to_lowercase()];
         assert!(described["operationId"] == id && ids.insert(id.clone()), "{id} is not unique");
@@ -102,10 +105,17 @@ async fn each_example_gets_a_described_response() {
         }
         // The other examples name this saga.
         let line = if id == "StartSaga" { format!("{line}id=order-7") } else { line };
+        let line = line.replace("/v1/jobs/7", &job);
         let response = send(front.address, &line, &headers, body).await;
         let kind = response.head.lines().find_map(|line| line.strip_prefix("content-type: ")).unwrap();
         let schema = described["responses"][response.status.to_string()]["content"][kind].get("schema");
         let value: Value = response.body.parse().unwrap();
+        if id == "CopyKeyspace" {
+            // The job holds its keyspace until it has ended. The examples about jobs name it.
+            job = format!("/v1/jobs/{}", value["id"]);
+            let ended = send(front.address, &format!("GET {job}?wait_ms=60000"), "", "").await.json();
+            assert_eq!(ended["phase"], "done");
+        }
         let code = REFUSED.iter().find(|(refused, _)| *refused == id).map(|(_, code)| *code);
         if value["code"].as_str() != code
             || !schema.is_some_and(|schema| conforms(&description, schema, &value))

@@ -4,22 +4,24 @@
 //! match it. A new member first receives all data without a vote, and gets its vote automatically once it has caught
 //! up. So adding a member never delays writes.
 
-use super::removal::{Removal, SILENCE_MAX};
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::member_option::MemberOption;
+use crate::server::Server;
 use quorate_consensus::raft::Configuration;
+use quorate_control::{Removal, RemovalRefusal};
 use quorate_kv::{Command, Outcome, Refusal};
 use quorate_membership::{Member, MemberCommand, MemberRefusal, Members, is_same_address};
-use quorate_node::declaration::Level;
 use quorate_proto::etcdserverpb as pb;
-use quorate_types::{GroupId, NodeId, Revision};
+use quorate_types::{NodeId, Revision};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+/// Members that work send something at least once a second.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How long a call waits until the voters match the list. Then it returns anyway.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a call waits until the replicas of keyspaces without a leader match the list.
@@ -40,20 +42,34 @@ pub(super) async fn member_list(call: Rpc, request: pb::MemberListRequest) -> Re
 }
 
 /// Adds a member. Rejects it if the new member could not reach the others.
-pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Result<Reply, Status> {
-    let peer_urls = checked_urls(request.peer_ur_ls)?;
-    let list = call.view(false).await?.members().clone();
+/// The peer URLs of a new member, in their usual form.
+///
+/// # Errors
+/// The status for the client, if the cluster cannot get a member there.
+pub fn checked_peer_urls(server: &Server, list: &Members, urls: Vec<String>) -> Result<Vec<String>, Status> {
+    let peer_urls = checked_urls(urls)?;
     if list.present.values().any(|member| member.peer_urls.is_empty()) {
         return Err(error::no_peer_address());
     }
-    check_client_ports(&call, &list, None, &peer_urls)?;
+    check_client_ports(server, list, None, &peer_urls)?;
+    Ok(peer_urls)
+}
+
+fn refused(refusal: &RemovalRefusal) -> Status {
+    match refusal {
+        // The clients of etcd know this text.
+        RemovalRefusal::NoMajority => error::not_enough_started(),
+        other => Status::failed_precondition(format!("re-configuration failed: {other}")),
+    }
+}
+
+pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Result<Reply, Status> {
+    let list = call.view(false).await?.members().clone();
+    let peer_urls = checked_peer_urls(&call.server, &list, request.peer_ur_ls)?;
     // The number is so large that a duplicate is practically impossible. The log would reject it.
     let random =
         getrandom::u64().map_err(|_| Status::internal("the operating system provides no random numbers"))?;
-    let id = match call.member_option {
-        Some(MemberOption::Id(id)) => id,
-        _ => NodeId((random >> 1).max(1)),
-    };
+    let id = NodeId((random >> 1).max(1));
     let member = Member { id, peer_urls, is_learner: request.is_learner, ..Member::default() };
     let list = change(&call, MemberCommand::Add { member: member.clone() }).await?;
     Reply::new(&pb::MemberAddResponse {
@@ -68,7 +84,12 @@ pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -
     let id = NodeId(request.id);
     let list = call.view(false).await?.members().clone();
     let handle = &call.server.handle;
-    Removal::of(handle, &list, id).check(handle, call.member_option == Some(MemberOption::Force))?;
+    let is_forced = call.member_option == Some(MemberOption::Force);
+    let (checked, risk) = handle.with_cluster(list.clone(), |cluster| {
+        let removal = Removal::new(cluster, id);
+        (removal.check(is_forced), removal.risk_of_lost_writes())
+    });
+    checked.map_err(|refusal| refused(&refusal))?;
     if list.is_last_replica(id) {
         settle_replicas(&call, |list| list.replicas.values().any(|placement| placement.replicas.is_moving()))
             .await;
@@ -78,11 +99,10 @@ pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -
         change(&call, MemberCommand::Abandon { id }).await?;
     } else if !request.accept_lost_data
         && !is_last_replica
-        && let Some(keyspace) = accepts_writes_alone(&call, &list, id)
+        && let Some(refusal) = risk
         && is_silent(&call, id).await
     {
-        let name = list.present.get(&id).map_or("", |member| &member.name);
-        return Err(error::may_have_writes(name, &keyspace));
+        return Err(refused(&refusal));
     }
     let list = change(&call, MemberCommand::Remove { id }).await?;
     settle(&call, |members| !members.contains(id)).await;
@@ -90,19 +110,6 @@ pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -
         .await;
     let header = Some(call.header(Revision(0)));
     Reply::new(&pb::MemberRemoveResponse { header, members: members(&call, &list) })
-}
-
-/// A keyspace in which the member accepts writes even if it is cut off from all others.
-fn accepts_writes_alone(call: &Rpc, list: &Members, id: NodeId) -> Option<String> {
-    let has_data = |group: &GroupId| {
-        list.replicas.get(group).is_some_and(|placement| placement.replicas.current.contains_key(&id))
-    };
-    let declarations = call.server.handle.declarations();
-    let keyspace = declarations.hosted().find(|keyspace| {
-        (keyspace.level == Level::Causal || keyspace.writes == Some(1))
-            && keyspace.shards().iter().any(has_data)
-    });
-    keyspace.map(|keyspace| keyspace.name.clone())
 }
 
 /// Whether this node receives nothing from the member for a while.
@@ -132,7 +139,7 @@ pub(super) async fn member_update(call: Rpc, request: pb::MemberUpdateRequest) -
         }
     };
     check_client_ports(
-        &call,
+        &call.server,
         call.served.keyspace.local_view().members(),
         Some(NodeId(request.id)),
         &peer_urls,
@@ -235,14 +242,14 @@ fn is_unusual_ipv4(host: &str) -> bool {
 
 /// Refuses peer URLs at which a member other than `own` serves clients.
 fn check_client_ports(
-    call: &Rpc,
+    server: &Server,
     list: &Members,
     own: Option<NodeId>,
     urls: &[String],
 ) -> Result<(), Status> {
     for member in list.present.values().filter(|member| Some(member.id) != own) {
-        let mut ports = shown(call, member).client_ur_ls;
-        ports.extend(call.server.handle.redis_address(member.id));
+        let mut ports = client_urls(server, member);
+        ports.extend(server.handle.redis_address(member.id));
         if let Some(url) = urls.iter().find(|url| ports.iter().any(|port| is_same_address(port, url))) {
             return Err(Status::failed_precondition(format!(
                 "the member {} serves clients at {url}; nothing was changed. Give the address of --listen-peer",
@@ -262,22 +269,25 @@ fn members(call: &Rpc, list: &Members) -> Vec<pb::Member> {
 }
 
 fn shown(call: &Rpc, member: &Member) -> pb::Member {
-    let handle = &call.server.handle;
-    let own_urls = &call.server.options.advertise_client_urls;
-    let client_urls = if member.id == handle.node_id() && !own_urls.is_empty() {
-        own_urls.clone()
-    } else if member.client_urls.is_empty() {
-        let known = handle.members().into_iter().find(|known| known.id == member.id);
-        known.map(|known| known.client_urls).unwrap_or_default()
-    } else {
-        member.client_urls.clone()
-    };
+    let client_urls = client_urls(&call.server, member);
     pb::Member {
         id: member.id.0,
         name: member.name.clone(),
         peer_ur_ls: member.peer_urls.clone(),
         client_ur_ls: client_urls,
         is_learner: member.is_learner,
+    }
+}
+
+fn client_urls(server: &Server, member: &Member) -> Vec<String> {
+    let own_urls = &server.options.advertise_client_urls;
+    if member.id == server.handle.node_id() && !own_urls.is_empty() {
+        own_urls.clone()
+    } else if member.client_urls.is_empty() {
+        let known = server.handle.members().into_iter().find(|known| known.id == member.id);
+        known.map(|known| known.client_urls).unwrap_or_default()
+    } else {
+        member.client_urls.clone()
     }
 }
 

@@ -16,11 +16,12 @@ mod observe;
 pub mod queue;
 mod range_stream;
 mod rate_limit;
-mod removal;
 mod roles;
 mod snapshot;
 mod users;
 mod watch;
+
+pub use cluster::checked_peer_urls;
 
 use crate::counters::Method;
 use crate::grpc::Incoming;

@@ -314,6 +314,10 @@ impl Store for RedisStore {
         self.current().get(database).map(Keyspace::id)
     }
 
+    fn channels_id(&self, database: u16) -> Option<GroupId> {
+        self.current().get(database).map(Keyspace::lineage)
+    }
+
     fn databases(&self) -> u16 {
         DATABASES_MAX
     }
@@ -451,7 +455,7 @@ impl Store for RedisStore {
         let expired = total(|status| status.lookups.expired);
         let lookups = Lookups { hits, expired, misses: total(|status| status.lookups.misses) };
         let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
-        let topics = |kind| self.broker(|broker| broker.topics(keyspace.id(), kind).count());
+        let topics = |kind| self.broker(|broker| broker.topics(keyspace.lineage(), kind).count());
         Info {
             node: self.inner.handle.name().to_owned(),
             synced,

@@ -1,7 +1,7 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
 use super::Inner;
-use super::databases::{DatabaseSet, Databases};
+use super::databases::Databases;
 use super::own_shards::own_shards;
 use super::rights::Identity;
 use super::seen::SeenKeyspaces;
@@ -87,9 +87,10 @@ impl RedisSession {
         self
     }
 
-    /// Whether `check` holds for the user's rights in the keyspace with this id.
+    /// Whether `check` holds for the user's rights in the keyspace with this id or lineage.
     fn has_rights(&self, id: GroupId, check: impl FnOnce(&Rights) -> bool) -> bool {
-        let keyspace = self.databases.keyspaces.iter().find(|keyspace| keyspace.id() == id);
+        let keyspace =
+            self.databases.keyspaces.iter().find(|keyspace| keyspace.id() == id || keyspace.lineage() == id);
         self.identity.has(self.store.rules.local_view().auth(), &self.databases, keyspace, check)
     }
 
@@ -156,32 +157,15 @@ impl RedisSession {
         self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
     }
 
-    /// Whether the catalog of this node may be too old to decide which keyspace gets `request`.
+    /// Whether `request` uses a database that has no keyspace here. The catalog of this node may be too old.
     fn needs_catalog(&self, request: &Request) -> bool {
-        // Database 0 changes hands only when all members know it.
-        self.databases.at_risk(request).contains_other_than_zero()
-            || request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
+        request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
     }
 
-    async fn update_catalog(&mut self, request: &Request) -> Result<(), RequestFailure> {
-        if request.commands().iter().any(|command| self.databases.get(command.database()).is_none()) {
-            self.store.handle.sync_catalog().await?;
-        } else {
-            self.are_still_selected(self.databases.at_risk(request)).await?;
-        }
+    async fn update_catalog(&mut self) -> Result<(), RequestFailure> {
+        self.store.handle.sync_catalog().await?;
         self.follow_catalog();
         Ok(())
-    }
-
-    /// Whether these databases are still in the keyspaces that this session knows.
-    async fn are_still_selected(&self, databases: DatabaseSet) -> Result<bool, RequestFailure> {
-        for number in databases.iter() {
-            let Some(keyspace) = self.databases.get(number) else { continue };
-            if !self.store.handle.is_still_selected(number, keyspace).await? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys from the replies.
@@ -262,7 +246,6 @@ impl RedisSession {
         let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
         let level = keyspace.level();
         let is_read = request.is_read();
-        let at_risk = self.databases.at_risk(&request);
         let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
         let max_staleness = self.max_staleness.filter(|_| is_read);
         if max_staleness.is_some() && !level.has_leader() {
@@ -299,12 +282,6 @@ impl RedisSession {
             self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
         }
         let RoutedResponse { mut body, seen, failures } = response.map_err(explain)?;
-        let may_have_moved = at_risk.contains_other_than_zero()
-            || at_risk.contains(0) && self.databases.generation != self.store.handle.generation();
-        if may_have_moved && Box::pin(self.are_still_selected(at_risk)).await != Ok(true) {
-            // The write may be in a database that another keyspace hides now.
-            return Err(RequestFailure::TimedOut.into());
-        }
         self.seen.note_position(keyspace_index, seen);
         if let Response::Replies(replies) = &mut body {
             failures.into_iter().for_each(|(position, failure)| replies[position] = explain(failure).reply());
@@ -539,11 +516,11 @@ impl Session for RedisSession {
             self.store.handle.sync_catalog().await?;
             self.follow_catalog();
         }
-        let id = self.databases.get(database).ok_or(RequestFailure::NoKeyspace)?.id();
+        let id = self.databases.get(database).ok_or(RequestFailure::NoKeyspace)?.lineage();
         if !self.has_rights(id, |rights| !rights.is_empty()) {
             return Err(CommandFailure::ChannelNotPermitted);
         }
-        self.check_quotas(self.databases.index(database), 1).await
+        self.check_quotas(self.databases.index(database), 1).await.map(|_| id)
     }
 
     fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
@@ -683,7 +660,7 @@ impl Session for RedisSession {
         }
         self.follow_catalog();
         if self.needs_catalog(&request) {
-            Box::pin(self.update_catalog(&request)).await?;
+            Box::pin(self.update_catalog()).await?;
         }
         let view = self.store.rules.local_view();
         let auth = view.auth();
@@ -727,9 +704,18 @@ fn explain(
 }
 
 /// Converts between the versions of a keyspace and those that the connection keeps. So they match no version in another
-/// keyspace, and `EXEC` fails after a swap.
+/// keyspace, and `EXEC` fails after a swap or a conversion.
 fn bind(watched: &mut [Watched], keyspace: GroupId) {
     watched.iter_mut().for_each(|watched| watched.epoch ^= u64::from(keyspace.0) << 32);
+}
+
+/// Returns when the keyspace serves no clients, and no conversion has replaced it.
+async fn ended(mut keyspace: Keyspace) {
+    loop {
+        keyspace.retired().await;
+        let Some(successor) = keyspace.successor() else { return };
+        keyspace = successor;
+    }
 }
 
 /// Waits for the response to a blocking command, which ends when its keyspace is dropped or swapped.
@@ -742,7 +728,7 @@ async fn until_replaced(
     tokio::select! {
         biased;
         response = &mut response => return response,
-        () = keyspace.retired() => store.waiting.unblock(client),
+        () = ended(keyspace.clone()) => store.waiting.unblock(client),
     };
     // The shards of a purged keyspace do not respond.
     let response = tokio::time::timeout(store.handle.timing().request_timeout(), response).await;

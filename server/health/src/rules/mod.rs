@@ -1,6 +1,7 @@
 //! The rules, with their thresholds and sentences. `docs/operating/health.md` describes each one.
 
 mod backups;
+mod jobs;
 mod members;
 mod network;
 mod refusals;
@@ -25,12 +26,13 @@ const RECOVER_SHARDS: &str = "quorate recover NAME... --dry-run    # if these no
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
 /// The last rule looks at the findings of the others.
-const RULES: [Rule; 9] = [
+const RULES: [Rule; 10] = [
     members::check,
     network::check,
     resources::check,
     replication::check,
     repair::check,
+    jobs::check,
     workload::check,
     settings::check,
     backups::check,

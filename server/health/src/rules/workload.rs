@@ -74,7 +74,7 @@ fn stuck_split(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding
 }
 
 fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
-    let max = keyspace.declaration.may_split().then(|| keyspace.declaration.split_len_bytes())?;
+    let max = keyspace.declaration.splits_by_itself().then(|| keyspace.declaration.split_len_bytes())?;
     let shards = keyspace.numbers(|shard| {
         let large = shard.newest.replica.as_ref().filter(|replica| replica.len_bytes > max);
         large.is_some_and(|replica| replica.split_needs_bytes > 0 || keyspace.buckets_of(shard) == 1)

@@ -93,6 +93,9 @@ const CASES: &[Case] = &[
     (|world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 900), ""),
     (|world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 1500), "warning hot-shard players"),
     (|world| world.shards(1, 4).for_each(|shard| shard.hot_bucket = Some(171)), "warning hot-shard players"),
+    (|world| begin_job(world, 10), ""),
+    (|world| begin_job(world, 60), "warning job-stuck"),
+    (|world| (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0, ""),
     (|world| begin_split(world, 10), ""),
     (|world| begin_split(world, 60), "warning split-stuck players"),
     (|world| (begin_split(world, 60), world.node(2).keyspaces[1].split = None).0, ""),
@@ -218,6 +221,15 @@ fn catch_up(world: &mut World, is_outrun: bool) {
 
 fn lose_leader(world: &mut World, ago_s: u64) {
     world.shards(1, 2).for_each(|shard| (shard.leader, shard.leader_for_s) = (None, ago_s));
+}
+
+fn begin_job(world: &mut World, idle_s: u64) {
+    for status in &mut world.statuses {
+        let summary = "convert keyspace players".to_owned();
+        let advanced_s = status.unix_s - idle_s;
+        status.jobs =
+            vec![crate::status::JobStatus { id: 7, summary, note: None, needs_operator: false, advanced_s }];
+    }
 }
 
 fn begin_split(world: &mut World, lasted_s: u64) {

@@ -9,7 +9,9 @@ pub enum Action {
     GetKeyspace,
     AlterKeyspace,
     SplitKeyspace,
+    ConvertKeyspace,
     CopyKeyspace,
+    CompareKeyspaces,
     SwapKeyspace,
     DropKeyspace,
     UndropKeyspace,
@@ -42,7 +44,12 @@ const SCHEMAS: &[(&str, &str)] = &[
          state: 'creating' | 'serving' | 'dropped' | 'purged', until_s: integer | null, declaration: Declaration, \
          shards: [integer], splitting: integer | null, behind: [string], awaited: [string]}",
     ),
-    ("CopyPosition", "{part: 0..65535, cursor: string}"),
+    (
+        "Conversion",
+        "{moves_keys: boolean, declaration: Declaration, limits: [string], misfits: integer, \
+         examples: [{database: integer, key: string, reason: string}], job: Job | null}",
+    ),
+    ("ComparePosition", "{part: 0..65535, cursor: string}"),
 ];
 
 pub const ROUTES: Routes<Action> = Routes {
@@ -82,16 +89,34 @@ pub const ROUTES: Routes<Action> = Routes {
                 .optional_body("{shard?: 0..255 | null}", r#"{"shard": 0}"#),
         ),
         (
-            Action::CopyKeyspace,
-            change("/v1/keyspaces/{keyspace}/copy", "Run one step of a copy into a keyspace")
+            Action::ConvertKeyspace,
+            change("/v1/keyspaces/{keyspace}/convert", "Plan or start a change of settings that moves all keys")
                 .body(
-                    "{from: string, from_id?: 0..4294967295 | null, mode: 'copy' | 'compare' | 'count' | 'prepare', \
-                     position?: CopyPosition | null}",
-                    r#"{"from": "default", "mode": "count"}"#,
+                    "{settings?: {level?: Level, *: any}, leave_keys?: boolean, dry_run?: boolean}",
+                    r#"{"settings": {"level": "linearizable"}, "dry_run": true}"#,
+                )
+                .responses(&[(200, "Conversion"), (202, "Conversion")]),
+        ),
+        (
+            Action::CopyKeyspace,
+            change("/v1/keyspaces/{keyspace}/copy", "Start a job that copies a keyspace into a new one")
+                .body(
+                    "{to: string, settings?: {level?: Level, *: any}, leave_keys?: boolean, keep_rights?: boolean}",
+                    r#"{"to": "prices-test"}"#,
+                )
+                .responses(&[(202, "Job")]),
+        ),
+        (
+            Action::CompareKeyspaces,
+            change("/v1/keyspaces/{keyspace}/compare", "Run one step of the comparison before a swap")
+                .body(
+                    "{from: string, from_id?: 0..4294967295 | null, mode: 'compare' | 'prepare', \
+                     position?: ComparePosition | null}",
+                    r#"{"from": "default", "mode": "compare"}"#,
                 )
                 .responses(&[(
                     200,
-                    "{next: CopyPosition | null, keys: integer, differences: integer, example: string | null}",
+                    "{next: ComparePosition | null, keys: integer, differences: integer, example: string | null}",
                 )])
                 .errors(&[ErrorCode::Conflict, ErrorCode::Interrupted]),
         ),

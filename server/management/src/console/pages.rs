@@ -43,6 +43,8 @@ pages! {
     "data.js" => "data.js": JAVASCRIPT,
     "services.html" => "services.html": HTML,
     "services.js" => "services.js": JAVASCRIPT,
+    "jobs.html" => "jobs.html": HTML,
+    "jobs.js" => "jobs.js": JAVASCRIPT,
     "keys.js" => "keys.js": JAVASCRIPT,
     "keyspaces.js" => "keyspaces.js": JAVASCRIPT,
     "bytes.js" => "bytes.js": JAVASCRIPT,

@@ -2,6 +2,7 @@
 
 use super::keyspaces;
 use super::names::Names;
+use crate::jobs::JobInfo;
 use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
 use quorate_front_end::counters::Method;
 use quorate_front_end::grpc::Code;
@@ -16,7 +17,7 @@ use quorate_membership::{Members, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::Store;
-use quorate_types::{Lock, SharedSort};
+use quorate_types::SharedSort;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -25,6 +26,14 @@ const UNREACHABLE: Duration = Duration::from_secs(4);
 
 fn ms(duration: Duration) -> u64 {
     duration.as_millis() as u64
+}
+
+fn jobs(metadata: &Members) -> Vec<quorate_health::status::JobStatus> {
+    let status = |(id, job)| {
+        let JobInfo { summary, note, needs_operator, advanced_s, .. } = JobInfo::of(metadata, id, job);
+        quorate_health::status::JobStatus { id, summary, note, needs_operator, advanced_s }
+    };
+    metadata.running_jobs().map(status).collect()
 }
 
 pub(super) fn status(server: &Server) -> NodeStatus {
@@ -60,7 +69,8 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         is_exposed: options.monitor.is_exposed.get() == Some(&true),
         members: of_members(server, members, default.members(), &names),
         keyspaces: handle.keyspaces().map(of_keyspace).collect(),
-        dropped_shards: keyspaces::dropped_shards(handle),
+        catalog_version: default.members().catalog.version,
+        jobs: jobs(default.members()),
         disk: disk(handle),
         memory: memory(server),
         connections: ConnectionStatus {
@@ -94,7 +104,7 @@ fn backup(progress: BackupProgress) -> BackupStatus {
 
 fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Names) -> Vec<MemberStatus> {
     let handle = &server.handle;
-    let withheld = server.options.monitor.withheld.hold().clone();
+    let withheld = server.handle.withheld_repairs();
     let health = handle.member_health();
     let clocks_ahead_ms = handle.clocks_ahead_ms();
     let shutdowns = handle.member_shutdowns();

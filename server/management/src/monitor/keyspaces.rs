@@ -39,12 +39,6 @@ pub(super) fn status(handle: &Handle, keyspace: &Keyspace, list: &Members, names
     }
 }
 
-pub(super) fn dropped_shards(handle: &Handle) -> Vec<(u32, u64)> {
-    let dropped: Vec<Keyspace> = handle.hosted_keyspaces().filter(Keyspace::is_retired).collect();
-    let size = |shard: Keyspace| (shard.id().shard(shard.number()).0, data(&shard).len_bytes);
-    dropped.iter().flat_map(Keyspace::shards).map(size).filter(|(_, len_bytes)| *len_bytes > 0).collect()
-}
-
 fn history(handle: &Handle, keyspace: &Keyspace) -> HistoryStatus {
     let view = keyspace.local_view();
     let overdue_ns =

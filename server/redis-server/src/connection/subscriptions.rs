@@ -246,6 +246,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.state.is_subscriber() && !self.state.is_monitor && !self.state.is_caching() {
             self.subscriptions = None;
             self.state.connected().seen().listens_to.clear();
+            self.state.connected().seen().caches_from.clear();
             self.wire.topics_len_bytes = 0;
         }
     }

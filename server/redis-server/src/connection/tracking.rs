@@ -86,7 +86,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Err(syntax_error());
         }
         let selected = self.session.use_channels(self.state.database).await;
-        options.keyspace = selected.map_err(|failure| failure.reply())?;
+        let channels = selected.map_err(|failure| failure.reply())?;
+        options.keyspace = self.store.keyspace_id(self.state.database).unwrap_or(channels);
         if let Some(before) = &self.state.tracking {
             if (before.mode == TrackingMode::Broadcast) != (options.mode == TrackingMode::Broadcast) {
                 return Err(Reply::error(
@@ -107,7 +108,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.store.broker(|broker| {
             broker.tracked_keys().add(mailbox.id(), client, options.keyspace, &options.prefixes);
         });
-        self.state.listen_to(self.state.database, options.keyspace);
+        self.state.cache_from(self.state.database, options.keyspace);
         self.state.tracking = Some(Box::new(options));
         self.state.connected().seen().is_caching = true;
         Ok(Reply::OK)
@@ -174,7 +175,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 None => command.keys().for_each(|key| mailbox.invalidate(Some(key))),
                 Some(_) if is_broadcast => {}
                 Some(keyspace) => {
-                    self.state.listen_to(database, keyspace);
+                    self.state.cache_from(database, keyspace);
                     self.store
                         .broker(|broker| broker.tracked_keys().read(mailbox.id(), keyspace, command.keys()));
                 }

@@ -12,6 +12,7 @@ use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes
 use crate::value::{Combine, Value};
 use crate::write::{Write, Writer, increment};
 use quorate_redis_data::pubsub::{Message, SubscriberInterest};
+use quorate_redis_data::transfer;
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Expiry, Lookups, MemoryMeter,
     Outcome, RequestLimit, UnixMs,
@@ -148,6 +149,16 @@ impl MergedData {
     /// concurrent updates must read rows.
     pub fn set_cache_limit(&mut self, len_bytes: usize) {
         self.registers.set_cache_limit(len_bytes);
+    }
+
+    /// As [`Dataset::export`].
+    pub fn export(&mut self, unix_ms: i64, seed: u64, read: &transfer::Read) -> transfer::TransferResponse {
+        self.registers.dataset_mut().export(UnixMs(unix_ms), seed, read)
+    }
+
+    /// As [`Dataset::keep_export_to`].
+    pub fn keep_export_to(&mut self, to: Option<quorate_types::GroupId>) {
+        self.registers.dataset_mut().keep_export_to(to);
     }
 
     /// The dataset that clients read.

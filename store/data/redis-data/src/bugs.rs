@@ -15,4 +15,10 @@ quorate_types::bugs! {
     // Splits.
     CHILD_WITHOUT_COUNTERS, "child-without-counters", "A new shard counts versions and incarnations from the start.";
     RANGE_NOT_LOADED, "range-not-loaded", "A shard loads the keys of the other half from shared pages.";
+    // Exports.
+    EXPORT_NOTES_DRY_RUN, "export-notes-dry-run", "An export deletes the keys of other shards that a script has tried out.";
+    EXPORT_SKIPS_DELETES, "export-skips-deletes", "A key that is deleted during a conversion stays in the destination.";
+    EXPORT_IGNORES_FLUSH, "export-ignores-flush", "An export continues after its database was flushed.";
+    LOADED_VALUE_MERGED, "loaded-value-merged", "A collection that is sent again is added to the one that the destination has.";
+    FENCE_IGNORES_PREPARED, "fence-ignores-prepared", "A conversion switches although a transaction is still prepared.";
 }

@@ -18,6 +18,7 @@ use crate::rows::{self, KeyFilter, Stored};
 use crate::scope::KeyScope;
 use crate::state::ReplicatedState;
 use crate::taken_expiries::TakenExpiries;
+use crate::transfer::export::Export;
 use crate::undo::Savepoint;
 use crate::usage::Measure;
 use crate::wall_clock::WallClock;
@@ -25,6 +26,7 @@ use crate::write_limits::{MemoryMeter, WriteLimits};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_table::{Batch, Read, TableError};
+use quorate_types::bug;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -49,6 +51,8 @@ pub struct Dataset {
     scope: KeyScope,
     clock: WallClock,
     taken_expiries: TakenExpiries,
+    /// What has changed since a job has read it.
+    export: Option<Box<Export>>,
 }
 
 impl Dataset {
@@ -76,6 +80,7 @@ impl Dataset {
             scope: KeyScope::default(),
             clock: WallClock::default(),
             taken_expiries: TakenExpiries::default(),
+            export: None,
         }
     }
 
@@ -166,7 +171,31 @@ impl Dataset {
     /// # Panics
     /// If the state differs from the one that the effect was created for, or the database does not exist.
     pub fn apply(&mut self, effect: &Effect) -> Applied {
-        self.state.apply(effect)
+        let applied = self.state.apply(effect);
+        if self.export.is_some() && applied.changed {
+            self.note_for_export(effect);
+        }
+        applied
+    }
+
+    #[cold]
+    fn note_for_export(&mut self, effect: &Effect) {
+        // The last database has the transactions, which stay here.
+        if effect.database <= self.script_database() {
+            self.export.take_if(|export| !export.note(effect));
+        }
+    }
+
+    pub(crate) fn running_export(&self) -> Option<&Export> {
+        self.export.as_deref()
+    }
+
+    pub(crate) fn take_export(&mut self) -> Option<Box<Export>> {
+        self.export.take()
+    }
+
+    pub(crate) fn set_export(&mut self, export: Option<Box<Export>>) {
+        self.export = export;
     }
 
     /// Starts to record what effects replace. This needs memory until the caller [forgets](Dataset::forget) it.
@@ -199,6 +228,7 @@ impl Dataset {
     /// # Panics
     /// If some of them are [forgotten](Dataset::forget).
     pub fn retract(&mut self, to: Savepoint) {
+        self.export.take_if(|export| export.has_read_after(to.state));
         self.state.retract(to.state);
         self.published.undo(to.messages);
         self.write_limits.undo(to.entry_len_bytes);
@@ -207,8 +237,12 @@ impl Dataset {
     /// Does `work`, and undoes all its changes.
     pub(crate) fn tentatively<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
         let before = self.savepoint();
+        // The work can write keys of other shards. An export would send them as deleted.
+        let mut export = self.export.take();
+        bug!(EXPORT_NOTES_DRY_RUN, self.export = export.take());
         let done = work(self);
         self.retract(before);
+        self.export = self.export.take().or(export);
         done
     }
 

@@ -77,6 +77,8 @@ mod stored_scripts;
 mod table;
 mod taken_expiries;
 mod tracked;
+pub mod transfer;
+mod transfer_steps;
 mod undo;
 mod undo_log;
 mod usage;
@@ -116,6 +118,7 @@ pub use shard_request::{
 pub use slot::{SLOTS, bucket, has_tag, slot, slots_of};
 pub use spec::{Group, Spec};
 pub use table::{commands, find};
+pub use transfer_steps::as_commands;
 pub use undo::Savepoint;
 pub use usage::Lookups;
 pub use wait::{Served, Waiting};

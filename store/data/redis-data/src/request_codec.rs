@@ -35,6 +35,7 @@ layout! {
         14 = Lock { id, keys, duration_ms },
         15 = Unlock { id },
         16 = Shrink(share),
+        17 = Transfer(request),
     }
     enum BarrierRequest: "request for a backup" {
         1 = Begin { backup },
@@ -64,6 +65,7 @@ layout! {
         12 = Barrier(index),
         13 = RowsGone,
         14 = Done,
+        15 = Transfer(response),
     }
     struct DryRun { replies as replies, changes, messages as messages }
     enum Refusal: "refusal" {

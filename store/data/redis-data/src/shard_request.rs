@@ -7,6 +7,7 @@ use crate::pubsub::Message;
 use crate::refusal::Refusal;
 use crate::request::Watched;
 use crate::spec::Group;
+use crate::transfer::{TransferRequest, TransferResponse};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::{LogIndex, ShardSet, VersionVector};
@@ -66,6 +67,8 @@ pub enum ShardRequest {
     /// Reads a chunk of a replica's data, in a keyspace without a leader: `Rows`, or `RowsGone`. All chunks of a
     /// `backup` are from one state, and `chunk` counts from 0.
     ReadRows { backup: u64, chunk: u64 },
+    /// A step of a job: `Transfer`.
+    Transfer(Box<TransferRequest>),
 }
 
 /// Identifies the locks of one attempt of a router. It is random.
@@ -143,6 +146,7 @@ pub enum ShardResponse {
         response: Box<ShardResponse>,
     },
     Done,
+    Transfer(TransferResponse),
 }
 
 /// What commands would do.
@@ -257,6 +261,7 @@ impl ShardRequest {
             ShardRequest::Coordinate(transaction) => transaction.steps.values().map(Step::len_bytes).sum(),
             ShardRequest::Prepare { step, .. } => step.len_bytes(),
             ShardRequest::Session { request, .. } => request.len_bytes(),
+            ShardRequest::Transfer(request) => request.len_bytes(),
             ShardRequest::Unlock { .. }
             | ShardRequest::Finish { .. }
             | ShardRequest::Query { .. }
@@ -271,6 +276,32 @@ impl ShardRequest {
     pub fn waiting(&self) -> Option<&Command> {
         let ShardRequest::Commands(commands) = self else { return None };
         commands.first().filter(|command| commands.len() == 1 && command.may_wait())
+    }
+
+    /// The commands that it executes for a client. `None` if it only ends earlier work, or belongs to the cluster.
+    #[must_use]
+    pub fn client_commands(&self) -> Option<Box<dyn Iterator<Item = &Command> + '_>> {
+        Some(match self {
+            ShardRequest::Commands(commands)
+            | ShardRequest::Transaction { commands, .. }
+            | ShardRequest::DryRun { commands, .. } => Box::new(commands.iter()),
+            ShardRequest::Prepare { step, .. } => Box::new(step.commands.iter()),
+            ShardRequest::Coordinate(transaction) => {
+                Box::new(transaction.steps.values().flat_map(|step| &step.commands))
+            }
+            ShardRequest::Requeue { .. }
+            | ShardRequest::Watch(_)
+            | ShardRequest::Lock { .. }
+            | ShardRequest::ReadValues { .. } => Box::new(std::iter::empty()),
+            ShardRequest::Session { request, .. } => return request.client_commands(),
+            ShardRequest::Unlock { .. }
+            | ShardRequest::Finish { .. }
+            | ShardRequest::Query { .. }
+            | ShardRequest::Barrier(_)
+            | ShardRequest::Shrink(_)
+            | ShardRequest::ReadRows { .. }
+            | ShardRequest::Transfer(_) => return None,
+        })
     }
 
     /// Whether it runs or loads scripts, which can take long.
@@ -299,6 +330,7 @@ impl ShardRequest {
             }
             ShardRequest::Requeue { .. } | ShardRequest::Prepare { .. } => false,
             ShardRequest::Session { request, .. } => request.can_repeat(),
+            ShardRequest::Transfer(request) => request.is_read(),
             ShardRequest::Watch(_)
             | ShardRequest::Lock { .. }
             | ShardRequest::Unlock { .. }
@@ -322,6 +354,7 @@ impl ShardRequest {
             }
             ShardRequest::Watch(_) | ShardRequest::ReadRows { .. } => true,
             ShardRequest::Session { request, .. } => request.is_read(),
+            ShardRequest::Transfer(request) => request.is_read(),
             _ => false,
         }
     }
@@ -343,6 +376,7 @@ impl ShardResponse {
             ShardResponse::DryRun(result) => result.len_bytes(),
             ShardResponse::Committed(shards) => shards.iter().map(|replies| sum(replies)).sum(),
             ShardResponse::Rows { rows, .. } => rows.len(),
+            ShardResponse::Transfer(response) => response.len_bytes(),
             ShardResponse::Session { response, .. } => response.len_bytes(),
             ShardResponse::Vote(Vote::Locked)
             | ShardResponse::Decision { .. }

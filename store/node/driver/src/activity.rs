@@ -150,6 +150,7 @@ fn cause_of(failure: RequestFailure, took: Duration) -> Option<RefusalCause> {
         RequestFailure::Overloaded => Some(RefusalCause::Overloaded),
         RequestFailure::DiskFailed | RequestFailure::Corrupt => Some(RefusalCause::NodeFailed),
         RequestFailure::Stopped | RequestFailure::NoKeyspace | RequestFailure::ReadOnly => None,
+        RequestFailure::Fenced => Some(RefusalCause::Timeout),
     }
 }
 

@@ -146,7 +146,10 @@ impl Session<'_> {
         };
         let default = term(&self.node.default_keyspace());
         let mut led = Vec::new();
-        for keyspace in self.node.hosted_keyspaces() {
+        // A keyspace that a job still fills gets its first snapshot when it begins to serve.
+        let is_complete =
+            |keyspace: &Keyspace| keyspace.declaration().gate.stage != quorate_membership::Stage::Loading;
+        for keyspace in self.node.hosted_keyspaces().filter(is_complete) {
             if keyspace.has_leader() {
                 led.extend(
                     keyspace.opened_shards().filter_map(|shard| term(&shard).map(|term| (shard, term))),

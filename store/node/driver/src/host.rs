@@ -18,6 +18,7 @@ use crate::runner::Runner;
 use crate::shard_handle::ShardHandle;
 use crate::shared::{GroupShared, NodeFailure};
 use arc_swap::ArcSwap;
+use quorate_membership::Stage;
 use quorate_node::declaration::Keyspace;
 use quorate_node::{CrashRecovery, Machine, MachineInput, Shard};
 use quorate_recovery::{CatalogFollower, CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
@@ -88,7 +89,7 @@ impl Host {
         self.open(groups, replicas, &mut registry);
         for keyspace in altered {
             tracing::info!(declaration = keyspace.line(), "the declaration of a keyspace has changed");
-            declare(&registry.keyspaces[&keyspace.id], keyspace, &done);
+            declare(&registry.keyspaces[&keyspace.id], keyspace, self.node.clock.now(), &done);
         }
         let purged: Vec<Arc<Hosted>> =
             purged.iter().filter_map(|keyspace| registry.keyspaces.remove(&keyspace.id)).collect();
@@ -130,12 +131,13 @@ impl Host {
     }
 
     fn place(&mut self, keyspace: &Keyspace, registry: &mut Registry) -> Setup {
-        let HandleInner { config, shared, .. } = &*self.node;
+        let HandleInner { config, clock, shared, .. } = &*self.node;
         let hosted = registry.keyspaces.entry(keyspace.id).or_insert_with(|| {
             let timeout = config.timing.request_timeout();
             let meter = config.memory_meter.clone();
             let routing = Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter);
             routing.declare(keyspace.shard_map(), keyspace.shard_set());
+            routing.set_in_job(clock.now(), keyspace.gate.stage != Stage::Open);
             Arc::new(Hosted::new(
                 keyspace,
                 false,
@@ -163,7 +165,7 @@ impl Host {
 
     fn pubsub(&self, setup: &Setup) -> Arc<KeyspacePubSub> {
         Arc::new(KeyspacePubSub {
-            keyspace: setup.declaration.load().id,
+            keyspace: setup.declaration.load().lineage(),
             node: self.node.shared.pubsub.clone(),
         })
     }
@@ -223,7 +225,8 @@ impl Host {
 }
 
 /// Passes a new declaration to the shards. Requests that arrive later are behind it in all queues.
-fn declare(hosted: &Hosted, keyspace: Keyspace, done: &Done) {
+fn declare(hosted: &Hosted, keyspace: Keyspace, now: Time, done: &Done) {
+    hosted.routing.set_in_job(now, keyspace.gate.stage != Stage::Open);
     let keyspace = Arc::new(keyspace);
     let mut executors: Vec<&Inbox> = Vec::new();
     for shard in hosted.shards.iter() {
@@ -235,7 +238,6 @@ fn declare(hosted: &Hosted, keyspace: Keyspace, done: &Done) {
         }
     }
     hosted.routing.declare(keyspace.shard_map(), keyspace.shard_set());
-    hosted.set_read_only(keyspace.read_only || keyspace.name != hosted.name);
     hosted.shards[0].group.declaration.store(keyspace);
     hosted.shards[0].group.activity.usage.on_declared();
 }

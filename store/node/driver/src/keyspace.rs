@@ -1,6 +1,6 @@
 //! The interface to the data of a keyspace, for front ends and embedding programs. It works from any thread.
 
-use crate::handle::HandleInner;
+use crate::handle::{Handle, HandleInner};
 use crate::inbox::Event;
 use crate::registry::Hosted;
 use crate::shard_handle::ShardHandle;
@@ -24,12 +24,14 @@ const GRACE: Duration = Duration::from_millis(500);
 /// A keyspace on a running node. Functions that concern a single shard, such as the status, use the first one or the
 /// one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
 ///
-/// It follows changes of its declaration. After a drop or a swap, it is [retired](Keyspace::is_retired).
+/// It follows changes of its declaration. After a drop, a swap or a conversion, it is [retired](Keyspace::is_retired).
 #[derive(Clone)]
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
     pub(crate) hosted: Arc<Hosted>,
     pub(crate) number: usize,
+    /// Whether requests reach it although it serves no clients.
+    pub(crate) is_for_job: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -57,7 +59,7 @@ pub enum Freshness {
 
 impl Keyspace {
     pub(crate) fn new(node: &Arc<HandleInner>, hosted: &Arc<Hosted>) -> Keyspace {
-        Keyspace { node: node.clone(), hosted: hosted.clone(), number: 0 }
+        Keyspace { node: node.clone(), hosted: hosted.clone(), number: 0, is_for_job: false }
     }
 
     /// The id in the catalog. No other keyspace ever has it.
@@ -75,6 +77,24 @@ impl Keyspace {
     /// Returns when it [is retired](Keyspace::is_retired).
     pub async fn retired(&self) {
         let _ = self.node.generations.subscribe().wait_for(|_| self.is_retired()).await;
+    }
+
+    /// The keyspace that serves its clients now, if a conversion has replaced it.
+    #[must_use]
+    pub fn successor(&self) -> Option<Keyspace> {
+        let named = Handle { inner: self.node.clone() }.keyspace(self.name())?;
+        (named.id() != self.id() && named.lineage() == self.lineage()).then_some(named)
+    }
+
+    /// Identifies it for subscribers. Unlike the id, it stays the same in a conversion.
+    #[must_use]
+    pub fn lineage(&self) -> GroupId {
+        self.shard().group.declaration.load().lineage()
+    }
+
+    /// Whether its shards refuse all requests because of a job. All writes before that are in the result of the job.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.shard().group.declaration.load().gate.stage.is_closed()
     }
 
     /// The maximum size of the data, in a keyspace with etcd keys.
@@ -210,10 +230,20 @@ impl Keyspace {
     pub(crate) fn check_serving_in(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
         if shard.group.diverged().is_some() {
             Err(RequestFailure::Corrupt)
-        } else if self.is_retired() {
-            Err(RequestFailure::NoKeyspace)
+        } else if self.is_retired() && !self.is_for_job {
+            Err(if self.is_fenced() { RequestFailure::Fenced } else { RequestFailure::NoKeyspace })
         } else if self.node.shared.is_leaving() {
             Err(RequestFailure::NoLeader)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_writable(&self) -> Result<(), RequestFailure> {
+        if self.is_retired() {
+            Err(RequestFailure::NoKeyspace)
+        } else if self.shard().group.declaration.load().read_only {
+            Err(RequestFailure::ReadOnly)
         } else {
             Ok(())
         }
@@ -253,7 +283,7 @@ impl Keyspace {
                 | Command::LeaseGrant { .. }
                 | Command::LeaseRevoke { .. }
         );
-        let check_writable = || if changes_data { self.hosted.check_writable() } else { Ok(()) };
+        let check_writable = || if changes_data && !self.is_for_job { self.check_writable() } else { Ok(()) };
         check_writable()?;
         let deadline = self.deadline(options);
         let (waiting, completion) = self.node.shared.waiters.register();

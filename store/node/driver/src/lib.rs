@@ -11,7 +11,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! `quorate-node` makes all decisions of a node. This crate connects them with the machine. Each node has:
+//! `quorate-node` and `quorate-control` make all decisions. This crate connects them with the machine. Each node has:
 //! - executors: one loop per core (at most one per shard), with some of the Raft groups and the sockets to their
 //!   peers;
 //! - an apply thread for each group that is busy, with its state machine: etcd keys or Redis data;
@@ -40,6 +40,7 @@ mod by_shard;
 mod catalog;
 mod clock;
 mod config;
+mod control;
 mod crash_file;
 mod crash_loop;
 mod defragment;
@@ -54,9 +55,9 @@ mod history;
 mod host;
 mod inbox;
 mod job_queue;
+mod jobs;
 mod keepalive;
 mod keyspace;
-mod leaderboard_search;
 mod links;
 mod load_meter;
 mod log_thread;
@@ -88,7 +89,6 @@ mod runner;
 mod sampling;
 mod script_memory;
 mod shard_handle;
-mod shard_policy;
 mod shard_status;
 mod shared;
 mod shared_executor;
@@ -112,6 +112,7 @@ pub use config::{CrashLoopOptions, NodeConfig, StorageOptions, Timing, node_id};
 pub use embedded::{Error, LeaseKeeper, Quorate, Watched, Watcher};
 pub use handle::{Handle, LogCounters};
 pub use history::{Availability, KeyspaceSample, Sample};
+pub use jobs::Misfits;
 pub use keyspace::{Freshness, Keyspace, RequestOptions};
 pub use member_health::MemberHealth;
 pub use meters::{Meters, PeerTraffic, SlowRequest, Traffic};

@@ -3,7 +3,6 @@
 use crate::handle::Handle;
 use crate::inbox::Event;
 use crate::monitoring::{Message, STATUS_LIFETIME, StatusSource};
-use quorate_membership::failure_detector::MemberState;
 use quorate_node::PeerMessage;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{Bytes, CollectMap, Lock, NodeId, Time};
@@ -47,7 +46,7 @@ impl Handle {
             return;
         }
         self.send_to(&self.member_health().into_keys().collect(), Message::ShuttingDown);
-        let awaited = &self.responding_members() & &self.connected_members();
+        let awaited = self.responding_members();
         monitoring.wait(SHUTDOWN_TIMEOUT, |state| state.informed.is_superset(&awaited)).await;
     }
 
@@ -60,8 +59,8 @@ impl Handle {
     }
 
     pub(crate) fn responding_members(&self) -> BTreeSet<NodeId> {
-        let all = self.member_health().into_iter();
-        all.filter(|(_, health)| health.state == MemberState::Alive).map(|(id, _)| id).collect()
+        let liveness = self.liveness();
+        self.member_health().into_keys().filter(|id| liveness.responds(*id)).collect()
     }
 
     pub(crate) fn send_to(&self, members: &BTreeSet<NodeId>, message: Message) {

@@ -46,6 +46,7 @@ impl MembersChanged {
         if list.concerns_shards(&before) {
             informed.inboxes.iter().for_each(|inbox| inform(inbox, list));
         }
+        self.shared.metadata.send_replace(Some(list.clone()));
         // If the channel is full, the thread has not looked at the list yet.
         let _ = self.catalog.try_send(());
     }

@@ -1,4 +1,4 @@
-//! What a node reports for a [forced recovery](quorate_node::forced_recovery).
+//! What a node reports for a repair, a job or a [forced recovery](quorate_node::forced_recovery).
 
 use crate::audit::audit_name;
 use quorate_node::RedisMachine;
@@ -12,6 +12,7 @@ const KEYS_MAX: usize = 4;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecoveryReport {
+    pub capacity: quorate_membership::Capacity,
     pub groups: BTreeMap<GroupId, GroupReport>,
     /// The number of keys in each shard.
     pub keys: BTreeMap<GroupId, u64>,
@@ -28,7 +29,7 @@ pub struct PreparedTransaction {
 }
 
 layout! {
-    struct RecoveryReport { groups, keys, prepared }
+    struct RecoveryReport { capacity, groups, keys, prepared }
     struct PreparedTransaction { coordinator, keys }
 }
 

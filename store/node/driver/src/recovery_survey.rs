@@ -1,10 +1,12 @@
-//! Carries the reports and orders of a [forced recovery](quorate_node::forced_recovery) between the members.
+//! Carries the reports that controllers ask for, and the orders of a [forced recovery](quorate_node::forced_recovery).
 
 use crate::apply_thread::ApplyJob;
 use crate::handle::Handle;
 use crate::inbox::Event;
 use crate::monitoring::Message;
 use crate::recovery_report::RecoveryReport;
+use quorate_control::room_bytes;
+use quorate_membership::Capacity;
 use quorate_node::forced_recovery::Order;
 use quorate_node::{Input, MachineInput};
 use quorate_types::{Lock, NodeId};
@@ -28,7 +30,7 @@ impl Handle {
         let others = self.member_health().into_keys().collect();
         self.send_to(&others, Message::RecoverySurvey { survey, lists_prepared });
         let own = self.recovery_report(lists_prepared).await;
-        let awaited = &self.responding_members() & &self.connected_members();
+        let awaited = self.responding_members();
         let has_all = |(_, all): &(u64, BTreeMap<_, _>)| awaited.iter().all(|id| all.contains_key(id));
         monitoring.wait(SURVEY_TIMEOUT, |state| state.survey.as_ref().is_some_and(has_all)).await;
         let (_, mut reports) = monitoring.state.hold().survey.take().unwrap_or_default();
@@ -56,9 +58,25 @@ impl Handle {
         }
     }
 
+    /// What this node stores, dropped keyspaces included, and how much more it can take.
+    fn capacity(&self) -> Capacity {
+        let mut shard_bytes = BTreeMap::new();
+        let mut evictable_bytes = 0;
+        for (id, shard) in &self.inner.registry.load().shards {
+            let status = shard.group.redis().status;
+            let len_bytes = status.memory_bytes + shard.group.view().live_len_bytes();
+            shard_bytes.extend((len_bytes > 0).then_some((*id, len_bytes)));
+            evictable_bytes += if status.cache.is_some_and(|cache| cache.can_evict) { len_bytes } else { 0 };
+        }
+        let memory = self.inner.config.memory_meter.as_ref().and_then(|meter| meter.measure());
+        let spare_disk_bytes =
+            self.free_space().map(|free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
+        Capacity { free_bytes: room_bytes(memory, evictable_bytes, spare_disk_bytes), shard_bytes }
+    }
+
     async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {
         let registry = self.inner.registry.load_full();
-        let mut report = RecoveryReport::default();
+        let mut report = RecoveryReport { capacity: self.capacity(), ..RecoveryReport::default() };
         let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
             let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };

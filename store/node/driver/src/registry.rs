@@ -5,7 +5,7 @@ use crate::inbox::Inbox;
 use crate::shard_handle::ShardHandle;
 use quorate_node::declaration::{self, Declarations};
 use quorate_router::Routing;
-use quorate_types::{GroupId, RequestFailure};
+use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +28,6 @@ pub(crate) struct Hosted {
     pub inboxes: ByShard<Inbox>,
     /// Whether the name does not belong to this keyspace, or no longer does. This never ends.
     is_retired: AtomicBool,
-    is_read_only: AtomicBool,
 }
 
 impl Hosted {
@@ -40,8 +39,7 @@ impl Hosted {
         routing: Arc<Routing>,
     ) -> Hosted {
         let is_retired = AtomicBool::new(!is_serving);
-        let is_read_only = AtomicBool::new(keyspace.read_only);
-        Hosted { name: keyspace.name.clone(), shards, inboxes, routing, is_retired, is_read_only }
+        Hosted { name: keyspace.name.clone(), shards, inboxes, routing, is_retired }
     }
 
     pub fn is_retired(&self) -> bool {
@@ -52,22 +50,6 @@ impl Hosted {
     pub fn retire(&self) {
         if !self.is_retired.swap(true, Ordering::SeqCst) {
             self.shards.iter().for_each(|shard| shard.group.close_streams());
-        }
-    }
-
-    pub fn set_read_only(&self, is_read_only: bool) {
-        self.is_read_only.store(is_read_only, Ordering::SeqCst);
-    }
-
-    /// Checks that clients may write. A write is checked again before it is acknowledged. So once a node has confirmed
-    /// that a keyspace is read-only, all writes that it ever acknowledges are in the keyspace.
-    pub fn check_writable(&self) -> Result<(), RequestFailure> {
-        if self.is_retired() {
-            Err(RequestFailure::NoKeyspace)
-        } else if self.is_read_only.load(Ordering::SeqCst) {
-            Err(RequestFailure::ReadOnly)
-        } else {
-            Ok(())
         }
     }
 }

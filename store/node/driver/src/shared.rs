@@ -15,7 +15,7 @@ use crate::waiters::Waiters;
 use arc_swap::ArcSwap;
 use quorate_kv::watch::{StreamId, WatchMessage};
 use quorate_kv::{Kv, View};
-use quorate_membership::TooOld;
+use quorate_membership::{Members, TooOld, Withheld};
 use quorate_node::declaration::{Data, Keyspace};
 use quorate_node::{
     Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState, WallClocks,
@@ -25,7 +25,7 @@ use quorate_storage::REPLACE_MEMBER;
 use quorate_table::{MemoryTables, Persist, Tables};
 use quorate_trace::Tracer;
 use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, StateHash, Time};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::{mpsc, watch};
@@ -352,6 +352,10 @@ pub struct NodeShared {
     pub history: History,
     pub monitoring: Monitoring,
     pub links: Links,
+    /// The last metadata that the default keyspace has announced.
+    pub metadata: watch::Sender<Option<Arc<Members>>>,
+    /// As [`Controller::withheld`](quorate_control::Controller::withheld).
+    pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
     /// `None` without a continuous backup.
     pub backup: Mutex<Option<BackupProgress>>,
     /// Access it with [`NodeShared::wall_clocks`].
@@ -393,6 +397,8 @@ impl NodeShared {
             history: History::default(),
             monitoring: Monitoring::default(),
             backup: Mutex::default(),
+            metadata: watch::Sender::default(),
+            withheld: Mutex::default(),
             links: Links::new(clock.now(), seeds.next_u64()),
             wall_clocks: Mutex::new(WallClocks::new(me, clock.now())),
         }

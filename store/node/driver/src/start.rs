@@ -1,7 +1,6 @@
 //! Starts the threads of a node, and stops them.
 
 use crate::archiving;
-use crate::catalog::keep_up;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::crash_file::CrashFile;
@@ -178,11 +177,12 @@ fn follow_catalog(host: &Mutex<Option<(Host, CatalogFollower)>>, changes: &mpsc:
     }
 }
 
-/// Adds the tasks that announce this member, maintain the catalog, and split and move shards.
+/// Adds the tasks that announce this member, and run its controller.
 fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle) {
     executors.add_task(Box::pin(publish(handle.default_keyspace())));
-    executors.add_task(Box::pin(keep_up(handle.clone())));
-    executors.add_task(Box::pin(crate::shard_policy::split_and_move(handle.clone())));
+    // The numbers of requests begin at a random one.
+    let seed = handle.inner.shared.waiters.first();
+    executors.add_task(Box::pin(crate::control::run(handle.clone(), seed)));
 }
 
 impl Running {

@@ -60,4 +60,6 @@ quorate_types::coverage_points! {
     // Without a leader.
     FORWARDED_TO_REPLICA, "node: requests went to another replica because this node does not keep the data";
     SHARD_LEFT, "node: a replica deleted its data because other nodes keep it now";
+    REFUSED_BY_FENCE, "fence: a leader refused a request";
+    FENCE_AHEAD_OF_CATALOG, "fence: a replica had a fence before the catalog that it names";
 }

@@ -403,8 +403,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
         let _ = writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
     }
     if plan.keyspace.is_sharded() && level.has_leader() {
-        let place = if plan.keyspace.may_split() { "hash slot" } else { "shard" };
-        let _ = writeln!(out, "All keys of a blocking command such as BLPOP must be in one {place}.");
+        let _ = writeln!(out, "All keys of a blocking command such as BLPOP must be in one hash slot.");
     }
     out.push('\n');
     write_rows(out, &plan.rows);

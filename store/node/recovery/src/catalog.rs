@@ -5,17 +5,17 @@
 //! 2. The caller runs these, passes changed declarations to their shards, stops the shards of purged keyspaces, and
 //!    lets the log forget them. Clients get the new declarations from here on.
 //! 3. The caller waits until the log has synced all earlier writes. Some may have been acknowledged from memory.
-//! 4. [`CatalogFollower::finish`] deletes tables. Then the caller proposes [`CatalogFollower::confirmation`].
+//! 4. [`CatalogFollower::finish`] deletes tables. Then the controller confirms the version.
 
 use crate::error::OpenError;
 use crate::log::Log;
 use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::opener::{Opener, Shards};
-use quorate_membership::{MemberCommand, Members};
+use quorate_membership::Members;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Durability, Keyspace};
 use quorate_storage::{DataDirError, Disk, DiskError, Gaps};
 use quorate_table::Persist;
-use quorate_types::{CollectMap, GroupId, NodeId, Time, bug};
+use quorate_types::{CollectMap, GroupId, Time, bug};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -172,14 +172,6 @@ impl CatalogFollower {
     #[must_use]
     pub fn in_force(&self) -> u64 {
         self.in_force
-    }
-
-    /// The command that node `me` must propose, until `list` shows that the version `in_force` is in force there.
-    #[must_use]
-    pub fn confirmation(list: &Members, me: NodeId, in_force: u64) -> Option<MemberCommand> {
-        list.unconfirmed(in_force)
-            .any(|id| id == me)
-            .then_some(MemberCommand::Confirm { id: me, version: in_force })
     }
 
     /// Records that the node shut down cleanly: everything that it has acknowledged is on disk.

@@ -124,7 +124,8 @@ impl Opener {
         let replayed = entries.iter().filter(|entry| entry.index > stored).count();
         let guard = self.plan.crash_recovery.guard(id, replayed as u64);
         let recovered = RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, guard };
-        let replica = Replica::open(options, recovered, now(), seed).map_err(failed)?;
+        let mut replica = Replica::open(options, recovered, now(), seed).map_err(failed)?;
+        replica.follow_gate(keyspace);
         Ok(OpenedReplica { keyspace: keyspace.clone(), replica })
     }
 

@@ -2,6 +2,7 @@
 
 quorate_types::bugs! {
     // The router.
+    PIPELINE_REPEATED_WHOLE, "pipeline-repeated-whole", "After a fence has refused a part of a pipeline, all of it is sent again.";
     PIPELINE_REORDERED, "pipeline-reordered", "A command with keys in several shards overtakes the previous command of its pipeline.";
     EXECUTED_COMMANDS_REPEATED, "executed-commands-repeated", "After a shard has stopped at a script, the commands before it are sent again.";
     VALUES_IN_SHARD_ORDER, "values-in-shard-order", "`MGET` returns its values in the order of their shards.";

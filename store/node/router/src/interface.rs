@@ -24,6 +24,8 @@ pub struct Routing {
     pub(crate) histograms: RankHistograms,
     /// When all shards last got a stale read, in ns. 0: never.
     refreshed_at: AtomicU64,
+    /// Until when a shard may refuse requests because of a job, in ns.
+    fenced_until: AtomicU64,
 }
 
 impl Routing {
@@ -43,6 +45,7 @@ impl Routing {
             meter,
             histograms: RankHistograms::default(),
             refreshed_at: AtomicU64::new(0),
+            fenced_until: AtomicU64::new(0),
         }
     }
 
@@ -55,6 +58,21 @@ impl Routing {
     /// The catalog has changed. `shards` are known to exist, and this node can send requests to the `opened` ones.
     pub fn declare(&self, shards: ShardMap, opened: ShardSet) {
         self.shards.declare(shards, opened);
+    }
+
+    /// The catalog says whether a job uses the keyspace. Leaders can learn of its end later than this node.
+    pub fn set_in_job(&self, now: Time, is_in_job: bool) {
+        let until = if is_in_job { u64::MAX } else { (now + 2 * self.timeout).0 };
+        if is_in_job || self.fenced_until.load(Ordering::Relaxed) == u64::MAX {
+            self.fenced_until.store(until, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a request needs a [`Retry`](crate::Retry), which costs a copy of it. Without one, a fence makes it fail.
+    #[must_use]
+    pub fn needs_retry(&self, now: Time, request: &Request) -> bool {
+        // A blocking command can wait until a job begins.
+        now.0 < self.fenced_until.load(Ordering::Relaxed) || request.waiting().is_some()
     }
 
     /// The shards that this node knows to exist.

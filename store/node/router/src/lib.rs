@@ -47,6 +47,7 @@ mod pipeline;
 mod plan;
 mod rank_histogram;
 mod reply_budget;
+mod retry;
 mod router;
 mod script_search;
 mod shard_map;
@@ -62,6 +63,7 @@ pub use interface::{
     ShardCall, Warning,
 };
 pub use reply_budget::ReplyBudget;
+pub use retry::Retry;
 pub use router::Router;
 pub use shard_map::{ShardMap, UNSHARDED};
 pub use shard_positions::ShardPositions;

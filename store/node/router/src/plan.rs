@@ -41,9 +41,9 @@ pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize
 /// The shard of a blocking command.
 ///
 /// # Errors
-/// The reply, if its keys are in several shards, or a split could separate them.
+/// The reply, if its keys are in several hash slots, which a split could separate.
 pub(crate) fn blocking(shards: ShardMap, command: &Command) -> Result<usize, Reply> {
-    fan_out::refusal(ShardMap { have_leaders: !shards.may_split, ..shards }, command)
+    fan_out::refusal(ShardMap { have_leaders: false, ..shards }, command)
         .map_or_else(|| Ok(first_shard(shards, &[], std::slice::from_ref(command))), Err)
 }
 

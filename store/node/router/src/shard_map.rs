@@ -13,11 +13,9 @@ pub const UNSHARDED: u16 = BUCKETS + 1;
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ShardMap {
     pub numbers: ShardSet,
-    /// Whether keys that are in one shard now can be in several later.
-    pub may_split: bool,
     /// Whether the keyspace declares shards. Then their limits apply, even if there is only one.
     pub is_sharded: bool,
-    /// Whether each shard is a Raft group.
+    /// Whether each shard is a Raft group. Such shards can split.
     pub have_leaders: bool,
 }
 
@@ -73,7 +71,7 @@ impl GrowingSet {
 /// The newest map of a node.
 pub(crate) struct KnownShards {
     first: ShardMap,
-    may_split: AtomicBool,
+    is_sharded: AtomicBool,
     serving: GrowingSet,
     /// The node can send requests to these. One of them may not have been split off yet.
     opened: GrowingSet,
@@ -83,7 +81,7 @@ impl KnownShards {
     pub fn new(first: ShardMap) -> KnownShards {
         let known = KnownShards {
             first,
-            may_split: AtomicBool::default(),
+            is_sharded: AtomicBool::default(),
             serving: GrowingSet::default(),
             opened: GrowingSet::default(),
         };
@@ -92,15 +90,14 @@ impl KnownShards {
     }
 
     pub fn declare(&self, map: ShardMap, opened: ShardSet) {
-        self.may_split.fetch_or(map.may_split, Ordering::AcqRel);
+        self.is_sharded.fetch_or(map.is_sharded, Ordering::AcqRel);
         self.opened.add(opened);
         self.serving.add(map.numbers);
     }
 
     pub fn get(&self) -> ShardMap {
         let numbers = self.serving.get();
-        let may_split = self.may_split.load(Ordering::Acquire);
-        ShardMap { numbers, may_split, is_sharded: self.first.is_sharded || may_split, ..self.first }
+        ShardMap { numbers, is_sharded: self.is_sharded.load(Ordering::Acquire), ..self.first }
     }
 
     /// A shard has said where its range ends, so another one begins there.
@@ -117,8 +114,7 @@ mod tests {
     /// The buckets of `foo` and `a{b` are 190 and 208.
     #[test]
     fn a_node_uses_a_new_shard_once_it_exists_and_is_open() {
-        let first =
-            ShardMap { numbers: ShardSet::even(2), may_split: true, is_sharded: true, have_leaders: true };
+        let first = ShardMap { numbers: ShardSet::even(2), is_sharded: true, have_leaders: true };
         let known = KnownShards::new(first);
         let shards = || ["", "foo", "x{foo}", "a{b"].map(|key| known.get().of(key.as_bytes()));
         known.learn(192);

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The keys `b`, `bar`, `foo` and `a` are in the [quarters](quarter) 0, 1, 2 and 3.
 pub(crate) const SHARDED: ShardMap =
-    ShardMap { numbers: ShardSet([1; 4]), may_split: false, is_sharded: true, have_leaders: true };
+    ShardMap { numbers: ShardSet([1; 4]), is_sharded: true, have_leaders: true };
 const LEADERLESS: ShardMap = ShardMap { have_leaders: false, ..SHARDED };
 const UNSHARDED: ShardMap = ShardMap { numbers: ShardSet::ONE, is_sharded: false, ..SHARDED };
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -578,7 +578,7 @@ fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
 }
 
 /// The quarters 0 and 2 are shards.
-const HALVES: ShardMap = ShardMap { numbers: ShardSet([1, 0, 1, 0]), may_split: true, ..SHARDED };
+const HALVES: ShardMap = ShardMap { numbers: ShardSet([1, 0, 1, 0]), ..SHARDED };
 
 /// Quarter 3 was split off.
 fn moved(lines: &str) -> Outcome {

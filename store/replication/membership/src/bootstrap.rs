@@ -32,7 +32,11 @@ impl Bootstrapper {
     #[must_use]
     pub fn new(members: Vec<Member>, bootstrap_id: u64, keyspaces: CatalogChange) -> Self {
         let is_initial = !members.is_empty();
-        let command = is_initial.then_some(MemberCommand::Bootstrap { members, bootstrap_id, keyspaces });
+        let command = is_initial.then_some(MemberCommand::Bootstrap {
+            members,
+            bootstrap_id,
+            keyspaces: Box::new(keyspaces),
+        });
         Bootstrapper { command, ..Bootstrapper::default() }
     }
 

@@ -8,6 +8,8 @@
 //!
 //! **Invariant:** an id is never used twice. A purged keyspace stays listed until all members have stopped serving it.
 
+use crate::gate::Gate;
+use crate::job::{Job, JobId, MemberStep};
 use quorate_types::{GroupId, NodeId, ShardSet, bug};
 use std::collections::BTreeMap;
 
@@ -43,15 +45,14 @@ pub struct CatalogEntry {
     pub replication_factor: Option<u8>,
     /// The last change of this keyspace that is complete only when all members have confirmed it; 0 if there is none.
     pub awaited_version: u64,
+    pub gate: Gate,
 }
 
 /// Whether clients can use a keyspace. Times are Unix times in seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyspaceState {
-    /// Its name and database number are reserved, but it serves nobody yet. After this time, it is given up.
-    Creating {
-        until_s: u64,
-    },
+    /// A job prepares it. Its name and database number are reserved, but it serves nobody yet.
+    Creating,
     Serving,
     /// It serves nobody. Its data stays replicated until this time.
     Dropped {
@@ -61,7 +62,7 @@ pub enum KeyspaceState {
     Purged,
 }
 
-/// New states of some keyspaces.
+/// New states of some keyspaces, and of the job that changes them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CatalogChange {
     /// The change is refused unless the catalog has this version.
@@ -69,6 +70,8 @@ pub struct CatalogChange {
     pub keyspaces: BTreeMap<GroupId, CatalogEntry>,
     /// The voter that campaigns at once in new groups ([`crate::InitialVoters::first_candidate`]).
     pub first_candidate: NodeId,
+    pub job: Option<(JobId, Job)>,
+    pub members: Option<MemberStep>,
 }
 
 impl Catalog {

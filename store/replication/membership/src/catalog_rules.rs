@@ -74,16 +74,17 @@ impl Members {
             let entry = &self.catalog.keyspaces[&id];
             let groups: Vec<GroupId> = entry.groups(id).collect();
             let factor = entry.replication_factor;
-            if entry.state == KeyspaceState::Purged {
+            let is_purged = entry.state == KeyspaceState::Purged;
+            let has_leader = entry.has_leader;
+            if let Some((parent, child)) = entry.pending_split(id) {
+                self.start_child(parent, child);
+            }
+            if is_purged {
                 self.groups.retain(|group, _| !groups.contains(group));
                 self.replicas.retain(|group, _| !groups.contains(group));
-            } else if !entry.has_leader {
+            } else if !has_leader {
                 self.start_replicas(&groups, &voters, factor);
             } else if let Some(factor) = factor {
-                entry
-                    .pending_split(id)
-                    .into_iter()
-                    .for_each(|(parent, child)| self.start_child(parent, child));
                 self.start_placed_groups(&groups, &voters, factor);
             } else {
                 let initial = InitialVoters { first_candidate, voters: voters.clone(), placement: None };
@@ -135,6 +136,7 @@ pub(crate) mod tests {
             has_leader,
             replication_factor,
             awaited_version: 0,
+            gate: crate::Gate::default(),
         };
         put(list, GroupId(id), entry)
     }
@@ -142,7 +144,13 @@ pub(crate) mod tests {
     fn put(list: &Members, id: GroupId, entry: CatalogEntry) -> MemberCommand {
         let version = list.catalog.version;
         let first_candidate = NodeId(1);
-        MemberCommand::Keyspaces(CatalogChange { version, keyspaces: [(id, entry)].into(), first_candidate })
+        MemberCommand::from(CatalogChange {
+            version,
+            keyspaces: [(id, entry)].into(),
+            first_candidate,
+            job: None,
+            members: None,
+        })
     }
 
     fn of_two() -> Members {

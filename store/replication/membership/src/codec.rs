@@ -30,14 +30,15 @@ layout! {
         70 = Mark { id, is_dead },
         60 = SplitCompleted { child },
         71 = Abandon { id },
+        72 = JobProgress { id, epoch, progress, advanced_s },
         73 = Lose { ids, abandons },
     }
     struct ClusterVersion(number)
     struct Usage { len_bytes, busy_permille, hot_bucket }
-    struct CatalogChange { version, first_candidate, keyspaces }
-    struct CatalogEntry { declaration, state, shards, splits, splitting, swaps, has_leader, replication_factor, awaited_version }
+    struct CatalogChange { version, first_candidate, keyspaces, job, members }
+    struct CatalogEntry { declaration, state, shards, splits, splitting, swaps, has_leader, replication_factor, awaited_version, gate }
     enum KeyspaceState: "keyspace state" {
-        1 = Creating { until_s },
+        1 = Creating,
         2 = Serving,
         3 = Dropped { until_s },
         4 = Purged,
@@ -112,6 +113,7 @@ mod tests {
             splits: quorate_types::ShardSet::default(),
             splitting: None,
             swaps: 0,
+            gate: crate::Gate::default(),
             declaration: "d".to_owned(),
             state: KeyspaceState::Dropped { until_s: 9 },
             shards: 4,
@@ -119,12 +121,22 @@ mod tests {
             replication_factor: Some(3),
             awaited_version: 2,
         };
-        let keyspaces =
-            CatalogChange { version: 1, keyspaces: [(GroupId(256), entry)].into(), first_candidate: id };
+        let keyspaces = CatalogChange {
+            version: 1,
+            keyspaces: [(GroupId(256), entry)].into(),
+            first_candidate: id,
+            job: None,
+            members: None,
+        };
         let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 0, 1, 1, 3, 2];
-        check(&MemberCommand::Keyspaces(keyspaces.clone()), &[&[67], &change]);
-        let bootstrap =
-            MemberCommand::Bootstrap { members: vec![member.clone()], bootstrap_id: 7, keyspaces };
+        // An open gate, and neither a job nor a change of members.
+        let change = [&change[..], &[1, 0, 0, 0, 0, 0]].concat();
+        check(&MemberCommand::from(keyspaces.clone()), &[&[67], &change]);
+        let bootstrap = MemberCommand::Bootstrap {
+            members: vec![member.clone()],
+            bootstrap_id: 7,
+            keyspaces: Box::new(keyspaces),
+        };
         check(&bootstrap, &[&[66, 7, 1], &encoded, &change]);
         check(&MemberCommand::Confirm { id, version: 5 }, &[&[68, 0xac, 0x02, 5]]);
         let arrived = MemberCommand::Arrived { group: GroupId(5), id, epoch: Epoch(7) };

@@ -1,6 +1,7 @@
 //! Changes of the list, and why one is refused.
 
 use crate::catalog::CatalogChange;
+use crate::job::{JobId, MemberStep, Progress};
 use crate::member::Member;
 use crate::usage::Usage;
 use quorate_leaderless::Epoch;
@@ -22,10 +23,12 @@ pub enum MemberCommand {
         members: Vec<Member>,
         /// The random number that identifies this cluster ([`crate::Members::bootstrap_id`]).
         bootstrap_id: u64,
-        keyspaces: CatalogChange,
+        keyspaces: Box<CatalogChange>,
     },
     /// Changes the catalog. New keyspaces start on the voters that the list has then.
-    Keyspaces(CatalogChange),
+    Keyspaces(Box<CatalogChange>),
+    /// Records what the worker of a job reports. A report about another attempt changes nothing.
+    JobProgress { id: JobId, epoch: u32, progress: Progress, advanced_s: u64 },
     /// A member has put this version of the catalog in force. A late report changes nothing.
     Confirm { id: NodeId, version: u64 },
     /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
@@ -87,6 +90,12 @@ pub enum MemberRefusal {
     CatalogChanged,
 }
 
+impl From<CatalogChange> for MemberCommand {
+    fn from(change: CatalogChange) -> MemberCommand {
+        MemberCommand::Keyspaces(Box::new(change))
+    }
+}
+
 impl MemberCommand {
     /// The next change that makes `listed`, an entry of the list, match the member's own settings, if one is needed.
     /// Fields that are empty in `own` stay as they are.
@@ -123,7 +132,14 @@ impl MemberCommand {
                     check_len(&member.name, member.peer_urls.iter().chain(&member.client_urls))
                 })
             }
-            MemberCommand::Keyspaces(change) => change.validate(),
+            MemberCommand::Keyspaces(change) => {
+                change.validate()?;
+                change
+                    .members
+                    .iter()
+                    .flat_map(MemberStep::commands)
+                    .try_for_each(|command| command.validate())
+            }
             MemberCommand::Add { member: Member { peer_urls, .. } }
             | MemberCommand::Update { peer_urls, .. }
                 if peer_urls.is_empty() =>
@@ -138,6 +154,7 @@ impl MemberCommand {
                 check_len(&member.name, member.client_urls.iter().chain([&member.region]))
             }
             MemberCommand::Confirm { .. }
+            | MemberCommand::JobProgress { .. }
             | MemberCommand::Report { .. }
             | MemberCommand::Rebalance
             | MemberCommand::Arrived { .. }
@@ -154,6 +171,19 @@ impl MemberCommand {
 fn check_len<'a>(name: &str, urls: impl IntoIterator<Item = &'a String>) -> Result<(), MemberRefusal> {
     let len_bytes = name.len() + urls.into_iter().map(String::len).sum::<usize>();
     if len_bytes > MEMBER_LEN_MAX_BYTES { Err(MemberRefusal::TooLarge) } else { Ok(()) }
+}
+
+impl MemberStep {
+    pub(crate) fn commands(&self) -> Vec<MemberCommand> {
+        match self.clone() {
+            MemberStep::Add { member } => vec![MemberCommand::Add { member }],
+            MemberStep::Remove { id, abandons: true } => {
+                vec![MemberCommand::Abandon { id }, MemberCommand::Remove { id }]
+            }
+            MemberStep::Remove { id, abandons: false } => vec![MemberCommand::Remove { id }],
+            MemberStep::Lose { ids, abandons } => vec![MemberCommand::Lose { ids, abandons }],
+        }
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! - [`ClusterVersion`] says what all members can read, so that releases can be mixed during an upgrade.
 //! - [`Bootstrapper`] records the first list.
 //! - [`Catalog`] is the part of the list that says which keyspaces there are.
+//! - [`Job`] records an operation with several steps, and a [`Gate`] what it demands of a keyspace.
 //! - [`Members::replicas`] says which members store the data of leaderless keyspaces.
 //! - [`Members::placement`] says which members hold a group, if not all do.
 //! - [`Repair`] marks silent members as dead, so that others get their replicas.
@@ -30,8 +31,11 @@ mod coverage_points;
 mod dead_members;
 mod even_placement;
 pub mod failure_detector;
+mod gate;
 mod group_placement;
 mod handover_turns;
+mod job;
+mod job_rules;
 mod known_members;
 mod learner_placement;
 mod list;
@@ -50,7 +54,9 @@ pub use bootstrap::Bootstrapper;
 pub use catalog::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
 pub use command::{LEARNERS_MAX, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, MemberCommand, MemberRefusal};
 pub use coverage_points::COVERAGE_POINTS;
+pub use gate::{Gate, Stage};
 pub use handover_turns::HandoverTurns;
+pub use job::{Job, JobId, MemberStep, Phase, Progress, RUNNING_JOBS_MAX, Task};
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{GroupPlacement, InitialVoters, Members};
 pub use member::{Member, is_same_address};

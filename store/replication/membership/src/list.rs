@@ -2,6 +2,7 @@
 
 use crate::catalog::Catalog;
 use crate::even_placement::{Candidate, Shard, keyspace, place_evenly};
+use crate::job::{Job, JobId};
 use crate::member::Member;
 use crate::usage::Usage;
 use crate::version::{ClusterVersion, TooOld};
@@ -30,6 +31,8 @@ pub struct Members {
     /// What the placed groups need. Keyspaces that have always been small and idle are missing.
     pub usage: BTreeMap<GroupId, Usage>,
     pub catalog: Catalog,
+    /// The running jobs, and the last ones that have ended.
+    pub jobs: BTreeMap<JobId, Job>,
     /// The version in force: all members support it.
     pub version: ClusterVersion,
 }
@@ -193,6 +196,14 @@ impl Members {
     pub fn check_version(&self) -> Result<(), TooOld> {
         let in_force = self.version;
         if in_force > ClusterVersion::SUPPORTED { Err(TooOld { in_force }) } else { Ok(()) }
+    }
+
+    /// The name of a present or removed member, or else its id in hexadecimal.
+    #[must_use]
+    pub fn name_of(&self, id: NodeId) -> String {
+        let member = self.present.get(&id).or_else(|| self.removed.get(&id));
+        let name = member.map(|member| member.name.clone()).filter(|name| !name.is_empty());
+        name.unwrap_or_else(|| format!("{:x}", id.0))
     }
 
     /// The ids of the members that have a vote or should get one.

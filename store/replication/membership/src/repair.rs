@@ -41,6 +41,10 @@ pub struct Capacity {
     pub shard_bytes: BTreeMap<GroupId, u64>,
 }
 
+quorate_types::layout! {
+    struct Capacity { free_bytes, shard_bytes }
+}
+
 /// One node's measurements, and the decisions that follow if it leads.
 #[derive(Default)]
 pub struct Repair {

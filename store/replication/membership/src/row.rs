@@ -8,6 +8,7 @@
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
 //! "member/u" | group u32 BE  usage, see `codec`
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
+//! "member/j" | id u64 BE     job, see `job`
 //! "member/d"                 count, dead member* | count, lost member*; absent if there is none
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
@@ -29,6 +30,8 @@ const USAGE: &[u8] = b"u";
 /// The tags of the rows of [`Members::catalog`].
 const KEYSPACE: &[u8] = b"k";
 const CATALOG: &[u8] = b"c";
+/// The tag of the rows of [`Members::jobs`].
+const JOB: &[u8] = b"j";
 /// The tag of the row of [`Members::dead`] and [`Members::lost`].
 const DEAD: &[u8] = b"d";
 
@@ -78,7 +81,10 @@ impl Members {
             |list: &Members| (list.catalog.version, list.catalog.last_id, list.catalog.confirmed.clone());
         let is_unlike = head(self) != head(other) && head(self) != head(&Members::default());
         let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
+        let jobs = unlike(&self.jobs, &other.jobs)
+            .map(|(id, job)| (key(&[JOB, &id.to_be_bytes()].concat()), job.encoded().into()));
         members
+            .chain(jobs)
             .chain(groups)
             .chain(replicas)
             .chain(usage)
@@ -127,6 +133,10 @@ impl Members {
         }
         if let Some(id) = suffix.strip_prefix(KEYSPACE).and_then(|id| id.try_into().ok()) {
             self.catalog.keyspaces.insert(GroupId(u32::from_be_bytes(id)), reader.read()?);
+            return reader.finish();
+        }
+        if let Some(id) = suffix.strip_prefix(JOB).and_then(|id| id.try_into().ok()) {
+            self.jobs.insert(u64::from_be_bytes(id), reader.read()?);
             return reader.finish();
         }
         if let Some(group) = suffix.strip_prefix(USAGE).and_then(|group| group.try_into().ok()) {

@@ -29,9 +29,7 @@ impl Members {
                 return Err(MemberRefusal::NotBootstrapped);
             }
             MemberCommand::Keyspaces(change) => {
-                list.catalog.change(change)?;
-                list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate);
-                list.follow_usage(self);
+                list = self.changed(change)?;
                 // Nothing moves before the split is complete, because the halves are cheaper to move.
                 let is_serving = |entry: &&crate::CatalogEntry| entry.state == crate::KeyspaceState::Serving;
                 if change.keyspaces.values().filter(is_serving).any(|entry| entry.splitting.is_some()) {
@@ -48,6 +46,10 @@ impl Members {
                 let placement = list.replicas.get_mut(group);
                 placement.into_iter().for_each(|placement| placement.on_arrived(*id, *epoch));
                 // The data belongs where it did before. There is such a command for each shard that moves.
+                return Ok(list);
+            }
+            MemberCommand::JobProgress { id, epoch, progress, advanced_s } => {
+                list.record_progress(*id, *epoch, progress, *advanced_s);
                 return Ok(list);
             }
             MemberCommand::SplitCompleted { child } => list.complete_split(*child),
@@ -74,12 +76,7 @@ impl Members {
                 list.member(*id)?.peer_urls.clone_from(peer_urls);
                 self.check_urls(*id, peer_urls)?;
             }
-            MemberCommand::Promote { id } => {
-                if !std::mem::take(&mut list.member(*id)?.is_learner) {
-                    return Err(MemberRefusal::NotALearner);
-                }
-                coverage_points::LEARNER_PROMOTED.reach();
-            }
+            MemberCommand::Promote { id } => list.promote(*id)?,
             MemberCommand::Publish { member } => list.member(member.id)?.publish(member),
         }
         list.raise_version();
@@ -87,6 +84,14 @@ impl Members {
         list.place_replicas();
         list.place_groups();
         Ok(list)
+    }
+
+    fn promote(&mut self, id: NodeId) -> Result<(), MemberRefusal> {
+        if !std::mem::take(&mut self.member(id)?.is_learner) {
+            return Err(MemberRefusal::NotALearner);
+        }
+        coverage_points::LEARNER_PROMOTED.reach();
+        Ok(())
     }
 
     /// The first list, with the keyspaces of a backup that this one may have.
@@ -217,8 +222,7 @@ mod tests {
     fn of_three() -> Members {
         let mut list = Members::default();
         let members = vec![member(2), member(1), member(3)];
-        let command =
-            MemberCommand::Bootstrap { members, bootstrap_id: 7, keyspaces: crate::CatalogChange::default() };
+        let command = MemberCommand::Bootstrap { members, bootstrap_id: 7, keyspaces: Box::default() };
         assert_eq!(change(&mut list, &command), Ok(vec![1, 2, 3]));
         list
     }
@@ -232,11 +236,8 @@ mod tests {
     #[test]
     fn initial_members_are_recorded_once() {
         let mut list = of_three();
-        let again = MemberCommand::Bootstrap {
-            members: vec![member(9)],
-            bootstrap_id: 8,
-            keyspaces: crate::CatalogChange::default(),
-        };
+        let again =
+            MemberCommand::Bootstrap { members: vec![member(9)], bootstrap_id: 8, keyspaces: Box::default() };
         assert_eq!(change(&mut list, &again), Ok(vec![1, 2, 3]));
         assert_eq!(list.bootstrap_id, 7);
     }
@@ -454,11 +455,8 @@ mod tests {
     #[test]
     fn malformed_changes_are_refused_without_a_list() {
         let check = |command: MemberCommand, expect| assert_eq!(command.validate(), expect);
-        let bootstrap = |members| MemberCommand::Bootstrap {
-            members,
-            bootstrap_id: 1,
-            keyspaces: crate::CatalogChange::default(),
-        };
+        let bootstrap =
+            |members| MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::default() };
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX]), Ok(()));
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX + 1]), Err(MemberRefusal::TooManyMembers));
         let nowhere = Member { peer_urls: Vec::new(), ..member(4) };

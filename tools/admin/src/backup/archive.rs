@@ -266,7 +266,7 @@ impl<'a> Archive<'a> {
             return bucket.get(&name).await;
         }
         let path = format!("/v1/backup/objects/{name}");
-        let body = crate::keyspace::repeated(async || self.context.api.send_bytes(&path, None).await).await;
+        let body = crate::api::repeated(async || self.context.api.send_bytes(&path, None).await).await;
         let content = body.and_then(|body| decode_whole::<Option<Bytes>>(body).map_err(failed));
         content.map_err(|failure| ObjectError::Unreachable(failure.to_string()))?.ok_or(ObjectError::Missing)
     }

@@ -3,7 +3,7 @@
 use super::archive::{Archive, POLL_INTERVAL};
 use super::options::{Access, Context};
 use super::status;
-use crate::keyspace::repeated;
+use crate::api::repeated;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_management::{BackupInfo, BackupRequest};

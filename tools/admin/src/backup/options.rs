@@ -1,6 +1,6 @@
 //! What all commands of `quorate backup` share.
 
-use crate::keyspace::Api;
+use crate::api::Api;
 use quorate_archive::driver::Destination;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;

@@ -5,7 +5,8 @@
 use super::archive::{Archive, Content};
 use super::moment::{self, show};
 use super::options::{Context, Origin, failed};
-use crate::keyspace::{Api, name, repeated};
+use crate::api::{Api, repeated};
+use crate::keyspace::name;
 use futures_util::{StreamExt, stream};
 use quorate_archive::ReadError;
 use quorate_backup::{Batch, ReadBatches, key_batches};

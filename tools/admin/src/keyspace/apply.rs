@@ -1,7 +1,8 @@
 //! `quorate keyspace apply`: makes the cluster match a file.
 
-use super::api::{Api, Wait};
-use super::{confirm, line};
+use super::confirm;
+use super::wait::Wait;
+use crate::api::Api;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_management::{KeyspaceInfo, KeyspaceList};
@@ -53,6 +54,8 @@ struct Altered<'a> {
     name: &'a str,
     #[serde(skip)]
     was: &'a KeyspaceInfo,
+    #[serde(skip)]
+    now: Keyspace,
     differences: Vec<Difference>,
 }
 
@@ -108,7 +111,7 @@ impl<'a> Plan<'a> {
             let now = declared.replacing(&was.declaration)?;
             let differences = was.declaration.differences(&now);
             if !differences.is_empty() {
-                plan.alter.push(Altered { name: &was.name, was, differences });
+                plan.alter.push(Altered { name: &was.name, was, now: now.clone(), differences });
             }
             all.push(now);
         }
@@ -124,8 +127,8 @@ impl<'a> Plan<'a> {
     fn text(&self) -> String {
         let mut lines: Vec<String> = self.create.iter().map(|new| format!("create {}", new.line())).collect();
         let mut weaker = Vec::new();
-        for Altered { name, differences, .. } in &self.alter {
-            lines.push(format!("alter {name}{}", differences.iter().map(line).collect::<String>()));
+        for Altered { name, was, now, differences } in &self.alter {
+            lines.push(format!("alter {name}{}", super::lines(&was.declaration, now)));
             weaker.extend(
                 differences.iter().any(|difference| difference.strength == Strength::Weaker).then_some(*name),
             );
@@ -156,7 +159,7 @@ impl<'a> Plan<'a> {
             api.post("", &json!(new)).await.map_err(|failure| stopped(failure, &done))?;
             done.push(new.name.as_str());
         }
-        for Altered { name, was, differences } in &self.alter {
+        for Altered { name, was, differences, .. } in &self.alter {
             let settings: BTreeMap<_, _> =
                 differences.iter().map(|difference| (&difference.setting, &difference.now)).collect_map();
             api.alter(was, &json!(settings)).await.map_err(|failure| stopped(failure, &done))?;

@@ -1,11 +1,15 @@
 //! `quorate keyspace create`, `alter`, `drop` and `undrop`: one change each.
 
-use super::api::{Api, Wait};
-use super::list::{rounded, time_left};
-use super::{confirm, line, name, refused, report};
+use super::list::time_left;
+use super::wait::Wait;
+use super::{confirm, line, lines, name, refused, report};
+use crate::api::{Api, repeated};
+use crate::job;
+use crate::time_text::rounded;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
-use quorate_management::KeyspacePhase;
+use quorate_command::output::{counted, print_json};
+use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
 use quorate_node::declaration::{Audit, ChangeRefusal, DEFAULT_KEYSPACE, Durability, Level};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -119,27 +123,48 @@ impl Create {
   quorate keyspace alter catalog --level linearizable --unset max-staleness-ms
   quorate keyspace alter sessions --maxmemory 2gb --eviction allkeys-lru
   quorate keyspace alter players --replicas 3
+  quorate keyspace alter players --shards 2
+  quorate keyspace alter carts --level causal --dry-run
 
 For a stronger guarantee, the command waits until all members have confirmed it, and names the missing ones. Once it has succeeded, no node serves the weaker guarantee. You can interrupt and repeat it.
 
-With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply to blocking commands, SORT, scripts and leaderboards. You cannot undo this.
+With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply to blocking commands, SORT, scripts and leaderboards.
 
-These changes need a new keyspace: --shards, removing --replicas, adding it at another level, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). `quorate keyspace copy` moves the data. --data and --select cannot change.")]
+Some changes move all keys to new shards: another number of --shards, adding or removing --replicas, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). The command first lists the keys and commands that the new declaration cannot serve, and asks. The cluster then runs a job: see `quorate job`. Clients keep working, and their requests wait for a moment at the end. The nodes need room for both copies, and keep the old one for a day.
+
+--data and --select cannot change.")]
 pub(crate) struct Alter {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,
     #[command(flatten)]
-    settings: Settings,
-    /// Reset settings to their defaults, such as read-only or max-staleness-ms
-    #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
-    unset: Vec<String>,
+    changes: Changes,
+    /// Only print what would change, and what the new declaration cannot serve
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
-impl Alter {
-    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+/// How a declaration differs from an existing one.
+#[derive(clap::Args, Debug)]
+pub(super) struct Changes {
+    #[command(flatten)]
+    settings: Settings,
+    /// Reset settings to their defaults, such as read-only or max-staleness-ms
+    #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
+    unset: Vec<String>,
+    /// Continue without the keys that the new declaration cannot hold, such as lists in a causal keyspace
+    #[arg(long)]
+    pub leave_keys: bool,
+}
+
+impl Changes {
+    /// With their names in a declaration. Null resets one.
+    pub(super) fn settings(&self) -> Result<Map<String, Value>, Failure> {
         let mut settings = self.settings.given();
         for setting in &self.unset {
             if settings.insert(setting.replace('-', "_"), Value::Null).is_some_and(|value| !value.is_null()) {
@@ -148,18 +173,94 @@ impl Alter {
                 )));
             }
         }
+        Ok(settings)
+    }
+}
+
+impl Alter {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
+        let settings = self.changes.settings()?;
         if settings.is_empty() {
             return Err(Failure::Usage("give at least one setting, such as --level, or --unset".to_owned()));
         }
         let list = api.list().await?;
         let was = list.named(&self.name).map_err(refused)?;
-        let now = self.wait.for_all(api, api.alter(was, &settings.into()).await?).await?;
-        let lines: String = was.declaration.differences(&now.declaration).iter().map(line).collect();
-        if lines.is_empty() {
-            return report(&format!("keyspace {} already has these settings", self.name), &now, json);
+        let path = format!("/v1/keyspaces/{}/convert?id={}", was.name, was.id);
+        let mut request = ConvertRequest { settings, leave_keys: self.changes.leave_keys, dry_run: true };
+        let plan: Conversion = api.send(&path, Some(&json!(request))).await?;
+        if self.dry_run && json {
+            return Ok(print_json(&json!(plan))?);
+        } else if self.dry_run {
+            println!("{}", describe(was, &plan));
+            return Ok(());
+        } else if !plan.moves_keys {
+            let now = self.wait.for_all(api, api.alter(was, &request.settings.into()).await?).await?;
+            return match lines(&was.declaration, &now.declaration) {
+                same if same.is_empty() => {
+                    report(&format!("keyspace {} already has these settings", self.name), &now, json)
+                }
+                lines => report(&format!("altered keyspace {}{lines}", self.name), &now, json),
+            };
         }
-        report(&format!("altered keyspace {}{lines}", self.name), &now, json)
+        self.confirm(was, &plan)?;
+        request.dry_run = false;
+        let started: Conversion = api.send(&path, Some(&json!(request))).await?;
+        let started = started.job.ok_or_else(|| refused(ChangeRefusal::Overtaken))?;
+        let done = job::follow(api, started, self.wait.limit()).await?;
+        let list = repeated(async || api.list().await).await?;
+        let mut now = list.named(&self.name).map_err(refused)?.clone();
+        // Members that are behind cannot serve the old data.
+        now.awaited.clear();
+        let text = format!(
+            "converted keyspace {}: {}\nThe old data stays for a day. To free its memory now: quorate keyspace drop {} \
+             --id {} --keep 0s",
+            self.name,
+            job::result(&done),
+            self.name,
+            was.id
+        );
+        report(&text, &now, json)
     }
+
+    fn confirm(&self, was: &KeyspaceInfo, plan: &Conversion) -> Result<(), Failure> {
+        eprintln!("{}", describe(was, plan));
+        if plan.misfits > 0 && !self.changes.leave_keys {
+            return Err(Failure::new(
+                "nothing was changed: remove these keys, or continue without them with --leave-keys",
+            ));
+        } else if self.yes || plan.limits.is_empty() && plan.misfits == 0 {
+            return Ok(());
+        }
+        confirm("Convert the keyspace? [y/N] ", &["y", "Y", "yes"])
+    }
+}
+
+/// What changes, and what the new declaration cannot serve.
+fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
+    let name = &was.name;
+    if !plan.moves_keys {
+        return match lines(&was.declaration, &plan.declaration) {
+            same if same.is_empty() => format!("keyspace {name} already has these settings"),
+            lines => format!("This changes keyspace {name} without moving keys:{lines}"),
+        };
+    }
+    let shards = counted(plan.declaration.shard_count().into(), "new shard", "new shards");
+    let mut text = format!("This moves all keys of keyspace {name} to {shards}:");
+    text.extend(was.declaration.differences(&plan.declaration).iter().map(line));
+    if !plan.limits.is_empty() {
+        text += "\nAfterward, the keyspace refuses or limits:";
+        text.extend(plan.limits.iter().map(|limit| format!("\n  - {limit}")));
+    }
+    if plan.misfits > 0 {
+        text += &format!("\nIt cannot hold {}:", counted(plan.misfits as usize, "key", "keys"));
+        let named = |misfit: &MisfitInfo| {
+            format!("\n  - {} in database {}: {}", misfit.key, misfit.database, misfit.reason)
+        };
+        text.extend(plan.examples.iter().map(named));
+        let more = plan.misfits - plan.examples.len() as u64;
+        text.extend((more > 0).then(|| format!("\n  - and {more} more")));
+    }
+    text
 }
 
 /// Stop serving a keyspace, and delete its data after a day
@@ -173,6 +274,9 @@ pub(crate) struct Drop {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,
+    /// Only the keyspace with this id, such as the old data of a conversion. `quorate keyspace list` shows it
+    #[arg(long)]
+    id: Option<u32>,
     /// How long the data is kept; 0s deletes it now
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "24h")]
     keep: Duration,
@@ -185,7 +289,9 @@ impl Drop {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let list = api.list().await?;
         let name = &self.name;
-        let was = list.named(name).map_err(refused)?;
+        let mut named = list.iter().filter(|keyspace| keyspace.name == *name);
+        let was = named.find(|keyspace| self.id.is_none_or(|id| id == keyspace.id));
+        let was = was.ok_or_else(|| refused(ChangeRefusal::NotFound { name: name.clone() }))?;
         let keep_s = self.keep.as_secs() + u64::from(self.keep.subsec_nanos() > 0);
         let is_repeated =
             was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Dropped && keep_s > 0;
@@ -193,12 +299,19 @@ impl Drop {
             return Err(refused(ChangeRefusal::Default));
         } else if !self.yes && !is_repeated {
             let when = if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
-            let effect = format!("Clients lose access to keyspace {name}, and its data is deleted {when}.");
+            let effect = match was.state {
+                KeyspacePhase::Dropped => {
+                    format!("The data of the dropped keyspace {name} is deleted {when}.")
+                }
+                _ => format!("Clients lose access to keyspace {name}, and its data is deleted {when}."),
+            };
             confirm(&format!("{effect}\nType its name to confirm: "), &[name])?;
         }
         let now = api.post(&format!("/{name}/drop?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
         let done = if is_repeated {
             format!("keyspace {name} was already dropped")
+        } else if self.id.is_some() && was.state == KeyspacePhase::Dropped {
+            format!("purged the dropped keyspace {name} with the id {}", was.id)
         } else {
             format!("dropped keyspace {name}")
         };

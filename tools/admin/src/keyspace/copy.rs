@@ -1,97 +1,58 @@
-//! `quorate keyspace copy`: makes one keyspace like another one. The nodes do the work, in steps.
+//! `quorate keyspace copy`: starts the job that copies a keyspace into a new one.
 
-use super::api::{Api, Wait};
-use super::pair::{PAUSE, Pair};
-use super::{name, swap};
-use quorate_command::connection::ConnectionArgs;
+use super::change::Changes;
+use super::wait::Wait;
+use super::{name, refused};
+use crate::api::Api;
+use crate::job;
 use quorate_command::failure::Failure;
-use quorate_command::output::{grouped, print_json};
-use quorate_management::{CopyMode, CopyResponse};
+use quorate_command::output::print_json;
+use quorate_management::CopyRequest;
 use serde_json::json;
 
-/// Copy all data into another keyspace, which can have another level or other shards
+/// Create a keyspace with the data that another one has at one moment
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate keyspace create carts-new --level linearizable --data redis --shards 8
-  quorate keyspace copy carts carts-new --swap
-  quorate keyspace copy carts carts-new --follow
+  quorate keyspace copy carts carts-test
+  quorate keyspace copy players players-test --shards 2
 
-Clients keep using FROM. Nobody else may write to TO: keys that FROM does not have are deleted there. etcd keys keep their revisions and leases, but not their history. Redis keys keep their database numbers and expiries.
+The copy has the settings of FROM, except those that you give, and no database number. Clients reach it by its name, and only when it is complete and was compared. The cluster runs it as a job: see `quorate job`.
 
-With --follow, the command compares the two again and again, and copies what has changed, until `quorate keyspace swap` has exchanged them. If it is interrupted, repeat it with --replace.")]
+Redis keys keep their databases and their times to live. The requests of FROM wait for a moment at the end. etcd keys keep their revisions, but not their history. Keys with a lease are left behind, so that no lock gets a second holder.
+
+To change a keyspace for its own clients, use `quorate keyspace alter`.")]
 pub(crate) struct Args {
     /// The keyspace with the data
     #[arg(value_parser = name)]
     from: String,
-    /// The keyspace that gets it
+    /// The name of the new keyspace
     #[arg(value_parser = name)]
     to: String,
-    /// Keep copying changes until the two are swapped
+    #[command(flatten)]
+    changes: Changes,
+    /// Create it although homes or permissions still name it, such as those of a dropped keyspace
     #[arg(long)]
-    follow: bool,
-    /// Then swap the two. FROM is read-only while its last changes are copied
-    #[arg(long, conflicts_with = "follow")]
-    swap: bool,
-    /// Copy although TO has keys, and overwrite or delete these
-    #[arg(long)]
-    replace: bool,
+    keep_rights: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
 impl Args {
-    pub(super) async fn run(
-        &self,
-        api: &Api,
-        connection: &ConnectionArgs,
-        json: bool,
-    ) -> Result<(), Failure> {
+    pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let Args { from, to, .. } = self;
-        let pair = Pair::find(api, &api.list().await?, from, to)?;
-        if self.swap {
-            swap::check(&pair)?;
+        let request = CopyRequest {
+            to: to.clone(),
+            settings: self.changes.settings()?,
+            leave_keys: self.changes.leave_keys,
+            keep_rights: self.keep_rights,
+        };
+        let id = api.list().await?.named(from).map_err(refused)?.id;
+        let started = api.send(&format!("/v1/keyspaces/{from}/copy?id={id}"), Some(&json!(request))).await?;
+        let done = job::follow(api, started, self.wait.limit()).await?;
+        if json {
+            return Ok(print_json(&json!(done))?);
         }
-        let present = pair.pass(CopyMode::Count).await?.keys;
-        if pair.to.declaration.read_only {
-            return Err(Failure::new(format!(
-                "keyspace {to} is read-only, so nothing was copied. After a swap, it has the old data. To overwrite it, \
-                 first run: quorate keyspace alter {to} --unset read-only"
-            )));
-        } else if present > 0 && !self.replace {
-            return Err(Failure::new(format!(
-                "keyspace {to} has {} keys, so nothing was copied: with --replace, they are overwritten or deleted",
-                grouped(present)
-            )));
-        }
-        let CopyResponse { keys, differences, .. } = pair.pass(CopyMode::Copy).await?;
-        let copied = format!("copied {} keys from {from} to {to}", grouped(keys));
-        if self.swap {
-            eprintln!("{copied}");
-            // The first pass takes longest, so most changes are from its time.
-            pair.pass(CopyMode::Copy).await?;
-            return swap::Args::after_copy(from, to, self.wait.clone()).run(api, connection, json).await;
-        } else if json {
-            print_json(&json!({ "keys": keys, "differences": differences }))?;
-        } else {
-            println!("{copied}");
-        }
-        if self.follow {
-            eprintln!("following changes until Ctrl-C, or until: quorate keyspace swap {from} {to}");
-            follow(&pair).await?;
-            eprintln!("keyspaces {from} and {to} are swapped");
-        }
+        println!("created keyspace {to} from {from}: {}", job::result(&done));
         Ok(())
-    }
-}
-
-/// Copies changes until the two are swapped.
-async fn follow(pair: &Pair<'_>) -> Result<(), Failure> {
-    loop {
-        tokio::time::sleep(PAUSE).await;
-        if let Err(failure) = pair.pass(CopyMode::Copy).await {
-            let is_swapped =
-                pair.api.list().await?.named(&pair.from.name).is_ok_and(|now| now.id == pair.to.id);
-            return if is_swapped { Ok(()) } else { Err(failure) };
-        }
     }
 }

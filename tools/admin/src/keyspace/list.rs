@@ -1,7 +1,8 @@
 //! `quorate keyspace list` and `show`.
 
-use super::api::Api;
 use super::{name, plain, refused};
+use crate::api::Api;
+use crate::time_text::rounded;
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json};
 use quorate_management::{KeyspaceInfo, KeyspacePhase};
@@ -104,12 +105,4 @@ fn state(keyspace: &KeyspaceInfo) -> String {
 pub(super) fn time_left(keyspace: &KeyspaceInfo) -> String {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     rounded(keyspace.until_s.unwrap_or_default().saturating_sub(now_s))
-}
-
-pub(super) fn rounded(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", (seconds + 30) / 60),
-        _ => format!("{} h", seconds.saturating_add(1800) / 3600),
-    }
 }

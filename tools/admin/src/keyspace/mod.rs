@@ -1,6 +1,5 @@
 //! `quorate keyspace`: changes the keyspaces of a running cluster.
 
-mod api;
 mod apply;
 mod change;
 mod copy;
@@ -8,23 +7,16 @@ mod list;
 mod pair;
 mod split;
 mod swap;
+mod wait;
 
-pub(crate) use api::Api;
+use crate::api::Api;
 use clap::Subcommand;
-pub(crate) use pair::repeated;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
-use quorate_management::KeyspaceInfo;
-use quorate_node::declaration::{Difference, Strength, is_name};
+use quorate_management::{KeyspaceInfo, LIMITS_OF_SHARDS};
+use quorate_node::declaration::{Difference, Keyspace, Strength, is_name};
 use serde_json::{Value, json};
-
-const LIMITS_OF_SHARDS: &str = "
-    The keyspace can split, so these limits apply for good (docs/concepts/sharding.md):
-    - the keys of a blocking command such as BLPOP need the same {tag}
-    - SORT cannot read other keys with BY or GET
-    - scripts cannot use commands for all keys, such as KEYS, DBSIZE and FLUSHDB
-    - a new leaderboard spans shards, unless its name has a {tag}";
 
 /// Create, list, alter and drop the keyspaces of a running cluster
 #[derive(clap::Args, Debug)]
@@ -35,7 +27,7 @@ const LIMITS_OF_SHARDS: &str = "
   quorate keyspace alter catalog --level linearizable
   quorate keyspace split players
   quorate keyspace apply keyspaces.toml
-  quorate keyspace copy carts carts-new --swap
+  quorate keyspace copy carts carts-test
   quorate keyspace drop carts
 
 No node needs a restart. A change needs a majority of the members, and the role root if access control is enabled. A stronger guarantee and a swap need all members.")]
@@ -77,7 +69,7 @@ impl Args {
                 Command::Drop(args) => args.run(&api, json).await,
                 Command::Undrop(args) => args.run(&api, json).await,
                 Command::Apply(args) => args.run(&api, json).await,
-                Command::Copy(args) => args.run(&api, &self.connection, json).await,
+                Command::Copy(args) => args.run(&api, json).await,
                 Command::Swap(args) => args.run(&api, &self.connection, json).await,
             }
         })
@@ -118,8 +110,17 @@ fn line(Difference { setting, was, now, strength }: &Difference) -> String {
         Strength::Same => "",
         Strength::Stronger => " (stronger)",
     };
-    let limits = if setting == "replicas" && was.is_null() { LIMITS_OF_SHARDS } else { "" };
-    format!("\n  {setting}: {} -> {}{note}{limits}", shown(was), shown(now))
+    format!("\n  {setting}: {} -> {}{note}", shown(was), shown(now))
+}
+
+/// The settings that differ, and the limits that a keyspace gets with its first shards.
+fn lines(was: &Keyspace, now: &Keyspace) -> String {
+    let mut text: String = was.differences(now).iter().map(line).collect();
+    if now.may_split() && !was.may_split() {
+        text += "\nThe keyspace can split, so these limits apply (docs/concepts/sharding.md):";
+        text.extend(LIMITS_OF_SHARDS.map(|limit| format!("\n  - {limit}")));
+    }
+    text
 }
 
 /// A value without quotes.

@@ -1,19 +1,13 @@
-//! Copies or compares two keyspaces, in steps that the nodes run.
+//! Compares two keyspaces, in steps that the nodes run.
 
-use super::api::Api;
 use super::refused;
+use crate::api::{Api, repeated};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
-use quorate_management::{CopyMode, CopyRequest, CopyResponse, KeyspaceInfo, KeyspaceList};
+use quorate_management::{CompareMode, CompareRequest, CompareResponse, KeyspaceInfo, KeyspaceList};
 use quorate_node::declaration::ChangeRefusal;
-use std::time::{Duration, Instant};
 
-/// The time between two passes, and between two attempts of a step.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
-/// How long a step is repeated while nodes fail.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The source and the destination of a copy.
+/// A keyspace, and the one that should replace it.
 pub(super) struct Pair<'a> {
     pub api: &'a Api,
     pub from: KeyspaceInfo,
@@ -30,14 +24,14 @@ impl<'a> Pair<'a> {
     }
 
     /// Goes through both keyspaces once.
-    pub(super) async fn pass(&self, mode: CopyMode) -> Result<CopyResponse, Failure> {
+    pub(super) async fn pass(&self, mode: CompareMode) -> Result<CompareResponse, Failure> {
         let from = self.from.name.clone();
         let from_id = Some(self.from.id);
-        let mut request = CopyRequest { from, from_id, mode, position: None };
-        let mut total = CopyResponse::default();
+        let mut request = CompareRequest { from, from_id, mode, position: None };
+        let mut total = CompareResponse::default();
         let progress = progress_line("{human_pos} keys");
         loop {
-            let step = repeated(async || self.api.copy(&self.to, &request).await).await?;
+            let step = repeated(async || self.api.compare(&self.to, &request).await).await?;
             total.keys += step.keys;
             total.differences += step.differences;
             total.example = total.example.or(step.example);
@@ -46,21 +40,6 @@ impl<'a> Pair<'a> {
             if request.position.is_none() {
                 return Ok(total);
             }
-        }
-    }
-}
-
-/// Sends a request that is safe to repeat, until a node responds or [`RETRY_TIMEOUT`] is over.
-pub(crate) async fn repeated<T>(send: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
-    let started = Instant::now();
-    loop {
-        match send().await {
-            Err(Failure::Unreachable(_) | Failure::OutcomeUnknown(_))
-                if started.elapsed() < RETRY_TIMEOUT =>
-            {
-                tokio::time::sleep(PAUSE).await;
-            }
-            result => return result,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `quorate keyspace split`.
 
-use super::api::Api;
 use super::{name, refused};
+use crate::api::Api;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;

@@ -3,25 +3,23 @@
 //! **Invariant:** the command swaps back only if it is given the id of the old keyspace. A swap leaves the other
 //! keyspace read-only, and without an id, the command refuses such a keyspace.
 
-use super::api::{Api, Wait};
-use super::pair::{PAUSE, Pair, repeated};
+use super::pair::Pair;
+use super::wait::Wait;
 use super::{line, name, refused, report};
+use crate::api::{Api, repeated};
 use crate::survey::Survey;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
-use quorate_management::{CopyMode, CopyResponse, KeyspaceInfo};
+use quorate_management::{CompareMode, CompareResponse, KeyspaceInfo};
 use quorate_node::declaration::{ChangeRefusal, DEFAULT_KEYSPACE, Keyspace, Strength};
 use serde_json::{Value, json};
 use std::time::Instant;
 
-/// A swap gives up after this many comparisons with differences.
-const ATTEMPTS: usize = 3;
-
-/// Replace a keyspace by its copy: exchange their names and database numbers
+/// Replace a keyspace by a restored one: exchange their names and database numbers
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
-  quorate keyspace swap orders orders-new
+  quorate keyspace swap orders orders-restored --different-data
 
 The command makes both keyspaces read-only on all members, and checks that they have the same data. Then it exchanges them, and makes NAME writable again. Afterwards, the clients of NAME use the data and the settings that OTHER had, but NAME keeps the quotas and the audit setting that OTHER lacks. OTHER has the old data, and stays read-only.
 
@@ -39,15 +37,12 @@ pub(crate) struct Args {
     /// Swap without comparing the data
     #[arg(long)]
     different_data: bool,
-    /// Copy what differs to OTHER while NAME is read-only, as `copy --swap` does
-    #[arg(long = "copy", conflicts_with = "different_data")]
-    copies: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
 /// Checks that the two can be swapped.
-pub(super) fn check(Pair { from, to, .. }: &Pair<'_>) -> Result<(), Failure> {
+fn check(Pair { from, to, .. }: &Pair<'_>) -> Result<(), Failure> {
     let name = from.name.clone();
     let other = to.name.clone();
     if name == DEFAULT_KEYSPACE || other == DEFAULT_KEYSPACE {
@@ -62,17 +57,6 @@ pub(super) fn check(Pair { from, to, .. }: &Pair<'_>) -> Result<(), Failure> {
 }
 
 impl Args {
-    pub(super) fn after_copy(name: &str, other: &str, wait: Wait) -> Args {
-        Args {
-            name: name.to_owned(),
-            other: other.to_owned(),
-            id: None,
-            different_data: false,
-            wait,
-            copies: true,
-        }
-    }
-
     pub(super) async fn run(
         &self,
         api: &Api,
@@ -87,10 +71,7 @@ impl Args {
         if !is_swapped {
             check_all_respond(connection).await?;
         }
-        let again = format!(
-            "quorate keyspace swap {name} {other} --id {id}{}",
-            if self.copies { " --copy" } else { "" }
-        );
+        let again = format!("quorate keyspace swap {name} {other} --id {id}");
         eprintln!("if this is interrupted, {name} can stay read-only; finish with: {again}");
         let unfinished = |failure| {
             Failure::OutcomeUnknown(format!(
@@ -164,38 +145,24 @@ impl Args {
         self.wait.for_all(api, repeated(async || api.alter(keyspace, settings).await).await?).await
     }
 
-    /// Makes the other keyspace read-only, at a moment when it has the data of the first, read-only one.
-    /// The comparison comes last, because a step of a copy can still be in progress before.
+    /// Makes the other keyspace read-only, and checks that it has the data of the first, read-only one.
     async fn freeze_equal(&self, pair: &Pair<'_>) -> Result<(), Failure> {
-        let mut found = CopyResponse::default();
-        for _ in 0..ATTEMPTS {
-            self.set_read_only(pair.api, &pair.to, false).await?;
-            let started = Instant::now();
-            if self.copies {
-                pair.pass(CopyMode::Copy).await?;
-            } else if !self.different_data {
-                found = pair.pass(CopyMode::Compare).await?;
-                if found.differences > 0 {
-                    // `copy --follow` may have to finish one pass, and make another one.
-                    tokio::time::sleep(started.elapsed() + 2 * PAUSE).await;
-                    continue;
-                }
-            }
-            pair.pass(CopyMode::Prepare).await?;
-            self.set_read_only(pair.api, &pair.to, true).await?;
-            if !self.different_data {
-                found = pair.pass(CopyMode::Compare).await?;
-            }
-            if found.differences == 0 {
-                return Ok(());
-            }
+        self.set_read_only(pair.api, &pair.to, false).await?;
+        pair.pass(CompareMode::Prepare).await?;
+        self.set_read_only(pair.api, &pair.to, true).await?;
+        if self.different_data {
+            return Ok(());
+        }
+        let CompareResponse { differences, example, .. } = pair.pass(CompareMode::Compare).await?;
+        if differences == 0 {
+            return Ok(());
         }
         let Args { name, other, .. } = self;
         Err(Failure::new(format!(
-            "{other} differs from {name} in {}, such as {:?}: copy the changes with `quorate keyspace copy {name} {other} \
-             --replace --swap`, or use --different-data if that is intended",
-            counted(found.differences as usize, "key", "keys"),
-            found.example.unwrap_or_default()
+            "{other} differs from {name} in {}, such as {:?}: use --different-data if that is intended. To change the \
+             level or the shards of {name}, use `quorate keyspace alter`",
+            counted(differences as usize, "key", "keys"),
+            example.unwrap_or_default()
         )))
     }
 }

@@ -102,7 +102,7 @@ impl Remove {
     }
 }
 
-pub(super) fn remove<'a>(
+fn remove<'a>(
     client: &'a Client,
     member: &pb::Member,
     accept_lost_data: bool,
@@ -168,7 +168,7 @@ fn report(text: &str, members: &[pb::Member], json: bool) -> Result<(), Failure>
 }
 
 /// Adds the reason to the error that protects the quorum.
-pub(super) fn explained(error: quorate_client::Error) -> Failure {
+fn explained(error: quorate_client::Error) -> Failure {
     let protects_quorum = error.to_string().contains("not enough started members");
     if protects_quorum {
         return Failure::new(format!(

@@ -1,6 +1,6 @@
 //! Counts the sagas that have something in common, and changes them.
 
-use super::api::{Api, escaped};
+use super::api::{Sagas, escaped};
 use super::print;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
@@ -98,7 +98,7 @@ impl Target {
 }
 
 /// Counts the selected sagas, grouped by what is wrong with them.
-pub(super) async fn count(api: &Api, filter: &str) -> Result<Value, Failure> {
+pub(super) async fn count(api: &Sagas, filter: &str) -> Result<Value, Failure> {
     let mut counts = BTreeMap::<String, (u64, Value)>::new();
     let mut after = String::new();
     loop {
@@ -125,7 +125,7 @@ pub(super) async fn count(api: &Api, filter: &str) -> Result<Value, Failure> {
 
 /// Carries out an operation for all selected sagas, or shows which ones they are.
 pub(super) async fn change(
-    api: &Api,
+    api: &Sagas,
     target: &Target,
     operation: &str,
     body: &Json,

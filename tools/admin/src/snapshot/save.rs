@@ -1,7 +1,7 @@
 //! `quorate snapshot save`: a backup of a running cluster.
 
 use super::{KEYSPACES_FILE, file_name, redis_file, retention};
-use crate::keyspace::Api;
+use crate::api::Api;
 use crate::survey::keyspaces;
 use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::Client;

@@ -130,6 +130,8 @@ pub(super) struct Recorder {
     /// Whether keys can be evicted at any time. Then only registers are checked: their values are unique, so a value
     /// that reappears is detected.
     is_cache: bool,
+    /// Whether responses have one log index. With shards, they do not.
+    has_positions: bool,
     expiries: Expiries,
     local_reads: Vec<LocalRead>,
     holds: Vec<LockHold>,
@@ -167,6 +169,7 @@ impl Recorder {
             has_left_queue: false,
             rankings: Objects::new(reads_may_lag),
             is_cache: redis.is_some_and(|redis| redis.maxmemory.is_some()),
+            has_positions: !scenario.may_have_shards(keyspace) && !scenario.gets_replicas(keyspace),
             expiries: Expiries::new(scenario),
             local_reads: Vec::new(),
             holds: Vec::new(),
@@ -408,10 +411,10 @@ impl Recorder {
             (Guarantee::Counters, Some(counters)),
             (Guarantee::Locks, finished(self.locks)),
             (Guarantee::Queues, finished(self.queues)),
-            (Guarantee::SessionRegisters, session_registers),
-            (Guarantee::SessionCounters, session_counters),
+            (Guarantee::SessionRegisters, session_registers.filter(|_| self.has_positions)),
+            (Guarantee::SessionCounters, session_counters.filter(|_| self.has_positions)),
             (Guarantee::Rankings, Some(rankings)),
-            (Guarantee::SessionRankings, session_rankings),
+            (Guarantee::SessionRankings, session_rankings.filter(|_| self.has_positions)),
             (Guarantee::CausalRegisters, self.merged.map(MergedRegisters::finish)),
         ];
         let mut histories: Histories =

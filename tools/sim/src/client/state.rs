@@ -40,9 +40,7 @@ impl ClientMemory {
         let value_bytes = scenario.settings.value_bytes;
         let keyspace = scenario.keyspace_of(client);
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
-        let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
-        let is_sharded =
-            redis.is_some_and(|redis| redis.shards.is_some() || scenario.gets_replicas(keyspace));
+        let is_sharded = scenario.may_have_shards(keyspace);
         ClientMemory { value_bytes, keyspace, is_cache, is_sharded, ..ClientMemory::default() }
     }
 

@@ -26,6 +26,7 @@
 //! | `redis` | Redis keyspaces |
 //! | `leaderless` | leaderless keyspaces |
 //! | `catalog` | changes of keyspaces |
+//! | `jobs` | conversions, copies, replacements of members, and their cancellation |
 //! | `protocol` | runs of a single consensus protocol |
 //! | `choice` | random choices from tables |
 
@@ -35,6 +36,7 @@ mod classes;
 mod detection;
 mod exchange;
 mod faults;
+mod jobs;
 mod leaderless;
 mod links;
 mod lost_disk;
@@ -108,6 +110,8 @@ pub struct DrawOptions {
     pub repair: bool,
     /// Whether the cluster has a Redis keyspace whose shards split. No seed has one by itself.
     pub splits: bool,
+    /// Whether jobs convert and copy keyspaces, while members and shards change. No seed has that by itself.
+    pub jobs: bool,
     /// Whether two of five nodes are lost, and their shards are recovered by force. No seed has that by itself.
     pub recover: bool,
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that many by itself.
@@ -142,6 +146,7 @@ impl Default for DrawOptions {
             backup: false,
             repair: false,
             splits: false,
+            jobs: false,
             recover: false,
             stale_reads: false,
             faults: FaultClass::ALL.into(),
@@ -163,6 +168,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.faulty_ms != Some(0), "a run needs a duration");
     match options.protocol {
         Some(protocol) => protocol::draw(seed, protocol, options),
+        None if options.jobs => jobs::add(seed, draw(seed, &jobs::options(seed, options))),
         None if options.recover => repair::lose_two(seed, draw(seed, &repair::options_for_loss(options))),
         None if options.repair => repair::add(seed, draw(seed, &repair::options(seed, options))),
         None if options.stale_reads => with_stale_reads(seed, options),

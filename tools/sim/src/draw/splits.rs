@@ -16,6 +16,8 @@ const GATHERED_US: u64 = 2_000_000;
 const DENSE_US: [(u64, Range); 2] = [(2, (10_000, 100_000)), (1, (100_000, 1_500_000))];
 /// 1 of this many keyspaces gets its `replicas` during the run.
 const ALTERED_ONE_OF: u64 = 4;
+/// Of the others, 1 of this many has each shard on all nodes.
+const ON_ALL_NODES_ONE_OF: u64 = 4;
 /// The seed of this module's random stream.
 const OWN: u64 = 0x7370_6c69_7473_2121;
 
@@ -36,6 +38,9 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
     let rng = &mut Rng::new(seed ^ OWN);
     let faulty_us = 1_000 * *faulty_ms;
     let is_altered = rng.chance(1, ALTERED_ONE_OF);
+    if Rng::new(!seed).chance(1, ON_ALL_NODES_ONE_OF) && !is_altered {
+        redis.replicas = None;
+    }
     if is_altered {
         redis.shards = redis.shards.filter(|count| *count > 1);
         redis.replicas = None;

@@ -17,6 +17,8 @@ struct Known {
     is_serving: bool,
     /// Whether it serves nobody, and the operator has been able to see that no member is awaited.
     is_closed: bool,
+    /// Whether a conversion has replaced it. From that entry on, no member may serve it.
+    is_replaced: bool,
     /// The version of the catalog that has purged it.
     purged_in: Option<u64>,
 }
@@ -29,6 +31,14 @@ pub struct CatalogOracle {
     first_version: Option<u64>,
     /// The version of the first list with each member. The changes up to it have not waited for that member.
     joined_in: BTreeMap<NodeId, u64>,
+    /// The copies that have begun to serve, until the world has checked them.
+    published: Vec<Published>,
+}
+
+/// A job has published a keyspace with the data of another one.
+pub struct Published {
+    pub source: Keyspace,
+    pub copy: Keyspace,
 }
 
 impl Known {
@@ -37,6 +47,7 @@ impl Known {
             declared: Declared::new(keyspace.clone()),
             is_serving: true,
             is_closed: false,
+            is_replaced: false,
             purged_in: None,
         }
     }
@@ -47,7 +58,13 @@ impl CatalogOracle {
     #[must_use]
     pub fn new(first: &Declarations) -> CatalogOracle {
         let keyspaces = first.iter().map(|keyspace| (keyspace.id, Known::new(keyspace))).collect_map();
-        CatalogOracle { keyspaces, list: Members::default(), first_version: None, joined_in: BTreeMap::new() }
+        CatalogOracle {
+            keyspaces,
+            list: Members::default(),
+            first_version: None,
+            joined_in: BTreeMap::new(),
+            published: Vec::new(),
+        }
     }
 
     /// Whether `list` has members, and differs from the last one.
@@ -77,6 +94,7 @@ impl CatalogOracle {
                 ));
             }
         }
+        self.note_published(&declarations);
         for (id, known) in &mut self.keyspaces {
             let hosted = declarations.hosted().find(|keyspace| keyspace.id == *id);
             let state = list.catalog.keyspaces.get(id).map(|entry| entry.state);
@@ -89,7 +107,9 @@ impl CatalogOracle {
             let newest = hosted.unwrap_or(known.declared.newest()).clone();
             known.declared.update(newest, is_complete, list.removed.keys().copied().collect());
             known.is_serving = state == Some(KeyspaceState::Serving);
-            known.is_closed = !known.is_serving && (known.is_closed || is_complete);
+            known.is_replaced &= !known.is_serving;
+            // The copy has each write that a replaced keyspace still acknowledges.
+            known.is_closed = !known.is_serving && !known.is_replaced && (known.is_closed || is_complete);
             known.purged_in = known.purged_in.or(hosted.is_none().then_some(version));
         }
         self.first_version.get_or_insert(version);
@@ -98,6 +118,28 @@ impl CatalogOracle {
         }
         self.list = list.clone();
         Ok(created)
+    }
+
+    fn note_published(&mut self, declarations: &Declarations) {
+        for known in self.keyspaces.values_mut() {
+            let source = known.declared.newest();
+            let destination = source.gate.stage.destination().filter(|_| known.is_serving);
+            if let Some(copy) = declarations.iter().find(|copy| Some(copy.id) == destination) {
+                known.is_replaced = copy.name == source.name;
+                self.published.push(Published { source: source.clone(), copy: copy.clone() });
+            }
+        }
+    }
+
+    /// A copy that the world has not checked yet.
+    pub fn take_published(&mut self) -> Option<Published> {
+        self.published.pop()
+    }
+
+    /// Whether `node` must not begin to serve a request in keyspace `id`, because another one has its data.
+    #[must_use]
+    pub fn is_replaced(&self, id: GroupId, node: NodeId) -> bool {
+        self.keyspaces.get(&id).is_some_and(|known| known.is_replaced && !known.declared.is_removed(node))
     }
 
     /// Each shard that has ever existed, with the declarations of its keyspace.

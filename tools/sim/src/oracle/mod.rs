@@ -46,7 +46,7 @@ mod streams;
 mod terms;
 mod watches;
 
-pub use catalog::CatalogOracle;
+pub use catalog::{CatalogOracle, Published};
 pub use declared::Declared;
 pub use leaderless::LeaderlessOracle;
 pub use redis_data::Half;
@@ -59,6 +59,7 @@ use quorate_consensus::raft::{Entry, LogWrite, Role};
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::Members;
+use quorate_membership::Stage;
 use quorate_node::declaration::{DATABASES_MAX, Durability, Keyspace};
 use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
 use quorate_redis_data::{Dataset, ShardRequest};
@@ -129,7 +130,13 @@ impl Oracle {
 
     fn terms(&self, keyspace: &Keyspace) -> Terms {
         let max_staleness = keyspace.max_staleness().and_then(|bound| self.invariants.longest(bound));
-        Terms { level: keyspace.level, max_staleness, is_on_disk: keyspace.durability == Durability::Disk }
+        let is_on_disk = keyspace.durability == Durability::Disk;
+        Terms {
+            level: keyspace.level,
+            max_staleness,
+            is_on_disk,
+            is_loading: keyspace.gate.stage == Stage::Loading,
+        }
     }
 
     /// Expects that entries can be acknowledged before they are on disk, at some time of the run.

@@ -51,6 +51,8 @@ pub(super) struct Terms {
     /// The maximum staleness of reads in simulated time, if it is limited.
     pub(super) max_staleness: Option<Duration>,
     pub(super) is_on_disk: bool,
+    /// Whether a job fills it. A job writes a value again if its key has changed.
+    pub(super) is_loading: bool,
 }
 
 /// The data after a log entry.
@@ -103,6 +105,8 @@ pub(super) struct RedisData {
     base: LogIndex,
     /// The data after each entry since `base`.
     states: Vec<DataAfter>,
+    /// The last entry in which a job has loaded data. No client may see an earlier state.
+    loaded_upto: LogIndex,
     /// The log index of each unique value.
     written: BTreeMap<Written, LogIndex>,
     /// Writes that have certainly failed, according to their responses.
@@ -158,6 +162,7 @@ impl RedisData {
             last: EntrySequence::default(),
             base,
             states: Vec::new(),
+            loaded_upto: LogIndex(0),
             written: BTreeMap::new(),
             undone: BTreeSet::new(),
             queues: Queues::default(),
@@ -270,7 +275,11 @@ impl RedisData {
                 }
                 for effect in &effects {
                     self.check_range(entry.index, effect)?;
-                    self.note(entry.index, &effect.change)?;
+                    if self.declared.newest().is_loading {
+                        self.loaded_upto = entry.index;
+                    } else {
+                        self.note(entry.index, &effect.change)?;
+                    }
                     self.dataset.apply(effect);
                 }
                 applied = effects;
@@ -425,7 +434,8 @@ impl RedisData {
             Some(bound) => open.seen.max(self.newest_at(oldest(bound))),
             None => open.seen,
         };
-        self.declared.since(open.declaration).iter().map(floor).min().expect("there is a declaration")
+        let floors = self.declared.since(open.declaration).iter().map(floor);
+        floors.min().expect("there is a declaration").max(self.loaded_upto)
     }
 
     /// The entries with the values of a pending request that must be on disk when it is acknowledged.
@@ -448,7 +458,16 @@ impl RedisData {
             }
             return Ok(());
         }
-        self.undo(&body, failure)
+        self.undo(&body, failure)?;
+        if failure == RequestFailure::Fenced {
+            self.allow_again(&body);
+        }
+        Ok(())
+    }
+
+    /// The node sends a refused request again, so it may be written once from now on.
+    fn allow_again(&mut self, body: &ShardRequest) {
+        commands(body).iter().filter_map(unique).for_each(|written| _ = self.undone.remove(&written));
     }
 
     /// The response says that `body` had no effect.
@@ -480,12 +499,8 @@ impl RedisData {
         }
         if let ShardResponse::Refused(refusal) = &response.body {
             self.undo(&body, refusal)?;
-            // The router sends it again, so it may be written once from now on.
             if let quorate_redis_data::Refusal::Moved { .. } = refusal {
-                commands(&body)
-                    .iter()
-                    .filter_map(unique)
-                    .for_each(|written| _ = self.undone.remove(&written));
+                self.allow_again(&body);
             }
             return Ok(());
         }

@@ -34,6 +34,28 @@ pub enum ChangeKind {
     Undrop,
     /// Deletes the data of the oldest dropped keyspace with this name.
     Purge,
+    /// Starts a job that replaces the keyspace by a copy of this kind. Its clients continue there.
+    Convert(Layout),
+    /// Starts a job that makes a copy of this kind, without the keys that it cannot hold. The copy has no clients.
+    Copy(Layout),
+    /// Starts a job that replaces a member. It belongs to the default keyspace.
+    Replace {
+        old: u64,
+        new: u64,
+    },
+    /// Cancels the running job of the keyspace.
+    Cancel,
+}
+
+/// How a keyspace with Redis data keeps it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Layout {
+    pub level: Level,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
 }
 
 /// New settings of a keyspace. Those that are absent stay as they are.
@@ -74,6 +96,37 @@ impl Scenario {
         self.changes_of(keyspace).any(|change| matches!(change, ChangeKind::Alter(to) if is_wanted(to)))
     }
 
+    /// What `keyspace` can be converted to.
+    pub fn conversions(&self, keyspace: Keyspace) -> impl Iterator<Item = Layout> + '_ {
+        self.changes_of(keyspace).filter_map(|change| match change {
+            ChangeKind::Convert(layout) => Some(layout),
+            _ => None,
+        })
+    }
+
+    /// Whether a job converts or copies a keyspace in a run with faults.
+    #[must_use]
+    pub fn has_faults_and_copies(&self) -> bool {
+        let copies =
+            |planned: &KeyspaceChange| matches!(planned.change, ChangeKind::Convert(_) | ChangeKind::Copy(_));
+        !self.faults.is_empty() && self.catalog.iter().any(copies)
+    }
+
+    /// Whether the run can have a keyspace without a leader.
+    #[must_use]
+    pub fn has_leaderless(&self) -> bool {
+        let is_leaderless = |planned: &KeyspaceChange| matches!(planned.change, ChangeKind::Copy(to) if !to.level.has_leader());
+        !self.leaderless.is_empty() || self.catalog.iter().any(is_leaderless)
+    }
+
+    /// Whether `keyspace` can have several shards with leaders at some time of the run.
+    #[must_use]
+    pub fn may_have_shards(&self, keyspace: Keyspace) -> bool {
+        let is_sharded = self.redis.as_ref().is_some_and(|redis| redis.shards.is_some());
+        keyspace == Keyspace::Redis
+            && (is_sharded || self.conversions(keyspace).any(|to| to.shards.is_some()))
+    }
+
     /// Whether the cluster starts without `keyspace`.
     #[must_use]
     pub fn is_created_later(&self, keyspace: Keyspace) -> bool {
@@ -90,6 +143,7 @@ impl Scenario {
     #[must_use]
     pub fn changes_placement(&self) -> bool {
         self.gets_replicas(Keyspace::Redis)
+            || self.settings.size_factor > 0
             || self.changes_of(Keyspace::Redis).any(|change| matches!(change, ChangeKind::Split { .. }))
     }
 
@@ -98,6 +152,7 @@ impl Scenario {
     pub fn may_have_level(&self, keyspace: Keyspace, level: Level) -> bool {
         self.first_settings(keyspace).is_some_and(|(first, _)| first == level)
             || self.is_altered(keyspace, |to| to.level == Some(level))
+            || self.conversions(keyspace).any(|to| to.level == level)
     }
 
     /// Whether `keyspace` can acknowledge writes from memory at some time of the run.
@@ -110,10 +165,24 @@ impl Scenario {
     pub(super) fn validate_catalog(&self) -> Result<(), Flaw> {
         let wrong = |what| field("catalog", what);
         let mut before_us = 0;
-        for KeyspaceChange { at_us, node, keyspace, .. } in &self.catalog {
+        for KeyspaceChange { at_us, node, keyspace, change } in &self.catalog {
             self.timely(*at_us, &mut before_us).map_err(wrong)?;
             self.known(*node).map_err(wrong)?;
-            self.first_settings(*keyspace).ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?;
+            match (keyspace, change) {
+                (Keyspace::Default, ChangeKind::Cancel) => {}
+                (Keyspace::Default, ChangeKind::Replace { old, new }) => {
+                    self.known(*old).and(self.known(*new)).map_err(wrong)?;
+                }
+                // Its clients use commands that need a leader.
+                (Keyspace::Redis, ChangeKind::Convert(to)) if !to.level.has_leader() => {
+                    return Err(wrong(Mistake::NoSuchRedisData(to.level)));
+                }
+                _ => {
+                    _ = self
+                        .first_settings(*keyspace)
+                        .ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?
+                }
+            }
         }
         Ok(())
     }

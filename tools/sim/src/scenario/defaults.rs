@@ -34,6 +34,7 @@ impl Default for Settings {
             repair_after_ms: 0,
             full_nodes: Vec::new(),
             lost_nodes: Vec::new(),
+            size_factor: 0,
         }
     }
 }

@@ -17,7 +17,7 @@ mod protocol;
 mod redis;
 mod settings;
 
-pub use catalog::{Alteration, ChangeKind, KeyspaceChange};
+pub use catalog::{Alteration, ChangeKind, KeyspaceChange, Layout};
 pub use check::{Flaw, FlawLocation, MAX_NODES, Mistake};
 pub use fault::{Direction, Fault, FaultKind, Link, Shape, Target, Wiped};
 pub use file::BadScenario;

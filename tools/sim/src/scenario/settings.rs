@@ -58,6 +58,10 @@ pub struct Settings {
     /// These nodes are lost together in the second half of phase one, and an operator runs `quorate recover`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_nodes: Vec<u64>,
+    /// In phase one, controllers see each byte of a shard as this many, so that shards split and move by themselves.
+    /// 0: controllers do not observe their shards.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub size_factor: u64,
 }
 
 /// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a slow one.

@@ -6,21 +6,20 @@ use super::event::LogJob;
 use super::noise::Topic;
 use super::{Local, MS, World, coverage_points};
 use crate::violation::Invariant;
-use quorate_consensus::raft::Role;
-use quorate_membership::MemberCommand;
-use quorate_node::declaration::{Change, DEFAULT_GROUP, Keyspace};
+use quorate_node::declaration::{DEFAULT_GROUP, Keyspace};
 use quorate_node::{MachineInput, Node, Shard};
-use quorate_recovery::{CatalogFollower, CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
-use quorate_types::{GroupId, NodeId};
+use quorate_recovery::{CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
+use quorate_types::{GroupId, NodeId, Time};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Maximum time until the thread looks at a new list.
 const WAKE_MAX_NS: u64 = 2 * MS;
+/// In runs with faults and copies, the thread stalls at 1 of this many changes, for at most `STALL_MAX_NS`. Then only
+/// the fences in the logs keep its node from serving old data.
+const STALLED_ONE_OF: u64 = 24;
+const STALL_MAX_NS: u64 = 1_500 * MS;
 /// If a catalog cannot be put in force, this is tried again after this time.
 const RETRY_NS: u64 = 200 * MS;
-/// How long a node waits before it proposes its confirmation again.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
 impl World {
     /// Wakes the thread of `id`, if the node may have a catalog that is not in force. A purged keyspace leaves the
@@ -28,7 +27,13 @@ impl World {
     pub(super) fn wake_catalog(&mut self, id: NodeId, version: u64) {
         let host = &mut self.hosts[&id];
         if version > host.up().catalog.in_force() || self.env.catalog_changes() {
-            let delay = self.env.timeline.decide(Topic::Catalog, id).below(WAKE_MAX_NS);
+            let mut rng = self.env.timeline.decide(Topic::Catalog, id);
+            let delay = rng.below(WAKE_MAX_NS);
+            let is_new = version > host.up().catalog.in_force();
+            let may_stall = self.healed_at.is_none() && self.env.scenario.has_faults_and_copies();
+            if is_new && may_stall && rng.chance(1, STALLED_ONE_OF) {
+                host.up().catalog_stalled_until = Time(self.env.now().0 + rng.below(STALL_MAX_NS));
+            }
             self.env.timeline.schedule_local(host.incarnation(), delay, Local::FollowCatalog);
         }
     }
@@ -41,6 +46,9 @@ impl World {
         let running = host.up();
         if running.awaits_barrier {
             return;
+        } else if self.env.now() < running.catalog_stalled_until {
+            let until = running.catalog_stalled_until;
+            return self.env.timeline.schedule_local_at(host.incarnation(), until, Local::FollowCatalog);
         }
         let default = running.machine(DEFAULT_GROUP);
         let (list, Some(tables)) = (default.view().members().clone(), default.persist_handle()) else {
@@ -66,7 +74,7 @@ impl World {
             .timeline
             .note(id, || format!("it follows version {} of the catalog", declarations.version()));
         let running = self.hosts[&id].up();
-        self.requests.routers.retire(id, |keyspace| running.serves(keyspace));
+        self.requests.routers.retire(id, running.catalog.declarations());
         self.add_shards(id, groups, replicas);
         if self.hosts[&id].is_running_as(incarnation) && self.env.checks.has_shards() {
             self.tick_node(id);
@@ -123,10 +131,7 @@ impl World {
             return self.on_catalog_error(id, &error);
         }
         self.check_in_force(id);
-        if self.env.catalog_changes() {
-            self.host(id).up().confirmed_at = None;
-            self.keep_up_catalog(id);
-        }
+        self.wake_controller(id);
     }
 
     /// Checks the version of the catalog that is in force on `id` against its confirmations and its tables.
@@ -174,29 +179,5 @@ impl World {
             running.add_replica(local, replica, &mut effects);
         }
         self.on_stepped(id, None, effects);
-    }
-
-    /// Proposes the confirmation of the catalog that is in force on `id`, until the list contains it. In phase one, the
-    /// leader also purges the keyspaces whose time is over.
-    pub(super) fn keep_up_catalog(&mut self, id: NodeId) {
-        let now = self.env.now();
-        let host = &mut self.hosts[&id];
-        let unix_s = host.wall_clock.unix_s(now);
-        let running = host.up();
-        if running.confirmed_at.is_some_and(|at| now.since(at) < CONFIRM_PAUSE) {
-            return;
-        }
-        let list = running.machine(DEFAULT_GROUP).view().members().clone();
-        let confirmation = CatalogFollower::confirmation(&list, id, running.catalog.in_force());
-        if confirmation.is_some() {
-            coverage_points::CATALOG_CONFIRMED.reach();
-        }
-        let leads = running.group(DEFAULT_GROUP).is_some_and(|group| group.raft().role() == Role::Leader);
-        let due = Change::due(&list, unix_s).filter(|_| leads && self.healed_at.is_none());
-        let purge = || due?.plan(&list, id).ok()?.change.map(MemberCommand::Keyspaces);
-        if let Some(command) = confirmation.or_else(purge) {
-            running.confirmed_at = Some(now);
-            self.kv(id).propose(command);
-        }
     }
 }

@@ -5,7 +5,7 @@
 use super::coverage_points;
 use super::keyspaces::Keyspaces;
 use crate::client::RequestId;
-use crate::oracle::{CatalogOracle, LeaderlessOracle, Oracle};
+use crate::oracle::{CatalogOracle, LeaderlessOracle, Oracle, Published};
 use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
 use quorate_consensus::raft::{Configuration, LogWrite, SnapshotMeta};
@@ -48,7 +48,7 @@ impl Checks {
             shards: BTreeMap::new(),
             splits: BTreeMap::new(),
             catalog: CatalogOracle::new(&keyspaces.declarations),
-            has_shards: !scenario.leaderless.is_empty(),
+            has_shards: scenario.has_leaderless(),
             violation: None,
         };
         for keyspace in keyspaces.declarations.iter() {
@@ -87,7 +87,8 @@ impl Checks {
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
             if group != DEFAULT_GROUP {
                 oracle.expect_redis(keyspace);
-                if scenario.may_be_in_memory(Keyspace::Redis) {
+                let is_in_memory = |of: Keyspace| of.name() == keyspace.name && scenario.may_be_in_memory(of);
+                if Keyspace::ALL.into_iter().any(is_in_memory) {
                     oracle.expect_memory();
                 }
             }
@@ -188,6 +189,11 @@ impl Checks {
     #[must_use]
     pub fn catalog(&self) -> &CatalogOracle {
         &self.catalog
+    }
+
+    /// A copy that has just begun to serve.
+    pub fn take_published(&mut self) -> Option<Published> {
+        self.catalog.take_published()
     }
 
     /// All Raft groups that are not purged.

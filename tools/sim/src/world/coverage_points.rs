@@ -29,5 +29,6 @@ quorate_types::coverage_points! {
     KEYSPACE_UNDROPPED, "sim: a dropped keyspace was restored";
     KEYSPACE_PURGED, "sim: a node closed the shards of a purged keyspace";
     WRITE_DURING_DROP, "sim: a write was not acknowledged because its keyspace was dropped meanwhile";
+    REQUEST_CONTINUED, "fence: a request continued in the keyspace that had replaced its own";
     LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";
 }

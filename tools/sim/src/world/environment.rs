@@ -55,10 +55,19 @@ impl Environment {
         self.scenario.members_change()
     }
 
-    /// Whether an operator changes keyspaces in this run.
+    /// Whether keyspaces can change in this run.
     #[must_use]
     pub fn catalog_changes(&self) -> bool {
-        !self.scenario.catalog.is_empty()
+        !self.scenario.catalog.is_empty() || self.scenario.settings.size_factor > 0
+    }
+
+    /// Whether nodes regularly check their members. Other runs are faster without that.
+    #[must_use]
+    pub fn has_upkeep(&self) -> bool {
+        // Groups are placed on a few nodes once all of them are upgraded.
+        let is_placed = self.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
+        let has_changes = self.members_change() || self.catalog_changes();
+        has_changes || self.checks.has_shards() || is_placed || self.scenario.settings.detours
     }
 
     /// `id` is about to apply an entry of `group`.

@@ -64,6 +64,14 @@ pub enum Local {
     MachineTick { group: GroupId, at: Time },
     /// The timer of the router for a client's request. Void if it has been set again.
     RouterTick { request: u64, at: Time },
+    /// The next attempt of a client's request that a fence has refused.
+    RetryRedis { request: u64 },
+    /// The timer of the controller. Void if it has been set again.
+    ControlTick { at: Time },
+    /// The controller gets an input.
+    Control(quorate_control::Input),
+    /// The node carries out an effect of its controller.
+    ControlEffect(quorate_control::Effect),
     /// The log has written a batch.
     LogDone,
     /// The log reports durable writes, and releases the messages that waited for them.

@@ -1,5 +1,6 @@
 //! Passes inputs to a node and its state machines, and carries out their effects.
 
+use super::control::FIRST_CALL;
 use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
@@ -12,7 +13,7 @@ use crate::world::event::LogJob;
 use quorate_consensus::raft::{Role, WriteId};
 use quorate_membership::{Access, failure_detector};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage};
+use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse};
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
@@ -34,6 +35,10 @@ impl World {
                 }
             }
             Local::RouterTick { request, at } => self.redis().on_timer(request, at),
+            Local::RetryRedis { request } => self.redis().on_retry(request),
+            Local::ControlTick { at } => self.on_control_timer(id, at),
+            Local::Control(input) => self.step_controller(id, input),
+            Local::ControlEffect(effect) => self.carry_out(id, effect),
             Local::MachineTick { group, at } => {
                 if host.on_timer(Some(group), at, env) {
                     self.step_machine(id, group, MachineInput::Tick);
@@ -202,16 +207,13 @@ impl World {
                 sequences.into_iter().for_each(|sequence| self.on_readable(id, group, sequence));
             }
             Effect::Fail { sequence, failure } => self.on_failure(id, sequence, failure),
-            Effect::Respond { sequence, response } if caches::is_read(sequence) => {
-                self.on_cache_read(id, sequence, Some(&response));
-            }
             Effect::ReadSnapshot { group, request } => {
                 let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
                 let read = Local::ReadSnapshot { group, request };
                 env.timeline.schedule_local(host.incarnation(), delay, read);
             }
             Effect::Became { group, role, term, leader } => self.on_became(id, group, role, term, leader),
-            Effect::Respond { sequence, response } => self.redis().on_response(sequence, Ok(response)),
+            Effect::Respond { sequence, response } => self.on_redis_response(id, sequence, Ok(response)),
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => host.send_to_redis(group, message, env),
             Effect::Ignored { from, what, .. } => {
@@ -252,12 +254,26 @@ impl World {
     fn on_failure(&mut self, id: NodeId, sequence: u64, failure: RequestFailure) {
         if sequence >= FIRST_CONFIRMATION {
             // The shard misses this round of the backup.
-        } else if caches::is_read(sequence) {
-            self.on_cache_read(id, sequence, None);
         } else if Requests::is_of_redis(sequence) {
-            self.redis().on_response(sequence, Err(failure));
+            self.on_redis_response(id, sequence, Err(failure));
         } else {
             self.kv(id).on_failed(sequence, failure);
+        }
+    }
+
+    /// Passes the outcome of a request to a shard with Redis data to its sender.
+    fn on_redis_response(
+        &mut self,
+        id: NodeId,
+        sequence: u64,
+        response: Result<RedisResponse, RequestFailure>,
+    ) {
+        if caches::is_read(sequence) {
+            self.on_cache_read(id, sequence, response.as_ref().ok());
+        } else if sequence >= FIRST_CALL {
+            self.on_call_response(id, sequence, response);
+        } else {
+            self.redis().on_response(sequence, response);
         }
     }
 
@@ -294,10 +310,7 @@ impl World {
             }
             MachineEffect::ToNode(input) => running.machine(group).report(input, env),
             MachineEffect::Members { list } => self.on_members(id, &list),
-            MachineEffect::Respond { sequence, response } if caches::is_read(sequence) => {
-                self.on_cache_read(id, sequence, response.as_ref().ok());
-            }
-            MachineEffect::Respond { sequence, response } => self.redis().on_response(sequence, response),
+            MachineEffect::Respond { sequence, response } => self.on_redis_response(id, sequence, response),
             MachineEffect::Watch { stream, message } => {
                 running.connections.send(stream, message, &mut env.timeline);
             }

@@ -14,6 +14,7 @@ pub struct Keyspaces {
     pub declarations: Declarations,
     declared: BTreeMap<Keyspace, declaration::Keyspace>,
     shards: BTreeMap<Keyspace, Vec<GroupId>>,
+    lineages: BTreeMap<Keyspace, GroupId>,
 }
 
 impl Keyspaces {
@@ -67,7 +68,9 @@ impl Keyspaces {
             .expect("so is a part of them");
         let of_first = |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
         let shards = declared.keys().map(|keyspace| (*keyspace, of_first(keyspace.name()))).collect_map();
-        Keyspaces { declarations, declared, shards }
+        let lineage = |keyspace: &Keyspace| Some((*keyspace, declarations.get(keyspace.name())?.id));
+        let lineages = declared.keys().filter_map(lineage).collect_map();
+        Keyspaces { declarations, declared, shards, lineages }
     }
 
     /// The declaration with which an operator creates a keyspace of the run.
@@ -81,8 +84,21 @@ impl Keyspaces {
         for (keyspace, shards) in &mut self.shards {
             if keyspace.name() == created.name && shards.first().is_none_or(|first| *first == created.id) {
                 *shards = created.shards();
+                self.lineages.entry(*keyspace).or_insert(created.id);
             }
         }
+    }
+
+    /// A job has published `copy`. If it replaces a keyspace of the clients, they continue there.
+    pub fn on_published(&mut self, copy: &declaration::Keyspace) {
+        let replaced = self.lineages.iter().find(|(_, lineage)| **lineage == copy.lineage());
+        self.shards.extend(replaced.map(|(keyspace, _)| (*keyspace, copy.shards())));
+    }
+
+    /// The id with which the keyspace of these clients was created. `None` until then.
+    #[must_use]
+    pub fn lineage(&self, keyspace: Keyspace) -> Option<GroupId> {
+        self.lineages.get(&keyspace).copied()
     }
 
     /// Whether there are others than the default keyspace.

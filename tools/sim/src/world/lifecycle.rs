@@ -106,6 +106,7 @@ impl World {
         self.host(id).running = Some(running);
         self.start_caches(id);
         self.start_backup(id);
+        self.start_controller(id);
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });

@@ -1,5 +1,6 @@
 //! The end of a run: checks that the healed nodes serve requests and converge.
 
+use super::copies;
 use super::environment::Environment;
 use super::hosts::Hosts;
 use super::keyspaces::region_name;
@@ -27,6 +28,8 @@ const REPLICAS_SETTLE_MS: u64 = 2500;
 /// The members of every healed group match the member list within this time, however many changes that takes.
 const MEMBERS_SETTLE_MS: u64 = 10_000;
 
+/// A job ends within this time, even if each of its attempts waits for a node that is not healed.
+const JOBS_END_MS: u64 = 130_000;
 /// In the end, the time of a replica may differ from the right one by this much.
 const DIFFERENCE_MAX_MS: u64 = 1_000;
 
@@ -73,6 +76,7 @@ impl<'a> LivenessCheck<'a> {
         if self.world.requests.are_open() {
             self.wait(LAST_CALLS_MS * MS);
         }
+        self.finish_jobs();
         let core = if members_change {
             self.settle_members(lost)
         } else {
@@ -105,6 +109,33 @@ impl<'a> LivenessCheck<'a> {
     fn wait(&mut self, for_ns: u64) {
         self.until = Time(self.until.0 + for_ns);
         self.world.run_until(self.until);
+    }
+
+    /// Waits until all jobs have ended, and checks what they have left. The replacement of a member can wait for an
+    /// operator.
+    fn finish_jobs(&mut self) {
+        let deadline = Time(self.until.0 + JOBS_END_MS * MS);
+        let mut has_waited = false;
+        while self.world.violation().is_none() {
+            let running =
+                self.world.env.checks.members().running_jobs().find(|(_, job)| !job.progress.needs_operator);
+            let Some((id, job)) = running else { break };
+            if self.until >= deadline {
+                let description = format!(
+                    "After healing, job {id} stays in the phase {:?}: {}",
+                    job.phase, job.progress.note
+                );
+                return self.world.env.report_violation(Invariant::Jobs, description);
+            }
+            has_waited = true;
+            self.wait(self.settling_ns);
+        }
+        if has_waited {
+            self.wait(REPLICAS_SETTLE_MS * MS);
+        }
+        if let Err(description) = copies::check_ended(self.world.env.checks.members()) {
+            self.world.env.report_violation(Invariant::Jobs, description);
+        }
     }
 
     /// Waits until the members of all groups match the member list and no data is moving. Returns these members, which

@@ -106,6 +106,13 @@ impl MachineWorker {
         Some(ShardState { applied, hash, stored: self.stored.clone(), revision: quorate_types::Revision(0) })
     }
 
+    /// `None` without Redis data, and after the state machine has failed.
+    #[must_use]
+    pub fn redis_status(&self) -> Option<quorate_node::RedisStatus> {
+        let Machine::Redis(machine) = self.machine.as_ref()? else { return None };
+        Some(machine.status())
+    }
+
     /// The last entry whose effects are in the tables.
     #[must_use]
     pub fn stored_index(&self) -> LogIndex {

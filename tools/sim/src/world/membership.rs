@@ -50,17 +50,20 @@ impl World {
         ClusterVersion(newest - u32::from(self.upgraded_at(id).is_some()))
     }
 
-    /// Publishes the new version of `id` after its upgrade, until the list contains it.
+    /// Publishes the new version of `id` after its upgrade, or its name after a job has added it, until it is listed.
     fn publish_version(&mut self, id: NodeId) {
         let now = self.env.now();
-        let is_due = self.upgraded_at(id).is_some_and(|at| at <= self.env.now());
+        let is_upgraded = self.upgraded_at(id).is_some_and(|at| at <= now);
         let running = self.host(id).up();
-        if !is_due || running.published_at.is_some_and(|at| now.since(at) < PUBLISH_PAUSE) {
+        if running.published_at.is_some_and(|at| now.since(at) < PUBLISH_PAUSE) {
             return;
         }
         let members = running.machine(DEFAULT_GROUP).view().members().clone();
-        let Some(listed) = members.present.get(&id) else { return };
-        let own = Member { version: ClusterVersion::SUPPORTED, ..listed.clone() };
+        let Some(listed) = members.present.get(&id).filter(|listed| is_upgraded || !listed.has_started())
+        else {
+            return;
+        };
+        let own = Member { version: ClusterVersion::SUPPORTED, name: member(id.0).name, ..listed.clone() };
         if let Some(command) = MemberCommand::to_update(listed, &own) {
             running.published_at = Some(now);
             self.kv(id).propose(command);
@@ -93,6 +96,7 @@ impl World {
                 running.machine(DEFAULT_GROUP).report(Input::Members { list: list.clone() }, &mut self.env);
             }
             self.wake_catalog(id, list.catalog.version);
+            self.wake_controller(id);
         }
     }
 
@@ -118,11 +122,7 @@ impl World {
 
     /// Schedules the next check of `id`: what its groups need, and whether it was removed.
     pub(super) fn schedule_poll(&mut self, id: NodeId) {
-        // Groups are placed on a few nodes once all of them are upgraded.
-        let is_placed = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
-        let has_detours = self.env.scenario.settings.detours;
-        let has_changes = self.env.members_change() || self.env.catalog_changes();
-        if has_changes || self.env.checks.has_shards() || is_placed || has_detours {
+        if self.env.has_upkeep() {
             let late = self.env.timeline.decide(Topic::LocalRead, id).below(POLL_LATE_MAX_NS);
             let incarnation = self.hosts[&id].starts();
             self.env
@@ -147,8 +147,7 @@ impl World {
         }
         if self.env.records_members() {
             self.publish_version(id);
-            self.repair(id);
-            self.keep_up_catalog(id);
+            self.check_replication_factors();
         }
         if self.env.checks.has_shards() {
             self.compare_clocks(id);

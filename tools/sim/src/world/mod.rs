@@ -5,9 +5,9 @@
 //! decision that production code makes.
 //!
 //! [`World`] runs the event loop and does everything that affects several components: it carries out effects
-//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces (`operator`, `catalog`), and
-//! injects faults (`faults`). The components do not depend on it. Each one keeps its own state, and gets the
-//! `Environment` as an argument. Only `liveness` and `broken_link` drive the world.
+//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces (`operator`, `catalog`), runs
+//! controllers (`control`), and injects faults (`faults`). The components do not depend on it. Each one keeps its own
+//! state, and gets the `Environment` as an argument. Only `liveness` and `broken_link` drive the world.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
@@ -20,6 +20,8 @@ mod checks;
 pub(crate) mod clock;
 mod connection;
 mod connections;
+mod control;
+mod copies;
 pub mod coverage_points;
 pub(crate) mod descriptions;
 mod disk;
@@ -43,7 +45,6 @@ mod operator;
 mod probes;
 mod recovery;
 mod redis;
-mod repair;
 mod requests;
 mod restores;
 mod routers;
@@ -178,6 +179,7 @@ impl World {
             && let Some(event) = self.env.timeline.advance(until)
         {
             self.handle(event);
+            self.check_copies();
             self.drain_requests();
             self.env.checks.poll();
         }

@@ -9,7 +9,7 @@ use quorate_types::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64);
 
-pub const TOPICS: usize = Topic::Backup as usize + 1;
+pub const TOPICS: usize = Topic::Control as usize + 1;
 
 /// The subject of a decision.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +58,8 @@ pub enum Topic {
     Catalog,
     /// The requests to the bucket of a continuous backup, its outages, and the moments that are restored.
     Backup,
+    /// The seed and the delays of a controller.
+    Control,
 }
 
 impl Noise {

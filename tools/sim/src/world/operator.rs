@@ -1,28 +1,27 @@
-//! The operator who changes keyspaces. As in production, [`Change::plan`] decides what a change means.
+//! The operator who changes keyspaces. As in production, [`Change::plan`] and [`jobs`] decide what a change means.
 //!
 //! A change is planned with the list of one node, which can be old. The cluster then refuses it. The operator repeats
 //! a request at the next node until it has succeeded, and does not wait for one change before the next.
 
 use super::{Event, MS, World, coverage_points};
-use crate::client::RequestId;
-use crate::scenario::{Alteration, ChangeKind, KeyspaceChange};
-use quorate_membership::MemberCommand;
-use quorate_node::declaration::{Change, DEFAULT_GROUP, Declarations, Keyspace, KeyspaceState};
+use crate::client::{RequestId, member};
+use crate::scenario::{Alteration, ChangeKind, KeyspaceChange, Layout};
+use quorate_control::{Cluster, jobs};
+use quorate_membership::{CatalogChange, Task};
+use quorate_node::declaration::{Change, ChangeRefusal, Declarations, Durability, Keyspace, KeyspaceState};
 use quorate_types::NodeId;
 
 /// The operator gives up after this many attempts, or at the end of phase one.
 const ATTEMPTS_MAX: u64 = 20;
 /// The time between two attempts.
 const PAUSE_NS: u64 = 100 * MS;
-/// As in the driver, the reservation of a database number ends after this time.
-const RESERVATION_S: u64 = 60;
 
 impl World {
     /// Makes the next attempt for a change of the scenario, if one is needed. `proposal` is that of the last attempt.
     pub(super) fn change_keyspace(&mut self, change: usize, attempt: u64, proposal: Option<RequestId>) {
         let wanted = self.env.scenario.catalog[change].clone();
         let is_done = if wanted.change == ChangeKind::Create {
-            // It may take two changes.
+            // It may take a job.
             attempt > 0 && self.env.checks.catalog().serving(wanted.keyspace.name()).is_some()
         } else {
             proposal.is_some_and(|proposal| self.requests.is_accepted(proposal))
@@ -36,25 +35,19 @@ impl World {
         let id = NodeId((wanted.node - 1 + attempt) % self.env.scenario.hosts() + 1);
         let mut proposal = None;
         if self.hosts.is_up(id) && !self.hosts.is_paused(id) {
-            let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
-            let declared = Declarations::of_catalog(&list.catalog).expect("nodes write valid declarations");
-            let planned = self.request(&wanted, id, &declared).map(|request| request.plan(&list, id));
-            match planned
-                .filter(|_| !list.present.is_empty())
-                .map(|planned| planned.map(|planned| planned.change))
-            {
-                Some(Ok(Some(entries))) => {
+            let (version, planned) = self
+                .with_cluster(id, |cluster| (cluster.metadata.catalog.version, self.plan(change, cluster)));
+            match planned {
+                Ok(Some(entries)) => {
                     let KeyspaceChange { keyspace, change, .. } = wanted;
                     self.env
                         .timeline
                         .note(id, || format!("an operator changes {}: {change:?}", keyspace.name()));
-                    proposal = Some(self.kv(id).propose(MemberCommand::Keyspaces(entries)));
+                    proposal = Some(self.kv(id).propose(entries.into()));
                 }
-                Some(Ok(None)) if list.catalog.version == self.env.checks.members().catalog.version => return,
-                Some(Err(refusal)) => {
-                    self.env.timeline.note(id, || format!("it refuses a change: {refusal}"));
-                }
-                Some(Ok(None)) | None => {}
+                Ok(None) if version == self.env.checks.members().catalog.version => return,
+                Ok(None) => {}
+                Err(refusal) => self.env.timeline.note(id, || format!("it refuses a change: {refusal}")),
             }
         }
         self.env
@@ -62,37 +55,83 @@ impl World {
             .schedule(PAUSE_NS, Event::ChangeKeyspace { change, attempt: attempt + 1, proposal });
     }
 
-    /// The request for `wanted` at node `id`, which has `declared`. `None` if the keyspace is not there.
-    fn request(&self, wanted: &KeyspaceChange, id: NodeId, declared: &Declarations) -> Option<Change> {
-        let name = wanted.keyspace.name();
-        let unix_s = self.hosts[&id].wall_clock.unix_s(self.env.now());
-        let hidden = |is_wanted: fn(KeyspaceState) -> bool| {
-            let found = declared
-                .hidden()
-                .iter()
-                .find(|hidden| hidden.keyspace.name == name && is_wanted(hidden.state));
-            found.map(|hidden| hidden.keyspace.id)
-        };
-        Some(match wanted.change {
-            // Simulated clients find a keyspace by its name, so a reserved database is always empty.
-            ChangeKind::Create => match hidden(|state| matches!(state, KeyspaceState::Creating { .. })) {
-                Some(id) => Change::Activate { id },
-                None => {
-                    let keyspace = self.env.keyspaces.declared(wanted.keyspace).clone();
-                    Change::Create { keyspace, until_s: unix_s + RESERVATION_S }
-                }
-            },
-            ChangeKind::Alter(to) => Change::Alter { keyspace: altered(declared.get(name)?, to) },
-            ChangeKind::Drop { keep_s } => {
-                Change::Drop { name: name.to_owned(), until_s: unix_s + u64::from(keep_s) }
+    /// What a node proposes for this change of the scenario. `None` if nothing is left to do.
+    fn plan(&self, change: usize, cluster: &Cluster<'_>) -> Result<Option<CatalogChange>, String> {
+        let wanted = &self.env.scenario.catalog[change];
+        let name = wanted.keyspace.name().to_owned();
+        let list = &cluster.metadata;
+        if list.present.is_empty() {
+            return Err("it knows no members yet".to_owned());
+        }
+        let declared = Declarations::of_catalog(&list.catalog).expect("nodes write valid declarations");
+        let serving = declared.get(&name).ok_or_else(|| format!("there is no keyspace {name}"));
+        let start = |task| Ok(jobs::start(cluster, task, "").map_err(|refusal| refusal.to_string())?.change);
+        let request = match wanted.change {
+            ChangeKind::Create => {
+                Change::Create { keyspace: self.env.keyspaces.declared(wanted.keyspace).clone() }
             }
-            ChangeKind::Split { at } => Change::Split { name: name.to_owned(), at },
-            ChangeKind::Undrop => Change::Undrop { name: name.to_owned() },
+            ChangeKind::Alter(to) => Change::Alter { keyspace: altered(serving?, to) },
+            ChangeKind::Drop { keep_s } => Change::Drop { name, until_s: cluster.unix_s + u64::from(keep_s) },
+            ChangeKind::Split { at } => Change::Split { name, at },
+            ChangeKind::Undrop => Change::Undrop { name },
             ChangeKind::Purge => {
-                Change::Purge { id: hidden(|state| matches!(state, KeyspaceState::Dropped { .. }))? }
+                let mut named = declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
+                let dropped = named.find(|hidden| matches!(hidden.state, KeyspaceState::Dropped { .. }));
+                Change::Purge { id: dropped.ok_or("no such keyspace is dropped")?.keyspace.id }
             }
-        })
+            ChangeKind::Convert(layout) => {
+                let source = serving?;
+                let declaration = laid_out(source, source.clone(), layout)?.encoded();
+                return start(Task::Convert { from: source.id, declaration, leaves_keys: false });
+            }
+            ChangeKind::Copy(layout) => {
+                let source = serving?;
+                let like = Keyspace { durability: Durability::Disk, ..source.clone() };
+                let like = laid_out(source, like, layout)?;
+                let copy =
+                    Keyspace { name: format!("copy-{change}"), select: None, other_databases: false, ..like };
+                return start(Task::Copy { from: source.id, declaration: copy.encoded(), leaves_keys: true });
+            }
+            ChangeKind::Replace { old, new } => {
+                let peer_urls = member(new).peer_urls;
+                let [old, new] = [old, new].map(NodeId);
+                return start(Task::Replace { old, new, peer_urls, accepts_loss: false, is_forced: false });
+            }
+            ChangeKind::Cancel => {
+                let replacing = list.running_jobs().find(|(_, job)| matches!(job.task, Task::Replace { .. }));
+                let (job, _) = list.job_of(&name).or(replacing).ok_or("no job is running")?;
+                return jobs::cancel(cluster, job).map_err(|refusal| refusal.to_string());
+            }
+        };
+        match (request.plan(list, cluster.me), &request) {
+            (Err(ChangeRefusal::NeedsJob { .. }), Change::Create { keyspace }) => {
+                start(Task::Create { declaration: keyspace.encoded() })
+            }
+            (planned, _) => planned.map(|planned| planned.change).map_err(|refusal| refusal.to_string()),
+        }
     }
+}
+
+/// `like` with another layout, and without the settings that only its old level has.
+fn laid_out(
+    source: &Keyspace,
+    like: Keyspace,
+    Layout { level, shards, replicas }: Layout,
+) -> Result<Keyspace, String> {
+    let mut wanted = Keyspace { level, shards, replicas, max_staleness_ms: None, reads: None, ..like };
+    if level.has_leader() != source.level.has_leader() {
+        let durability = Durability::Disk;
+        wanted = Keyspace {
+            durability,
+            writes: None,
+            leader_region: None,
+            maxmemory: None,
+            eviction: None,
+            ..wanted
+        };
+    }
+    wanted.writes = wanted.writes.map(|writes| writes.min(replicas.unwrap_or(writes)));
+    wanted.converting(source).map_err(|error| error.to_string())
 }
 
 fn altered(was: &Keyspace, to: Alteration) -> Keyspace {

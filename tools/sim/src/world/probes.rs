@@ -31,7 +31,7 @@ impl World {
                 continue;
             };
             for group in declared.shards() {
-                if !keyspace.has_leader() && !can_serve(&declared, group, healed, &self.env) {
+                if !declared.level.has_leader() && !can_serve(&declared, group, healed, &self.env) {
                     continue;
                 }
                 let is_last = first < FIRST_LINK_PROBE;

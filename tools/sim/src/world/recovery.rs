@@ -1,29 +1,24 @@
-//! The loss of several nodes, and the operator who runs `quorate recover`. [`Recovery::plan`] decides.
+//! The loss of several nodes, and the operator who runs `quorate recover`. That starts a job.
 //!
 //! The nodes are lost at a moment at which each shard has a survivor with all committed entries. So a right recovery
 //! loses nothing, and all checks stay in force.
 
-use super::event::{Event, Local};
-use super::noise::Topic;
+use super::event::Event;
 use super::{MS, World};
 use quorate_consensus::raft::Raft;
-use quorate_node::Input;
-use quorate_node::forced_recovery::{Recovery, Reports};
+use quorate_control::jobs;
+use quorate_membership::Task;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
+/// How often the operator looks at the job.
 const ROUND_NS: u64 = 40 * MS;
-/// Each order arrives a second time, at most this late.
-const LATE_MAX_NS: u64 = 1_000 * MS;
-/// The oracles keep each position.
-const INDEX_GAP: u64 = 100;
 
 #[derive(Default)]
 pub struct Progress {
     /// The nodes that are turned off.
     off: BTreeSet<NodeId>,
-    /// The reports of the previous round. As in the driver, a report can be that old.
-    reports: Reports,
+    rounds: u64,
 }
 
 impl Progress {
@@ -46,41 +41,22 @@ impl World {
             }
             return self.env.timeline.schedule(MS, Event::Recover);
         }
-        let reports = self.survey();
-        let recovery = Recovery { lost, allows_empty: false, index_gap: INDEX_GAP };
-        let plan = recovery.plan(self.env.checks.members(), &reports).unwrap_or_default();
-        if plan.is_fenced && plan.shards.is_empty() {
+        let task = Task::Recover { lost, allows_empty: false };
+        let job = self.env.checks.members().jobs.values().find(|job| job.task == task);
+        if job.is_some_and(|job| job.phase.has_ended()) {
             // Somebody starts one of the lost nodes by mistake.
             return self.recovery.off.pop_first().into_iter().for_each(|id| self.restart(id));
         }
-        if let Some((command, id)) = plan.command.zip(reports.keys().next()) {
-            self.kv(*id).propose(command);
-        }
-        for order in plan.orders {
-            let mut rng = self.env.timeline.decide(Topic::Round, order.node);
-            for delay in [rng.below(ROUND_NS), rng.below(LATE_MAX_NS)] {
-                let receiver = self.hosts[&order.node].incarnation();
-                self.env.timeline.schedule_local(receiver, delay, Local::Report(Input::Recover(order)));
-            }
+        self.recovery.rounds += 1;
+        let id = NodeId(1 + self.recovery.rounds % self.env.scenario.hosts());
+        if job.is_none() && self.hosts.is_up(id) && !self.hosts.is_paused(id) {
+            let started = self.with_cluster(id, |cluster| jobs::start(cluster, task, ""));
+            started
+                .into_iter()
+                .flat_map(|started| started.change)
+                .for_each(|change| _ = self.kv(id).propose(change.into()));
         }
         self.env.timeline.schedule(ROUND_NS, Event::Recover);
-    }
-
-    fn survey(&mut self) -> Reports {
-        let mut earlier = std::mem::take(&mut self.recovery.reports);
-        let mut reports = Reports::new();
-        for host in self.hosts.iter().filter(|host| !host.is_paused()) {
-            let Some(running) = host.running.as_ref().filter(|running| !running.has_failed()) else {
-                continue;
-            };
-            let groups =
-                running.node.groups().filter_map(|group| Some((group.id(), group.status().recovery?)));
-            let new = self.recovery.reports.entry(host.id).or_insert(groups.collect());
-            let is_old = self.env.timeline.decide(Topic::Round, host.id).chance(1, 2);
-            reports
-                .insert(host.id, earlier.remove(&host.id).filter(|_| is_old).unwrap_or_else(|| new.clone()));
-        }
-        reports
     }
 
     /// Whether a node that is not lost has all committed entries of a group on disk.

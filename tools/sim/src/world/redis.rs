@@ -2,6 +2,7 @@
 //! directly to the state machine, or to the executor if the keyspace has no leader.
 //!
 //! Also as in the driver, a keyspace that is dropped on this node refuses requests, and acknowledges no more writes.
+//! What a fence refuses is repeated, in the keyspace that serves then.
 
 use super::backup::BackupReader;
 use super::environment::Environment;
@@ -9,15 +10,18 @@ use super::event::{Local, Timer};
 use super::hosts::Hosts;
 use super::noise::Topic;
 use super::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
-use super::routers::Routed;
+use super::routers::{Repeated, Routed};
+use super::running::Running;
 use super::sessions::Sessions;
 use super::{MS, coverage_points};
 use crate::client::{RedisCall, RedisWork, RequestId, Response};
 use crate::violation::Invariant;
+use quorate_membership::Stage;
+use quorate_node::declaration::Keyspace;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
 use quorate_redis_data::{Response as Replies, SESSION_LOST, ShardRequest};
 use quorate_router::{
-    self as router, BackupStep, CallId, Effect, RoutedResponse, Router, Routing, Session, ShardCall,
+    self as router, BackupStep, CallId, Effect, Retry, RoutedResponse, Router, Routing, Session, ShardCall,
 };
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -25,6 +29,10 @@ use std::sync::Arc;
 
 /// Maximum time until a request reaches the executor.
 const REQUEST_MAX_NS: u64 = MS;
+/// The logs of a run are shorter than this.
+const POSITIONS_PER_KEYSPACE: u64 = 1 << 20;
+
+type Outcome = Result<RoutedResponse, RequestFailure>;
 
 /// The front ends of all hosts.
 pub struct RedisFrontEnd<'a> {
@@ -45,29 +53,102 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     pub fn request(&mut self, node: NodeId, request: RequestId, call: RedisCall) {
-        // The history of the clients is about one keyspace. Probes also use one that has replaced it.
-        let id = if request < FIRST_PROBE {
-            self.env.keyspaces.shards(call.keyspace).first().copied()
+        // The history of the clients is about one keyspace. Probes also use one that was created after its drop.
+        let lineage = if request < FIRST_PROBE {
+            self.env.keyspaces.lineage(call.keyspace)
         } else {
-            self.env.checks.catalog().serving(call.keyspace.name()).map(|keyspace| keyspace.id)
+            self.env.checks.catalog().serving(call.keyspace.name()).map(Keyspace::lineage)
         };
-        let Some((id, running)) = id.zip(self.hosts.running(node)).filter(|(id, up)| up.has_opened(*id))
-        else {
+        let is_hosted = |running: &Running| {
+            running
+                .catalog
+                .declarations()
+                .hosted()
+                .any(|keyspace| Some(keyspace.lineage()) == lineage && running.has_opened(keyspace.id))
+        };
+        let Some(lineage) = lineage.filter(|_| self.hosts.running(node).is_some_and(is_hosted)) else {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         };
-        if !running.serves(id) {
+        let Some(declared) = self.serving(node, lineage) else {
             return self.requests.respond(request, Response::Failed(RequestFailure::NoKeyspace), self.env);
+        };
+        let routing = routing(node, &declared, &call);
+        let local = self.hosts[&node].clock.local(self.env.now());
+        routing.set_in_job(local, declared.gate.stage != Stage::Open);
+        if let RedisWork::Execute(body) = &call.work
+            && routing.needs_retry(local, body)
+        {
+            let repeated = Repeated {
+                retry: Retry::new(body.clone()),
+                node,
+                call: call.clone(),
+                id: declared.id,
+                until: None,
+            };
+            self.requests.routers.repeated.insert(request, repeated);
         }
-        let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
-        let declared =
-            running.catalog.declarations().iter().find(|keyspace| keyspace.id == id).expect("it serves");
-        let shards = declared.shard_map();
-        let timeout = timeout.unwrap_or(PROBE_TIMEOUT);
+        self.attempt(node, request, call, &declared, routing);
+    }
+
+    /// The keyspace with this lineage that serves clients on `node`.
+    fn serving(&self, node: NodeId, lineage: GroupId) -> Option<Keyspace> {
+        let mut serving = self.hosts.running(node)?.catalog.declarations().iter();
+        serving.find(|keyspace| keyspace.lineage() == lineage).cloned()
+    }
+
+    /// The pause after a refusal by a fence is over.
+    pub fn on_retry(&mut self, request: RequestId) {
+        let Some(&Repeated { node, .. }) = self.requests.routers.repeated.get(&request) else { return };
+        if self.requests.routers.is_running(request) {
+            // The last router still releases what it holds in other shards.
+            return self.schedule_retry(node, request);
+        }
+        let mut repeated = self.requests.routers.repeated.remove(&request).expect("it was there");
+        let lineage = self.env.keyspaces.lineage(repeated.call.keyspace);
+        let Some(declared) = lineage.and_then(|lineage| self.serving(node, lineage)) else {
+            return self.finish(request, repeated.retry.end_with(RequestFailure::NoKeyspace));
+        };
+        if std::mem::replace(&mut repeated.id, declared.id) != declared.id {
+            coverage_points::REQUEST_CONTINUED.reach();
+            if let Some(response) = repeated.retry.on_replaced() {
+                return self.finish(request, Ok(response));
+            }
+        }
+        let call = RedisCall { work: RedisWork::Execute(repeated.retry.request()), ..repeated.call.clone() };
+        self.requests.routers.repeated.insert(request, repeated);
+        let routing = routing(node, &declared, &call);
+        self.attempt(node, request, call, &declared, routing);
+    }
+
+    fn schedule_retry(&mut self, node: NodeId, request: RequestId) {
+        let owner = self.hosts[&node].incarnation();
+        self.env.timeline.schedule_local(
+            owner,
+            Retry::PAUSE.as_nanos() as u64,
+            Local::RetryRedis { request },
+        );
+    }
+
+    /// Starts a router for a request.
+    fn attempt(
+        &mut self,
+        node: NodeId,
+        request: RequestId,
+        call: RedisCall,
+        declared: &Keyspace,
+        routing: Arc<Routing>,
+    ) {
+        let RedisCall { work, seen, max_staleness, timeout, .. } = call;
+        let id = declared.id;
+        let has_leader = declared.level.has_leader();
+        let first_position =
+            if declared.lineage() == id { 0 } else { u64::from(id.0) * POSITIONS_PER_KEYSPACE };
+        let seen = seen.0.checked_sub(first_position).filter(|index| *index < POSITIONS_PER_KEYSPACE);
+        let seen = LogIndex(seen.unwrap_or(0));
         let client = Requests::client(request, &self.env.scenario);
-        let updates = client.and_then(|client| self.sessions.token(client, keyspace, self.env));
-        let routing = Arc::new(Routing::new(shards, timeout, node.0, None));
-        routing.declare(shards, declared.shard_set());
-        let connection = client.and_then(|client| self.requests.routers.connections.get(&(client, node)));
+        let updates =
+            client.filter(|_| !has_leader).and_then(|client| self.sessions.token(client, id, self.env));
+        let connection = client.and_then(|client| self.requests.routers.connections.get(&(client, node, id)));
         let connection = connection.cloned().unwrap_or_default();
         let positions = connection.positions.clone();
         let router = Router::new(
@@ -85,15 +166,17 @@ impl<'a> RedisFrontEnd<'a> {
             router,
             routing,
             node,
-            keyspace,
             id,
+            has_leader,
+            first_position,
             is_write,
-            is_retired: false,
+            retired: None,
+            is_after_switch: self.env.checks.catalog().is_replaced(id, node),
             is_after_drop: self.env.checks.catalog().is_closed(id, node),
             seen,
             max_staleness,
-            connection: shards.have_leaders.then_some(connection),
-            timeout,
+            connection: declared.shard_map().have_leaders.then_some(connection),
+            timeout: timeout.unwrap_or(PROBE_TIMEOUT),
             timer: Timer::default(),
             shown: BTreeMap::new(),
             backup,
@@ -111,6 +194,7 @@ impl<'a> RedisFrontEnd<'a> {
     /// The client of a request has disconnected.
     pub fn cancel(&mut self, request: RequestId) {
         self.requests.remove(request);
+        self.requests.routers.repeated.remove(&request);
         if let Some(routed) = self.requests.routers.remove(request) {
             self.step(request, routed, router::Input::Disconnect);
         }
@@ -167,11 +251,8 @@ impl<'a> RedisFrontEnd<'a> {
             routed.router.step(self.hosts[&routed.node].clock.local(now), input, &mut effects);
             for effect in effects.drain(..) {
                 match effect {
-                    Effect::Send(call) if routed.is_retired => {
-                        refused.push_back(router::Input::Failed {
-                            call: call.id,
-                            failure: RequestFailure::NoKeyspace,
-                        });
+                    Effect::Send(call) if let Some(failure) = routed.retired => {
+                        refused.push_back(router::Input::Failed { call: call.id, failure });
                     }
                     Effect::Send(call) => self.send(request, &mut routed, call),
                     Effect::Cancel(call) => self.cancel_call(request, call),
@@ -208,44 +289,69 @@ impl<'a> RedisFrontEnd<'a> {
         }
     }
 
-    fn respond(
-        &mut self,
-        request: RequestId,
-        routed: &mut Routed,
-        response: Result<RoutedResponse, RequestFailure>,
-    ) {
-        self.requests.remove(request);
-        if let Some((client, token)) =
-            Requests::client(request, &self.env.scenario).zip(routed.router.session().updates.take())
-        {
-            self.sessions.on_response(client, routed.keyspace, token, std::mem::take(&mut routed.shown));
+    /// A router has its outcome.
+    fn respond(&mut self, request: RequestId, routed: &mut Routed, mut outcome: Outcome) {
+        let Routed { id, node, is_write, .. } = *routed;
+        let client = Requests::client(request, &self.env.scenario);
+        if let Some((client, token)) = client.zip(routed.router.session().updates.take()) {
+            self.sessions.on_response(client, id, token, std::mem::take(&mut routed.shown));
         }
-        let response = match response {
-            Ok(_) if routed.is_write && routed.is_retired => {
-                coverage_points::WRITE_DURING_DROP.reach();
-                Response::Failed(RequestFailure::TimedOut)
+        if outcome.is_ok() && is_write && routed.retired == Some(RequestFailure::NoKeyspace) {
+            coverage_points::WRITE_DURING_DROP.reach();
+            outcome = Err(RequestFailure::TimedOut);
+        }
+        if outcome.as_ref().is_ok_and(is_complete) {
+            self.check_served(routed);
+            if let Some((client, mut connection)) = client.zip(routed.connection.take()) {
+                connection.positions = routed.router.session().positions.clone();
+                self.requests.routers.connections.insert((client, node, id), connection);
             }
-            Ok(response) if response.failures.is_empty() => Response::Redis(response),
-            Ok(response) if matches!(&response.body, Replies::Replies(all) if all.contains(&SESSION_LOST)) => {
-                Response::Redis(response)
-            }
+        }
+        if let Some(outcome) = self.repeat_if_fenced(request, routed, outcome) {
+            let shift = |response: RoutedResponse| RoutedResponse {
+                seen: LogIndex(routed.first_position + response.seen.0),
+                ..response
+            };
+            self.finish(request, outcome.map(shift));
+        }
+    }
+
+    /// Returns the outcome for the client, unless another attempt follows.
+    fn repeat_if_fenced(&mut self, request: RequestId, routed: &Routed, outcome: Outcome) -> Option<Outcome> {
+        let Some(repeated) = self.requests.routers.repeated.get_mut(&request) else { return Some(outcome) };
+        let local = self.hosts[&routed.node].clock.local(self.env.now());
+        if let Some(outcome) = repeated.retry.on_outcome(outcome) {
+            return Some(outcome);
+        } else if local >= *repeated.until.get_or_insert(local + routed.timeout) {
+            return Some(repeated.retry.end_with(RequestFailure::Fenced));
+        }
+        self.schedule_retry(routed.node, request);
+        None
+    }
+
+    /// Checks that the keyspace of a request was allowed to serve it.
+    fn check_served(&mut self, routed: &Routed) {
+        let Routed { id, node, is_write, is_after_drop, is_after_switch, .. } = *routed;
+        let what = if is_write { "acknowledges a write to" } else { "serves a read of" };
+        if self.env.checks.catalog().is_closed(id, node) && (is_write || is_after_drop) {
+            let description = format!("Node {node} {what} keyspace {id}, although its drop is complete.");
+            self.env.report_violation(Invariant::Catalog, description);
+        } else if is_after_switch {
+            let description =
+                format!("Node {node} {what} keyspace {id}, although a conversion had replaced it before.");
+            self.env.report_violation(Invariant::Jobs, description);
+        }
+    }
+
+    fn finish(&mut self, request: RequestId, outcome: Outcome) {
+        self.requests.remove(request);
+        self.requests.routers.repeated.remove(&request);
+        let response = match outcome {
+            Ok(response) if is_complete(&response) => Response::Redis(response),
             // Some commands were executed.
             Ok(_) => Response::Failed(RequestFailure::TimedOut),
             Err(failure) => Response::Failed(failure),
         };
-        if let (Response::Redis(_), Some(client), Some(mut connection)) =
-            (&response, Requests::client(request, &self.env.scenario), routed.connection.take())
-        {
-            connection.positions = routed.router.session().positions.clone();
-            self.requests.routers.connections.insert((client, routed.node), connection);
-        }
-        let Routed { id, node, is_write, is_after_drop, .. } = *routed;
-        let is_closed = self.env.checks.catalog().is_closed(id, node);
-        if matches!(response, Response::Redis(_)) && is_closed && (is_write || is_after_drop) {
-            let what = if is_write { "acknowledges a write to" } else { "serves a read of" };
-            let description = format!("Node {node} {what} keyspace {id}, although its drop is complete.");
-            self.env.report_violation(Invariant::Catalog, description);
-        }
         self.requests.respond(request, response, self.env);
     }
 
@@ -265,7 +371,7 @@ impl<'a> RedisFrontEnd<'a> {
             max_staleness,
             ..RedisRequest::new(Origin::Here(id), body, deadline)
         };
-        if !routed.keyspace.has_leader() {
+        if !routed.has_leader {
             return self.send_to_replica(node, group, id, request, due);
         }
         // Blocking commands have their own timeout.
@@ -321,4 +427,16 @@ impl<'a> RedisFrontEnd<'a> {
             self.hosts[&node].send_to_redis(group, ToMachine::Cancel { origin: Origin::Here(id) }, self.env);
         }
     }
+}
+
+fn routing(node: NodeId, declared: &Keyspace, call: &RedisCall) -> Arc<Routing> {
+    let routing = Routing::new(declared.shard_map(), call.timeout.unwrap_or(PROBE_TIMEOUT), node.0, None);
+    routing.declare(declared.shard_map(), declared.shard_set());
+    Arc::new(routing)
+}
+
+/// Whether each command has a reply that says what has happened.
+fn is_complete(response: &RoutedResponse) -> bool {
+    response.failures.is_empty()
+        || matches!(&response.body, Replies::Replies(all) if all.contains(&SESSION_LOST))
 }

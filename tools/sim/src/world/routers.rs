@@ -3,10 +3,10 @@
 use super::backup::BackupReader;
 use super::connection::Connection;
 use super::event::Timer;
-use crate::client::RequestId;
-use crate::scenario::Keyspace;
-use quorate_router::{CallId, Router, Routing};
-use quorate_types::{GroupId, LogIndex, NodeId, VersionVector};
+use crate::client::{RedisCall, RequestId};
+use quorate_node::declaration::Declarations;
+use quorate_router::{CallId, Retry, Router, Routing};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,19 @@ pub(super) struct Routed {
     /// Unlike in the driver, each router begins with the shards in the catalog. So more requests assume old ranges.
     pub routing: Arc<Routing>,
     pub node: NodeId,
-    pub keyspace: Keyspace,
     /// The id of the keyspace.
     pub id: GroupId,
+    pub has_leader: bool,
+    /// Clients add this to the log indexes of the keyspace. So they see higher ones after a conversion.
+    pub first_position: u64,
     pub is_write: bool,
-    /// Whether the keyspace has stopped serving on the node since the request began.
-    pub is_retired: bool,
+    /// The failure of further requests to shards, if the keyspace has stopped serving on the node since the request
+    /// began.
+    pub retired: Option<RequestFailure>,
     /// Whether the drop of the keyspace was complete when the request began.
     pub is_after_drop: bool,
+    /// Whether a conversion had replaced the keyspace when the request began.
+    pub is_after_switch: bool,
     /// What the client requires. The oracle gets it from here, not from the router.
     pub seen: LogIndex,
     pub max_staleness: Option<Duration>,
@@ -41,14 +46,27 @@ pub(super) struct Routed {
     pub backup: Option<BackupReader>,
 }
 
+/// The request of a client that is repeated while a fence refuses it.
+pub(super) struct Repeated {
+    pub retry: Retry,
+    pub node: NodeId,
+    pub call: RedisCall,
+    /// The keyspace of the last attempt.
+    pub id: GroupId,
+    /// Its time is over then, by the clock of the node. `None` until it is refused.
+    pub until: Option<Time>,
+}
+
 #[derive(Default)]
 pub(super) struct Routers {
+    /// By the requests of the clients.
+    pub repeated: BTreeMap<RequestId, Repeated>,
     /// By the requests of the clients.
     running: BTreeMap<RequestId, Routed>,
     /// For each request to a shard, the request of the client and the router's name for it.
     calls: BTreeMap<RequestId, (RequestId, CallId)>,
-    /// By client and node.
-    pub connections: BTreeMap<(u64, NodeId), Connection>,
+    /// By client, node and id of the keyspace.
+    pub connections: BTreeMap<(u64, NodeId, GroupId), Connection>,
     last: u64,
 }
 
@@ -77,10 +95,21 @@ impl Routers {
         self.calls.remove(&id)
     }
 
-    /// Marks the requests at `node` whose keyspace no longer `serves` there.
-    pub fn retire(&mut self, node: NodeId, serves: impl Fn(GroupId) -> bool) {
+    /// Whether the router of a request has not ended yet.
+    pub fn is_running(&self, request: RequestId) -> bool {
+        self.running.contains_key(&request)
+    }
+
+    /// Marks the requests at `node` whose keyspace no longer serves there.
+    pub fn retire(&mut self, node: NodeId, declarations: &Declarations) {
         for routed in self.running.values_mut().filter(|routed| routed.node == node) {
-            routed.is_retired |= !serves(routed.id);
+            if declarations.iter().all(|serving| serving.id != routed.id) {
+                let is_fenced = declarations
+                    .hosted()
+                    .any(|hidden| hidden.id == routed.id && hidden.gate.stage.is_closed());
+                let failure = if is_fenced { RequestFailure::Fenced } else { RequestFailure::NoKeyspace };
+                routed.retired.get_or_insert(failure);
+            }
         }
     }
 
@@ -93,7 +122,8 @@ impl Routers {
 
     /// The routers of this node are gone.
     pub fn abort_at(&mut self, node: NodeId) {
-        self.connections.retain(|(_, to), _| *to != node);
+        self.connections.retain(|(_, to, _), _| *to != node);
+        self.repeated.retain(|_, repeated| repeated.node != node);
         self.running.retain(|_, routed| routed.node != node);
         self.calls.retain(|_, (request, _)| self.running.contains_key(request));
     }

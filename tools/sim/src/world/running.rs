@@ -3,6 +3,7 @@
 use super::caches::Caches;
 use super::clock::HostClock;
 use super::connections::Connections;
+use super::control::Control;
 use super::disk::HostDisk;
 use super::environment::Environment;
 use super::event::{Incarnation, Local, Timer};
@@ -15,14 +16,13 @@ use super::suspicions::Suspicions;
 use super::timeline::Timeline;
 use super::{MS, coverage_points};
 use crate::violation::Invariant;
-use quorate_membership::{KnownMembers, Members, Repair};
+use quorate_membership::{KnownMembers, Members};
 use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard, WallClocks};
 use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// 1 of this many timers is late, by at most `LATE_TICK_MAX_NS`.
 const LATE_TICK_CHANCE: u64 = 16;
@@ -42,7 +42,8 @@ pub struct Running {
     pub clocks: WallClocks,
     /// Only if the scenario has the failure detector.
     pub suspicions: Option<Suspicions>,
-    pub repair: Repair,
+    /// Only if the members or the keyspaces of the run can change, or shards are placed.
+    pub control: Option<Control>,
     /// Only if the scenario has detours.
     pub links: Option<Links>,
     /// When the node last published its version.
@@ -52,8 +53,7 @@ pub struct Running {
     pub catalog: CatalogFollower,
     /// Whether the thread of the catalog waits for the log.
     pub awaits_barrier: bool,
-    /// When the node last proposed its confirmation of the catalog, or a purge.
-    pub confirmed_at: Option<Time>,
+    pub catalog_stalled_until: Time,
     pub connections: Connections,
     pub caches: Option<Caches>,
     pub backup: Option<NodeBackup>,
@@ -90,7 +90,7 @@ impl Running {
             informed: Arc::default(),
             clocks,
             suspicions: None,
-            repair: Repair::new(Some(Duration::from_millis(env.scenario.settings.repair_after_ms))),
+            control: None,
             links: None,
             published_at: None,
             log: LogWorker::new(
@@ -104,7 +104,7 @@ impl Running {
             bootstrap,
             catalog,
             awaits_barrier: false,
-            confirmed_at: None,
+            catalog_stalled_until: Time(0),
             connections: Connections::new(owner),
             caches: None,
             backup: None,
@@ -128,12 +128,6 @@ impl Running {
         self.node.remove(shard);
         self.machines.remove(&shard);
         self.replica_tables.remove(&shard);
-    }
-
-    /// Whether keyspace `id` serves clients on this node.
-    #[must_use]
-    pub fn serves(&self, id: GroupId) -> bool {
-        self.catalog.declarations().iter().any(|keyspace| keyspace.id == id)
     }
 
     /// Whether the node has opened this shard, and not closed it.

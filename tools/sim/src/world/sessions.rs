@@ -3,7 +3,6 @@
 
 use super::environment::Environment;
 use super::hosts::Hosts;
-use crate::scenario::Keyspace;
 use crate::violation::Invariant;
 use quorate_leaderless::Leaderless;
 use quorate_node::declaration::Durability;
@@ -31,7 +30,8 @@ type Session = (u64, GroupId);
 pub struct Sessions {
     /// What each client with a session token has seen of each shard.
     seen: BTreeMap<Session, VersionVector>,
-    tokens: BTreeMap<(u64, Keyspace), SeenUpdates>,
+    /// By client and id of the keyspace.
+    tokens: BTreeMap<(u64, GroupId), SeenUpdates>,
     responder: Option<NodeId>,
 }
 
@@ -54,8 +54,8 @@ impl Sessions {
 
     /// The token of a client, if the clients of this keyspace use tokens.
     #[must_use]
-    pub fn token(&self, client: u64, keyspace: Keyspace, env: &Environment) -> Option<SeenUpdates> {
-        durability_seen(env.keyspaces.shards(keyspace)[0], env)?;
+    pub fn token(&self, client: u64, keyspace: GroupId, env: &Environment) -> Option<SeenUpdates> {
+        durability_seen(keyspace, env)?;
         Some(self.tokens.get(&(client, keyspace)).cloned().unwrap_or_default())
     }
 
@@ -63,7 +63,7 @@ impl Sessions {
     pub fn on_response(
         &mut self,
         client: u64,
-        keyspace: Keyspace,
+        keyspace: GroupId,
         token: SeenUpdates,
         shown: BTreeMap<GroupId, VersionVector>,
     ) {

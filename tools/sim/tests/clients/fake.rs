@@ -121,6 +121,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         repair_after_ms: 0,
         full_nodes: Vec::new(),
         lost_nodes: Vec::new(),
+        size_factor: 0,
     };
     Scenario {
         format: FORMAT,

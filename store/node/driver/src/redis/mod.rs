@@ -8,10 +8,11 @@ use crate::inbox::Event;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
-use quorate_node::declaration::DEFAULT_WRITE_QUORUM;
+use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
 use quorate_node::{Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus};
 use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardResponse, ShardUsage};
 use quorate_resp::Reply;
+use quorate_router::Retry;
 use quorate_router::{
     self as router, BackupFailure, BackupStep, Effect, ReplyBudget, RoutedResponse, SeenUpdates, Session,
     ShardPositions,
@@ -101,19 +102,12 @@ impl Keyspace {
         let runs_script = request.commands().iter().any(Command::runs_script);
         let demands_quorum = options.quorum != Quorum::default();
         let begun_at = self.node.clock.now();
-        let writes = request.commands().iter().any(|command| !command.only_reads());
-        let may_wait = request.waiting().is_some();
-        if writes {
-            self.hosted.check_writable()?;
-        }
-        let mut response = self.route_request(begun_at, router::Input::Execute(request), options).await;
-        if let (true, Ok(RoutedResponse { body, .. }), Err(failure)) =
-            (writes, &response, self.hosted.check_writable())
-        {
-            let is_empty =
-                matches!(body, Response::Replies(all) if matches!(all[..], [Reply::Null | Reply::NullArray]));
-            response = Err(if may_wait && is_empty { failure } else { RequestFailure::TimedOut });
-        }
+        let mut options = options;
+        let response = if self.hosted.routing.needs_retry(begun_at, &request) {
+            Box::pin(self.execute_across_fences(request, options)).await
+        } else {
+            self.execute_once(begun_at, request, &mut options).await
+        };
         let count_failed = |count, failure| {
             if !(demands_quorum && failure == RequestFailure::TooFewReplicas) {
                 self.count(begun_at, count, Some(failure));
@@ -130,30 +124,92 @@ impl Keyspace {
         response
     }
 
+    async fn execute_once(
+        &self,
+        now: Time,
+        request: Request,
+        options: &mut RedisOptions<'_>,
+    ) -> Result<RoutedResponse, RequestFailure> {
+        let writes = request.commands().iter().any(|command| !command.only_reads());
+        let may_wait = request.waiting().is_some();
+        if writes && self.shard().group.declaration.load().read_only {
+            // The shards refuse it, too. But a pipeline would have reached several of them.
+            return Err(RequestFailure::ReadOnly);
+        }
+        let response = self.route_request(now, router::Input::Execute(request), options).await?;
+        if writes && self.is_retired() && !self.is_fenced() {
+            // The keyspace was dropped meanwhile, and no client can read the write.
+            let is_empty = matches!(&response.body, Response::Replies(all) if matches!(all[..], [Reply::Null | Reply::NullArray]));
+            return Err(if may_wait && is_empty {
+                RequestFailure::NoKeyspace
+            } else {
+                RequestFailure::TimedOut
+            });
+        }
+        Ok(response)
+    }
+
+    /// Repeats what a fence refuses: here, or in the keyspace that replaces this one.
+    async fn execute_across_fences(
+        &self,
+        request: Request,
+        mut options: RedisOptions<'_>,
+    ) -> Result<RoutedResponse, RequestFailure> {
+        let clock = self.node.clock;
+        let mut retry = Retry::new(request);
+        let mut current = self.clone();
+        let mut refused_until = None;
+        let outcome = loop {
+            let attempt = current.execute_once(clock.now(), retry.request(), &mut options).await;
+            if let Some(outcome) = retry.on_outcome(attempt) {
+                break outcome;
+            } else if clock.now() >= *refused_until.get_or_insert(self.deadline(RequestOptions::default())) {
+                break retry.end_with(RequestFailure::Fenced);
+            }
+            let _ = tokio::time::timeout(Retry::PAUSE, current.retired()).await;
+            if let Some(successor) = current.successor() {
+                current = successor;
+                // What the session has seen says nothing about the new logs.
+                let RedisOptions { max_staleness, quorum, unblocked, .. } = options;
+                options = RedisOptions { max_staleness, quorum, unblocked, ..RedisOptions::default() };
+                if let Some(response) = retry.on_replaced() {
+                    break Ok(response);
+                }
+            }
+        };
+        if current.id() == self.id() {
+            return outcome;
+        }
+        if current.level() == Level::Sequential {
+            // The session cannot remember this write. So this node gets it before the next read.
+            let _ = current.confirm(Duration::ZERO, RequestOptions::default()).await;
+        }
+        outcome.map(|response| RoutedResponse { seen: LogIndex(0), ..response })
+    }
+
     async fn route_request(
         &self,
         now: Time,
         input: router::Input,
-        options: RedisOptions<'_>,
+        options: &mut RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
-        let RedisOptions { seen, mut positions, max_staleness, updates, quorum, unblocked, only_shards } =
-            options;
         let session = Session {
-            seen,
-            positions: positions.as_deref_mut().map(std::mem::take).unwrap_or_default(),
-            max_staleness,
-            updates: updates.as_deref().cloned(),
-            only_shards,
+            seen: options.seen,
+            positions: options.positions.as_deref_mut().map(std::mem::take).unwrap_or_default(),
+            max_staleness: options.max_staleness,
+            updates: options.updates.as_deref().cloned(),
+            only_shards: options.only_shards.clone(),
         };
-        let mut routed = Routed::new(self, session, quorum, unblocked);
+        let mut routed = Routed::new(self, session, options.quorum, options.unblocked.take());
         let Effect::Respond(response) = routed.run(now, input).await else {
             unreachable!("a request is no backup")
         };
-        if let Some(positions) = positions {
-            *positions = std::mem::take(&mut routed.session().positions);
+        options.unblocked = routed.take_unblocked();
+        if let Some(positions) = &mut options.positions {
+            **positions = std::mem::take(&mut routed.session().positions);
         }
-        if let Some(updates) = updates {
-            *updates = routed.session().updates.take().unwrap_or_default();
+        if let Some(updates) = &mut options.updates {
+            **updates = routed.session().updates.take().unwrap_or_default();
         }
         response
     }
@@ -163,8 +219,8 @@ impl Keyspace {
     /// # Errors
     /// [`RequestFailure`] if a shard does not respond.
     pub async fn note_updates(&self, session: &mut SeenUpdates) -> Result<(), RequestFailure> {
-        let options = RedisOptions { updates: Some(session), ..RedisOptions::default() };
-        self.route_request(self.node.clock.now(), router::Input::Observe, options).await.map(drop)
+        let mut options = RedisOptions { updates: Some(session), ..RedisOptions::default() };
+        self.route_request(self.node.clock.now(), router::Input::Observe, &mut options).await.map(drop)
     }
 
     /// A backup of everything that was acknowledged before its first step.

@@ -2,11 +2,12 @@
 
 use crate::apply_thread::ApplyJob;
 use crate::inbox::Event;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, RequestOptions};
 use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
 use quorate_node::{MachineInput, Origin, Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
-use quorate_redis_data::ShardRequest;
+use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
+use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_router::{CallId, Effect, Input, Router, Session, ShardCall, Warning};
 use quorate_types::{RequestFailure, Time};
 use std::future::poll_fn;
@@ -73,6 +74,11 @@ impl<'a> Routed<'a> {
 
     pub fn session(&mut self) -> &mut Session {
         self.state().router.session()
+    }
+
+    /// The signal that has not unblocked the command, for the next attempt.
+    pub fn take_unblocked(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.state().unblocked.take()
     }
 
     /// Passes an input that arrived at `now`. Returns the next effect that is for the caller.
@@ -183,15 +189,7 @@ impl Keyspace {
         if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body {
             self.count_load(number, commands.len(), |at| commands[at].keys().next());
         }
-        let group = shard.group.id;
-        let has_leader = shard.group.has_leader;
-        if !has_leader && self.node.peer_directory.bootstrapping.is_pending() {
-            // Another member may know that this one has lost its data.
-            return Err(RequestFailure::NoLeader);
-        }
-        let (waiting, completion) = self.node.shared.waiters.register();
-        let origin = Origin::Here(waiting.sequence);
-        let request = RedisRequest {
+        let (sequence, via_group, completion) = self.send_request(shard, quorum, |origin| RedisRequest {
             origin,
             body,
             range_end: Some(range_end),
@@ -199,7 +197,49 @@ impl Keyspace {
             seen,
             max_staleness,
             is_repeated: false,
-        };
+        })?;
+        Ok(Pending { call: id, shard: number, sequence, via_group, completion })
+    }
+
+    /// Sends the request of a job to the selected shard, and waits for the response.
+    pub(crate) async fn transfer(
+        &self,
+        request: TransferRequest,
+        quorum: Quorum,
+    ) -> Result<TransferResponse, RequestFailure> {
+        self.check_serving()?;
+        let deadline = self.deadline(RequestOptions::default());
+        let body = ShardRequest::Transfer(Box::new(request));
+        let (sequence, _, completion) =
+            self.send_request(self.shard(), quorum, |origin| RedisRequest::new(origin, body, deadline))?;
+        let completion = self.wait(completion, deadline).await;
+        self.node.shared.waiters.forget(sequence);
+        match completion? {
+            // A replica that differs may send a wrong response.
+            Completion::Redis(_) if self.diverged().is_some() => Err(RequestFailure::TimedOut),
+            Completion::Redis(RedisResponse { body: ShardResponse::Transfer(response), .. }) => Ok(response),
+            Completion::Failed(failure) => Err(failure),
+            // The shard has refused the request, for example because it is too large.
+            _ => Err(RequestFailure::NotApplied),
+        }
+    }
+
+    /// Returns the number of the request, whether it went to the group, and the receiver of its completion.
+    #[inline]
+    fn send_request(
+        &self,
+        shard: &ShardHandle,
+        quorum: Quorum,
+        request: impl FnOnce(Origin) -> RedisRequest,
+    ) -> Result<(u64, bool, oneshot::Receiver<Completion>), RequestFailure> {
+        let group = shard.group.id;
+        let has_leader = shard.group.has_leader;
+        if !has_leader && self.node.peer_directory.bootstrapping.is_pending() {
+            // Another member may know that this one has lost its data.
+            return Err(RequestFailure::NoLeader);
+        }
+        let (waiting, completion) = self.node.shared.waiters.register();
+        let request = request(Origin::Here(waiting.sequence));
         // A keyspace without a leader has no machine, and a machine takes no requests while it replaces its data.
         let via_group = !has_leader || shard.group.is_reloading();
         match (via_group, has_leader) {
@@ -215,7 +255,7 @@ impl Keyspace {
                 }))?;
             }
         }
-        Ok(Pending { call: id, shard: number, sequence: waiting.detach(), via_group, completion })
+        Ok((waiting.detach(), via_group, completion))
     }
 
     /// Cancels a blocking command. It gets a response nevertheless.

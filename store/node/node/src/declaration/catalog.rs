@@ -1,7 +1,7 @@
 //! The declarations in the catalog of the cluster.
 
 use super::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
-use quorate_membership::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
+use quorate_membership::{Catalog, CatalogChange, CatalogEntry, Gate, KeyspaceState};
 use quorate_types::{CollectMap, GroupId, NodeId, SharedSort};
 use std::collections::BTreeMap;
 
@@ -21,9 +21,24 @@ pub struct UnreadableCatalog {
 }
 
 impl Keyspace {
+    /// The declaration as the catalog and jobs store it.
+    #[must_use]
+    pub fn encoded(&self) -> String {
+        serde_json::to_string(self).expect("a declaration has only names and numbers")
+    }
+
+    /// Reads the result of [`Keyspace::encoded`].
+    ///
+    /// # Errors
+    /// [`UnreadableCatalog`].
+    pub fn decode(declaration: &str) -> Result<Keyspace, UnreadableCatalog> {
+        serde_json::from_str(declaration)
+            .map_err(|_| UnreadableCatalog { declaration: declaration.to_owned() })
+    }
+
     pub(super) fn entry(&self, state: KeyspaceState, awaited_version: u64) -> (GroupId, CatalogEntry) {
         let entry = CatalogEntry {
-            declaration: serde_json::to_string(self).expect("a declaration has only names and numbers"),
+            declaration: self.encoded(),
             state,
             shards: self.first_shard_count(),
             splits: self.splits,
@@ -32,6 +47,7 @@ impl Keyspace {
             has_leader: self.level.has_leader(),
             replication_factor: self.replicas,
             awaited_version,
+            gate: self.gate,
         };
         (self.id, entry)
     }
@@ -45,21 +61,32 @@ impl Declarations {
     pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
         let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
         declared.last_id = declared.last_id.max(catalog.last_id);
-        for (id, CatalogEntry { declaration, state, splits, splitting, swaps, .. }) in &catalog.keyspaces {
-            let unreadable = |_| UnreadableCatalog { declaration: declaration.clone() };
+        for (id, CatalogEntry { declaration, state, splits, splitting, swaps, gate, .. }) in
+            &catalog.keyspaces
+        {
             let keyspace = Keyspace {
                 id: *id,
                 splits: *splits,
                 splitting: *splitting,
                 swaps: *swaps,
-                ..serde_json::from_str(declaration).map_err(unreadable)?
+                gate: *gate,
+                ..Keyspace::decode(declaration)?
             };
             match *state {
                 KeyspaceState::Serving => drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace)),
                 state => declared.hidden.push(Hidden { keyspace, state }),
             }
         }
+        declared.find_lost_databases();
         Ok(declared)
+    }
+
+    fn find_lost_databases(&mut self) {
+        let listed =
+            self.keyspaces.values_mut().chain(self.hidden.iter_mut().map(|hidden| &mut hidden.keyspace));
+        let (holders, others): (Vec<_>, Vec<_>) = listed.partition(|keyspace| keyspace.other_databases);
+        let taken = others.iter().filter_map(|other| other.select).fold(0, |all, number| all | 1 << number);
+        holders.into_iter().for_each(|holder| holder.lost_databases = taken);
     }
 
     /// The version of the catalog that these come from; 0 if they come from a file, or if there is no catalog yet.
@@ -98,8 +125,13 @@ impl Declarations {
             };
             ignored.extend((!is_valid).then(|| keyspace.name.clone()));
         }
+        // The logs of a new cluster have no fences, and it has no jobs.
+        all.keyspaces.values_mut().for_each(|keyspace| keyspace.gate = Gate::default());
         let keyspaces: BTreeMap<_, _> =
             all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect_map();
-        (CatalogChange { version: self.version, keyspaces, first_candidate }, ignored)
+        (
+            CatalogChange { version: self.version, keyspaces, first_candidate, job: None, members: None },
+            ignored,
+        )
     }
 }

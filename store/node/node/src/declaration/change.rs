@@ -9,17 +9,14 @@
 use super::{
     DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
 };
-use quorate_membership::{CatalogChange, CatalogEntry, KeyspaceState, Members};
+use quorate_membership::{CatalogChange, CatalogEntry, Gate, JobId, KeyspaceState, Members, Stage};
 use quorate_types::{GroupId, NodeId, bug};
 
 /// A change of one keyspace, or of two. Times are Unix times in seconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Adds a keyspace. If it takes a database number from the keyspace that has all others, it is only reserved until
-    /// `until_s`: the proposer must see that the database is empty, and then [activate](Change::Activate) it.
-    Create { keyspace: Keyspace, until_s: u64 },
-    /// A reserved keyspace begins to serve.
-    Activate { id: GroupId },
+    /// Adds a keyspace. One that takes a database number from [another](Declarations::holders_of) needs a job.
+    Create { keyspace: Keyspace },
     /// Replaces the declaration of the keyspace with this name.
     Alter { keyspace: Keyspace },
     /// The shard that owns bucket `at` gives the buckets from there on to a new shard. Its leader does that when it
@@ -29,7 +26,7 @@ pub enum Change {
     Drop { name: String, until_s: u64 },
     /// The newest dropped keyspace with this name serves again.
     Undrop { name: String },
-    /// Deletes the data of a keyspace that is reserved or dropped.
+    /// Deletes the data of a dropped keyspace.
     Purge { id: GroupId },
     /// Exchanges the names and the database numbers of two keyspaces. `name` must be read-only on all members. Both
     /// are read-only afterwards, so no write is lost while the members learn of it.
@@ -60,6 +57,12 @@ pub enum ChangeRefusal {
     Exists { name: String },
     #[error("keyspace {name:?} is being created: try again in a moment")]
     BeingCreated { name: String },
+    #[error(
+        "keyspace {name:?} belongs to job {job}: wait until it has ended, or cancel it with `quorate job cancel {job}`"
+    )]
+    Busy { name: String, job: JobId },
+    #[error("keyspace {name:?} takes a database number from another keyspace, so a job must create it")]
+    NeedsJob { name: String },
     #[error("no dropped keyspace {name:?} has its data any more: restore it from a backup")]
     NotDropped { name: String },
     #[error(
@@ -92,9 +95,9 @@ pub enum ChangeRefusal {
     #[error("keyspace {name:?} cannot split: only linearizable keyspaces with Redis data can")]
     NotSplittable { name: String },
     #[error(
-        "keyspace {name:?} cannot split without `replicas`: add them with `quorate keyspace alter {name} --replicas 3`"
+        "keyspace {name:?} has no shards: first run `quorate keyspace alter {name} --replicas 3`, or use --shards"
     )]
-    SplitWithoutReplicas { name: String },
+    SplitWithoutShards { name: String },
     #[error("a shard of keyspace {name:?} is being split: try again when that is complete")]
     Splitting { name: String },
     #[error("a shard of keyspace {name:?} begins at bucket {at} already")]
@@ -107,10 +110,9 @@ impl Change {
     /// # Errors
     /// [`ChangeRefusal`].
     pub fn plan(&self, list: &Members, first_candidate: NodeId) -> Result<PlannedChange, ChangeRefusal> {
-        let planner = Planner { list, declared: Declarations::of_catalog(&list.catalog)? };
+        let planner = Planner::new(list)?;
         let entries = match self {
-            Change::Create { keyspace, until_s } => vec![planner.create(keyspace, *until_s)?],
-            Change::Activate { id } => vec![planner.activate(*id)?],
+            Change::Create { keyspace } => vec![planner.create(keyspace)?],
             Change::Alter { keyspace } => vec![planner.alter(keyspace)?],
             Change::Split { name, at } => vec![planner.split(name, *at)?],
             Change::Drop { name, until_s } => {
@@ -129,19 +131,28 @@ impl Change {
         let id = entries[0].0;
         let version = list.catalog.version;
         let is_news = entries.iter().any(|(id, entry)| list.catalog.keyspaces.get(id) != Some(entry));
+        if is_news {
+            entries.iter().try_for_each(|(id, entry)| planner.check_idle(*id, entry))?;
+        }
         let keyspaces = entries.into_iter().collect();
         Ok(PlannedChange {
-            change: is_news.then_some(CatalogChange { version, keyspaces, first_candidate }),
+            change: is_news.then_some(CatalogChange {
+                version,
+                keyspaces,
+                first_candidate,
+                job: None,
+                members: None,
+            }),
             id,
         })
     }
 
-    /// The change that is due at `unix_s` because a keyspace has been reserved or dropped for long enough.
+    /// The change that is due at `unix_s` because a keyspace has been dropped for long enough.
     #[must_use]
     pub fn due(list: &Members, unix_s: u64) -> Option<Change> {
         let is_over = |entry: &CatalogEntry| match entry.state {
-            KeyspaceState::Creating { until_s } | KeyspaceState::Dropped { until_s } => until_s <= unix_s,
-            KeyspaceState::Serving | KeyspaceState::Purged => false,
+            KeyspaceState::Dropped { until_s } => until_s <= unix_s,
+            KeyspaceState::Creating | KeyspaceState::Serving | KeyspaceState::Purged => false,
         };
         list.catalog
             .keyspaces
@@ -158,16 +169,31 @@ pub fn awaited_members(list: &Members, id: GroupId) -> Vec<String> {
     list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect()
 }
 
-type Entry = (GroupId, CatalogEntry);
+pub(super) type Entry = (GroupId, CatalogEntry);
 
-struct Planner<'a> {
-    list: &'a Members,
-    declared: Declarations,
+pub(super) struct Planner<'a> {
+    pub list: &'a Members,
+    pub declared: Declarations,
 }
 
 impl Planner<'_> {
-    fn next_version(&self) -> u64 {
+    pub fn new(list: &Members) -> Result<Planner<'_>, UnreadableCatalog> {
+        Ok(Planner { list, declared: Declarations::of_catalog(&list.catalog)? })
+    }
+
+    pub fn next_version(&self) -> u64 {
         self.list.catalog.version + 1
+    }
+
+    /// Checks that no job uses the keyspace that gets this entry.
+    fn check_idle(&self, id: GroupId, entry: &CatalogEntry) -> Result<(), ChangeRefusal> {
+        let name = Keyspace::decode(&entry.declaration)?.name;
+        // The old data of an earlier conversion has the same name.
+        let is_old = self.hidden(id).is_some_and(|(_, state)| state != KeyspaceState::Creating);
+        match self.list.job_of(&name).filter(|_| !is_old || entry.state != KeyspaceState::Purged) {
+            Some((job, _)) => Err(ChangeRefusal::Busy { name, job }),
+            None => Ok(()),
+        }
     }
 
     fn awaited_version(&self, id: GroupId) -> u64 {
@@ -175,7 +201,7 @@ impl Planner<'_> {
     }
 
     /// Asserts what holds for every change of a listed keyspace.
-    fn assert_transition(&self, id: GroupId, new: &CatalogEntry) {
+    pub fn assert_transition(&self, id: GroupId, new: &CatalogEntry) {
         let Some(old) = self.list.catalog.keyspaces.get(&id) else { return };
         if new.state == KeyspaceState::Purged {
             assert_ne!(old.state, KeyspaceState::Serving, "a keyspace stops serving before it is purged");
@@ -208,16 +234,19 @@ impl Planner<'_> {
         for hidden in self.declared.hidden().iter().filter(|hidden| hidden.keyspace.id != keyspace.id) {
             let other = &hidden.keyspace;
             let is_same = other.name == keyspace.name || other.shares_databases_with(keyspace);
-            if is_same && matches!(hidden.state, KeyspaceState::Creating { .. }) {
+            // It cannot be fenced any more.
+            let is_purged_holder =
+                hidden.state == KeyspaceState::Purged && other.other_databases && keyspace.select.is_some();
+            if is_same && hidden.state == KeyspaceState::Creating {
                 return Err(ChangeRefusal::BeingCreated { name: other.name.clone() });
-            } else if is_same || other.other_databases && keyspace.select.is_some() {
+            } else if is_same || is_purged_holder {
                 self.check_confirmed(other)?;
             }
         }
         Ok(())
     }
 
-    fn create(&self, keyspace: &Keyspace, until_s: u64) -> Result<Entry, ChangeRefusal> {
+    fn create(&self, keyspace: &Keyspace) -> Result<Entry, ChangeRefusal> {
         let name = keyspace.name.clone();
         if let Some(was) = self.declared.get(&name) {
             // A request can be repeated.
@@ -225,38 +254,34 @@ impl Planner<'_> {
             let entry = was.entry(KeyspaceState::Serving, self.awaited_version(was.id));
             return if is_same { Ok(entry) } else { Err(ChangeRefusal::Exists { name }) };
         }
-        let holder = self.declared.holder_of_other_databases();
+        let added = self.added(keyspace)?;
+        if self.declared.holders_of(keyspace).next().is_some() {
+            return Err(ChangeRefusal::NeedsJob { name });
+        }
+        Ok(added.entry(KeyspaceState::Serving, 0))
+    }
+
+    /// A new keyspace with its id, if its name and its databases are free.
+    pub fn added(&self, keyspace: &Keyspace) -> Result<Keyspace, ChangeRefusal> {
         let mut declared = self.declared.clone();
         let keyspace = declared.add(keyspace.clone())?.clone();
         assert!(keyspace.id > self.list.catalog.last_id, "an id is never used twice");
         declared.check_size()?;
         self.check_free(&keyspace)?;
-        Ok(match holder.filter(|_| keyspace.select.is_some()) {
-            Some(holder) => {
-                // Its last change must be complete, because the proposer relies on it.
-                self.check_confirmed(holder)?;
-                keyspace.entry(KeyspaceState::Creating { until_s }, 0)
-            }
-            None => keyspace.entry(KeyspaceState::Serving, 0),
-        })
+        Ok(keyspace)
     }
 
-    fn hidden(&self, id: GroupId) -> Option<(&Keyspace, KeyspaceState)> {
+    pub fn hidden(&self, id: GroupId) -> Option<(&Keyspace, KeyspaceState)> {
         let hidden = self.declared.hidden().iter().find(|hidden| hidden.keyspace.id == id)?;
         Some((&hidden.keyspace, hidden.state))
     }
 
-    fn activate(&self, id: GroupId) -> Result<Entry, ChangeRefusal> {
-        let serving = || self.declared.iter().find(|keyspace| keyspace.id == id);
-        let reserved = self.hidden(id).filter(|(_, state)| matches!(state, KeyspaceState::Creating { .. }));
-        let keyspace =
-            reserved.map(|(keyspace, _)| keyspace).or_else(serving).ok_or(ChangeRefusal::Overtaken)?;
-        Ok(keyspace.entry(KeyspaceState::Serving, self.awaited_version(id)))
-    }
-
     fn alter(&self, keyspace: &Keyspace) -> Result<Entry, ChangeRefusal> {
         let was = self.serving(&keyspace.name)?;
-        let now = keyspace.replacing(was)?;
+        let mut now = keyspace.replacing(was)?;
+        if now.read_only && !was.read_only {
+            now.gate.version = self.next_version();
+        }
         let mut is_stronger =
             was.differences(&now).iter().any(|difference| difference.strength == Strength::Stronger);
         // An eventual keyspace always waits for its write quorum. A causal one waits only for reachable nodes.
@@ -278,7 +303,7 @@ impl Planner<'_> {
         if was.level != Level::Linearizable || was.data != Data::Redis {
             return Err(ChangeRefusal::NotSplittable { name });
         } else if !was.may_split() {
-            return Err(ChangeRefusal::SplitWithoutReplicas { name });
+            return Err(ChangeRefusal::SplitWithoutShards { name });
         } else if was.splitting.is_some() {
             return Err(ChangeRefusal::Splitting { name });
         } else if was.shard_set().contains(at.into()) {
@@ -302,10 +327,12 @@ impl Planner<'_> {
         let keyspace = &newest.ok_or_else(|| ChangeRefusal::NotDropped { name: name.to_owned() })?.keyspace;
         self.declared.check_conflicts(keyspace)?;
         self.check_free(keyspace)?;
+        // A conversion has left it fenced.
+        let keyspace = Keyspace { gate: Gate { stage: Stage::Open, ..keyspace.gate }, ..keyspace.clone() };
         Ok(keyspace.entry(KeyspaceState::Serving, self.awaited_version(keyspace.id)))
     }
 
-    fn purge(&self, id: GroupId) -> Result<Entry, ChangeRefusal> {
+    pub fn purge(&self, id: GroupId) -> Result<Entry, ChangeRefusal> {
         let (keyspace, _) = self.hidden(id).ok_or(ChangeRefusal::Overtaken)?;
         Ok(keyspace.entry(KeyspaceState::Purged, self.awaited_version(id)))
     }

@@ -1,6 +1,7 @@
 //! What changes between two declarations of a keyspace.
 
 use super::{DEFAULT_WRITE_QUORUM, DeclarationError, Durability, Keyspace, Level};
+use quorate_types::GroupId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cmp::Ordering;
@@ -39,26 +40,47 @@ impl Keyspace {
             splits: was.splits,
             splitting: was.splitting,
             swaps: was.swaps,
+            gate: was.gate,
+            lost_databases: was.lost_databases,
             other_databases,
             ..self.clone()
         };
         now.check()?;
         let fixed = [
             ("data", now.data == was.data),
-            ("level", now.level.has_leader() == was.level.has_leader()),
             ("select", now.select == was.select),
             ("other_databases", now.other_databases == was.other_databases),
-            ("replicas", now.replicas.is_some() == was.replicas.is_some() || now.may_split()),
+        ];
+        if let Some((setting, _)) = fixed.into_iter().find(|(_, is_same)| !is_same) {
+            return Err(DeclarationError::Fixed { name: now.name, setting });
+        }
+        let of_storage = [
+            ("level", now.level.has_leader() == was.level.has_leader()),
+            ("replicas", now.replicas.is_some() == was.replicas.is_some() || now.splits_by_itself()),
             (
                 "shards",
                 now.first_shard_count() == was.first_shard_count()
-                    && (now.is_sharded() == was.is_sharded() || now.may_split()),
+                    && (now.is_sharded() == was.is_sharded() || now.splits_by_itself()),
             ),
         ];
-        match fixed.into_iter().find(|(_, is_same)| !is_same) {
-            Some((setting, _)) => Err(DeclarationError::NotOnline { name: now.name, setting }),
+        match of_storage.into_iter().find(|(_, is_same)| !is_same) {
+            Some((setting, _)) => Err(DeclarationError::NeedsConversion { name: now.name, setting }),
             None => Ok(now),
         }
+    }
+
+    /// This declaration for a keyspace that gets the data of `was`, and replaces it.
+    ///
+    /// # Errors
+    /// [`DeclarationError`] if it is invalid, or changes a setting that no conversion can change.
+    pub fn converting(&self, was: &Keyspace) -> Result<Keyspace, DeclarationError> {
+        match self.replacing(was) {
+            Ok(_) | Err(DeclarationError::NeedsConversion { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        let mut now = Keyspace { id: GroupId(0), other_databases: was.other_databases, ..self.clone() };
+        now.forget_history();
+        Ok(now)
     }
 
     /// The settings that are different in `now`, sorted by name.

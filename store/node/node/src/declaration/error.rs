@@ -18,10 +18,12 @@ pub enum DeclarationError {
     BadName { name: String },
     #[error("keyspace {name:?} is declared twice")]
     DeclaredTwice { name: String },
+    #[error("keyspace {name:?}: `{setting}` cannot be changed: create another keyspace")]
+    Fixed { name: String, setting: &'static str },
     #[error(
-        "keyspace {name:?}: this change of `{setting}` needs a new keyspace: create one, and move the data with `quorate keyspace copy --swap`"
+        "keyspace {name:?}: this change of `{setting}` moves all keys to new shards: make it with `quorate keyspace alter`"
     )]
-    NotOnline { name: String, setting: &'static str },
+    NeedsConversion { name: String, setting: &'static str },
     #[error(
         "keyspace {name:?}: level {level} needs `data = \"redis\"`, because revisions, leases and watches need one order of writes: add it, or declare the keyspace sequential"
     )]

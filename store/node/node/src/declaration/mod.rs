@@ -33,24 +33,28 @@
 //! select = 2
 //! ```
 
+mod admission;
 mod cache;
 mod catalog;
 mod change;
 mod difference;
 mod error;
+mod job_step;
 mod level;
 mod shards;
 
+pub(crate) use admission::Admission;
 pub use cache::{MemorySize, Policy};
 pub use catalog::{Hidden, UnreadableCatalog};
 pub use change::{Change, ChangeRefusal, PlannedChange, awaited_members};
 pub use difference::{Difference, Strength};
 pub use error::DeclarationError;
+pub use job_step::JobStep;
 pub use level::Level;
 pub use quorate_membership::KeyspaceState;
 pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS};
 
-use quorate_membership::Catalog;
+use quorate_membership::{Catalog, Gate};
 use quorate_types::{GroupId, ShardSet, SharedSort};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -159,6 +163,12 @@ pub struct Keyspace {
     /// How often it was swapped. Clients have used another keyspace in its place since it had a lower number.
     #[serde(skip)]
     pub swaps: u32,
+    /// What jobs and fences demand of it. The catalog sets it.
+    #[serde(skip)]
+    pub gate: Gate,
+    /// With `other_databases`: a bit for each number that another keyspace has. The catalog sets it.
+    #[serde(skip)]
+    pub lost_databases: u16,
     /// The size at which a shard splits, with [`Level::Linearizable`] and `replicas`. Default: 1 GiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_bytes: Option<MemorySize>,
@@ -211,6 +221,8 @@ impl Keyspace {
             splits: ShardSet::default(),
             splitting: None,
             swaps: 0,
+            gate: Gate::default(),
+            lost_databases: 0,
             split_bytes: None,
             maxmemory: None,
             eviction: None,
@@ -221,6 +233,15 @@ impl Keyspace {
             quota_connections: None,
             audit: None,
         }
+    }
+
+    /// Resets what the catalog has set, except the id.
+    fn forget_history(&mut self) {
+        self.splits = ShardSet::default();
+        self.splitting = None;
+        self.swaps = 0;
+        self.gate = Gate::default();
+        self.lost_databases = 0;
     }
 
     /// The maximum staleness of reads; `None` if there is no limit.
@@ -395,7 +416,7 @@ impl Declarations {
         self.check_conflicts(&keyspace)?;
         keyspace.id =
             if keyspace.name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { Catalog::id_after(self.last_id) };
-        (keyspace.splits, keyspace.splitting, keyspace.swaps) = Default::default();
+        keyspace.forget_history();
         self.last_id = self.last_id.max(keyspace.id);
         Ok(self.keyspaces.entry(keyspace.name.clone()).or_insert(keyspace))
     }

@@ -33,7 +33,14 @@ impl Keyspace {
     /// Whether its shards can split.
     #[must_use]
     pub fn may_split(&self) -> bool {
-        self.replicas.is_some() && self.level.has_leader()
+        self.is_sharded() && self.level.has_leader()
+    }
+
+    /// Whether its shards split when they are large or busy. Without `replicas`, all nodes have all shards, so they
+    /// split only on command.
+    #[must_use]
+    pub fn splits_by_itself(&self) -> bool {
+        self.may_split() && self.replicas.is_some()
     }
 
     /// The shards that are known to exist, for a router.
@@ -43,13 +50,12 @@ impl Keyspace {
         bug!(ROUTED_BY_CATALOG, pending = None);
         ShardMap {
             numbers: self.shard_set().iter().filter(|shard| Some(*shard) != pending).collect(),
-            may_split: self.may_split(),
             is_sharded: self.is_sharded(),
             have_leaders: self.level.has_leader(),
         }
     }
 
-    /// The size above which a shard splits, if the keyspace [may split](Keyspace::may_split).
+    /// The size above which a shard splits, if the keyspace [splits by itself](Keyspace::splits_by_itself).
     #[must_use]
     pub fn split_len_bytes(&self) -> u64 {
         self.split_bytes.map_or(DEFAULT_SPLIT_BYTES, |size| size.0)
@@ -94,7 +100,7 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let level = keyspace.level;
     if keyspace
         .split_bytes
-        .is_some_and(|size| !keyspace.may_split() || size.0 < quorate_membership::Usage::LEN_MIN_BYTES)
+        .is_some_and(|size| !keyspace.splits_by_itself() || size.0 < quorate_membership::Usage::LEN_MIN_BYTES)
     {
         return Err(DeclarationError::BadSplitSize { name });
     }

@@ -34,6 +34,7 @@ pub fn has_read(request: &ShardRequest) -> bool {
         }
         ShardRequest::Session { request, .. } => has_read(request),
         ShardRequest::ReadRows { .. } => true,
+        ShardRequest::Transfer(request) => request.is_read(),
         _ => false,
     }
 }

@@ -24,8 +24,15 @@ impl Keyspace {
 }
 
 impl Replica {
+    /// Sets which requests the catalog allows. A new replica allows all.
+    pub fn follow_gate(&mut self, keyspace: &Keyspace) {
+        self.admission = keyspace.admission();
+        self.data.keep_export_to(keyspace.gate.stage.destination());
+    }
+
     /// The keyspace has another declaration.
     pub(crate) fn declare(&mut self, now: Time, keyspace: &Keyspace, out: &mut Vec<Effect>) {
+        self.follow_gate(keyspace);
         self.level = keyspace.level.name();
         self.data.set_level(self.level);
         self.protocol = keyspace.protocol(&self.protocol);

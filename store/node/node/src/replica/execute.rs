@@ -7,7 +7,9 @@ use super::{Replica, admit, fail};
 use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
+use quorate_redis_data::as_commands;
 use quorate_redis_data::pubsub::SubscriberInterest;
+use quorate_redis_data::transfer::{TransferRequest, TransferResponse, Values};
 use quorate_redis_data::{Command, MemoryMeter, SESSION_LOST, ShardRequest, ShardResponse};
 use quorate_resp::Reply;
 use quorate_table::TableError;
@@ -97,8 +99,10 @@ impl Replica {
                 Some(RequestFailure::DiskFailed)
             } else if self.responses.len() + batch.executed.len() >= RESPONSES_MAX {
                 Some(RequestFailure::Overloaded)
+            } else if queued.0.deadline <= now {
+                Some(RequestFailure::NotApplied)
             } else {
-                (queued.0.deadline <= now).then_some(RequestFailure::NotApplied)
+                self.admission.refusal(&queued.0.body)
             };
             match refusal {
                 Some(failure) => fail(self.id, queued.0.origin, failure, out),
@@ -168,6 +172,10 @@ impl Replica {
                 let rows = self.read_for_backup(now, backup, chunk, out);
                 Ok((rows.unwrap_or(ShardResponse::RowsGone), None))
             }
+            ShardRequest::Transfer(request) => {
+                let executed = self.execute_transfer(now, &request, batch);
+                executed.map(|(response, written)| (ShardResponse::Transfer(response), written))
+            }
             other => Ok((other.refusal(admit::no_watch(self.level)), None)),
         };
         let (body, written) = match executed {
@@ -182,6 +190,50 @@ impl Replica {
         let dependencies = Dependencies { position: LogIndex(0), written };
         let response = PendingResponse { origin, body: Some(body), dependencies, write_quorum, deadline };
         batch.executed.push((response, seen.is_some()));
+    }
+
+    /// Executes the request of a job. Returns the number of its update, if it has written anything.
+    fn execute_transfer(
+        &mut self,
+        now: Time,
+        request: &TransferRequest,
+        batch: &mut Batch,
+    ) -> Result<(TransferResponse, Option<u64>), TableError> {
+        let dataset = self.data.dataset();
+        let response = match request {
+            request if !self.admission.allows(request) => TransferResponse::NotYet,
+            // Without a leader, the confirmations of all members are the fence.
+            TransferRequest::Fence { .. } | TransferRequest::Count => {
+                TransferResponse::Counts(dataset.counts())
+            }
+            TransferRequest::Inspect { target, from } => dataset.inspect(*target, *from),
+            TransferRequest::Read(read) => {
+                self.data.export(self.wall_clock.unix_ms(now), self.seeds.next_u64(), read)
+            }
+            TransferRequest::Load(values) => return self.load(now, values, batch),
+        };
+        Ok((response, None))
+    }
+
+    fn load(
+        &mut self,
+        now: Time,
+        values: &Values,
+        batch: &mut Batch,
+    ) -> Result<(TransferResponse, Option<u64>), TableError> {
+        let commands = match as_commands(&values.effects) {
+            Ok(commands) => commands,
+            Err(key) => return Ok((TransferResponse::Different(key), None)),
+        };
+        let (replies, written) = match admit::refusal(&commands, false, self.level) {
+            Some(refusal) => (vec![refusal], None),
+            None => self.make_update(now, &commands, usize::MAX, batch)?,
+        };
+        let response = match replies.iter().find(|reply| reply.is_error()) {
+            Some(Reply::Error(text)) => TransferResponse::Refused(String::from_utf8_lossy(text).into_owned()),
+            _ => self.data.dataset().compare(&values.checks, true),
+        };
+        Ok((response, written))
     }
 
     /// Executes commands. Returns the number of their update, if they have written anything.

@@ -89,6 +89,7 @@ pub struct RecoveredReplica {
 pub struct Replica {
     id: GroupId,
     level: &'static str,
+    admission: crate::declaration::Admission,
     core: Leaderless,
     data: MergedData,
     guard: EntryGuard,
@@ -149,6 +150,7 @@ impl Replica {
         Ok(Replica {
             id,
             level,
+            admission: crate::declaration::Admission::default(),
             core,
             data,
             guard,

@@ -1,6 +1,7 @@
 //! The usage of one shard over time.
 
-use quorate_membership::Usage;
+use crate::{RedisStatus, ShardStatus};
+use quorate_membership::{Members, Usage};
 use quorate_types::{GroupId, Time};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,6 +33,23 @@ pub struct Observation {
     pub load: Load,
     /// Whether it still moves, shares pages with its other half, or has a memory limit and uneven halves.
     pub must_stay_whole: bool,
+}
+
+impl Observation {
+    /// `None` unless this node leads the shard.
+    #[must_use]
+    pub fn of(status: &ShardStatus, data: &RedisStatus, load: Load, list: &Members) -> Option<Observation> {
+        let group = status.group;
+        let is_placed =
+            list.configuration(group).is_some_and(|target| target.voters() == status.members.voters());
+        let must_stay_whole = data.shares_pages || data.split_needs_bytes > 0 || !is_placed;
+        status.is_leader().then_some(Observation {
+            group,
+            len_bytes: data.memory_bytes,
+            load,
+            must_stay_whole,
+        })
+    }
 }
 
 /// The work of a shard's state machine in some period.

@@ -31,7 +31,7 @@ impl World {
         let list = Arc::new(Members::of((1..=nodes).map(member), 1));
         let mut world = World { list, buckets: vec![bucket; 256], ..World::default() };
         let keyspace = Keyspace { replicas: Some(3), ..Keyspace::plain("data", Data::Redis) };
-        world.change(&Change::Create { keyspace, until_s: 0 });
+        world.change(&Change::Create { keyspace });
         world
     }
 
@@ -40,7 +40,7 @@ impl World {
     }
 
     fn change(&mut self, change: &Change) {
-        self.apply(&MemberCommand::Keyspaces(change.plan(&self.list, NodeId(1)).unwrap().change.unwrap()));
+        self.apply(&MemberCommand::from(change.plan(&self.list, NodeId(1)).unwrap().change.unwrap()));
     }
 
     fn shards(&self) -> ShardSet {

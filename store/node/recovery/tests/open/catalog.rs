@@ -42,7 +42,7 @@ fn execute(opened: &mut Opened, command: MemberCommand) -> CatalogUpdate {
 
 fn change(opened: &mut Opened, change: &Change) -> CatalogUpdate {
     let change = change.plan(&list(opened), MEMBERS[0]).unwrap().change.unwrap();
-    execute(opened, MemberCommand::Keyspaces(change))
+    execute(opened, MemberCommand::from(change))
 }
 
 /// A new node whose second keyspace has these settings, and this write in its log.
@@ -51,7 +51,10 @@ fn started(machinery: &Machinery, settings: &str, write: &LogWrite) -> Opened {
     let members = MEMBERS.map(|id| Member::new(id, "n", &format!("host{}:1", id.0))).to_vec();
     let (keyspaces, _) =
         Declarations::default().seed(&Declarations::of(vec![keyspace(settings)]).unwrap(), MEMBERS[0]);
-    let update = execute(&mut opened, MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces });
+    let update = execute(
+        &mut opened,
+        MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::new(keyspaces) },
+    );
     assert_eq!(update.groups.len() + update.replicas.len(), 1);
     opened.catalog.finish().unwrap();
     opened.log.append(FIRST, write).unwrap();

@@ -37,6 +37,11 @@ impl Counters {
         self.0.entry(counter.clone()).or_default()
     }
 
+    /// A job has loaded a counter with this value.
+    pub(super) fn on_loaded(&mut self, counter: &Bytes, value: usize) {
+        self.of(counter).acknowledged.extend(std::iter::repeat_n(None, value));
+    }
+
     /// The result of a request is unknown.
     pub(super) fn on_unknown(&mut self, body: &ShardRequest) {
         increments(body).for_each(|(_, counter)| self.of(counter).unknown += 1);

@@ -95,6 +95,11 @@ impl LeaderlessOracle {
         self.requests.set_declared(declared.map(|keyspace| Terms::of(keyspace, nodes, self.clocks_are_true)));
     }
 
+    /// The shard begins to serve with this value of a counter.
+    pub fn on_loaded(&mut self, counter: &quorate_types::Bytes, value: usize) {
+        self.counters.on_loaded(counter, value);
+    }
+
     /// The first violation.
     #[must_use]
     pub fn violation(&self) -> Option<&Violation> {

@@ -1,5 +1,7 @@
 use super::{Change, awaited_members};
+use crate::declaration::{ChangeRefusal, JobStep};
 use crate::declaration::{Data, Declarations, Keyspace};
+use quorate_membership::CatalogChange;
 use quorate_membership::{Member, MemberCommand, Members};
 use quorate_types::{GroupId, NodeId};
 
@@ -14,7 +16,7 @@ impl Cluster {
         let (keyspaces, _) = Declarations::default().seed(&file, NodeId(1));
         Cluster(
             Members::default()
-                .apply(&MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces })
+                .apply(&MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::new(keyspaces) })
                 .unwrap(),
         )
     }
@@ -22,10 +24,20 @@ impl Cluster {
     fn change(&mut self, change: &Change) -> Result<GroupId, String> {
         let planned = change.plan(&self.0, NodeId(1)).map_err(|refusal| refusal.to_string())?;
         if let Some(change) = planned.change {
-            self.0 = self.0.apply(&MemberCommand::Keyspaces(change)).unwrap();
+            self.0 = self.0.apply(&MemberCommand::from(change)).unwrap();
         }
         self.confirm(1);
         Ok(planned.id)
+    }
+
+    /// Takes a step of a job. Returns the id of its subject.
+    fn step(&mut self, step: &JobStep) -> GroupId {
+        let entries = step.plan(&self.0).unwrap();
+        let id = entries[0].0;
+        let keyspaces = entries.into_iter().collect();
+        let change = CatalogChange { version: self.0.catalog.version, keyspaces, ..CatalogChange::default() };
+        self.0 = self.0.apply(&change.into()).unwrap();
+        id
     }
 
     fn confirm(&mut self, id: u64) {
@@ -52,7 +64,7 @@ fn redis(name: &str, level: &str, more: &str) -> Keyspace {
 }
 
 fn create(keyspace: Keyspace) -> Change {
-    Change::Create { keyspace, until_s: 60 }
+    Change::Create { keyspace }
 }
 
 fn drop(name: &str) -> Change {
@@ -62,12 +74,13 @@ fn drop(name: &str) -> Change {
 #[test]
 fn a_database_number_is_reserved_before_it_changes_hands() {
     let mut cluster = Cluster::new();
-    let carts = || create(redis("carts", "causal", "select = 2"));
-    let id = cluster.change(&carts()).unwrap();
+    let keyspace = redis("carts", "causal", "select = 2");
+    let carts = || create(keyspace.clone());
+    assert!(matches!(carts().plan(&cluster.0, NodeId(1)), Err(ChangeRefusal::NeedsJob { .. })));
+    let id = cluster.step(&JobStep::Reserve { keyspace: keyspace.clone() });
     assert_eq!((cluster.selected(2), cluster.selected(3).unwrap().0), (None, "redis".to_owned()));
     cluster.refuses(&create(redis("other", "causal", "select = 2")), "being created");
-    assert_eq!([59, 60].map(|now| Change::due(&cluster.0, now)), [None, Some(Change::Purge { id })]);
-    cluster.change(&Change::Activate { id }).unwrap();
+    cluster.step(&JobStep::Publish { hidden: id, keyspace: keyspace.clone() });
     assert_eq!(cluster.selected(2), Some(("carts".to_owned(), id)));
     assert_eq!(cluster.change(&carts()), Ok(id), "a request can be repeated");
     cluster.refuses(&create(redis("carts", "eventual", "select = 2")), "exists with other settings");

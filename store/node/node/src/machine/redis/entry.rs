@@ -37,6 +37,8 @@ pub(crate) enum EntryKind {
     EndBarrier(u64),
     /// The buckets from this one on become a new shard.
     Split(u8),
+    /// From here on, only nodes with this version of the catalog or a later one serve the shard.
+    Fence(u64),
 }
 
 layout! {
@@ -46,6 +48,7 @@ layout! {
         5 = Barrier(backup),
         6 = EndBarrier(backup),
         7 = Split(at),
+        8 = Fence(version),
     }
 }
 

@@ -109,6 +109,8 @@ pub(super) struct Position {
     pub causes: Causes,
     /// The split that has created this shard, if one has, and its own.
     pub splits: Vec<Split>,
+    /// The highest version of the catalog that a fence has named.
+    pub fence: u64,
     /// Whether the data was deleted here, because other nodes keep the group. A snapshot of the leader brings it back.
     pub is_deleted: bool,
 }
@@ -121,6 +123,7 @@ impl Position {
             moment: Moment::NONE,
             causes: Causes::default(),
             splits: Vec::new(),
+            fence: 0,
             is_deleted: false,
         }
     }
@@ -162,6 +165,7 @@ impl Position {
         moment.node.encode(&mut row);
         self.causes.encode(&mut row);
         self.splits.encode(&mut row);
+        self.fence.encode(&mut row);
         row.extend_from_slice(&keep(&at.configuration));
         row.into()
     }
@@ -174,7 +178,7 @@ impl Position {
         let at = UnixMs(row.signed()?);
         let unix = UnixMs(row.signed()?);
         let moment = Moment { at, unix, term: row.read()?, node: row.read()? };
-        let (causes, splits) = row.read()?;
+        let (causes, splits, fence) = row.read()?;
         let configuration = kept_configuration(&row.rest()).unwrap_or_default();
         Ok(Position {
             at: SnapshotMeta { index, term, configuration },
@@ -182,6 +186,7 @@ impl Position {
             moment,
             causes,
             splits,
+            fence,
             is_deleted: false,
         })
     }

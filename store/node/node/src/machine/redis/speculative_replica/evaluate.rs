@@ -83,7 +83,7 @@ impl SpeculativeReplica {
     /// When there is work even if no input arrives.
     pub fn next_deadline(&self) -> Option<Time> {
         let expiry = self.leadership.evaluating().and_then(|_| self.dataset.next_removal());
-        let expiry = expiry.filter(|_| self.held.has_capacity());
+        let expiry = expiry.filter(|_| self.held.has_capacity() && !self.fence.is_closed());
         let expiry = expiry.map(|at| {
             let due_at = self.clock.when_after(at).min(self.timers.proposed_at + TIME_INTERVAL);
             due_at.max(self.queue.paused_until().unwrap_or_default())
@@ -112,7 +112,7 @@ impl SpeculativeReplica {
             || self.is_time_due(now)
             || self.coordinator.must_forget()
             // Locked keys cannot be evicted. Each entry tries it nevertheless.
-            || self.dataset.must_evict() && !self.dataset.has_locks();
+            || self.dataset.must_evict() && !self.dataset.has_locks() && !self.fence.is_closed();
         has_capacity && self.queue.paused_until().is_none() && has_work
     }
 
@@ -121,7 +121,7 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn is_expiry_due(&self, now: Time) -> bool {
-        self.dataset.next_removal().is_some_and(|at| at < self.clock.now(now))
+        self.dataset.next_removal().is_some_and(|at| at < self.clock.now(now)) && !self.fence.is_closed()
     }
 
     /// Executes waiting requests, and proposes one entry if they change anything.
@@ -134,7 +134,7 @@ impl SpeculativeReplica {
             let _ = self.dataset.apply(effect);
         }
         batch.has_expired_keys = !batch.effects.is_empty() && self.is_expiry_due(now);
-        let admits = self.evict(&mut batch);
+        let admits = self.fence.is_closed() || self.evict(&mut batch);
         self.dataset.notify(None, &batch.effects);
         let mut len_bytes = 0;
         let mut read_ahead = 0;
@@ -155,7 +155,8 @@ impl SpeculativeReplica {
             if request.deadline <= now && (!request.may_wait() || request.is_canceled()) {
                 coverage_points::EXPIRED_UNSENT.reach();
                 self.respond(request.origin, Err(RequestFailure::NotApplied), out);
-            } else if let Some(request) = self.pass_range(now, request, out)
+            } else if let Some(request) = self.pass_fence(now, request, out)
+                && let Some(request) = self.pass_range(now, request, out)
                 && let Some(request) = self.pass_locks(request, &mut batch, out)
                 && !self.execute_any(now, term, request, &mut batch, out)
             {
@@ -233,6 +234,9 @@ impl SpeculativeReplica {
 
     /// Effects that remove expired keys, as many as fit into an entry beside the requests.
     fn due(&self, at: UnixMs) -> Vec<Effect> {
+        if self.fence.is_closed() {
+            return Vec::new();
+        }
         let mut due = self.dataset.due(at, EXPIRED_PER_ENTRY_MAX);
         let mut len_bytes = 0;
         let fits = |effect: &&Effect| {
@@ -306,6 +310,12 @@ impl SpeculativeReplica {
                 let response = self.execute_barrier(step, batch);
                 batch.responses.push((request, response));
                 // The entry has only one kind.
+                return false;
+            }
+            ShardRequest::Transfer(step) => {
+                let response = ShardResponse::Transfer(self.execute_transfer(step, batch));
+                batch.responses.push((request, response));
+                // A fence is the last request of its entry, and other steps have used up the turn.
                 return false;
             }
             ShardRequest::Lock { .. }

@@ -240,11 +240,11 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Whether a read assumes another range, or must wait until a transaction is finished.
+    /// Whether a read assumes another range, meets a fence, or must wait until a transaction is finished.
     fn needs_leader(&self, request: &RedisRequest, at: UnixMs) -> bool {
         let mut has_moved = !self.has_range_of(request);
         bug!(RANGE_CHECKED_EARLY, has_moved = false);
-        if has_moved {
+        if has_moved || !self.fence.allows_local(&request.body) {
             return true;
         }
         bug!(FOLLOWER_IGNORES_LOCKS, return false);

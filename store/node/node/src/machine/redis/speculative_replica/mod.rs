@@ -18,6 +18,7 @@
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
 //! | `range` | checks the range of requests, and proposes splits |
+//! | `fence` | refuses what the catalog forbids, and executes the requests of jobs |
 //! | `barrier` | finds one moment for a backup of all shards |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
@@ -33,6 +34,7 @@ mod cache_limit;
 mod cross_shard;
 mod evaluate;
 mod execution;
+mod fence;
 mod fresh_reads;
 mod held_responses;
 mod in_flight;
@@ -93,6 +95,7 @@ pub(crate) struct SpeculativeReplica {
     causes: CauseTracker,
     declared: range::Declared,
     splitting: range::Splitting,
+    fence: fence::Fence,
     durability: Durability,
     kept_responses: KeptResponses,
     rng: Rng,
@@ -113,7 +116,7 @@ impl SpeculativeReplica {
         position: Position,
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
-        let Position { at, last, moment, causes, splits, is_deleted } = position;
+        let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
         let RedisOptions { me, group, databases, keyspace, sole_leader, range_end, rng } = options;
         let dataset = Dataset::load(tables, databases)?;
         let mut replica = SpeculativeReplica {
@@ -133,6 +136,7 @@ impl SpeculativeReplica {
             causes: CauseTracker::new(causes, at.index),
             declared: range::Declared::new(&keyspace, group),
             splitting: range::Splitting::default(),
+            fence: fence::Fence::new(&keyspace, fence),
             durability: keyspace.durability,
             kept_responses: KeptResponses::new(me, keyspace.replicas.is_some()),
             rng,
@@ -158,6 +162,7 @@ impl SpeculativeReplica {
         if keyspace.replicas.is_some() {
             self.kept_responses.keep_all();
         }
+        self.follow_gate(keyspace);
         self.fresh_reads.declare(keyspace);
         self.durability = keyspace.durability;
     }
@@ -278,6 +283,7 @@ impl SpeculativeReplica {
         self.begin();
         self.report_role();
         self.end_split_attempt();
+        self.dataset.keep_export_to(None);
         // It can no longer be confirmed that this node was the leader when it executed these requests. They have
         // changed nothing. Blocking commands cannot wait here either.
         let unconfirmed = self.held.take_unconfirmed();
@@ -318,6 +324,9 @@ impl SpeculativeReplica {
         self.causes.on_entry(&stamp.causes);
         if kind != EntryKind::Plain {
             self.causes.synced = index;
+        }
+        if let EntryKind::Fence(version) = kind {
+            self.fence.raise(version);
         }
         if let EntryKind::Split(child) = kind
             && sequence.follows(self.in_flight.last())
@@ -442,7 +451,7 @@ impl SpeculativeReplica {
         position: Position,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
-        let Position { at, last, moment, causes, splits, is_deleted } = position;
+        let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
         let databases = self.dataset.databases();
         let interest = self.dataset.interest().cloned();
@@ -460,6 +469,7 @@ impl SpeculativeReplica {
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
         self.splitting.done = splits;
+        self.fence.raise(fence);
         self.causes = CauseTracker::new(causes, at.index);
         self.kept_responses.skip_entries();
         self.report_outcomes(out);

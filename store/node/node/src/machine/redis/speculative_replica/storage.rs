@@ -89,6 +89,7 @@ impl SpeculativeReplica {
             moment,
             causes: self.causes.logged.clone(),
             splits: self.splitting.done.clone(),
+            fence: self.fence.version,
             is_deleted: self.rows.is_deleted(),
         }
     }

@@ -274,7 +274,13 @@ impl Coordinator {
         let Some(attempt) = self.attempts.get_mut(&origin).filter(|attempt| attempt.id == id) else { return };
         let vote = match response {
             Ok(ShardResponse::Vote(vote)) => Ok(vote),
-            Err(RequestFailure::NoMajority) => Err(RequestFailure::NoMajority),
+            // The client can act on these.
+            Err(
+                failure @ (RequestFailure::NoMajority
+                | RequestFailure::Fenced
+                | RequestFailure::ReadOnly
+                | RequestFailure::NoKeyspace),
+            ) => Err(failure),
             _ => Err(RequestFailure::NotApplied),
         };
         attempt.on_vote(shard, vote, dataset);

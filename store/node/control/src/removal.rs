@@ -3,54 +3,65 @@
 //! A removed member never comes back. So the check also applies to a member that does not respond: a shard that has
 //! lost its majority can only continue if such a member is started again.
 
-use crate::error;
-use crate::grpc::Status;
+use crate::interface::Cluster;
 use quorate_consensus::raft::Configuration;
-use quorate_driver::{Handle, MemberHealth, MemberState};
-use quorate_membership::Members;
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-/// Members that work send something at least once a second.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How many shards of a keyspace an error names.
 const SHARDS_SHOWN: usize = 12;
 
 /// The removal of one member.
-pub(super) struct Removal<'a> {
-    list: &'a Members,
+pub struct Removal<'a> {
+    cluster: &'a Cluster<'a>,
     id: NodeId,
-    responding: BTreeSet<NodeId>,
     /// The voters of the cluster afterward.
     remaining: Configuration,
 }
 
+/// Why a member is not removed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RemovalRefusal {
+    #[error("the other members that respond would be no majority of the cluster")]
+    NoMajority,
+    #[error(
+        "without member {member}, too few replicas would respond to accept writes in {shards}. The member was not \
+         removed. First start the replicas that do not respond: {silent}. If they are lost, use `quorate recover`; \
+         --force only removes the member, and these shards then accept no writes"
+    )]
+    TooFewReplicas { member: String, shards: String, silent: String },
+    #[error(
+        "other members are still copying the keyspace {keyspace:?}; try again later. `quorate status` shows the progress"
+    )]
+    StillCopying { keyspace: String },
+    #[error(
+        "member {member:?} does not respond, and may have accepted writes in the keyspace {keyspace:?} that no other \
+         member has. Connect it again first, so that it can hand them over. If it is lost, repeat the command with \
+         --accept-lost-data"
+    )]
+    MayHaveWrites { member: String, keyspace: String },
+}
+
 impl<'a> Removal<'a> {
-    pub(super) fn of(handle: &Handle, list: &'a Members, id: NodeId) -> Self {
-        let mut responding = handle.connected_members();
-        let health = handle.member_health();
-        // The connection to a paused or unreachable machine can stay open.
-        let is_dead =
-            |health: &MemberHealth| health.state == MemberState::Dead && health.silence >= SILENCE_MAX;
-        responding.retain(|node| !health.get(node).is_some_and(is_dead));
-        Removal::new(list, id, responding)
+    #[must_use]
+    pub fn new(cluster: &'a Cluster<'a>, id: NodeId) -> Self {
+        let remaining = cluster.metadata.voters().filter(|voter| *voter != id).collect();
+        Removal { cluster, id, remaining: Configuration::of_voters(remaining) }
     }
 
-    fn new(list: &'a Members, id: NodeId, responding: BTreeSet<NodeId>) -> Self {
-        let remaining = Configuration::of_voters(list.voters().filter(|voter| *voter != id).collect());
-        Removal { list, id, responding, remaining }
+    fn responds(&self, id: NodeId) -> bool {
+        self.cluster.liveness.responds(id)
     }
 
     /// `is_forced` skips the check of shards, but not that of the whole cluster.
     ///
     /// # Errors
-    /// The status for the client, if too few replicas would remain.
-    pub(super) fn check(&self, handle: &Handle, is_forced: bool) -> Result<(), Status> {
-        let is_voter = self.list.voters().any(|voter| voter == self.id);
-        if is_voter && !self.remaining.has_quorum(|voter| self.responding.contains(&voter)) {
-            return Err(error::not_enough_started());
+    /// [`RemovalRefusal`] if too few replicas would remain.
+    pub fn check(&self, is_forced: bool) -> Result<(), RemovalRefusal> {
+        let is_voter = self.cluster.metadata.voters().any(|voter| voter == self.id);
+        if is_voter && !self.remaining.has_quorum(|voter| self.responds(voter)) {
+            return Err(RemovalRefusal::NoMajority);
         }
         if is_forced {
             return Ok(());
@@ -58,18 +69,16 @@ impl<'a> Removal<'a> {
         let mut affected = Vec::new();
         let mut silent = BTreeSet::new();
         let mut copying = None;
-        let declarations = handle.declarations();
+        let declarations = &self.cluster.declarations;
         // A dropped keyspace counts, because it can be restored.
         for declared in declarations.hosted() {
-            let Some(keyspace) = handle.hosted_keyspace(declared.id) else { continue };
             let mut numbers = Vec::new();
-            for shard in keyspace.shards() {
-                let number = shard.number();
-                let status = shard.status().borrow().clone();
+            for number in declared.shard_map().numbers.iter() {
+                let group = declared.id.shard(number);
                 let lacking = match declared.level {
                     Level::Causal => None,
-                    Level::Eventual => self.lacks_writers(status.group, declared.writes),
-                    _ => self.lacks_voters(status.group, &status.members).filter(|_| is_voter),
+                    Level::Eventual => self.lacks_writers(group, declared.writes),
+                    Level::Linearizable | Level::Sequential => self.lacks_voters(group).filter(|_| is_voter),
                 };
                 match lacking {
                     Some(nodes) if nodes.is_empty() => copying = Some(declared),
@@ -85,23 +94,44 @@ impl<'a> Removal<'a> {
                 .extend((!numbers.is_empty()).then(|| format!("{state}{}", describe(declared, &numbers))));
         }
         if !affected.is_empty() {
-            let silent: Vec<String> = silent.into_iter().map(|id| self.name(id)).collect();
-            return Err(error::too_few_replicas(&self.name(self.id), &affected, &silent));
+            return Err(RemovalRefusal::TooFewReplicas {
+                member: self.cluster.name_of(self.id),
+                shards: affected.join(", "),
+                silent: self.cluster.names_of(silent),
+            });
         }
-        copying.map_or(Ok(()), |keyspace| Err(error::still_copying(&keyspace.name)))
+        copying
+            .map_or(Ok(()), |keyspace| Err(RemovalRefusal::StillCopying { keyspace: keyspace.name.clone() }))
+    }
+
+    /// The refusal for a member that does not respond, if it can acknowledge writes alone in some keyspace.
+    #[must_use]
+    pub fn risk_of_lost_writes(&self) -> Option<RemovalRefusal> {
+        let has_data = |group: &GroupId| {
+            let placement = self.cluster.metadata.replicas.get(group);
+            placement.is_some_and(|placement| placement.replicas.current.contains_key(&self.id))
+        };
+        let writes_alone = |keyspace: &&Keyspace| {
+            (keyspace.level == Level::Causal || keyspace.writes == Some(1))
+                && keyspace.shards().iter().any(has_data)
+        };
+        let keyspace = self.cluster.declarations.hosted().find(writes_alone)?.name.clone();
+        Some(RemovalRefusal::MayHaveWrites { member: self.cluster.name_of(self.id), keyspace })
     }
 
     /// If a shard with a leader would have no majority: its other voters that do not respond. There are none if the
     /// shard only waits for new members. They get their vote in a shard when they have copied it.
-    fn lacks_voters(&self, group: GroupId, known: &Configuration) -> Option<Vec<NodeId>> {
-        let stays = |voter| self.responding.contains(&voter) && self.remaining.is_voter(voter);
-        let Some(placement) = self.list.placement(group) else {
+    fn lacks_voters(&self, group: GroupId) -> Option<Vec<NodeId>> {
+        let list = &self.cluster.metadata;
+        let known = &(self.cluster.configuration)(group);
+        let stays = |voter| self.responds(voter) && self.remaining.is_voter(voter);
+        let Some(placement) = list.placement(group) else {
             return (!self.remaining.has_quorum(|voter| stays(voter) && known.is_voter(voter)))
                 .then(Vec::new);
         };
-        if known.voters().is_empty() && self.list.dead.contains(&self.id) {
+        if known.voters().is_empty() && list.dead.contains(&self.id) {
             // The shard has no leader, so it may not have left the dead members.
-            return Some(self.list.dead.iter().copied().collect());
+            return Some(list.dead.iter().copied().collect());
         }
         // A node without a copy learns the voters only from the leader.
         let placed = Configuration::of_voters(placement.nodes.iter().copied().collect());
@@ -114,9 +144,9 @@ impl<'a> Removal<'a> {
 
     /// If a shard of an eventual keyspace would not reach its write quorum: its other replicas that do not respond.
     fn lacks_writers(&self, group: GroupId, writes: Option<u8>) -> Option<Vec<NodeId>> {
-        let current = &self.list.replicas.get(&group)?.replicas.current;
-        let others =
-            current.keys().copied().filter(|id| *id != self.id && self.list.present.contains_key(id));
+        let list = &self.cluster.metadata;
+        let current = &list.replicas.get(&group)?.replicas.current;
+        let others = current.keys().copied().filter(|id| *id != self.id && list.present.contains_key(id));
         let count = others.clone().count();
         let silent = self.silent(others);
         let needed = count.min(writes.unwrap_or(DEFAULT_WRITE_QUORUM).into());
@@ -124,13 +154,7 @@ impl<'a> Removal<'a> {
     }
 
     fn silent(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
-        nodes.filter(|node| *node != self.id && !self.responding.contains(node)).collect()
-    }
-
-    fn name(&self, id: NodeId) -> String {
-        let member = self.list.present.get(&id).or_else(|| self.list.removed.get(&id));
-        let name = member.map(|member| member.name.clone()).filter(|name| !name.is_empty());
-        name.unwrap_or_else(|| format!("{:x}", id.0))
+        nodes.filter(|node| *node != self.id && !self.responds(*node)).collect()
     }
 }
 
@@ -149,8 +173,9 @@ fn describe(keyspace: &Keyspace, numbers: &[usize]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Configuration, GroupId, Members, NodeId, Removal};
-    use quorate_membership::{GroupPlacement, InitialVoters, Member};
+    use super::{Cluster, Configuration, GroupId, NodeId, Removal};
+    use crate::Liveness;
+    use quorate_membership::{GroupPlacement, InitialVoters, Member, Members};
 
     const LED: GroupId = GroupId(256);
     const EVENTUAL: GroupId = GroupId(1 << 20);
@@ -169,9 +194,20 @@ mod tests {
             leader,
         });
         list.groups.insert(LED, InitialVoters { first_candidate: leader, voters, placement });
-        let responding = (1..=7).filter(|id| !down.contains(id)).map(NodeId).collect();
-        let removal = Removal::new(&list, NodeId(id), responding);
-        let voters = removal.lacks_voters(LED, &Configuration::of_voters(ids(known)));
+        let connected = (1..=7).filter(|id| !down.contains(id)).map(NodeId).collect();
+        let cluster = Cluster {
+            me: NodeId(7),
+            metadata: list.into(),
+            declarations: Default::default(),
+            in_force: 0,
+            leads: true,
+            liveness: Liveness::new(NodeId(7), &connected, &[].into()),
+            unix_s: 0,
+            is_disk_low: false,
+            configuration: &|_| Configuration::of_voters(ids(known)),
+        };
+        let removal = Removal::new(&cluster, NodeId(id));
+        let voters = removal.lacks_voters(LED);
         [voters, removal.lacks_writers(EVENTUAL, Some(writes))]
             .map(|nodes| nodes.map(|nodes| nodes.iter().map(|node| node.0).collect()))
     }

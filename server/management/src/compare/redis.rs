@@ -1,13 +1,13 @@
-//! Copies Redis data with the commands that clients have, so it works with every level and any number of shards.
+//! Compares Redis data with the commands that clients have, so it works with every level and any number of shards.
 //!
 //! A pass has two parts for each database: one scans the source, and one the destination, for keys that the source
-//! lacks. The last part has the functions. A key that differs is written as a whole.
+//! lacks. The last part has the functions.
 
-use super::{CopyError, CopyMode, CopyPosition, Step, bad_position};
+use super::{CompareError, CompareMode, ComparePosition, Step, bad_position};
 use quorate_driver::{Keyspace, RedisOptions, audit_name};
 use quorate_node::Quorum;
 use quorate_node::declaration::DATABASES_MAX;
-use quorate_redis_data::rdb::{Commands, Item, Key, Kind, Part, Reader};
+use quorate_redis_data::rdb::{Item, Key, Kind, Part, Reader};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
@@ -19,8 +19,6 @@ const PAGE_KEYS: &[u8] = b"256";
 const TOGETHER_LEN_BYTES: usize = 256 << 10;
 /// Expiries that are closer count as equal, because each keyspace has its own clock.
 const EXPIRY_TOLERANCE_MS: i64 = 1000;
-/// The hash that declares a leaderboard is shorter.
-const RULES_LEN_MAX_BYTES: usize = 1024;
 
 /// The value of a key as `DUMP` returns it, and its expiry in Unix milliseconds.
 type Dumped = Option<(Bytes, Option<i64>)>;
@@ -35,9 +33,9 @@ struct Database<'a> {
 
 pub(super) async fn page(
     step: &mut Step<'_>,
-    mode: CopyMode,
-    at: &CopyPosition,
-) -> Result<Option<CopyPosition>, CopyError> {
+    mode: CompareMode,
+    at: &ComparePosition,
+) -> Result<Option<ComparePosition>, CompareError> {
     let number = at.part / 2 % DATABASES_MAX;
     let members = u8::try_from(step.handle.members().len()).unwrap_or(u8::MAX);
     let [from, to] = [step.from, step.to].map(|keyspace| {
@@ -45,16 +43,16 @@ pub(super) async fn page(
         let all = Some(all).filter(|_| !keyspace.has_leader());
         Database { keyspace, number, quorum: Quorum { reads: all, writes: all } }
     });
-    let part = |part: u16| Some(CopyPosition { part, cursor: String::new() });
+    let part = |part: u16| Some(ComparePosition { part, cursor: String::new() });
     if at.part >= 2 * DATABASES_MAX {
-        if matches!(mode, CopyMode::Copy | CopyMode::Compare) {
+        if mode == CompareMode::Compare {
             functions(step, &from, &to).await?;
         }
         return Ok(None);
-    } else if matches!(mode, CopyMode::Count | CopyMode::Prepare) {
+    } else if mode == CompareMode::Prepare {
         let Reply::Integer(keys) = to.run(&[b"DBSIZE"]).await? else { return Err(bad_position()) };
         step.result.keys += keys.unsigned_abs();
-        if mode == CopyMode::Prepare && keys > 0 {
+        if keys > 0 {
             check_database(step, step.from, step.to, number)?;
         }
         return Ok(part(at.part + 2));
@@ -63,15 +61,15 @@ pub(super) async fn page(
     let (cursor, keys) = if is_forward { &from } else { &to }.scan(&at.cursor).await?;
     if is_forward && !keys.is_empty() {
         check_database(step, step.to, step.from, number)?;
-        copy(step, &from, &to, &keys).await?;
+        compare(step, &from, &to, &keys).await?;
     } else if !keys.is_empty() {
-        delete_others(step, &from, &to, &keys).await?;
+        find_others(step, &from, &to, &keys).await?;
     }
-    Ok(if cursor == "0" { part(at.part + 1) } else { Some(CopyPosition { part: at.part, cursor }) })
+    Ok(if cursor == "0" { part(at.part + 1) } else { Some(ComparePosition { part: at.part, cursor }) })
 }
 
 /// Executes the commands of a restore.
-pub(super) async fn load(keyspace: &Keyspace, request: Bytes) -> Result<(), CopyError> {
+pub(super) async fn load(keyspace: &Keyspace, request: Bytes) -> Result<(), CompareError> {
     let parse = |(database, arguments): (u16, Vec<Bytes>)| {
         let is_valid = database < DATABASES_MAX && !arguments.is_empty();
         is_valid
@@ -90,11 +88,11 @@ fn check_database(
     keyspace: &Keyspace,
     other: &Keyspace,
     number: u16,
-) -> Result<(), CopyError> {
+) -> Result<(), CompareError> {
     if step.handle.declarations().databases_of(&keyspace.declaration()).any(|database| database == number) {
         return Ok(());
     }
-    Err(CopyError::Refused(format!(
+    Err(CompareError::Refused(format!(
         "keyspace {:?} has keys in database {number}, which the clients of {:?} cannot select. Keys keep their database \
          numbers: copy into a keyspace without `select`",
         other.name(),
@@ -102,100 +100,58 @@ fn check_database(
     )))
 }
 
-async fn copy(
+async fn compare(
     step: &mut Step<'_>,
     from: &Database<'_>,
     to: &Database<'_>,
     mut keys: &[Bytes],
-) -> Result<(), CopyError> {
-    let mut commands = Vec::new();
-    let mut len_bytes = 0;
-    let mut leaderboards = Vec::new();
+) -> Result<(), CompareError> {
     while !keys.is_empty() {
         let wanted = from.dump(keys).await?;
         let found = to.dump(&keys[..wanted.len()]).await?;
         for (key, (wanted, found)) in keys.iter().zip(wanted.iter().zip(&found)) {
             step.result.keys += 1;
-            let is_same = is_same(key, wanted, found, step.handle.unix_s() as i64 * 1000)?;
-            if (is_same || step.writes) && from.has_leaderboard(key, wanted).await? {
-                leaderboards.push(key);
-                if !to.keyspace.has_leader() {
-                    return Err(unusable_leaderboard(key, to));
-                }
-            }
-            if is_same {
-                continue;
-            }
-            step.note_difference(key);
-            if step.writes {
-                len_bytes += wanted.as_ref().map_or(0, |(value, _)| value.len());
-                restore(key, wanted, |arguments| commands.push(to.command(arguments)))?;
-            }
-            if len_bytes >= TOGETHER_LEN_BYTES {
-                to.write(&mut commands, &mut len_bytes).await?;
+            if !is_same(key, wanted, found, step.handle.unix_s() as i64 * 1000)? {
+                step.note_difference(key);
             }
         }
         keys = &keys[found.len()..];
     }
-    to.write(&mut commands, &mut len_bytes).await?;
-    for key in leaderboards {
-        if !to.serves_leaderboard(key).await? {
-            return Err(unusable_leaderboard(key, to));
-        }
-    }
     Ok(())
 }
 
-fn unusable_leaderboard(key: &[u8], to: &Database<'_>) -> CopyError {
-    CopyError::Refused(format!(
-        "leaderboard {} would not work in keyspace {:?}: a copy of it needs a linearizable or sequential keyspace, and \
-         can get shards only if its name has a {{tag}}. Save its scores, remove it with LB.DROP, and create it again \
-         after the swap",
-        audit_name(key),
-        to.keyspace.name()
-    ))
-}
-
-async fn delete_others(
+async fn find_others(
     step: &mut Step<'_>,
     from: &Database<'_>,
     to: &Database<'_>,
     keys: &[Bytes],
-) -> Result<(), CopyError> {
+) -> Result<(), CompareError> {
     let exists = from.run_all(keys.iter().map(|key| from.command(&[b"EXISTS", key])).collect()).await?;
     let others = keys.iter().zip(exists).filter(|(_, exists)| *exists == Reply::Integer(0));
     let others: Vec<&Bytes> = others.map(|(key, _)| key).collect();
     let left = to.run_all(others.iter().map(|key| to.command(&[b"PTTL", key])).collect()).await?;
-    let mut deletes = Vec::new();
     for (key, left_ms) in others.into_iter().zip(left) {
         if matches!(left_ms, Reply::Integer(-2 | 0..=EXPIRY_TOLERANCE_MS)) {
             // It is gone, or about to expire.
             continue;
         }
         step.note_difference(key);
-        deletes.extend(step.writes.then(|| to.command(&[b"DEL", key])));
-    }
-    to.run_all(deletes).await.map(drop)
-}
-
-/// A keyspace without a leader has no functions.
-async fn functions(step: &mut Step<'_>, from: &Database<'_>, to: &Database<'_>) -> Result<(), CopyError> {
-    if !from.keyspace.has_leader() || !to.keyspace.has_leader() {
-        return Ok(());
-    }
-    let wanted = from.run(&[b"FUNCTION", b"DUMP"]).await?;
-    if let Reply::Bulk(libraries) = &wanted
-        && wanted != to.run(&[b"FUNCTION", b"DUMP"]).await?
-    {
-        step.note_difference(b"the functions");
-        if step.writes {
-            to.run(&[b"FUNCTION", b"RESTORE", libraries, b"FLUSH"]).await?;
-        }
     }
     Ok(())
 }
 
-fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<bool, CopyError> {
+/// A keyspace without a leader has no functions.
+async fn functions(step: &mut Step<'_>, from: &Database<'_>, to: &Database<'_>) -> Result<(), CompareError> {
+    if !from.keyspace.has_leader() || !to.keyspace.has_leader() {
+        return Ok(());
+    }
+    if from.run(&[b"FUNCTION", b"DUMP"]).await? != to.run(&[b"FUNCTION", b"DUMP"]).await? {
+        step.note_difference(b"the functions");
+    }
+    Ok(())
+}
+
+fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<bool, CompareError> {
     let (Some((one, expiry)), Some((other, other_expiry))) = (one, other) else {
         // The key may have expired between the two reads.
         let is_due = |at_ms: i64| at_ms <= now_ms + 2 * EXPIRY_TOLERANCE_MS;
@@ -216,14 +172,14 @@ fn is_same(key: &Bytes, one: &Dumped, other: &Dumped, now_ms: i64) -> Result<boo
         && expiries.all(|(left, right)| is_close(*left, *right)))
 }
 
-fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CopyError> {
-    let unreadable = |error| CopyError::Refused(format!("key {}: {error}", audit_name(key)));
+fn items(key: &Bytes, value: &[u8]) -> Result<Vec<Item>, CompareError> {
+    let unreadable = |error| CompareError::Refused(format!("key {}: {error}", audit_name(key)));
     let mut reader = Reader::of_value(value, key, usize::MAX).map_err(unreadable)?;
     std::iter::from_fn(|| reader.next().transpose()).collect::<Result<_, _>>().map_err(unreadable)
 }
 
 /// The content of a value, in an order that does not depend on how it was built, and the expiries of its fields.
-fn sorted(key: &Bytes, value: &[u8]) -> Result<(Vec<Item>, BTreeMap<Bytes, i64>), CopyError> {
+fn sorted(key: &Bytes, value: &[u8]) -> Result<(Vec<Item>, BTreeMap<Bytes, i64>), CompareError> {
     let mut items = items(key, value)?;
     let mut expiries = BTreeMap::new();
     items.retain(|item| match item {
@@ -247,22 +203,6 @@ fn sorted(key: &Bytes, value: &[u8]) -> Result<(Vec<Item>, BTreeMap<Bytes, i64>)
     Ok((items, expiries))
 }
 
-/// Passes the commands that give a key this value to `put`.
-fn restore(key: &Bytes, dumped: &Dumped, mut put: impl FnMut(&[&[u8]])) -> Result<(), CopyError> {
-    put(&[b"DEL", key]);
-    let Some((value, expires_at_ms)) = dumped else { return Ok(()) };
-    let mut commands = Commands::default();
-    for item in items(key, value)? {
-        let item = match item {
-            Item::Key(head) => Item::Key(Key { expires_at_ms: *expires_at_ms, ..head }),
-            other => other,
-        };
-        commands.add(item, &mut put);
-    }
-    commands.end_key(put);
-    Ok(())
-}
-
 impl Database<'_> {
     fn command(&self, arguments: &[&[u8]]) -> Command {
         let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
@@ -270,7 +210,7 @@ impl Database<'_> {
     }
 
     /// Executes some of the commands: fewer than all after a long reply, but at least one.
-    async fn run_some(&self, commands: &[Command]) -> Result<Vec<Reply>, CopyError> {
+    async fn run_some(&self, commands: &[Command]) -> Result<Vec<Reply>, CompareError> {
         let max_staleness = self.keyspace.has_leader().then_some(Duration::ZERO);
         let options = RedisOptions { max_staleness, quorum: self.quorum, ..RedisOptions::default() };
         let response = self.keyspace.execute_redis(Request::Commands(commands.to_vec()), options).await?;
@@ -284,12 +224,14 @@ impl Database<'_> {
                 command.keys().next().map(|key| format!(" for key {}", audit_name(key))).unwrap_or_default();
             let name = self.keyspace.name();
             let text = String::from_utf8_lossy(text);
-            return Err(CopyError::Refused(format!("keyspace {name:?} has refused a command{key}: {text}")));
+            return Err(CompareError::Refused(format!(
+                "keyspace {name:?} has refused a command{key}: {text}"
+            )));
         }
         Ok(replies)
     }
 
-    async fn run_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, CopyError> {
+    async fn run_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, CompareError> {
         let mut replies = Vec::with_capacity(commands.len());
         while replies.len() < commands.len() {
             // A large value has many commands, and a request has a limited size.
@@ -306,37 +248,20 @@ impl Database<'_> {
         Ok(replies)
     }
 
-    async fn run(&self, arguments: &[&[u8]]) -> Result<Reply, CopyError> {
+    async fn run(&self, arguments: &[&[u8]]) -> Result<Reply, CompareError> {
         Ok(self.run_all(vec![self.command(arguments)]).await?.pop().unwrap_or(Reply::Null))
     }
 
-    async fn write(&self, commands: &mut Vec<Command>, len_bytes: &mut usize) -> Result<(), CopyError> {
+    async fn write(&self, commands: &mut Vec<Command>, len_bytes: &mut usize) -> Result<(), CompareError> {
         *len_bytes = 0;
         if !commands.is_empty() {
-            self.keyspace.admit_growth(0).map_err(|quota| CopyError::Refused(quota.to_string()))?;
+            self.keyspace.admit_growth(0).map_err(|quota| CompareError::Refused(quota.to_string()))?;
         }
         self.run_all(std::mem::take(commands)).await.map(drop)
     }
 
-    /// Whether a key with this value declares a leaderboard.
-    async fn has_leaderboard(&self, key: &Bytes, dumped: &Dumped) -> Result<bool, CopyError> {
-        let Some((value, _)) = dumped.as_ref().filter(|(value, _)| value.len() <= RULES_LEN_MAX_BYTES) else {
-            return Ok(false);
-        };
-        let is_rules =
-            |item: &Item| matches!(item, Item::Part(Part::Field(name, _)) if name == "leaderboard");
-        Ok(items(key, value)?.iter().any(is_rules) && self.serves_leaderboard(key).await?)
-    }
-
-    async fn serves_leaderboard(&self, key: &[u8]) -> Result<bool, CopyError> {
-        match self.run(&[b"LB.INFO", key]).await {
-            Err(CopyError::Refused(_)) => Ok(false),
-            other => other.map(|_| true),
-        }
-    }
-
     /// The next cursor, and some keys.
-    async fn scan(&self, cursor: &str) -> Result<(String, Vec<Bytes>), CopyError> {
+    async fn scan(&self, cursor: &str) -> Result<(String, Vec<Bytes>), CompareError> {
         let cursor = if cursor.is_empty() { "0" } else { cursor };
         let Reply::Array(page) = self.run(&[b"SCAN", cursor.as_bytes(), b"COUNT", PAGE_KEYS]).await? else {
             return Err(bad_position());
@@ -348,7 +273,7 @@ impl Database<'_> {
     }
 
     /// The first keys, as many as fit into one response.
-    async fn dump(&self, keys: &[Bytes]) -> Result<Vec<Dumped>, CopyError> {
+    async fn dump(&self, keys: &[Bytes]) -> Result<Vec<Dumped>, CompareError> {
         let all = |name: &[u8], keys: &[Bytes]| {
             keys.iter().map(|key| self.command(&[name, key])).collect::<Vec<_>>()
         };

@@ -1,0 +1,344 @@
+//! The jobs of the cluster: `/v1/jobs`, `/v1/jobs/ID` and its `cancel`, and `/v1/members/replace`.
+//!
+//! Only root may start and cancel jobs. A tenant sees those of its own keyspaces, and every other user all of them.
+
+mod replace;
+
+use crate::request::{authenticate, failed, is_admitted, parse, require_root, unavailable};
+use axum::extract::Request;
+use http::StatusCode;
+use http::request::Parts;
+use quorate_driver::{AuditEvent, AuditKind};
+use quorate_front_end::admission::{self, Visitor};
+use quorate_front_end::audit;
+use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::server::Server;
+use quorate_http::{ErrorCode, Operation, Parameter, Response, Routes, Topic, json_error, json_response};
+use quorate_membership::{Job, JobId, Members, Phase, Task};
+use quorate_node::declaration::Keyspace;
+use quorate_types::NodeId;
+pub use replace::ReplaceRequest;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const REQUEST_LEN_MAX_BYTES: usize = 8 << 10;
+/// How long a request can wait for the end of a job, in milliseconds.
+const WAIT_MAX_MS: u64 = 60_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Action {
+    ListJobs,
+    GetJob,
+    CancelJob,
+    ReplaceMember,
+}
+
+const ID: Parameter = Parameter::path("id", "7", "The id of the job");
+
+pub(crate) const ROUTES: Routes<Action> = Routes {
+    topic: Topic {
+        name: "Jobs",
+        page: "operating/jobs.md",
+        schemas: &[(
+            "Job",
+            "{id: integer, kind: 'create' | 'copy' | 'convert' | 'replace' | 'recover', summary: string, \
+             keyspaces: [string], user: string | null, phase: 'checking' | 'loading' | 'fencing' | 'finishing' | \
+             'done' | 'failed' | 'canceled', attempt: integer, keys: integer, loaded: integer, compared: integer, \
+             skipped: integer, pause_ms: integer, note: string | null, needs_operator: boolean, \
+             new_member: string | null, started_s: integer, advanced_s: integer}",
+        )],
+        errors: &[],
+    },
+    table: &[
+        (
+            Action::ListJobs,
+            Operation::new("GET", "/v1/jobs", "List the running and the recent jobs, newest first")
+                .parameters(&[Parameter::query("fresh", "flag", "Ask a majority, not only this node")])
+                .responses(&[(200, "{jobs: [Job]}")]),
+        ),
+        (
+            Action::GetJob,
+            Operation::new("GET", "/v1/jobs/{id}", "Get a job")
+                .parameters(&[
+                    ID,
+                    Parameter::query("wait_ms", "0..60000", "First wait this long for its end"),
+                ])
+                .responses(&[(200, "Job")])
+                .errors(&[ErrorCode::JobNotFound]),
+        ),
+        (
+            Action::CancelJob,
+            Operation::new("POST", "/v1/jobs/{id}/cancel", "Undo a job that has not passed its commit point")
+                .parameters(&[ID])
+                .responses(&[(200, "Job")])
+                .errors(&[ErrorCode::JobNotFound, ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
+        ),
+        (
+            Action::ReplaceMember,
+            Operation::new("POST", "/v1/members/replace", "Start a job that replaces a member")
+                .body(
+                    "{member: string, peer_url: string, accept_lost_data?: boolean, force?: boolean}",
+                    r#"{"member": "n3", "peer_url": "http://10.0.0.4:2380"}"#,
+                )
+                .responses(&[(202, "Job")])
+                .errors(&[ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
+        ),
+    ],
+};
+
+/// The response to `GET /v1/jobs`.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct JobList {
+    /// Newest first.
+    pub jobs: Vec<JobInfo>,
+}
+
+/// One job. Times are Unix times in seconds.
+#[derive(Clone, Serialize, Deserialize, Debug)]
+pub struct JobInfo {
+    pub id: u64,
+    pub kind: JobKind,
+    /// What it does, in a few words.
+    pub summary: String,
+    /// The keyspaces that nobody else can change while it runs.
+    pub keyspaces: Vec<String>,
+    pub user: Option<String>,
+    pub phase: JobPhase,
+    /// Counts from 1.
+    pub attempt: u32,
+    /// The keys of the source, and those of them that the current attempt has read, compared and left out.
+    pub keys: u64,
+    pub loaded: u64,
+    pub compared: u64,
+    pub skipped: u64,
+    /// For how long the requests of clients have waited.
+    pub pause_ms: u64,
+    /// What it waits for, why it began again, or why it has failed.
+    pub note: Option<String>,
+    /// Whether it waits for a decision that `note` describes.
+    pub needs_operator: bool,
+    /// The id of the member that it adds, in hexadecimal.
+    pub new_member: Option<String>,
+    pub started_s: u64,
+    /// When it last made progress, or has ended.
+    pub advanced_s: u64,
+}
+
+quorate_types::named! {
+    /// What a job does.
+    #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+    #[serde(rename_all = "lowercase")]
+    pub enum JobKind (name, named) {
+        Create = "create",
+        Copy = "copy",
+        Convert = "convert",
+        Replace = "replace",
+        Recover = "recover",
+    }
+}
+
+quorate_types::named! {
+    /// [`Phase`], for clients.
+    #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+    #[serde(rename_all = "lowercase")]
+    pub enum JobPhase (name, named) {
+        Checking = "checking",
+        Loading = "loading",
+        Fencing = "fencing",
+        Finishing = "finishing",
+        Done = "done",
+        Failed = "failed",
+        Canceled = "canceled",
+    }
+}
+
+impl JobPhase {
+    #[must_use]
+    pub fn has_ended(self) -> bool {
+        matches!(self, JobPhase::Done | JobPhase::Failed | JobPhase::Canceled)
+    }
+}
+
+impl JobInfo {
+    pub(crate) fn of(metadata: &Members, id: JobId, job: &Job) -> JobInfo {
+        let (kind, summary) = describe(metadata, job);
+        let progress = &job.progress;
+        JobInfo {
+            id,
+            kind,
+            summary,
+            keyspaces: job.keyspaces.clone(),
+            user: Some(job.user.clone()).filter(|user| !user.is_empty()),
+            phase: match job.phase {
+                Phase::Checking => JobPhase::Checking,
+                Phase::Loading => JobPhase::Loading,
+                Phase::Fencing => JobPhase::Fencing,
+                Phase::Finishing => JobPhase::Finishing,
+                Phase::Done => JobPhase::Done,
+                Phase::Failed => JobPhase::Failed,
+                Phase::Canceled => JobPhase::Canceled,
+            },
+            attempt: job.epoch + 1,
+            keys: progress.keys,
+            loaded: progress.loaded,
+            compared: progress.compared,
+            skipped: progress.skipped,
+            pause_ms: progress.pause_ms,
+            note: Some(progress.note.clone()).filter(|note| !note.is_empty()),
+            needs_operator: progress.needs_operator,
+            new_member: if let Task::Replace { new, .. } = job.task {
+                Some(format!("{:x}", new.0))
+            } else {
+                None
+            },
+            started_s: job.started_s,
+            advanced_s: job.advanced_s,
+        }
+    }
+}
+
+fn describe(metadata: &Members, job: &Job) -> (JobKind, String) {
+    let line =
+        |declaration: &str| Keyspace::decode(declaration).map(|keyspace| keyspace.line()).unwrap_or_default();
+    let name = |id: &NodeId| metadata.name_of(*id);
+    match &job.task {
+        Task::Create { declaration } => (JobKind::Create, format!("create keyspace {}", line(declaration))),
+        Task::Copy { declaration, .. } => {
+            let from = job.keyspaces.last().map_or("", String::as_str);
+            (JobKind::Copy, format!("copy keyspace {from} to {}", line(declaration)))
+        }
+        Task::Convert { declaration, .. } => {
+            (JobKind::Convert, format!("convert keyspace {}", line(declaration)))
+        }
+        Task::Replace { old, peer_urls, .. } => {
+            (JobKind::Replace, format!("replace member {} by one at {}", name(old), peer_urls.join(", ")))
+        }
+        Task::Recover { lost, .. } => {
+            let lost: Vec<String> = lost.iter().map(name).collect();
+            (JobKind::Recover, format!("recover from the loss of {}", lost.join(", ")))
+        }
+    }
+}
+
+/// A job as this client may see it.
+fn seen_by(server: &Server, parts: &Parts, visitor: &Visitor, mut job: JobInfo) -> Option<JobInfo> {
+    let is_own =
+        !job.keyspaces.is_empty() && job.keyspaces.iter().all(|name| is_admitted(server, visitor, name));
+    if matches!(visitor, Visitor::Tenant(_)) && !is_own {
+        return None;
+    }
+    if job.phase == JobPhase::Failed && !admission::is_root(server, &parts.headers, &parts.extensions) {
+        // The reason can name a key that the user may not read.
+        job.note = None;
+    }
+    Some(job)
+}
+
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let server = &*server;
+    let uri = request.uri().clone();
+    let found = ROUTES.find(routed(request.method()), &uri);
+    let (mut parts, body) = request.into_parts();
+    let visitor = authenticate(server, &parts).await?;
+    let (action, arguments) = found?;
+    let id = arguments.text("id").parse::<JobId>().map_err(|_| not_found(&arguments.text("id")));
+    let job = match action {
+        Action::ListJobs => {
+            return Ok(Page(list(server, &parts, &visitor, arguments.query.has("fresh")).await?));
+        }
+        Action::GetJob => {
+            let wait_ms = arguments.query.value("wait_ms").map_or(Ok(0), str::parse::<u64>);
+            let wait_ms = wait_ms.ok().filter(|wait_ms| *wait_ms <= WAIT_MAX_MS).ok_or_else(|| {
+                json_error(ErrorCode::InvalidRequest, &format!("`wait_ms` must be from 0 to {WAIT_MAX_MS}"))
+            })?;
+            get(server, &parts, &visitor, id?, Duration::from_millis(wait_ms)).await?
+        }
+        Action::CancelJob => {
+            require_root(server, &parts, "cancel jobs").await?;
+            cancel(server, &parts, id?).await?
+        }
+        Action::ReplaceMember => {
+            require_root(server, &parts, "replace members").await?;
+            let request = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
+            let job = replace::start(server, &parts, &request).await?;
+            return Ok(Page(json_response(StatusCode::ACCEPTED, &job)));
+        }
+    };
+    Ok(Page(json_response(StatusCode::OK, &job)))
+}
+
+async fn list(
+    server: &Server,
+    parts: &Parts,
+    visitor: &Visitor,
+    is_fresh: bool,
+) -> Result<Response, Response> {
+    let handle = &server.handle;
+    let metadata =
+        if is_fresh { handle.sync_catalog().await.map_err(unavailable)? } else { handle.metadata() };
+    let all = metadata.jobs.iter().rev().map(|(id, job)| JobInfo::of(&metadata, *id, job));
+    let jobs = all.filter_map(|job| seen_by(server, parts, visitor, job)).collect();
+    Ok(json_response(StatusCode::OK, &JobList { jobs }))
+}
+
+async fn get(
+    server: &Server,
+    parts: &Parts,
+    visitor: &Visitor,
+    id: JobId,
+    wait: Duration,
+) -> Result<JobInfo, Response> {
+    let handle = &server.handle;
+    // A node that is cut off would report the job as running for ever.
+    let metadata = handle.sync_catalog().await.map_err(unavailable)?;
+    let shown = |job: Option<&Job>| {
+        let seen =
+            job.and_then(|job| seen_by(server, parts, visitor, JobInfo::of(&handle.metadata(), id, job)));
+        seen.ok_or_else(|| not_found(&id.to_string()))
+    };
+    shown(metadata.jobs.get(&id))?;
+    shown(handle.wait_for_job(id, wait).await.as_ref())
+}
+
+async fn cancel(server: &Server, parts: &Parts, id: JobId) -> Result<JobInfo, Response> {
+    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "cancel job");
+    let event = AuditEvent { targets: vec![format!("job {id}")], ..event };
+    let audited = audit::Pending::new(&server.handle, AuditKind::Change, event);
+    let canceled = server.handle.cancel_job(id).await.map_err(|error| failed(&error));
+    end_audit(audited, canceled.and_then(|()| current(server, id)))
+}
+
+/// Starts a job, and records `event` in the audit log.
+pub(crate) async fn start(server: &Server, task: Task, event: AuditEvent) -> Result<JobInfo, Response> {
+    let user = event.user.clone().unwrap_or_default();
+    let audited = audit::Pending::new(&server.handle, AuditKind::Change, event);
+    let started = server.handle.start_job(task, &user).await.map_err(|error| failed(&error));
+    end_audit(audited, started.and_then(|id| current(server, id)))
+}
+
+fn end_audit(audited: audit::Pending, job: Result<JobInfo, Response>) -> Result<JobInfo, Response> {
+    audited.end(Some(
+        job.as_ref().map_or_else(|refusal| refusal.status().to_string(), |_| audit::OK.to_owned()),
+    ));
+    job
+}
+
+/// A job that this node has just changed.
+fn current(server: &Server, id: JobId) -> Result<JobInfo, Response> {
+    let view = server.handle.default_keyspace().local_view();
+    let job = view
+        .members()
+        .jobs
+        .get(&id)
+        .ok_or_else(|| failed(&quorate_driver::RequestFailure::TimedOut.into()))?;
+    Ok(JobInfo::of(view.members(), id, job))
+}
+
+fn not_found(id: &str) -> Response {
+    let id = quorate_driver::audit_name(id.as_bytes());
+    json_error(
+        ErrorCode::JobNotFound,
+        &format!("there is no job {id}: `quorate job list` shows the recent ones"),
+    )
+}

@@ -1,0 +1,105 @@
+//! What the handlers of changes share: they check the client, read the body, and explain refusals.
+
+use http::request::Parts;
+use quorate_control::jobs::JobRefusal;
+use quorate_driver::{ChangeError, RequestFailure};
+use quorate_front_end::admission::{self, Visitor};
+use quorate_front_end::extract::Page;
+use quorate_front_end::server::Server;
+use quorate_http::{ErrorCode, Response, json_error};
+use quorate_kv::{By, Need, Scope};
+use quorate_membership::MemberRefusal;
+use quorate_node::declaration::ChangeRefusal;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+pub(crate) async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
+    match admission::visitor(server, &parts.headers, &parts.extensions).await {
+        Visitor::Stranger => Err(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED)),
+        visitor => Ok(visitor),
+    }
+}
+
+/// Whether a client may know of the keyspace with this name.
+pub(crate) fn is_admitted(server: &Server, visitor: &Visitor, keyspace: &str) -> bool {
+    let Visitor::Tenant(name) = visitor else { return true };
+    let users = server.default_keyspace().keyspace.local_view();
+    let by = By::User { name: name.clone(), auth_revision: users.auth().revision() };
+    let scope = Scope { keyspace, is_shared: false };
+    users.permit_with(users.auth(), Some(&by), scope, &[Need::Admitted]).is_ok()
+}
+
+/// An empty body stands for an object without fields.
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
+    let json = serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
+    let parsed = json.and_then(|fields| serde_json::from_value(fields.into()));
+    parsed.map_err(|error| invalid(&format!("invalid request: {error}")))
+}
+
+pub(crate) fn failed(error: &ChangeError) -> Response {
+    let code = match error {
+        ChangeError::Refused(refusal) | ChangeError::JobRefused(JobRefusal::Catalog(refusal)) => {
+            return refused(refusal);
+        }
+        ChangeError::JobRefused(JobRefusal::NotFound(_)) => ErrorCode::JobNotFound,
+        ChangeError::JobRefused(JobRefusal::Members(refusal)) => return refused_members(*refusal),
+        ChangeError::JobRunning(_) => ErrorCode::OutcomeUnknown,
+        ChangeError::Failed(failure) if failure.may_be_done() => ErrorCode::OutcomeUnknown,
+        ChangeError::Failed(_) => ErrorCode::Unavailable,
+        ChangeError::DiskIsLow => ErrorCode::OutOfSpace,
+        _ => ErrorCode::Conflict,
+    };
+    json_error(code, &error.to_string())
+}
+
+pub(crate) fn refused(refusal: &ChangeRefusal) -> Response {
+    use quorate_node::declaration::DeclarationError::{DeclaredTwice, SelectedTwice};
+    let code = match refusal {
+        ChangeRefusal::Invalid(DeclaredTwice { .. } | SelectedTwice { .. })
+        | ChangeRefusal::Exists { .. }
+        | ChangeRefusal::BeingCreated { .. }
+        | ChangeRefusal::Busy { .. }
+        | ChangeRefusal::Overtaken
+        | ChangeRefusal::Splitting { .. }
+        | ChangeRefusal::BoundaryExists { .. }
+        | ChangeRefusal::Unconfirmed { .. }
+        | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
+        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
+        ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
+        _ => ErrorCode::InvalidRequest,
+    };
+    json_error(code, &refusal.to_string())
+}
+
+pub(crate) fn unavailable(failure: RequestFailure) -> Response {
+    let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
+    json_error(ErrorCode::Unavailable, &text)
+}
+
+pub(crate) fn invalid(text: &str) -> Response {
+    json_error(ErrorCode::InvalidRequest, text)
+}
+
+/// Checks with the newest users that the client has the role root.
+pub(crate) async fn require_root(server: &Server, parts: &Parts, purpose: &str) -> Result<(), Page> {
+    authenticate(server, parts).await?;
+    server.handle.sync_catalog().await.map_err(unavailable)?;
+    authenticate(server, parts).await?;
+    if !admission::is_root(server, &parts.headers, &parts.extensions) {
+        let text = format!("permission denied: only a user with the role root can {purpose}");
+        return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
+    }
+    Ok(())
+}
+
+fn refused_members(refusal: MemberRefusal) -> Response {
+    let text = match refusal {
+        MemberRefusal::LastReplica => {
+            "only these nodes have a shard of a causal or eventual keyspace: start them, or give it up with `quorate \
+             recover --allow-empty`"
+                .to_owned()
+        }
+        other => quorate_front_end::error::refusal(quorate_kv::Refusal::Members(other)).message().to_owned(),
+    };
+    json_error(ErrorCode::Conflict, &text)
+}

@@ -1,0 +1,260 @@
+//! Moves values from the shards of one keyspace to those of another one.
+//!
+//! **Problem:** the source keeps changing, and its clients can wait only for a moment.
+//!
+//! **Idea:** a source shard *exports* its keys in pages, and remembers which of them change meanwhile. A value travels
+//! as the effects that create it, with a [`Summary`] that the destination compares with what it has stored. Times are
+//! relative, because each shard has a clock of its own.
+//!
+//! **Invariant:** a destination that has loaded all pages up to the last one of a [`Pass::Final`] has the data of the
+//! source. An export that cannot guarantee this [ends](TransferResponse::Lost).
+//!
+//! Source: ADR 50.
+
+pub(crate) mod export;
+mod target;
+
+pub use target::{Obstacle, Target};
+
+use crate::effect::Effect;
+use bytes::Bytes;
+use quorate_types::{GroupId, layout};
+
+/// A request of a job to one shard.
+#[derive(Clone, PartialEq, Debug)]
+pub enum TransferRequest {
+    /// From its commit on, no node serves the shard with a catalog before this version: `Counts`, or `NotYet`.
+    Fence { version: u64 },
+    /// `Counts`.
+    Count,
+    /// Searches some keys for those that `target` cannot hold: `Inspected`.
+    Inspect { target: Target, from: Cursor },
+    /// `Page`, `Lost` or `NotYet`.
+    Read(Read),
+    /// Adds values to a hidden keyspace, and compares: `Loaded`, `Different` or `Refused`.
+    Load(Values),
+}
+
+/// The response to a [`TransferRequest`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum TransferResponse {
+    Counts(Counts),
+    Inspected {
+        obstacles: Vec<Misfit>,
+        /// `None` at the end.
+        next: Option<Cursor>,
+    },
+    Page(Box<Page>),
+    /// All effects were applied, and all checks have passed.
+    Loaded,
+    /// The destination has another value under this key than the source.
+    Different(Bytes),
+    /// The destination cannot take the values, for this reason.
+    Refused(String),
+    /// The export has ended, because the shard has another leader, was flushed, or has too many changes.
+    Lost,
+    /// Nothing was done: the catalog of this node does not allow the request. It may be too old.
+    NotYet,
+}
+
+/// Asks for a page of an export.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Read {
+    /// The hidden keyspace that gets the values.
+    pub to: GroupId,
+    pub target: Target,
+    pub pass: Pass,
+    /// Counts from 0 over all passes. The last page can be requested again.
+    pub page: u64,
+    /// [`Page::token`] of the earlier pages. Page 0 ignores it.
+    pub token: u64,
+}
+
+/// What the pages of an export contain. A pass begins after the last page of the one before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pass {
+    /// The values of all keys.
+    Copy,
+    /// A check for each key, after its changes.
+    Compare,
+    /// The keys that had changed when the pass began.
+    Follow,
+    /// All changes, after a fence. The last page waits until no transaction is prepared.
+    Final,
+}
+
+/// A part of a pass.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct Page {
+    /// Identifies the export, so that the pages of two replicas are never mixed.
+    pub token: u64,
+    pub values: Values,
+    /// The keys that the target cannot hold, when they are first found. They are left out.
+    pub misfits: Vec<Misfit>,
+    /// How many keys the page completes.
+    pub keys: u64,
+    /// The keys of the shard, without those left out. Only the last page of a pass has them.
+    pub counts: Option<Counts>,
+}
+
+/// Changes for a destination, and what it must have afterward.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct Values {
+    /// Their times are milliseconds from now.
+    pub effects: Vec<Effect>,
+    pub checks: Vec<Check>,
+}
+
+/// What the source has under a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Check {
+    pub database: u16,
+    pub key: Bytes,
+    /// `None` if the key does not exist.
+    pub summary: Option<Summary>,
+}
+
+/// A value, independent of how it is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Summary {
+    /// Its elements, or the bytes of a string.
+    pub len: u64,
+    /// `None` after a few changes of a large value, because a digest would read all of it.
+    pub digest: Option<u64>,
+    /// The time to live, which is negative if the key is about to be removed.
+    pub left_ms: Option<i64>,
+}
+
+/// A key or a library of functions that a [`Target`] cannot hold.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Misfit {
+    pub database: u16,
+    pub key: Bytes,
+    pub obstacle: Obstacle,
+}
+
+/// Where a search of all keys continues. The default is the start.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Cursor {
+    pub(crate) database: u16,
+    pub(crate) position: u64,
+}
+
+/// The number of keys in a shard, by database.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Counts {
+    pub keys: Vec<u64>,
+    /// Those of them with a time to live.
+    pub expiring: Vec<u64>,
+}
+
+layout! {
+    enum TransferRequest: "request of a job" {
+        1 = Fence { version },
+        2 = Count,
+        3 = Inspect { target, from },
+        4 = Read(read),
+        5 = Load(values),
+    }
+    enum TransferResponse: "response to a job" {
+        1 = Counts(counts),
+        2 = Inspected { obstacles, next },
+        3 = Page(page),
+        4 = Loaded,
+        5 = Different(key),
+        6 = Refused(reason),
+        7 = Lost,
+        8 = NotYet,
+    }
+    enum Pass: "pass" {
+        1 = Copy,
+        2 = Compare,
+        3 = Follow,
+        4 = Final,
+    }
+    struct Read { to, target, pass, page, token }
+    struct Page { token, values, misfits, keys, counts }
+    struct Values { effects, checks }
+    struct Check { database, key, summary }
+    struct Summary { len, digest, left_ms }
+    struct Misfit { database, key, obstacle }
+    struct Cursor { database, position }
+    struct Counts { keys, expiring }
+}
+
+/// The approximate encoded size of an effect or a check without its content, and of each element.
+pub(crate) const ITEM_LEN_BYTES: usize = 24;
+const ELEMENT_LEN_BYTES: usize = 8;
+
+pub(crate) fn effect_len_bytes(effect: &Effect) -> usize {
+    let (content_len_bytes, elements) = effect.change.size();
+    ITEM_LEN_BYTES + content_len_bytes + ELEMENT_LEN_BYTES * elements
+}
+
+impl Values {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.effects.is_empty() && self.checks.is_empty()
+    }
+
+    /// The approximate encoded size.
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        let effects: usize = self.effects.iter().map(effect_len_bytes).sum();
+        let checks: usize = self.checks.iter().map(|check| ITEM_LEN_BYTES + check.key.len()).sum();
+        effects + checks
+    }
+}
+
+impl TransferRequest {
+    /// Whether it changes no key.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        !matches!(self, TransferRequest::Load(_))
+    }
+
+    pub(crate) fn len_bytes(&self) -> usize {
+        if let TransferRequest::Load(values) = self { values.len_bytes() } else { 0 }
+    }
+}
+
+impl TransferResponse {
+    pub(crate) fn len_bytes(&self) -> usize {
+        let of_misfits = |misfits: &[Misfit]| misfits.iter().map(|misfit| misfit.key.len()).sum::<usize>();
+        match self {
+            TransferResponse::Page(page) => page.values.len_bytes() + of_misfits(&page.misfits),
+            TransferResponse::Inspected { obstacles, .. } => of_misfits(obstacles),
+            TransferResponse::Different(key) => key.len(),
+            _ => 0,
+        }
+    }
+}
+
+impl Misfit {
+    /// Whether each shard of the keyspace reports it.
+    #[must_use]
+    pub fn is_in_all_shards(&self) -> bool {
+        self.obstacle == Obstacle::Functions
+    }
+}
+
+impl Counts {
+    /// Adds the keys of another shard.
+    pub fn add(&mut self, other: &Counts) {
+        for (sums, more) in [(&mut self.keys, &other.keys), (&mut self.expiring, &other.expiring)] {
+            sums.resize(sums.len().max(more.len()), 0);
+            sums.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
+        }
+    }
+
+    /// The keys of all databases.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        self.keys.iter().sum()
+    }
+
+    /// The keys without a time to live, by database.
+    pub fn lasting(&self) -> impl Iterator<Item = u64> {
+        self.keys.iter().zip(&self.expiring).map(|(keys, expiring)| keys.saturating_sub(*expiring))
+    }
+}

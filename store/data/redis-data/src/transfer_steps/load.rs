@@ -1,0 +1,131 @@
+//! Adds the values of an export to a hidden keyspace, and compares them.
+
+use super::pieces;
+use crate::command::{Command, ResourceLimit};
+use crate::dataset::Dataset;
+use crate::effect::{Change, Effect, Expiry};
+use crate::entry::UnixMs;
+use crate::transfer::{Check, TransferResponse, Values};
+use bytes::Bytes;
+use quorate_resp::double_text;
+
+/// Without a leader, a key with less time to live may expire before it is compared.
+const EXPIRES_SOON_MS: i64 = 60_000;
+
+/// The kind of value that a change needs, if it changes a part of one.
+fn needed_kind(change: &Change) -> Option<&'static str> {
+    match change {
+        Change::PutFields { .. } | Change::WriteFields { .. } | Change::RemoveFields { .. } => Some("hash"),
+        Change::AddMembers { .. } | Change::RemoveMembers { .. } => Some("set"),
+        Change::PutScores { .. } | Change::RemoveScores { .. } => Some("zset"),
+        Change::Push { .. } => Some("list"),
+        Change::Stream { .. } => Some("stream"),
+        _ => None,
+    }
+}
+
+impl Dataset {
+    /// Executes [`TransferRequest::Load`](crate::transfer::TransferRequest::Load) on a leader, and adds the effects
+    /// that it has applied to `applied`. After a difference, there can be some.
+    pub fn load_values(
+        &mut self,
+        now: UnixMs,
+        values: &Values,
+        applied: &mut Vec<Effect>,
+    ) -> TransferResponse {
+        self.budget().begin();
+        let has_room = self.reserve(values.len_bytes(), 0);
+        self.end_request();
+        if !has_room && !values.effects.is_empty() {
+            return TransferResponse::Refused(ResourceLimit::Memory.reason().to_owned());
+        }
+        for effect in &values.effects {
+            let key = effect.change.key().cloned().unwrap_or_default();
+            if !self.can_apply(effect, &key) {
+                return TransferResponse::Different(key);
+            }
+            let mut effect = effect.clone();
+            pieces::shift(&mut effect.change, now.0);
+            if self.apply(&effect).changed {
+                self.note_logged(&effect);
+                applied.push(effect);
+            }
+        }
+        self.compare(&values.checks, false)
+    }
+
+    fn can_apply(&self, effect: &Effect, key: &[u8]) -> bool {
+        if effect.database > self.script_database() {
+            return false;
+        }
+        let found = self.get(effect.database, key).map(|held| held.value.kind());
+        needed_kind(&effect.change).zip(found).is_none_or(|(needed, found)| needed == found)
+    }
+
+    /// `Loaded`, or `Different` with the first key that fails its check. `has_expiry` says whether keys may have
+    /// expired since they were loaded.
+    #[must_use]
+    pub fn compare(&self, checks: &[Check], has_expiry: bool) -> TransferResponse {
+        let passes = |check: &&Check| {
+            let held = Some(check.database).filter(|database| *database <= self.script_database());
+            let held = held.and_then(|database| self.get(database, &check.key));
+            match (check.summary, held) {
+                (None, held) => held.is_none(),
+                (Some(wanted), None) => {
+                    has_expiry && wanted.left_ms.is_some_and(|left_ms| left_ms < EXPIRES_SOON_MS)
+                }
+                (Some(wanted), Some(held)) => {
+                    let found = pieces::summary(held, UnixMs(0), wanted.digest.is_some());
+                    found.len == wanted.len
+                        && found.digest == wanted.digest
+                        && found.left_ms.is_some() == wanted.left_ms.is_some()
+                }
+            }
+        };
+        match checks.iter().find(|check| !passes(check)) {
+            Some(check) => TransferResponse::Different(check.key.clone()),
+            None => TransferResponse::Loaded,
+        }
+    }
+}
+
+/// The effects of an export as commands, for a keyspace without a leader.
+///
+/// # Errors
+/// The key of an effect that such a keyspace does not have.
+pub fn as_commands(effects: &[Effect]) -> Result<Vec<Command>, Bytes> {
+    effects.iter().map(|effect| as_command(effect).ok_or_else(|| key_of(effect))).collect()
+}
+
+fn key_of(effect: &Effect) -> Bytes {
+    effect.change.key().cloned().unwrap_or_default()
+}
+
+fn as_command(effect: &Effect) -> Option<Command> {
+    // A time to live must be positive.
+    let time_to_live = |left_ms: i64| Bytes::from(left_ms.max(1).to_string());
+    let (name, rest): (&'static str, Vec<Bytes>) = match &effect.change {
+        Change::Delete { .. } => ("DEL", Vec::new()),
+        Change::Persist { .. } => ("PERSIST", Vec::new()),
+        Change::ExpireAt { at_ms, .. } => ("PEXPIRE", vec![time_to_live(*at_ms)]),
+        Change::PutString { value, expiry: Expiry::At(at_ms), .. } => {
+            ("PSETEX", vec![time_to_live(*at_ms), value.clone()])
+        }
+        Change::PutString { value, .. } => ("SET", vec![value.clone()]),
+        Change::PutFields { pairs, .. } => {
+            ("HSET", pairs.iter().cloned().flat_map(<[Bytes; 2]>::from).collect())
+        }
+        Change::RemoveFields { fields, .. } => ("HDEL", fields.clone()),
+        Change::AddMembers { members, .. } => ("SADD", members.clone()),
+        Change::RemoveMembers { members, .. } => ("SREM", members.clone()),
+        Change::PutScores { scores, .. } => {
+            let pairs =
+                scores.iter().map(|(member, score)| [double_text(score.get()).into(), member.clone()]);
+            ("ZADD", pairs.flatten().collect())
+        }
+        Change::RemoveScores { members, .. } => ("ZREM", members.clone()),
+        _ => return None,
+    };
+    let arguments = [Bytes::from_static(name.as_bytes()), key_of(effect)].into_iter().chain(rest).collect();
+    Command::parse(arguments, effect.database).ok()
+}

@@ -1,0 +1,176 @@
+//! The entry of the core.
+
+use crate::interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Survey, Work};
+use crate::jobs::Jobs;
+use quorate_membership::{MemberCommand, Repair, Withheld};
+use quorate_node::declaration::Change;
+use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
+use quorate_types::{NodeId, Time};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How often a controller looks for work, and repeats a proposal that has had no effect.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// A survey for a repair counts as lost after this time.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The settings of a controller.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// After this silence, others get the replicas of a member. `None`: never.
+    pub repair_after: Option<Duration>,
+    /// [`INDEX_GAP`](quorate_node::forced_recovery::INDEX_GAP), except in the simulator.
+    pub index_gap: u64,
+    /// It differs between nodes and starts.
+    pub seed: u64,
+}
+
+/// The decisions of one node.
+pub struct Controller {
+    repair: Repair,
+    /// The survey that the next decision about a repair waits for, and until when.
+    survey: Option<(CallId, Time)>,
+    policy: ShardPolicy,
+    jobs: Jobs,
+    upkeep_at: Time,
+    observe_at: Time,
+    /// The version of the catalog that this node has last proposed to confirm.
+    confirmed: u64,
+}
+
+impl Controller {
+    #[must_use]
+    pub fn new(now: Time, options: Options) -> Controller {
+        Controller {
+            repair: Repair::new(options.repair_after),
+            survey: None,
+            policy: ShardPolicy::default(),
+            jobs: Jobs::new(options.seed, options.index_gap),
+            upkeep_at: now,
+            observe_at: now + ShardPolicy::INTERVAL,
+            confirmed: 0,
+        }
+    }
+
+    /// When [`Input::Tick`] is due.
+    #[must_use]
+    pub fn next_deadline(&self) -> Time {
+        self.jobs.next_deadline().unwrap_or(self.upkeep_at).min(self.upkeep_at).min(self.observe_at)
+    }
+
+    /// Why replicas stay on silent members. Empty unless this node leads.
+    #[must_use]
+    pub fn withheld(&self) -> &BTreeMap<NodeId, Withheld> {
+        self.repair.withheld()
+    }
+
+    /// Whether the next step can take long, because it reads data or plans moves.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.survey.is_some() || self.jobs.next_deadline().is_some()
+    }
+
+    /// Handles an input, and appends the effects to `out`.
+    pub fn step(&mut self, now: Time, cluster: &Cluster<'_>, input: Input, out: &mut Vec<Effect>) {
+        match input {
+            Input::Tick => {}
+            Input::Observed(shards) => self.split_and_move(now, cluster, &shards, out),
+            Input::Done { call, outcome } => match self.survey.take_if(|(survey, _)| *survey == call) {
+                Some(_) => {
+                    if let Ok(Outcome::Survey(survey)) = outcome {
+                        self.mark(now, cluster, &survey, out);
+                    }
+                }
+                None => self.jobs.on_done(now, call, outcome),
+            },
+        }
+        let is_due = now >= self.upkeep_at;
+        self.confirm(cluster, is_due, out);
+        if is_due {
+            self.upkeep_at = now + INTERVAL;
+            self.watch_members(now, cluster, out);
+            purge(cluster, out);
+        }
+        if now >= self.observe_at {
+            self.observe_at = now + ShardPolicy::INTERVAL;
+            out.push(Effect::Observe);
+        }
+        self.jobs.advance(now, cluster, out);
+    }
+
+    /// Records in the metadata which catalog this node has in force: at once, and then until it is there.
+    fn confirm(&mut self, cluster: &Cluster<'_>, is_due: bool, out: &mut Vec<Effect>) {
+        let version = cluster.in_force;
+        let is_missing = cluster.metadata.unconfirmed(version).any(|id| id == cluster.me);
+        if is_missing && (is_due || version > self.confirmed) {
+            self.confirmed = version;
+            out.push(Effect::Propose {
+                command: MemberCommand::Confirm { id: cluster.me, version },
+                notice: None,
+            });
+        }
+    }
+
+    fn watch_members(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
+        let silent = cluster.liveness.silent(&cluster.metadata).collect();
+        let must_decide = self.repair.observe(now, &cluster.metadata, silent, cluster.leads);
+        self.survey.take_if(|(_, until)| *until <= now);
+        if must_decide && self.survey.is_none() {
+            let call = self.jobs.next_call();
+            self.survey = Some((call, now + SURVEY_TIMEOUT));
+            out.push(Effect::Call { call, work: Work::Survey });
+        }
+    }
+
+    fn mark(&mut self, now: Time, cluster: &Cluster<'_>, survey: &Survey, out: &mut Vec<Effect>) {
+        let capacities = survey.iter().map(|(id, report)| (*id, report.capacity.clone())).collect();
+        let command = self.repair.decide(now, &cluster.metadata, &capacities).filter(|_| cluster.leads);
+        if let Some(command @ MemberCommand::Mark { id, is_dead }) = command {
+            let notice = Some(Notice::Marked { member: cluster.name_of(id), is_dead });
+            out.push(Effect::Propose { command, notice });
+        }
+    }
+
+    fn split_and_move(
+        &mut self,
+        now: Time,
+        cluster: &Cluster<'_>,
+        shards: &[Observation],
+        out: &mut Vec<Effect>,
+    ) {
+        let list = &cluster.metadata;
+        let surroundings = Surroundings {
+            me: cluster.me,
+            list,
+            declarations: &cluster.declarations,
+            leads_list: cluster.leads,
+            silent: list.voters().filter(|id| !cluster.liveness.responds(*id)).collect(),
+            is_disk_low: cluster.is_disk_low,
+        };
+        for proposal in self.policy.step(now, &surroundings, shards) {
+            match proposal {
+                Proposal::Members(command) => out.push(Effect::Propose { command, notice: None }),
+                Proposal::Split { keyspace: id, at, usage } => {
+                    let Some(keyspace) = cluster.declarations.iter().find(|keyspace| keyspace.id == id)
+                    else {
+                        continue;
+                    };
+                    let name = keyspace.name.clone();
+                    let notice = Some(Notice::Split { keyspace: name.clone(), at, usage });
+                    // A keyspace with a job refuses the split, and the policy proposes it again later.
+                    let planned = Change::Split { name, at }.plan(list, cluster.me).ok();
+                    let change =
+                        planned.filter(|planned| planned.id == id).and_then(|planned| planned.change);
+                    out.extend(change.map(|change| Effect::Propose { command: change.into(), notice }));
+                }
+            }
+        }
+    }
+}
+
+/// Deletes the data of a keyspace that has been dropped for long enough. An undrop that comes first wins.
+fn purge(cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
+    let due = Change::due(&cluster.metadata, cluster.unix_s).filter(|_| cluster.leads);
+    let change = due.and_then(|due| due.plan(&cluster.metadata, cluster.me).ok()?.change);
+    out.extend(change.map(|change| Effect::Propose { command: change.into(), notice: None }));
+}

@@ -1,0 +1,9 @@
+//! Rare paths that the simulator must reach.
+
+quorate_types::coverage_points! {
+    JOB_TAKEN_OVER, "job: a controller found the attempt of another worker";
+    JOB_BEGUN_AGAIN, "job: an attempt was undone";
+    JOB_CANCELED, "job: an operator canceled one that had a hidden keyspace";
+    KEYSPACE_CONVERTED, "job: a conversion proposed its switch";
+    KEYSPACE_COPIED, "job: a copy proposed to serve";
+}

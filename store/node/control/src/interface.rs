@@ -1,0 +1,122 @@
+//! What a controller sees, and what it asks its driver to do.
+
+use crate::liveness::Liveness;
+use quorate_consensus::raft::Configuration;
+use quorate_kv::{Copied, View};
+use quorate_membership::{Capacity, JobId, MemberCommand, Members, Phase, Usage};
+use quorate_node::Quorum;
+use quorate_node::declaration::Declarations;
+use quorate_node::forced_recovery::{GroupReport, Order};
+use quorate_node::shard_policy::Observation;
+use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
+use quorate_types::{GroupId, NodeId, RequestFailure};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What one node knows of the cluster. All of it can be old.
+pub struct Cluster<'a> {
+    pub me: NodeId,
+    /// As of the last entry of the default keyspace that this node has applied.
+    pub metadata: Arc<Members>,
+    /// The declarations that this node serves, and the version of the catalog that it has in force.
+    pub declarations: Arc<Declarations>,
+    pub in_force: u64,
+    /// Whether this node leads the default keyspace.
+    pub leads: bool,
+    pub liveness: Liveness,
+    /// The time on which most members agree, in Unix seconds.
+    pub unix_s: u64,
+    /// Whether the disk of any member is almost full.
+    pub is_disk_low: bool,
+    /// The members of a Raft group. Empty if this node does not know them.
+    pub configuration: &'a dyn Fn(GroupId) -> Configuration,
+}
+
+/// What has happened. A controller also needs an input whenever the metadata or the catalog in force has changed.
+#[derive(Debug)]
+pub enum Input {
+    Tick,
+    /// The shards that this node leads, in the order of their groups, after [`Effect::Observe`].
+    Observed(Vec<Observation>),
+    /// The result of [`Effect::Call`].
+    Done {
+        call: CallId,
+        outcome: Result<Outcome, RequestFailure>,
+    },
+}
+
+/// What the driver must do. None of it needs to succeed.
+#[derive(Debug)]
+pub enum Effect {
+    /// Propose this in the default keyspace. If it is accepted, log the notice.
+    Propose { command: MemberCommand, notice: Option<Notice> },
+    /// Respond with [`Input::Observed`].
+    Observe,
+    /// Respond with [`Input::Done`].
+    Call { call: CallId, work: Work },
+    /// Send this to its node.
+    Recover(Order),
+}
+
+/// Identifies a call among those of one controller.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct CallId(pub u64);
+
+/// A request to other parts of the cluster. It reaches keyspaces that serve no clients, too.
+#[derive(Clone, Debug)]
+pub enum Work {
+    /// Ask all members for a new [`Report`].
+    Survey,
+    /// Send a request to a shard with Redis data. Only a keyspace without a leader uses `quorum`.
+    Transfer { shard: GroupId, request: TransferRequest, quorum: Quorum },
+    /// Make a linearizable read of a keyspace with etcd keys.
+    View { keyspace: GroupId },
+    /// Write to such a keyspace.
+    Write { keyspace: GroupId, pairs: Copied },
+}
+
+/// The result of each kind of [`Work`].
+#[derive(Debug)]
+pub enum Outcome {
+    Survey(Survey),
+    Transfer(TransferResponse),
+    View(Arc<View>),
+    /// With the reason if the keyspace has refused the pairs.
+    Written(Result<(), String>),
+}
+
+/// The reports of the members that have responded.
+pub type Survey = BTreeMap<NodeId, Report>;
+
+/// The state of one member.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Report {
+    pub capacity: Capacity,
+    pub groups: BTreeMap<GroupId, GroupReport>,
+}
+
+/// A decision that operators should find in the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Notice {
+    Marked { member: String, is_dead: bool },
+    Split { keyspace: String, at: u8, usage: Usage },
+    Job { id: JobId, phase: Phase, note: String },
+}
+
+impl Cluster<'_> {
+    /// The voter that campaigns at once in new groups. Those that respond take turns.
+    #[must_use]
+    pub fn first_candidate(&self) -> NodeId {
+        let voters: Vec<NodeId> = self.metadata.voters().filter(|id| self.liveness.responds(*id)).collect();
+        let turn = self.metadata.catalog.keyspaces.len().checked_rem(voters.len());
+        turn.map_or(self.me, |turn| voters[turn])
+    }
+
+    pub(crate) fn name_of(&self, id: NodeId) -> String {
+        self.metadata.name_of(id)
+    }
+
+    pub(crate) fn names_of(&self, ids: impl IntoIterator<Item = NodeId>) -> String {
+        ids.into_iter().map(|id| self.name_of(id)).collect::<Vec<_>>().join(", ")
+    }
+}

@@ -1,0 +1,194 @@
+//! Fills a hidden keyspace with Redis data, pass by pass.
+//!
+//! **Invariant:** a source shard gets its next request only after the destination has stored and checked its last page.
+//! So the changes of a key arrive in order, and little is in memory.
+
+use super::fences::{ALL, ONE};
+use super::stop::Stop;
+use super::worker::Context;
+use quorate_node::declaration::{DATABASES_MAX, Keyspace};
+use quorate_redis_data::transfer::{
+    Counts, Misfit, Page, Pass, Read, Target, TransferRequest, TransferResponse, Values,
+};
+use quorate_router::ShardMap;
+use quorate_types::{GroupId, bug};
+use std::collections::BTreeMap;
+
+/// How many source shards are read at once during a scan, and while changes are followed.
+const SCANS_MAX: usize = 4;
+const FOLLOWED_MAX: usize = 64;
+/// After those of clients, a shard has a database for its functions. All shards have the same ones.
+const FUNCTIONS: u16 = DATABASES_MAX;
+/// How many bytes of a key a message shows.
+const KEY_SHOWN_BYTES: usize = 100;
+
+pub(super) struct Loader {
+    from: GroupId,
+    to: GroupId,
+    destination: ShardMap,
+    target: Target,
+    leaves_keys: bool,
+    pass: Pass,
+    shards: BTreeMap<usize, Source>,
+}
+
+/// One shard of the source.
+#[derive(Default)]
+struct Source {
+    /// The number of its next page, and the token of its export.
+    page: u64,
+    token: u64,
+    /// Its pages in this pass.
+    pages: u64,
+    /// Its request, or the loads of its last page.
+    open_calls: usize,
+    /// Its keys, after its last page of this pass.
+    counts: Option<Counts>,
+}
+
+/// A pass that has ended.
+pub(super) struct Passed {
+    /// The keys of the source. They are from one moment only after [`Pass::Final`].
+    pub counts: Counts,
+    /// The pages of the shard that needed most.
+    pub pages: u64,
+}
+
+/// The name of a key, for a message.
+pub(super) fn shown(key: &[u8]) -> String {
+    let more = if key.len() > KEY_SHOWN_BYTES { "..." } else { "" };
+    format!("\"{}{more}\"", key[..key.len().min(KEY_SHOWN_BYTES)].escape_ascii())
+}
+
+pub(super) fn differs(key: &[u8]) -> Stop {
+    Stop::Fail(format!("the copy differs from the source at key {}, so it was deleted", shown(key)))
+}
+
+impl Loader {
+    /// Begins with [`Pass::Copy`]. The hidden keyspace has the id `to`.
+    pub fn new(source: &Keyspace, to: GroupId, wanted: &Keyspace, leaves_keys: bool) -> Loader {
+        assert_eq!(source.splitting, None, "the shards of a source stay the same");
+        Loader {
+            from: source.id,
+            to,
+            destination: wanted.shard_map(),
+            target: wanted.target(),
+            leaves_keys,
+            pass: Pass::Copy,
+            shards: source.shard_set().iter().map(|number| (number, Source::default())).collect(),
+        }
+    }
+
+    pub fn pass(&self) -> Pass {
+        self.pass
+    }
+
+    pub fn begin(&mut self, pass: Pass) {
+        self.pass = pass;
+        for shard in self.shards.values_mut() {
+            assert!(shard.counts.take().is_some() && shard.open_calls == 0, "the last pass has ended");
+            shard.pages = 0;
+        }
+    }
+
+    /// Returns the result once the destination has all pages of the pass.
+    ///
+    /// # Errors
+    /// [`Stop`] if an export has ended, or the destination differs or refuses.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Result<Option<Passed>, Stop> {
+        while let Some((number, response)) = context.take_response() {
+            self.shards.get_mut(&number).expect("the tag is a source shard").open_calls -= 1;
+            match response {
+                TransferResponse::Page(page) => self.on_page(context, number, *page)?,
+                TransferResponse::Loaded => {}
+                TransferResponse::Different(key) => return Err(differs(&key)),
+                TransferResponse::Refused(reason) => {
+                    return Err(Stop::Fail(format!("the new keyspace has refused the data: {reason}")));
+                }
+                TransferResponse::Lost => {
+                    return Err(Stop::Again(format!(
+                        "shard {number} has another leader, was flushed, or changes faster than it can be copied"
+                    )));
+                }
+                other => unreachable!("{other:?} is the response to another request"),
+            }
+        }
+        self.read(context);
+        if self.shards.values().any(|shard| shard.open_calls > 0) {
+            return Ok(None);
+        }
+        let mut counts = Counts::default();
+        self.shards.values().flat_map(|shard| &shard.counts).for_each(|of_shard| counts.add(of_shard));
+        Ok(Some(Passed { counts, pages: self.shards.values().map(|shard| shard.pages).max().unwrap_or(0) }))
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) {
+        let limit = if matches!(self.pass, Pass::Copy | Pass::Compare) { SCANS_MAX } else { FOLLOWED_MAX };
+        let busy = self.shards.values().filter(|shard| shard.open_calls > 0).count();
+        let idle =
+            self.shards.iter_mut().filter(|(_, shard)| shard.open_calls == 0 && shard.counts.is_none());
+        let mut quorum = if self.pass == Pass::Final { ALL } else { ONE };
+        bug!(LAST_READ_FROM_ONE, quorum = ONE);
+        for (number, shard) in idle.take(limit.saturating_sub(busy)) {
+            let read = Read {
+                to: self.to,
+                target: self.target,
+                pass: self.pass,
+                page: shard.page,
+                token: shard.token,
+            };
+            context.transfer(*number, self.from.shard(*number), TransferRequest::Read(read), quorum);
+            shard.open_calls += 1;
+        }
+    }
+
+    fn on_page(&mut self, context: &mut Context<'_>, number: usize, page: Page) -> Result<(), Stop> {
+        let Page { token, values, mut misfits, keys, counts } = page;
+        misfits.retain(|misfit| number == 0 || !misfit.is_in_all_shards());
+        if let Some(Misfit { key, obstacle, .. }) = misfits.first().filter(|_| !self.leaves_keys) {
+            return Err(Stop::Fail(format!(
+                "the new keyspace cannot hold {}: {obstacle}. Remove such keys, or leave them behind with --leave-keys",
+                shown(key)
+            )));
+        }
+        let progress = &mut context.attempt.progress;
+        progress.skipped += misfits.len() as u64;
+        match self.pass {
+            Pass::Copy => progress.loaded += keys,
+            Pass::Compare => progress.compared += keys,
+            Pass::Follow | Pass::Final => {}
+        }
+        let loads = self.distribute(number, values);
+        let shard = self.shards.get_mut(&number).expect("it has sent the page");
+        *shard =
+            Source { page: shard.page + 1, token, pages: shard.pages + 1, open_calls: loads.len(), counts };
+        for (to, values) in loads {
+            context.transfer(number, self.to.shard(to), TransferRequest::Load(values), ALL);
+        }
+        Ok(())
+    }
+
+    /// The part of the values of a source shard that each shard of the destination gets.
+    fn distribute(&self, source: usize, values: Values) -> BTreeMap<usize, Values> {
+        let mut parts: BTreeMap<usize, Values> = BTreeMap::new();
+        let receivers = |database: u16, key: &[u8]| match database {
+            ..FUNCTIONS => vec![self.destination.of(key)],
+            FUNCTIONS if source == 0 => self.destination.numbers.iter().collect(),
+            FUNCTIONS => Vec::new(),
+            // A script. Routers find it in any shard.
+            _ => vec![0],
+        };
+        for effect in values.effects {
+            let key = effect.change.key().expect("an export has no flush");
+            for to in receivers(effect.database, key) {
+                parts.entry(to).or_default().effects.push(effect.clone());
+            }
+        }
+        for check in values.checks {
+            for to in receivers(check.database, &check.key) {
+                parts.entry(to).or_default().checks.push(check.clone());
+            }
+        }
+        parts
+    }
+}

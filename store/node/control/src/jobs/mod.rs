@@ -1,0 +1,125 @@
+//! Jobs: operations with several steps.
+//!
+//! **Problem:** the node that runs a job can crash in any step, or stall and continue after another one has taken over.
+//!
+//! **Idea:** a job is a [record](quorate_membership::Job) in the metadata. The controller of the leader runs a *worker*
+//! for it. A worker builds its result in a hidden keyspace, and publishes it with one compare-and-set. No worker
+//! continues the attempt of another one: it undoes it, and begins again under a new keyspace id. So whatever an old
+//! worker still sends goes to a keyspace that nobody will see.
+//!
+//! **Invariant:** until its commit point, one compare-and-set undoes a job. After it, a job only goes forward.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `orders` | starts and cancels jobs, on any node |
+//! | `worker`, `calls`, `stop` | what all workers share |
+//! | `create`, `transfer`, `replace`, `recover` | the steps of each kind of job |
+//! | `fences`, `loader`, `keys` | fence a keyspace, and fill one with Redis data or etcd keys |
+
+mod calls;
+mod create;
+mod fences;
+mod keys;
+mod loader;
+mod orders;
+mod recover;
+mod replace;
+mod stop;
+mod transfer;
+mod worker;
+
+pub use orders::{JobRefusal, Started, cancel, start};
+pub use recover::describe_obstacle;
+pub use transfer::DROPPED_KEPT_S;
+
+use crate::coverage_points;
+use crate::interface::{CallId, Cluster, Effect, Outcome};
+use quorate_membership::{Job, JobId, Phase, Task};
+use quorate_types::{RequestFailure, Rng, Time, bug};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stop::Stop;
+use worker::{Attempt, Context, Worker};
+
+/// Each further attempt waits this much longer before it begins.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The workers of one controller.
+pub(crate) struct Jobs {
+    running: BTreeMap<JobId, Running>,
+    last_call: CallId,
+    rng: Rng,
+    index_gap: u64,
+}
+
+struct Running {
+    attempt: Attempt,
+    worker: Box<dyn Worker>,
+    /// Why the attempt must be undone.
+    stop: Option<Stop>,
+    begins_at: Time,
+}
+
+impl Jobs {
+    pub fn new(seed: u64, index_gap: u64) -> Jobs {
+        Jobs { running: BTreeMap::new(), last_call: CallId(0), rng: Rng::new(seed), index_gap }
+    }
+
+    pub fn next_call(&mut self) -> CallId {
+        self.last_call.0 += 1;
+        self.last_call
+    }
+
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.running.values().map(|running| running.attempt.next_deadline()).min()
+    }
+
+    pub fn on_done(&mut self, now: Time, call: CallId, outcome: Result<Outcome, RequestFailure>) {
+        // The calls of an attempt that has ended belong to no worker.
+        if let Some(running) = self.running.values_mut().find(|running| running.attempt.calls.contains(call))
+        {
+            running.attempt.calls.on_done(now, call, outcome);
+        }
+    }
+
+    /// Lets each worker take the steps that are possible now.
+    pub fn advance(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
+        let mut before = std::mem::take(&mut self.running);
+        for (id, job) in cluster.metadata.running_jobs().filter(|_| cluster.leads) {
+            let same = before.remove(&id).filter(|running| running.attempt.epoch == job.epoch);
+            let mut running = same.unwrap_or_else(|| self.begin(now, job));
+            let attempt = &mut running.attempt;
+            let mut context = Context { now, cluster, id, job, attempt, last_call: &mut self.last_call, out };
+            if job.hidden.is_some() && job.worker != context.attempt.worker && running.stop.is_none() {
+                bug!(ATTEMPT_NEVER_TAKEN_OVER, continue);
+                coverage_points::JOB_TAKEN_OVER.reach();
+                running.stop = Some(Stop::Again("another node has taken over".to_owned()));
+            }
+            if running.stop.is_none() && now >= running.begins_at {
+                running.stop = context.poll_calls().and_then(|()| running.worker.advance(&mut context)).err();
+            }
+            match &running.stop {
+                Some(stop) => context.undo(stop),
+                None => context.report_progress(),
+            }
+            running.attempt.on_advanced(now);
+            self.running.insert(id, running);
+        }
+    }
+
+    fn begin(&mut self, now: Time, job: &Job) -> Running {
+        let worker: Box<dyn Worker> = match &job.task {
+            Task::Create { .. } => Box::new(create::Create::default()),
+            Task::Copy { .. } | Task::Convert { .. } => Box::new(transfer::Transfer::default()),
+            Task::Replace { .. } => Box::new(replace::Replace::default()),
+            Task::Recover { .. } => Box::new(recover::Recover::new(now, self.index_gap)),
+        };
+        let backoff = if job.phase == Phase::Checking { BACKOFF * job.epoch } else { Duration::ZERO };
+        Running {
+            attempt: Attempt::new(now, job, self.rng.next_u64()),
+            worker,
+            stop: None,
+            begins_at: now + backoff,
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Replaces a member. The start of the job has added the new one. The removal of the old one is the commit point.
+//!
+//! **Invariant:** the cluster never tolerates fewer failures than before, because the new member has its vote first.
+
+use super::stop::Stop;
+use super::worker::{Context, Worker};
+use crate::interface::{Outcome, Survey, Work};
+use crate::removal::{Removal, RemovalRefusal};
+use quorate_membership::{MemberStep, Phase, Task};
+use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_types::{NodeId, Time};
+use std::time::Duration;
+
+/// The time between two surveys.
+const INTERVAL: Duration = Duration::from_millis(300);
+
+#[derive(Default)]
+pub(super) struct Replace {
+    survey_at: Time,
+}
+
+/// What the job waits for.
+enum Wait {
+    Cluster(String),
+    Operator(String),
+}
+
+impl Worker for Replace {
+    fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
+        let &Task::Replace { old, new, .. } = &context.job.task else {
+            unreachable!("it is this kind of job")
+        };
+        let metadata = &context.cluster.metadata;
+        let Some(member) = metadata.present.get(&new) else {
+            return Err(Stop::Fail("the new member was removed, and the old one stays".to_owned()));
+        };
+        if !member.has_started() {
+            context.note(format!("waits until the new member is started at {}", member.peer_address()));
+            return Ok(());
+        }
+        let Some((_, Outcome::Survey(survey))) = context.attempt.calls.take() else {
+            if context.attempt.calls.is_idle() && context.now >= self.survey_at {
+                context.call(0, Work::Survey);
+            }
+            return Ok(());
+        };
+        self.survey_at = context.now + INTERVAL;
+        let step = next_step(context, &survey, old, new);
+        context.attempt.progress.needs_operator = matches!(step, Err(Wait::Operator(_)));
+        match step {
+            Ok(step) => context.enter_with(Phase::Done, None, step)?,
+            Err(Wait::Cluster(note) | Wait::Operator(note)) => context.note(note),
+        }
+        Ok(())
+    }
+}
+
+/// The removal, unless somebody else has removed the member.
+fn next_step(
+    context: &Context<'_>,
+    survey: &Survey,
+    old: NodeId,
+    new: NodeId,
+) -> Result<Option<MemberStep>, Wait> {
+    let &Task::Replace { accepts_loss, is_forced, .. } = &context.job.task else {
+        unreachable!("it replaces")
+    };
+    let cluster = context.cluster;
+    let of_new = survey.get(&new).and_then(|report| report.groups.get(&DEFAULT_GROUP));
+    if cluster.metadata.present[&new].is_learner {
+        return Err(Wait::Operator(format!(
+            "{} is a learner: promote it, or cancel the job",
+            cluster.name_of(new)
+        )));
+    } else if !of_new.is_some_and(|group| group.members.is_voter(new)) {
+        return Err(Wait::Cluster(format!(
+            "waits until {} has caught up, and has its vote",
+            cluster.name_of(new)
+        )));
+    } else if !cluster.metadata.present.contains_key(&old) {
+        return Ok(None);
+    }
+    let removal = Removal::new(cluster, old);
+    match removal.check(is_forced) {
+        Err(refusal @ RemovalRefusal::TooFewReplicas { .. }) => {
+            return Err(Wait::Operator(refusal.to_string()));
+        }
+        Err(refusal) => return Err(Wait::Cluster(refusal.to_string())),
+        Ok(()) => {}
+    }
+    let name = cluster.name_of(old);
+    let has_responded = survey.contains_key(&old);
+    let is_last_replica = cluster.metadata.is_last_replica(old);
+    if is_last_replica && (has_responded || !accepts_loss) {
+        let note = format!("no other member has all data that {name} has in a causal or eventual keyspace");
+        return Err(match has_responded {
+            true => Wait::Cluster(note),
+            false => {
+                Wait::Operator(format!("{note}. Start it, or repeat the command with --accept-lost-data"))
+            }
+        });
+    }
+    match removal.risk_of_lost_writes().filter(|_| !has_responded && !accepts_loss) {
+        Some(refusal) => Err(Wait::Operator(refusal.to_string())),
+        None => Ok(Some(MemberStep::Remove { id: old, abandons: is_last_replica })),
+    }
+}

@@ -1,0 +1,23 @@
+//! Why an attempt ends early.
+
+use quorate_node::declaration::{ChangeRefusal, UnreadableCatalog};
+
+/// Why an attempt is undone. The text is for the operator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Stop {
+    /// Another attempt may succeed.
+    Again(String),
+    Fail(String),
+}
+
+impl From<ChangeRefusal> for Stop {
+    fn from(refusal: ChangeRefusal) -> Stop {
+        Stop::Fail(refusal.to_string())
+    }
+}
+
+impl From<UnreadableCatalog> for Stop {
+    fn from(error: UnreadableCatalog) -> Stop {
+        Stop::Fail(error.to_string())
+    }
+}

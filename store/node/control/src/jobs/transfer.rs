@@ -1,0 +1,327 @@
+//! Copies a keyspace, or converts it: replaces it by a copy with another declaration.
+//!
+//! ```text
+//! check ─ stage ─ copy ─ compare ─ follow … ─┬─ fence ─ last changes ─ count ─┬─ commit
+//!                                            └───────── requests wait ────────┘
+//! ```
+//!
+//! **Invariant:** the fence refuses reads, too, and it is in force before the commit. So no node serves the old data
+//! once the new keyspace accepts writes, whichever catalog it has.
+
+use super::fences::{self, Round};
+use super::keys::KeysLoader;
+use super::loader::Loader;
+use super::stop::Stop;
+use super::worker::{Context, Worker};
+use crate::coverage_points;
+use crate::interface::{Cluster, Outcome, Survey, Work};
+use quorate_membership::{Phase, Task};
+use quorate_node::declaration::{ChangeRefusal, Data, Declarations, JobStep, Keyspace};
+use quorate_redis_data::transfer::{Counts, Pass};
+use quorate_types::{GroupId, Time, bug};
+use std::time::Duration;
+
+/// How long a dropped or replaced keyspace keeps its data by default, in seconds.
+pub const DROPPED_KEPT_S: u64 = 24 * 3600;
+/// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
+const FENCE_MAX: Duration = Duration::from_secs(3);
+/// How long the worker waits until the members that respond know of the job. Their requests fail at a fence otherwise.
+const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
+/// The fence follows a pass in which one page had all changes of each shard, or this many passes.
+const FOLLOW_PASSES_MAX: u32 = 8;
+
+#[derive(Default)]
+pub(super) struct Transfer {
+    /// The source and the wanted declaration, once they are checked.
+    ends: Option<(Keyspace, Keyspace)>,
+    step: Step,
+    round: Round,
+    /// When the fence was first proposed.
+    fenced_at: Option<Time>,
+}
+
+#[derive(Default)]
+enum Step {
+    #[default]
+    Begin,
+    Survey,
+    Count,
+    Stage,
+    Announce {
+        version: u64,
+        until: Time,
+    },
+    LoadKeys(KeysLoader),
+    Load {
+        loader: Loader,
+        follow_passes: u32,
+    },
+    Fence(Loader),
+    Drain(Loader),
+    /// The source has these keys.
+    Verify(Counts),
+    Commit,
+}
+
+/// Checks that the members which a job needs respond.
+pub(super) fn check_members(
+    cluster: &Cluster<'_>,
+    source: &Keyspace,
+    wanted: &Keyspace,
+) -> Result<(), String> {
+    let needs_all = fences::needs_all_members(&cluster.metadata, source) || !wanted.level.has_leader();
+    let silent = cluster.names_of(cluster.liveness.silent(&cluster.metadata));
+    if cluster.is_disk_low {
+        Err("a disk of the cluster is almost full: free space, and try again".to_owned())
+    } else if needs_all && source.data == Data::Redis && !silent.is_empty() {
+        Err(format!(
+            "from {} to {}, all members must respond, and these do not: {silent}. Start or remove them, and try again",
+            source.level, wanted.level
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that the data fits in the limit of the new keyspace, and beside the old one on each member.
+fn check_room(
+    cluster: &Cluster<'_>,
+    survey: &Survey,
+    source: &Keyspace,
+    wanted: &Keyspace,
+) -> Result<(), String> {
+    let of_shard = |shard: GroupId| {
+        let sizes = survey.values().filter_map(|report| report.capacity.shard_bytes.get(&shard));
+        sizes.max().copied().unwrap_or(0)
+    };
+    let total_bytes: u64 = source.shards().into_iter().map(of_shard).sum();
+    let mib = |len_bytes: u64| len_bytes.div_ceil(1 << 20);
+    let evicts = wanted.eviction().is_some_and(|eviction| eviction.policy.evicts());
+    if let Some(limit) =
+        wanted.maxmemory.or(wanted.quota_bytes).filter(|limit| !evicts && limit.0 < total_bytes)
+    {
+        return Err(format!(
+            "the data has {} MiB, but the new keyspace may have only {} MiB: raise its maxmemory or quota_bytes",
+            mib(total_bytes),
+            limit.0 >> 20
+        ));
+    }
+    let voters = cluster.metadata.voters().count().max(1) as u64;
+    let shards = u64::from(wanted.shard_count());
+    let copies = wanted.replicas.map_or(voters, u64::from).min(voters);
+    let needed_bytes = total_bytes.div_ceil(shards) * (shards * copies).div_ceil(voters);
+    match survey.iter().find(|(_, report)| report.capacity.free_bytes < needed_bytes) {
+        Some((id, report)) => Err(format!(
+            "the copy needs about {} MiB on each node, but {} has room for {} MiB: free memory or disk space there, \
+             or purge dropped keyspaces",
+            mib(needed_bytes),
+            cluster.name_of(*id),
+            report.capacity.free_bytes >> 20
+        )),
+        None => Ok(()),
+    }
+}
+
+impl Worker for Transfer {
+    fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
+        let (Task::Copy { from, declaration, .. } | Task::Convert { from, declaration, .. }) =
+            &context.job.task
+        else {
+            unreachable!("it is this kind of job")
+        };
+        let (source, wanted) = match self.ends.take() {
+            Some(ends) => ends,
+            None => {
+                let declared = Declarations::of_catalog(&context.cluster.metadata.catalog)?;
+                let source =
+                    declared.iter().find(|source| source.id == *from).ok_or(ChangeRefusal::Overtaken)?;
+                if source.splitting.is_some() {
+                    context.note(format!("waits until a split of keyspace {:?} is complete", source.name));
+                    return Ok(());
+                }
+                (source.clone(), Keyspace::decode(declaration)?)
+            }
+        };
+        // The commit needs only the default keyspace, and so does an undo. Waiting longer is no worse.
+        let is_late = self.fenced_at.is_some_and(|at| context.now.since(at) >= FENCE_MAX);
+        if is_late && !matches!(self.step, Step::Commit) {
+            return Err(Stop::Again(fences::describe_delay(context, &source)));
+        }
+        loop {
+            let before = std::mem::discriminant(&self.step);
+            let step = std::mem::take(&mut self.step);
+            self.step = self.take_step(context, step, &source, &wanted)?;
+            if std::mem::discriminant(&self.step) == before {
+                break;
+            }
+        }
+        self.ends = Some((source, wanted));
+        Ok(())
+    }
+}
+
+impl Transfer {
+    /// Returns the next step, or the same one if it must wait.
+    fn take_step(
+        &mut self,
+        context: &mut Context<'_>,
+        step: Step,
+        source: &Keyspace,
+        wanted: &Keyspace,
+    ) -> Result<Step, Stop> {
+        Ok(match step {
+            Step::Begin => {
+                context.call(0, Work::Survey);
+                Step::Survey
+            }
+            Step::Survey => {
+                let Some((_, Outcome::Survey(survey))) = context.attempt.calls.take() else {
+                    return Ok(step);
+                };
+                check_members(context.cluster, source, wanted).map_err(Stop::Fail)?;
+                check_room(context.cluster, &survey, source, wanted).map_err(Stop::Fail)?;
+                if source.data == Data::Redis { Step::Count } else { Step::Stage }
+            }
+            Step::Count => {
+                let Some(counts) = self.round.count(context, source) else { return Ok(step) };
+                context.attempt.progress.keys = counts.total();
+                Step::Stage
+            }
+            Step::Stage if context.job.phase == Phase::Checking => {
+                let stage = JobStep::Stage { from: source.id, keyspace: wanted.clone() };
+                context.enter(Phase::Loading, Some(&stage))?;
+                step
+            }
+            Step::Stage => {
+                let version = context.cluster.metadata.catalog.version;
+                Step::Announce { version, until: context.now + ANNOUNCE_MAX }
+            }
+            Step::Announce { version, until } => {
+                let cluster = context.cluster;
+                let is_known = !cluster.metadata.unconfirmed(version).any(|id| cluster.liveness.responds(id));
+                if is_known || context.now >= until { begin_load(context, source, wanted) } else { step }
+            }
+            Step::LoadKeys(mut loader) => match loader.advance(context)? {
+                true => Step::Commit,
+                false => Step::LoadKeys(loader),
+            },
+            Step::Load { loader, follow_passes } => load(context, loader, follow_passes, source, wanted)?,
+            Step::Fence(loader) => self.fence(context, loader, source)?,
+            Step::Drain(mut loader) => match loader.advance(context)? {
+                Some(passed) => Step::Verify(passed.counts),
+                None => Step::Drain(loader),
+            },
+            Step::Verify(expected) => self.verify(context, expected, source, wanted)?,
+            Step::Commit => {
+                self.commit(context, wanted)?;
+                step
+            }
+        })
+    }
+
+    fn fence(
+        &mut self,
+        context: &mut Context<'_>,
+        mut loader: Loader,
+        source: &Keyspace,
+    ) -> Result<Step, Stop> {
+        self.fenced_at.get_or_insert(context.now);
+        if context.job.phase == Phase::Loading {
+            context.enter(Phase::Fencing, Some(&JobStep::Fence { from: source.id }))?;
+            return Ok(Step::Fence(loader));
+        }
+        bug!(SWITCH_WITHOUT_FENCE, return Ok(Step::Commit));
+        let needs_all = fences::needs_all_members(&context.cluster.metadata, source);
+        if self.round.fence(context, source, needs_all).is_none() {
+            return Ok(Step::Fence(loader));
+        }
+        bug!(LAST_CHANGES_SKIPPED, return Ok(Step::Commit));
+        loader.begin(Pass::Final);
+        Ok(Step::Drain(loader))
+    }
+
+    /// Each key of the source was checked in the destination. Equal numbers show that it has no others.
+    fn verify(
+        &mut self,
+        context: &mut Context<'_>,
+        expected: Counts,
+        source: &Keyspace,
+        wanted: &Keyspace,
+    ) -> Result<Step, Stop> {
+        // The fence also marks the point in the log from which a replica has all keys.
+        let hidden = Keyspace { id: hidden_of(context), ..wanted.clone() };
+        let Some(found) = self.round.fence(context, &hidden, false) else {
+            return Ok(Step::Verify(expected));
+        };
+        // Without a leader, keys expire even in a hidden keyspace.
+        let are_exact = source.level.has_leader() && wanted.level.has_leader();
+        if !found.lasting().eq(expected.lasting()) || are_exact && found != expected {
+            return Err(Stop::Fail(format!(
+                "the copy differs from the source: it has {} keys instead of {}, so it was deleted",
+                found.total(),
+                expected.total()
+            )));
+        }
+        context.attempt.progress.keys = expected.total();
+        Ok(Step::Commit)
+    }
+
+    fn commit(&self, context: &mut Context<'_>, wanted: &Keyspace) -> Result<(), ChangeRefusal> {
+        let paused = self.fenced_at.map_or(Duration::ZERO, |at| context.now.since(at));
+        context.attempt.progress.pause_ms = paused.as_millis() as u64;
+        let hidden = hidden_of(context);
+        let keyspace = wanted.clone();
+        let step = if matches!(context.job.task, Task::Convert { .. }) {
+            coverage_points::KEYSPACE_CONVERTED.reach();
+            JobStep::Replace { hidden, keyspace, until_s: context.cluster.unix_s + DROPPED_KEPT_S }
+        } else {
+            coverage_points::KEYSPACE_COPIED.reach();
+            JobStep::Publish { hidden, keyspace }
+        };
+        context.enter(Phase::Done, Some(&step))
+    }
+}
+
+fn hidden_of(context: &Context<'_>) -> GroupId {
+    context.job.hidden.expect("an attempt keeps its hidden keyspace until it ends")
+}
+
+fn begin_load(context: &mut Context<'_>, source: &Keyspace, wanted: &Keyspace) -> Step {
+    let hidden = hidden_of(context);
+    let leaves_keys = matches!(
+        context.job.task,
+        Task::Copy { leaves_keys: true, .. } | Task::Convert { leaves_keys: true, .. }
+    );
+    match source.data {
+        Data::Keys => Step::LoadKeys(KeysLoader::new(context, source.id, hidden)),
+        Data::Redis => {
+            Step::Load { loader: Loader::new(source, hidden, wanted, leaves_keys), follow_passes: 0 }
+        }
+    }
+}
+
+/// Runs the passes before the fence.
+fn load(
+    context: &mut Context<'_>,
+    mut loader: Loader,
+    mut follow_passes: u32,
+    source: &Keyspace,
+    wanted: &Keyspace,
+) -> Result<Step, Stop> {
+    if context.cluster.is_disk_low {
+        check_members(context.cluster, source, wanted).map_err(Stop::Fail)?;
+    }
+    while let Some(passed) = loader.advance(context)? {
+        follow_passes += u32::from(loader.pass() == Pass::Follow);
+        match loader.pass() {
+            Pass::Copy => loader.begin(Pass::Compare),
+            Pass::Follow if passed.pages == 1 || follow_passes == FOLLOW_PASSES_MAX => {
+                // No client should wait for a fence that cannot be completed.
+                check_members(context.cluster, source, wanted).map_err(Stop::Again)?;
+                return Ok(Step::Fence(loader));
+            }
+            Pass::Compare | Pass::Follow | Pass::Final => loader.begin(Pass::Follow),
+        }
+    }
+    Ok(Step::Load { loader, follow_passes })
+}

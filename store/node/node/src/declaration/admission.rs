@@ -1,0 +1,91 @@
+//! Which requests the shards of a keyspace execute, according to one version of the catalog.
+//!
+//! [`quorate_membership::Gate`] describes how a fence makes that version binding.
+
+use super::Keyspace;
+use quorate_membership::{Gate, Stage};
+use quorate_redis_data::transfer::{Pass, Target, TransferRequest};
+use quorate_redis_data::{Command, ShardRequest};
+use quorate_types::{GroupId, RequestFailure, bug};
+
+/// What a shard needs of its declaration for each request.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Admission {
+    pub gate: Gate,
+    is_read_only: bool,
+    lost_databases: u16,
+}
+
+impl Keyspace {
+    pub(crate) fn admission(&self) -> Admission {
+        Admission { gate: self.gate, is_read_only: self.read_only, lost_databases: self.lost_databases }
+    }
+
+    /// Identifies the keyspace for its clients. A conversion changes its id, but not this.
+    #[must_use]
+    pub fn lineage(&self) -> GroupId {
+        self.gate.origin.unwrap_or(self.id)
+    }
+
+    /// What it can hold.
+    #[must_use]
+    pub fn target(&self) -> Target {
+        Target { has_leader: self.level.has_leader(), is_sharded: self.is_sharded() }
+    }
+}
+
+impl Admission {
+    /// Why the request of a client is not executed. Nothing is done for it.
+    #[inline]
+    pub fn refusal(&self, request: &ShardRequest) -> Option<RequestFailure> {
+        let is_restricted = self.gate.stage.is_closed() || self.is_read_only || self.lost_databases != 0;
+        if is_restricted { self.restricted_refusal(request) } else { None }
+    }
+
+    fn restricted_refusal(&self, request: &ShardRequest) -> Option<RequestFailure> {
+        // The most common request needs no boxed iterator.
+        if let ShardRequest::Commands(commands) = request {
+            return self.refusal_of(request, &mut commands.iter());
+        }
+        self.refusal_of(request, &mut *request.client_commands()?)
+    }
+
+    fn refusal_of<'a>(
+        &self,
+        request: &ShardRequest,
+        commands: &mut dyn Iterator<Item = &'a Command>,
+    ) -> Option<RequestFailure> {
+        if self.gate.stage.is_closed() {
+            bug!(READS_PASS_FENCE, return (!request.is_read()).then_some(RequestFailure::Fenced));
+            return Some(RequestFailure::Fenced);
+        }
+        // A dry run changes nothing, whatever its commands are.
+        let may_write = !matches!(request, ShardRequest::DryRun { .. });
+        for command in commands {
+            if self.is_read_only && may_write && !command.only_reads() {
+                return Some(RequestFailure::ReadOnly);
+            } else if self.uses_lost_database(command) {
+                return Some(RequestFailure::NoKeyspace);
+            }
+        }
+        None
+    }
+
+    fn uses_lost_database(&self, command: &Command) -> bool {
+        let is_lost = |number: i64| (0..16).contains(&number) && self.lost_databases >> number & 1 == 1;
+        let has_keys = || command.keys().next().is_some() || command.runs_script();
+        is_lost(command.database().into()) && has_keys() || command.other_database().is_some_and(is_lost)
+    }
+
+    /// Whether the catalog of this node is recent enough for the request of a job, and agrees with it.
+    pub fn allows(&self, request: &TransferRequest) -> bool {
+        match (request, self.gate.stage) {
+            (TransferRequest::Count | TransferRequest::Inspect { .. }, _) => true,
+            (TransferRequest::Fence { version }, _) => self.gate.version >= *version,
+            (TransferRequest::Read(read), Stage::Copying { to }) => to == read.to && read.pass != Pass::Final,
+            (TransferRequest::Read(read), Stage::Fenced { to }) => to == read.to,
+            (TransferRequest::Read(_), Stage::Open | Stage::Loading) => false,
+            (TransferRequest::Load(_), stage) => stage == Stage::Loading,
+        }
+    }
+}

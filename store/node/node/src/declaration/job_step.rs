@@ -1,0 +1,163 @@
+//! The changes of the catalog that jobs make. Each one is a single compare-and-set.
+
+use super::change::{Entry, Planner};
+use super::{ChangeRefusal, Declarations, Durability, Keyspace, Level};
+use quorate_membership::{CatalogEntry, Gate, KeyspaceState, Members, Stage};
+use quorate_types::{GroupId, bug};
+
+/// One step of a job. `from` is the id of a keyspace that serves clients, and `hidden` that of a reserved one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum JobStep {
+    /// Reserves the name and the database number of a new keyspace. The keyspaces that had the number lose it.
+    Reserve { keyspace: Keyspace },
+    /// Adds a hidden keyspace that will be declared like `keyspace`, and lets `from` export its keys to it.
+    Stage { from: GroupId, keyspace: Keyspace },
+    /// The source stops serving.
+    Fence { from: GroupId },
+    /// The hidden keyspace begins to serve as `keyspace`. The source serves again.
+    Publish { hidden: GroupId, keyspace: Keyspace },
+    /// The same, but the source is dropped, and keeps its data until this Unix time in seconds.
+    Replace { hidden: GroupId, keyspace: Keyspace, until_s: u64 },
+    /// Deletes the hidden keyspace. The source serves again.
+    Abandon { hidden: GroupId },
+}
+
+impl JobStep {
+    /// The entries that make this change to the catalog in `list`. The first one is the subject of the step.
+    ///
+    /// # Errors
+    /// [`ChangeRefusal`].
+    pub fn plan(&self, list: &Members) -> Result<Vec<(GroupId, CatalogEntry)>, ChangeRefusal> {
+        let planner = Planner::new(list)?;
+        let entries = match self {
+            JobStep::Reserve { keyspace } => planner.reserve(keyspace)?,
+            JobStep::Stage { from, keyspace } => planner.stage(*from, keyspace)?,
+            JobStep::Fence { from } => vec![planner.fence(*from)?],
+            JobStep::Publish { hidden, keyspace } => {
+                let published = planner.published(*hidden, keyspace)?;
+                [published].into_iter().chain(planner.reopened(*hidden)).collect()
+            }
+            JobStep::Replace { hidden, keyspace, until_s } => planner.replace(*hidden, keyspace, *until_s)?,
+            JobStep::Abandon { hidden } => {
+                [planner.purge(*hidden)?].into_iter().chain(planner.reopened(*hidden)).collect()
+            }
+        };
+        entries.iter().for_each(|(id, entry)| planner.assert_transition(*id, entry));
+        Ok(entries)
+    }
+}
+
+impl Declarations {
+    /// The keyspaces that may have keys in the database that `keyspace` selects. A dropped one can return with them.
+    pub fn holders_of<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = &'a Keyspace> {
+        self.hosted().filter(|holder| holder.other_databases && keyspace.select.is_some())
+    }
+}
+
+impl Keyspace {
+    /// Whether a fence is complete only when all members have confirmed it, because each one serves reads alone.
+    #[must_use]
+    pub fn fence_needs_all_members(&self) -> bool {
+        self.level != Level::Linearizable
+    }
+
+    /// The declaration while a job fills it: it loses no key, and acknowledges only what is on disk.
+    fn while_hidden(&self) -> Keyspace {
+        Keyspace {
+            // A causal keyspace would not wait for replicas that it cannot reach.
+            level: if self.level == Level::Causal { Level::Eventual } else { self.level },
+            durability: Durability::Disk,
+            maxmemory: None,
+            eviction: None,
+            quota_bytes: None,
+            read_only: false,
+            ..self.clone()
+        }
+    }
+}
+
+impl Planner<'_> {
+    fn with_id(&self, id: GroupId) -> Result<&Keyspace, ChangeRefusal> {
+        self.declared.iter().find(|keyspace| keyspace.id == id).ok_or(ChangeRefusal::Overtaken)
+    }
+
+    /// The entry of a listed keyspace, with another gate.
+    fn with_gate(&self, keyspace: &Keyspace, gate: Gate) -> Entry {
+        (keyspace.id, CatalogEntry { gate, ..self.list.catalog.keyspaces[&keyspace.id].clone() })
+    }
+
+    fn reserve(&self, keyspace: &Keyspace) -> Result<Vec<Entry>, ChangeRefusal> {
+        let mut entries = vec![self.added(keyspace)?.entry(KeyspaceState::Creating, 0)];
+        for holder in self.declared.holders_of(keyspace) {
+            entries.push(self.with_gate(holder, Gate { version: self.next_version(), ..holder.gate }));
+        }
+        Ok(entries)
+    }
+
+    fn stage(&self, from: GroupId, wanted: &Keyspace) -> Result<Vec<Entry>, ChangeRefusal> {
+        let source = self.with_id(from)?;
+        assert_eq!(source.gate.stage, Stage::Open, "a keyspace has at most one job");
+        if source.splitting.is_some() {
+            return Err(ChangeRefusal::Splitting { name: source.name.clone() });
+        }
+        let is_conversion = wanted.name == source.name;
+        let added = if is_conversion { self.beside(source, wanted)? } else { self.added(wanted)? };
+        let gate = Gate {
+            stage: Stage::Loading,
+            version: self.next_version(),
+            is_loaded: true,
+            origin: is_conversion.then(|| source.lineage()),
+        };
+        let hidden = Keyspace { gate, ..added.while_hidden() };
+        let copying = Gate { stage: Stage::Copying { to: hidden.id }, ..source.gate };
+        Ok(vec![hidden.entry(KeyspaceState::Creating, 0), self.with_gate(source, copying)])
+    }
+
+    /// `wanted` with a new id, although `source` has its name and its databases.
+    fn beside(&self, source: &Keyspace, wanted: &Keyspace) -> Result<Keyspace, ChangeRefusal> {
+        let mut declared = self.declared.clone();
+        declared.keyspaces.remove(&source.name);
+        declared.hidden.push(super::Hidden { keyspace: source.clone(), state: KeyspaceState::Creating });
+        let added = declared.add(wanted.clone())?.clone();
+        declared.check_size()?;
+        Ok(added)
+    }
+
+    fn fence(&self, from: GroupId) -> Result<Entry, ChangeRefusal> {
+        let source = self.with_id(from)?;
+        let Stage::Copying { to } = source.gate.stage else { return Err(ChangeRefusal::Overtaken) };
+        let mut version = self.next_version();
+        bug!(FENCE_OF_OLD_VERSION, version = source.gate.version);
+        Ok(self.with_gate(source, Gate { stage: Stage::Fenced { to }, version, ..source.gate }))
+    }
+
+    fn source_of(&self, hidden: GroupId) -> Option<&Keyspace> {
+        self.declared.iter().find(|source| source.gate.stage.destination() == Some(hidden))
+    }
+
+    fn reopened(&self, hidden: GroupId) -> Option<Entry> {
+        let source = self.source_of(hidden)?;
+        bug!(FENCE_NEVER_LIFTED, return None);
+        Some(self.with_gate(source, Gate { stage: Stage::Open, ..source.gate }))
+    }
+
+    fn published(&self, hidden: GroupId, wanted: &Keyspace) -> Result<Entry, ChangeRefusal> {
+        let Some((reserved, KeyspaceState::Creating)) = self.hidden(hidden) else {
+            return Err(ChangeRefusal::Overtaken);
+        };
+        assert_eq!(
+            reserved.shard_set(),
+            wanted.shard_set(),
+            "a hidden keyspace has its shards from the start"
+        );
+        let gate = Gate { stage: Stage::Open, ..reserved.gate };
+        Ok(Keyspace { id: hidden, gate, ..wanted.clone() }.entry(KeyspaceState::Serving, 0))
+    }
+
+    fn replace(&self, hidden: GroupId, wanted: &Keyspace, until_s: u64) -> Result<Vec<Entry>, ChangeRefusal> {
+        let source = self.source_of(hidden).ok_or(ChangeRefusal::Overtaken)?;
+        assert!(source.gate.stage.is_closed(), "only a fenced keyspace is replaced");
+        let dropped = source.entry(KeyspaceState::Dropped { until_s }, self.next_version());
+        Ok(vec![self.published(hidden, wanted)?, dropped])
+    }
+}

@@ -1,0 +1,139 @@
+//! Draws jobs: conversions, copies, replacements of members, and their cancellation.
+//!
+//! A job takes some tens of milliseconds, so calls and faults that are spread over seconds would rarely meet one. Jobs
+//! are therefore requested just before faults, and the calls after a request follow each other faster.
+
+use super::DrawOptions;
+use super::choice::{Range, banded, one, weighted, within};
+use crate::scenario::{ChangeKind, Keyspace, KeyspaceChange, Layout, LeaderlessSettings, Scenario};
+use quorate_node::declaration::Level;
+use quorate_types::{Rng, SharedSort};
+
+const JOBS: Range = (1, 4);
+/// How long before a fault a job is requested.
+const LEAD_US: [(u64, Range); 2] = [(2, (0, 100_000)), (1, (100_000, 500_000))];
+/// The calls of up to this time after the request begin within `DENSE_US`.
+const GATHERED_US: u64 = 2_000_000;
+const DENSE_US: [(u64, Range); 2] = [(2, (50_000, 300_000)), (1, (300_000, 1_500_000))];
+/// 1 of this many jobs is a copy, and 1 of this many is canceled after `CANCEL_US`.
+const COPY_ONE_OF: u64 = 4;
+const CANCELED_ONE_OF: u64 = 5;
+const CANCEL_US: [(u64, Range); 2] = [(3, (0, 100_000)), (1, (100_000, 500_000))];
+/// In 1 of this many runs each: a silent member is marked as dead, an operator splits shards, controllers do that, an
+/// operator changes other settings, and there are keyspaces without a leader.
+const ALSO_ONE_OF: u64 = 4;
+/// With these factors, shards with a few hundred or a few thousand bytes split.
+const SIZE_FACTORS: [u64; 2] = [1 << 18, 1 << 21];
+const SHARDS: [(u64, u16); 4] = [(1, 1), (3, 2), (2, 3), (1, 8)];
+/// The seeds of this module's random streams.
+const OPTIONS: u64 = 0x6f70_7469_6f6e_7321;
+const OWN: u64 = 0x6a6f_6273_2121_2121;
+
+/// The options for the rest of the scenario.
+pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
+    let mut rng = Rng::new(Rng::new(seed ^ OPTIONS).next_u64());
+    let [repair, splits, catalog, leaderless] = [(); 4].map(|()| rng.chance(1, ALSO_ONE_OF));
+    DrawOptions {
+        jobs: false,
+        repair: given.repair || repair && given.nodes.is_none() && given.new_members != Some(0),
+        splits: given.splits || splits && given.sharded.is_none(),
+        catalog: given.catalog.or(Some(catalog)),
+        redis: given.redis.or(Some(true)),
+        leaderless: given.leaderless.or(Some(leaderless)),
+        broken_link: Some(false),
+        ..given.clone()
+    }
+}
+
+pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
+    let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
+    // After a purge, an undrop would bring back the data from before a conversion.
+    scenario.catalog.retain(|planned| planned.change != ChangeKind::Purge);
+    for planned in &mut scenario.catalog {
+        if let ChangeKind::Drop { keep_s } = &mut planned.change {
+            *keep_s = u32::MAX;
+        }
+    }
+    // A conversion closes the connections of such clients.
+    scenario.redis.iter_mut().for_each(|redis| redis.tracking = false);
+    let redis = scenario.redis.iter().map(|_| Keyspace::Redis);
+    let keyspaces: Vec<Keyspace> =
+        redis.chain(scenario.leaderless.iter().map(LeaderlessSettings::keyspace)).collect();
+    for keyspace in keyspaces {
+        for at_us in times(rng, &scenario) {
+            gather_calls(rng, at_us, keyspace, &mut scenario);
+            let layout = layout(rng, keyspace == Keyspace::Redis);
+            let change = match rng.chance(1, COPY_ONE_OF) {
+                true => ChangeKind::Copy(self::layout(rng, false)),
+                false => ChangeKind::Convert(layout),
+            };
+            request(rng, at_us, keyspace, change, &mut scenario);
+        }
+    }
+    if scenario.new_members > 0 && rng.chance(1, 2) {
+        let change = ChangeKind::Replace { old: rng.between(1, scenario.nodes), new: scenario.hosts() };
+        let at_us = times(rng, &scenario)[0];
+        request(rng, at_us, Keyspace::Default, change, &mut scenario);
+    }
+    if rng.chance(1, ALSO_ONE_OF) {
+        scenario.settings.size_factor = one(rng, &SIZE_FACTORS);
+    }
+    scenario.catalog.shared_sort_by_key(|change| change.at_us);
+    scenario.operations.shared_sort_by_key(|operation| operation.at_us);
+    scenario.note += "; jobs";
+    scenario
+}
+
+fn times(rng: &mut Rng, scenario: &Scenario) -> Vec<u64> {
+    let faults = &scenario.faults;
+    let count = within(rng, JOBS);
+    let time = |_| match faults.get(rng.below(3 * faults.len() as u64 / 2 + 1) as usize) {
+        Some(fault) => fault.at_us.saturating_sub(banded(rng, &LEAD_US)),
+        None => rng.below(1_000 * scenario.faulty_ms),
+    };
+    (0..count).map(time).collect()
+}
+
+fn gather_calls(rng: &mut Rng, at_us: u64, keyspace: Keyspace, scenario: &mut Scenario) {
+    let dense_us = banded(rng, &DENSE_US);
+    let mut operations = std::mem::take(&mut scenario.operations);
+    for call in operations.iter_mut().filter(|call| scenario.keyspace_of(call.client) == keyspace) {
+        if (at_us..at_us + GATHERED_US).contains(&call.at_us) {
+            call.at_us = at_us + (call.at_us - at_us) * dense_us / GATHERED_US;
+        }
+    }
+    scenario.operations = operations;
+}
+
+fn layout(rng: &mut Rng, needs_leader: bool) -> Layout {
+    let levels = [
+        Level::Linearizable,
+        Level::Linearizable,
+        Level::Sequential,
+        Level::Causal,
+        Level::Eventual,
+        Level::Eventual,
+    ];
+    let level = one(rng, &levels[..if needs_leader { 3 } else { levels.len() }]);
+    let count = weighted(rng, &SHARDS);
+    let (shards, replicas) = match (level, rng.below(3)) {
+        (Level::Linearizable, 0) => (Some(count.max(2)), None),
+        (Level::Linearizable | Level::Eventual, 1) => (Some(count), Some(3)),
+        _ => (None, None),
+    };
+    Layout { level, shards, replicas }
+}
+
+/// Adds the request of a job, and sometimes its cancellation.
+fn request(rng: &mut Rng, at_us: u64, keyspace: Keyspace, change: ChangeKind, scenario: &mut Scenario) {
+    let cancel_us = (at_us + banded(rng, &CANCEL_US)).min(1_000 * scenario.faulty_ms - 1);
+    let cancel = rng.chance(1, CANCELED_ONE_OF).then_some((cancel_us, ChangeKind::Cancel));
+    for (at_us, change) in [(at_us, change)].into_iter().chain(cancel) {
+        scenario.catalog.push(KeyspaceChange {
+            at_us,
+            node: rng.between(1, scenario.nodes),
+            keyspace,
+            change,
+        });
+    }
+}
