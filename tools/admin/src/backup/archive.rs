@@ -18,7 +18,6 @@ use quorate_node::declaration::{
 use quorate_redis_data::UnixMs;
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{Engine, MemoryTables, TableError, Tables};
-use quorate_types::SharedSort;
 use quorate_types::codec::decode_whole;
 use std::cell::Cell;
 use std::io::Write;
@@ -155,16 +154,36 @@ impl<'a> Archive<'a> {
     /// The keyspace that had this name at a moment.
     pub fn find(&self, name: &str, at_ms: i64) -> Result<ArchivedKeyspace, Failure> {
         let mut all = self.all_named(name)?;
-        if all.iter().any(|keyspace| keyspace.last_moment(at_ms).is_some()) {
-            all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
-            // Only the catalog knows when a name has changed hands.
-            let catalog = (all.len() > 1).then(|| self.catalog(at_ms)).transpose()?;
-            let id = catalog.and_then(|catalog| Some(catalog.get(name)?.id));
-            all.shared_sort_by_key(|keyspace| Some(keyspace.declaration.id) == id);
-        } else {
-            all.truncate(1);
+        if all.iter().all(|keyspace| keyspace.last_moment(at_ms).is_none()) {
+            return Ok(all.swap_remove(0));
         }
-        Ok(all.pop().expect("there is at least one"))
+        // Only the catalog knows when a name has changed hands. After a conversion, the old shards stay in the backup,
+        // and the new ones have no moment until their first snapshot.
+        let has_catalog =
+            self.manifest.keyspace(DEFAULT_GROUP).is_some_and(|default| default.last_moment(at_ms).is_some());
+        let may_be_converted = has_catalog && all[0].declaration.data == Data::Redis;
+        let is_ambiguous = all.iter().filter(|keyspace| keyspace.last_moment(at_ms).is_some()).count() > 1;
+        let catalog = (is_ambiguous || may_be_converted).then(|| self.catalog(at_ms)).transpose()?;
+        let serving = catalog.as_ref().and_then(|catalog| catalog.get(name));
+        all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
+        if let Some(at) = all
+            .iter()
+            .position(|keyspace| serving.is_some_and(|serving| serving.id == keyspace.declaration.id))
+        {
+            return Ok(all.swap_remove(at));
+        }
+        if let Some(converted) = serving.filter(|serving| serving.lineage() != serving.id) {
+            let first =
+                self.manifest.keyspace(converted.id).and_then(|listed| Some(listed.windows.first()?.from_ms));
+            let next = first.map_or("Its first snapshot is not complete yet".to_owned(), |from_ms| {
+                format!("The next moment that can be restored is {}", show(from_ms))
+            });
+            return Err(Failure::new(format!(
+                "keyspace {name} was converted, and the backup does not have the time until the first snapshot of its new \
+                 shards. {next}. Moments before the conversion can be restored with --at; `quorate job list` shows its time"
+            )));
+        }
+        Ok(all.pop().expect("one has the moment"))
     }
 
     /// The keyspaces at the last moment up to this one.
