@@ -180,6 +180,8 @@ impl FanOut {
             };
             let to_all =
                 |merge| Ok((merge, chosen().into_iter().map(|shard| (shard, command.clone())).collect()));
+            // A script that only some shards have stored changes no result.
+            let is_harmless = is_read || loads_script(&command);
             let several = match if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard } {
                 Scope::AllShards(merge) => to_all(merge),
                 Scope::AllShardsAtOnce => to_all(Merge::Same),
@@ -198,7 +200,7 @@ impl FanOut {
                 Source::Known,
                 |(merge, commands): (Merge, Vec<(usize, Command)>)| {
                     let shards = commands.into_iter().map(|(shard, command)| add(shard, command)).collect();
-                    Source::Several { shards, merge, is_read }
+                    Source::Several { shards, merge, is_read: is_harmless }
                 },
             ));
         }
@@ -226,6 +228,10 @@ impl FanOut {
         };
         self.sources.drain(..).map(merge_one).collect()
     }
+}
+
+fn loads_script(command: &Command) -> bool {
+    command.spec().name == "script" && command.arguments()[1].eq_ignore_ascii_case(b"load")
 }
 
 /// The replies of all shards to one command.

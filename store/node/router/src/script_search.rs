@@ -47,8 +47,10 @@ pub(crate) fn end(context: &mut Context<'_>, name: &Bytes, commands: &mut [Comma
     } else if !calls.iter().all(|call| call.outcome.as_ref().is_ok_and(is_missing)) {
         let refusal =
             |outcome| if let Ok(ShardResponse::Refused(refusal)) = outcome { Some(refusal) } else { None };
+        let is_fenced = calls.iter().any(|call| matches!(call.outcome, Err(RequestFailure::Fenced)));
+        let failure = if is_fenced { RequestFailure::Fenced } else { RequestFailure::NotApplied };
         let refusal = calls.into_iter().find_map(|call| refusal(call.outcome));
-        return Err(refusal.map_or(RequestFailure::NotApplied.into(), Stop::Refused));
+        return Err(refusal.map_or(failure.into(), Stop::Refused));
     }
     let mut len_bytes = 0;
     for command in commands {
