@@ -102,8 +102,8 @@ fn key_of(effect: &Effect) -> Bytes {
 }
 
 fn as_command(effect: &Effect) -> Option<Command> {
-    // A time to live must be positive.
-    let time_to_live = |left_ms: i64| Bytes::from(left_ms.max(1).to_string());
+    // A time to live must be positive, and its end must fit in 63 bits on any clock.
+    let time_to_live = |left_ms: i64| Bytes::from(left_ms.clamp(1, i64::MAX / 2).to_string());
     let (name, rest): (&'static str, Vec<Bytes>) = match &effect.change {
         Change::Delete { .. } => ("DEL", Vec::new()),
         Change::Persist { .. } => ("PERSIST", Vec::new()),

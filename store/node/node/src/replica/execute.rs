@@ -130,7 +130,8 @@ impl Replica {
     /// Sends the notifications about changed keys. As in Redis, a subscriber can get them before the change is durable.
     pub(super) fn publish(&mut self, out: &mut Vec<Effect>) {
         let messages = self.data.take_published();
-        if !messages.is_empty() {
+        // The subscribers are those of the keyspace that serves. A load, or old data that expires, is no news.
+        if !messages.is_empty() && !self.admission.gate.stage.is_closed() {
             out.push(Effect::PublishMessages { messages });
         }
     }
