@@ -141,7 +141,7 @@ fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
         let code = command.wait().unwrap().code();
         match name {
             "-INT" => {
-                assert!(code == Some(4) && said.contains(&format!("quorate job cancel {id}")), "{said}")
+                assert!(code == Some(4) && said.contains(&format!("quorate job cancel {id}")), "{said}");
             }
             "-STOP" => assert_eq!(code, Some(0), "{said}"),
             _ => {}
@@ -219,4 +219,57 @@ fn a_database_number_never_hides_the_keys_of_a_dropped_keyspace() {
     check(&cluster, "keyspace create carts --level causal --data redis --select 4", 0, "created");
     check(&cluster, "keyspace undrop redis", 0, "");
     assert_eq!(Redis::open(&cluster, 0, 3).send("GET kept"), Reply::Bulk("1".into()));
+}
+
+#[test]
+fn a_conversion_announces_no_load_and_overfills_no_shard() {
+    let cluster = Cluster::start(&steady().nodes(1));
+    check(
+        &cluster,
+        "keyspace create cache --level linearizable --data redis --select 1 --maxmemory 2mb",
+        0,
+        "",
+    );
+    let mut redis = Redis::open(&cluster, 0, 1);
+    for number in 0..100 {
+        assert_eq!(redis.send(&format!("SET {{hot}}{number} {}", "x".repeat(10_000))), Reply::OK);
+    }
+    check(&cluster, "keyspace alter cache --shards 8 --yes", 1, "give fewer keys the same {tag}");
+
+    assert_eq!(redis.send(&format!("PEXPIREAT {{hot}}0 {}", i64::MAX)), Reply::Integer(1));
+    assert_eq!(redis.send("CONFIG SET notify-keyspace-events KA"), Reply::OK);
+    let mut subscriber = Redis::open(&cluster, 0, 1);
+    subscriber.send("PSUBSCRIBE __keyspace@1__:*");
+    check(&cluster, "keyspace alter cache --level eventual --unset maxmemory --yes", 0, "100 keys");
+    assert_eq!(redis.send("SET after 1"), Reply::OK);
+    // The first message after the subscription takes the place of the reply.
+    let mut first = subscriber.send("PING");
+    wait_until("the write is announced", || {
+        let is_message = format!("{first:?}").contains("pmessage");
+        if !is_message {
+            first = subscriber.send("PING");
+        }
+        is_message
+    });
+    assert!(format!("{first:?}").contains("after"), "{first:?}");
+}
+
+#[test]
+fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
+    let cluster = Cluster::start(&steady().nodes(1));
+    let dir = tempfile::tempdir().unwrap();
+    let mut redis = Redis::open(&cluster, 0, 0);
+    redis.fill();
+    check(&cluster, &format!("backup enable {}", dir.path().display()), 0, "");
+    check(&cluster, "keyspace alter redis --shards 2 --yes", 0, "");
+    assert_eq!(redis.send("SET after 1"), Reply::OK);
+    // Times have milliseconds.
+    std::thread::sleep(Duration::from_millis(2));
+    let now = Command::new("date").args(["-u", "+%Y-%m-%dT%H:%M:%S.%3NZ"]).output().unwrap();
+    let at = String::from_utf8(now.stdout).unwrap().trim().to_owned();
+    let restored = run(&arguments(&cluster, &format!("backup restore redis --at {at} --as back --json")));
+    match serde_json::from_slice::<Value>(&restored.stdout) {
+        Ok(restored) if restored["keys"].is_number() => assert_eq!(restored["keys"], KEYS + 1),
+        _ => assert!(String::from_utf8_lossy(&restored.stderr).contains("was converted"), "{restored:?}"),
+    }
 }

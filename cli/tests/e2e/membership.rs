@@ -76,7 +76,7 @@ impl Growing {
         assert!(!interrupted.join().unwrap().status.success());
         self.wait_until_newest_votes().await;
         self.member(&["replace", dead, &same, "--accept-lost-data"], true, "replaced member");
-        self.member(&["replace", dead, &same], true, "was already removed");
+        self.member(&["replace", dead, &same], true, "was already replaced");
         self.member(&["promote", "n6"], true, "already a voting member");
     }
 

@@ -247,7 +247,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
         Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
         Action::SplitKeyspace => split(server, target, parse(&body)?).await,
         Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
-        Action::UndropKeyspace => undrop(server, &list, name, parse(&body)?).await,
+        Action::UndropKeyspace => undrop(server, &list, target, parse(&body)?).await,
         Action::SwapKeyspace => swap(server, target, parse(&body)?).await,
         Action::ListKeyspaces
         | Action::GetKeyspace
@@ -468,14 +468,15 @@ struct UndropOptions {}
 async fn undrop(
     server: &Server,
     list: &KeyspaceList,
-    name: &str,
+    Target { name, id }: Target<'_>,
     UndropOptions {}: UndropOptions,
 ) -> Result<KeyspaceInfo, Response> {
     if list.keyspaces.iter().any(|keyspace| keyspace.name == name) {
         let text = format!("keyspace {name:?} serves clients, so no dropped keyspace can get this name");
         return Err(json_error(ErrorCode::Conflict, &text));
     }
-    described(server, server.handle.change_keyspace(|_| Ok(Change::Undrop { name: name.into() })).await)
+    let change = Change::Undrop { name: name.into(), id: id.map(quorate_types::GroupId) };
+    described(server, server.handle.change_keyspace(|_| Ok(change.clone())).await)
 }
 
 #[derive(Deserialize)]

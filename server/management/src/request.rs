@@ -63,6 +63,8 @@ pub(crate) fn refused(refusal: &ChangeRefusal) -> Response {
         | ChangeRefusal::Splitting { .. }
         | ChangeRefusal::BoundaryExists { .. }
         | ChangeRefusal::Unconfirmed { .. }
+        | ChangeRefusal::OnlyReplaced { .. }
+        | ChangeRefusal::SameLineage { .. }
         | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
         ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
         ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,

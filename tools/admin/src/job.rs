@@ -142,12 +142,12 @@ fn progress(job: &JobInfo) -> String {
     }
     let skipped =
         if job.skipped > 0 { format!(", {} left behind", grouped(job.skipped)) } else { String::new() };
-    let keys = grouped(job.keys);
+    let keys = format!("{} {}", grouped(job.keys), if job.keys == 1 { "key" } else { "keys" });
     match job.phase {
-        JobPhase::Done if job.kind == JobKind::Copy || job.skipped == 0 => format!("{keys} keys{skipped}"),
-        JobPhase::Done => format!("{keys} keys{skipped} with the old data"),
-        _ if job.compared > 0 => format!("compared {} of about {keys} keys{skipped}", grouped(job.compared)),
-        _ => format!("copied {} of about {keys} keys{skipped}", grouped(job.loaded)),
+        JobPhase::Done if job.kind == JobKind::Copy || job.skipped == 0 => format!("{keys}{skipped}"),
+        JobPhase::Done => format!("{keys}{skipped} with the old data"),
+        _ if job.compared > 0 => format!("compared {} of about {keys}{skipped}", grouped(job.compared)),
+        _ => format!("copied {} of about {keys}{skipped}", grouped(job.loaded)),
     }
 }
 

@@ -35,6 +35,7 @@ struct Hunt {
     broken_link: bool,
     backup: bool,
     splits: bool,
+    jobs: bool,
     stale_reads: bool,
     catalog: bool,
     faults: &'static [FaultClass],
@@ -54,6 +55,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         broken_link: false,
         backup: false,
         splits: false,
+        jobs: false,
         stale_reads: false,
         catalog: false,
         faults: &[],
@@ -63,6 +65,10 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
 
 const fn in_splits(bug: Bug, seeds: u64) -> Hunt {
     Hunt { splits: true, sharded: true, ..on_redis(bug, seeds) }
+}
+
+const fn in_jobs(bug: Bug, seeds: u64, workloads: &'static [Workload]) -> Hunt {
+    Hunt { jobs: true, nodes: Some(3), workloads, ..on_redis(bug, seeds) }
 }
 
 const fn on_redis(bug: Bug, seeds: u64) -> Hunt {
@@ -135,6 +141,18 @@ const READS: &[Workload] = &[W::Register, W::CompareAndSet];
 /// The limits are about four times what is needed today, so that harmless changes of the random choices do not break
 /// the test.
 const HUNTS: &[Hunt] = &[
+    in_jobs(bugs::READS_PASS_FENCE, 200, &[W::Register]),
+    in_jobs(bugs::FENCE_NEVER_LIFTED, 50, &[W::Register]),
+    in_jobs(bugs::ATTEMPT_NEVER_TAKEN_OVER, 50, &[W::Register]),
+    in_jobs(bugs::SWITCH_WITHOUT_FENCE, 50, &[W::Register, W::Counters]),
+    in_jobs(bugs::LAST_CHANGES_SKIPPED, 50, &[W::Register, W::Counters]),
+    in_jobs(bugs::EXPORT_SKIPS_DELETES, 50, &[W::Register, W::Deletes]),
+    in_jobs(bugs::EXPORT_IGNORES_FLUSH, 200, &[W::Transfers]),
+    in_jobs(bugs::LOADED_VALUE_MERGED, 50, &[W::Transactions, W::Queues]),
+    Hunt { sharded: true, ..in_jobs(bugs::EXPORT_NOTES_DRY_RUN, 50, &[W::Transfers]) },
+    Hunt { sharded: true, ..in_jobs(bugs::PIPELINE_REPEATED_WHOLE, 50, &[W::Register]) },
+    Hunt { leaderless: true, ..in_jobs(bugs::SWITCH_WITHOUT_MEMBERS, 400, &[W::Register, W::Counters]) },
+    Hunt { leaderless: true, ..in_jobs(bugs::LAST_READ_FROM_ONE, 400, &[W::Register, W::Counters]) },
     in_splits(bugs::CHILD_NOT_OPENED, 1000),
     in_splits(bugs::CHILD_WITH_INITIAL_VOTERS, 1000),
     in_splits(bugs::SPLIT_WHILE_LOCKED, 1000),
@@ -430,6 +448,7 @@ fn options(hunt: &Hunt) -> DrawOptions {
         broken_link: Some(hunt.broken_link),
         backup: hunt.backup,
         splits: hunt.splits,
+        jobs: hunt.jobs,
         stale_reads: hunt.stale_reads,
         catalog: Some(hunt.catalog),
         ..DrawOptions::default()
@@ -512,7 +531,10 @@ fn every_known_bug_is_hunted() {
         HUNTS.iter().any(|hunt| hunt.bug == *bug)
             || TOO_RARE.contains(bug)
             || STAGED.contains(bug)
-            || crate::repair::CASES.iter().chain(&crate::recovery::CASES).any(|(found, _)| found == bug)
+            || [&crate::repair::CASES[..], &crate::recovery::CASES, &crate::jobs::CASES]
+                .concat()
+                .iter()
+                .any(|(found, _)| found == bug)
             || ELSEWHERE.contains(bug)
     };
     assert_eq!(bugs::all().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), []);

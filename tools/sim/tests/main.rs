@@ -6,6 +6,7 @@ mod determinism;
 mod draw;
 mod found;
 mod injected_bugs;
+mod jobs;
 mod links;
 mod members;
 mod oracle;

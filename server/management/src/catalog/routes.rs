@@ -136,7 +136,7 @@ pub const ROUTES: Routes<Action> = Routes {
         ),
         (
             Action::UndropKeyspace,
-            change("/v1/keyspaces/{keyspace}/undrop", "Restore a dropped keyspace").parameters(&[NAME]),
+            change("/v1/keyspaces/{keyspace}/undrop", "Restore a dropped keyspace"),
         ),
     ],
 };

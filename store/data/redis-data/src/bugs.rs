@@ -20,5 +20,4 @@ quorate_types::bugs! {
     EXPORT_SKIPS_DELETES, "export-skips-deletes", "A key that is deleted during a conversion stays in the destination.";
     EXPORT_IGNORES_FLUSH, "export-ignores-flush", "An export continues after its database was flushed.";
     LOADED_VALUE_MERGED, "loaded-value-merged", "A collection that is sent again is added to the one that the destination has.";
-    FENCE_IGNORES_PREPARED, "fence-ignores-prepared", "A conversion switches although a transaction is still prepared.";
 }

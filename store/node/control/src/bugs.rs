@@ -6,6 +6,5 @@ quorate_types::bugs! {
     SWITCH_WITHOUT_MEMBERS, "switch-without-members", "A conversion does not wait for members that serve the old keyspace alone.";
     LAST_CHANGES_SKIPPED, "last-changes-skipped", "A conversion does not read what has changed just before the fence.";
     LAST_READ_FROM_ONE, "last-read-from-one", "A conversion reads its last changes from one replica of a keyspace without a leader.";
-    DOUBTFUL_LOAD_REPEATED, "doubtful-load-repeated", "The loader sends values again that may have arrived.";
     ATTEMPT_NEVER_TAKEN_OVER, "attempt-never-taken-over", "A new controller leaves the jobs of the last one as they are.";
 }

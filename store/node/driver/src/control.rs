@@ -163,7 +163,7 @@ async fn propose(node: &Handle, command: MemberCommand, notice: Option<Notice>) 
             tracing::info!(keyspace, new_shard = at, len_bytes, busy_permille, "splitting a shard");
         }
         Some(Notice::Job { id, phase, note }) => {
-            tracing::info!(job = id, ?phase, note, "a job has taken a step")
+            tracing::info!(job = id, ?phase, note, "a job has taken a step");
         }
     }
 }

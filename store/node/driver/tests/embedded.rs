@@ -159,7 +159,7 @@ async fn keyspaces_follow_the_catalog() {
         let mut store = open();
         store
             .handle()
-            .change_keyspace(|_| Ok(Change::Undrop { name: name.to_owned() }))
+            .change_keyspace(|_| Ok(Change::Undrop { name: name.to_owned(), id: None }))
             .await
             .expect("undropped");
         assert_eq!((count(&mut store, name).await, spaces()), (Reply::Integer(2), 3), "{name}");

@@ -11,8 +11,6 @@ quorate_types::bugs! {
     FENCE_UNLOGGED, "fence-unlogged", "A replica ignores the fences in its log, and relies on the catalog of its node.";
     FENCE_OF_OLD_VERSION, "fence-of-old-version", "A fence names a version of the catalog in which the keyspace still served.";
     FENCE_NEVER_LIFTED, "fence-never-lifted", "A keyspace stays in its job after that was canceled.";
-    DECISION_PASSES_FENCE, "decision-passes-fence", "A fenced coordinator still commits a transaction that other shards have prepared.";
-    PARTIAL_COPY_SERVED, "partial-copy-served", "After a conversion, a follower serves stale reads before it has all keys.";
     // Leaderless replication.
     LEFT_DATA_KEPT, "left-data-kept", "A node that no longer keeps a shard still has the old data when it gets the shard back.";
     RESPONSE_BEFORE_DURABLE, "response-before-durable", "A client sees updates that are not yet on its replica's disk.";

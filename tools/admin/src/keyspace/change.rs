@@ -10,7 +10,9 @@ use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
-use quorate_node::declaration::{Audit, ChangeRefusal, DEFAULT_KEYSPACE, Durability, Level};
+use quorate_node::declaration::{
+    Audit, ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Durability, Keyspace, Level,
+};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -246,7 +248,12 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
     }
     let shards = counted(plan.declaration.shard_count().into(), "new shard", "new shards");
     let mut text = format!("This moves all keys of keyspace {name} to {shards}:");
-    text.extend(was.declaration.differences(&plan.declaration).iter().map(line));
+    // Splits have added shards that the declaration does not show.
+    let now = Keyspace {
+        shards: was.declaration.shards.and(u16::try_from(was.shards.len()).ok()),
+        ..was.declaration.clone()
+    };
+    text.extend(now.differences(&plan.declaration).iter().map(line));
     if !plan.limits.is_empty() {
         text += "\nAfterward, the keyspace refuses or limits:";
         text.extend(plan.limits.iter().map(|limit| format!("\n  - {limit}")));
@@ -254,7 +261,10 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
     if plan.misfits > 0 {
         text += &format!("\nIt cannot hold {}:", counted(plan.misfits as usize, "key", "keys"));
         let named = |misfit: &MisfitInfo| {
-            format!("\n  - {} in database {}: {}", misfit.key, misfit.database, misfit.reason)
+            // Functions are in no database that a client can select.
+            let place =
+                (misfit.database < DATABASES_MAX).then(|| format!(" in database {}", misfit.database));
+            format!("\n  - {}{}: {}", misfit.key, place.unwrap_or_default(), misfit.reason)
         };
         text.extend(plan.examples.iter().map(named));
         let more = plan.misfits - plan.examples.len() as u64;
@@ -323,7 +333,16 @@ impl Drop {
                 time_left(&now)
             )
         };
-        report(&format!("{done}; {data}"), &now, json)
+        let is_older = |other: &&KeyspaceInfo| {
+            other.name == *name && other.id != was.id && other.state == KeyspacePhase::Dropped
+        };
+        let older = list.iter().filter(is_older).filter(|_| keep_s == 0).map(|other| {
+            format!(
+                "\nOlder data stays. To delete it, too: quorate keyspace drop {name} --id {} --keep 0s",
+                other.id
+            )
+        });
+        report(&format!("{done}; {data}{}", older.collect::<String>()), &now, json)
     }
 }
 
@@ -337,11 +356,15 @@ pub(crate) struct Undrop {
     /// Name of the dropped keyspace
     #[arg(value_parser = name)]
     name: String,
+    /// The keyspace with this id, such as the old data of a conversion. `quorate keyspace list` shows it
+    #[arg(long)]
+    id: Option<u32>,
 }
 
 impl Undrop {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
-        let now = api.post(&format!("/{}/undrop", self.name), &json!({})).await?;
+        let query = self.id.map(|id| format!("?id={id}")).unwrap_or_default();
+        let now = api.post(&format!("/{}/undrop{query}", self.name), &json!({})).await?;
         report(&format!("keyspace {} serves clients again", self.name), &now, json)
     }
 }

@@ -158,6 +158,8 @@ impl Recorder {
         });
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
         let reads_may_lag = scenario.may_have_level(keyspace, Declared::Sequential);
+        // No conversion waits for a removed node, and a position in the new logs means nothing to it.
+        let may_keep_old_data = scenario.members_change() && scenario.conversions(keyspace).next().is_some();
         Recorder {
             keyspace,
             merged: MergedRegisters::new(scenario, keyspace),
@@ -169,7 +171,9 @@ impl Recorder {
             has_left_queue: false,
             rankings: Objects::new(reads_may_lag),
             is_cache: redis.is_some_and(|redis| redis.maxmemory.is_some()),
-            has_positions: !scenario.may_have_shards(keyspace) && !scenario.gets_replicas(keyspace),
+            has_positions: !scenario.may_have_shards(keyspace)
+                && !scenario.gets_replicas(keyspace)
+                && !may_keep_old_data,
             expiries: Expiries::new(scenario),
             local_reads: Vec::new(),
             holds: Vec::new(),

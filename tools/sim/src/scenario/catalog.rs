@@ -178,9 +178,7 @@ impl Scenario {
                     return Err(wrong(Mistake::NoSuchRedisData(to.level)));
                 }
                 _ => {
-                    _ = self
-                        .first_settings(*keyspace)
-                        .ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?
+                    self.first_settings(*keyspace).ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?;
                 }
             }
         }

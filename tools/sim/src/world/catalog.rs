@@ -6,7 +6,7 @@ use super::event::LogJob;
 use super::noise::Topic;
 use super::{Local, MS, World, coverage_points};
 use crate::violation::Invariant;
-use quorate_node::declaration::{DEFAULT_GROUP, Keyspace};
+use quorate_node::declaration::{DEFAULT_GROUP, Keyspace, KeyspaceState};
 use quorate_node::{MachineInput, Node, Shard};
 use quorate_recovery::{CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
 use quorate_types::{GroupId, NodeId, Time};
@@ -16,7 +16,8 @@ use std::sync::Arc;
 const WAKE_MAX_NS: u64 = 2 * MS;
 /// In runs with faults and copies, the thread stalls at 1 of this many changes, for at most `STALL_MAX_NS`. Then only
 /// the fences in the logs keep its node from serving old data.
-const STALLED_ONE_OF: u64 = 24;
+const STALLED_ONE_OF: u64 = 48;
+const STALLED_AT_FENCE_ONE_OF: u64 = 6;
 const STALL_MAX_NS: u64 = 1_500 * MS;
 /// If a catalog cannot be put in force, this is tried again after this time.
 const RETRY_NS: u64 = 200 * MS;
@@ -31,7 +32,13 @@ impl World {
             let delay = rng.below(WAKE_MAX_NS);
             let is_new = version > host.up().catalog.in_force();
             let may_stall = self.healed_at.is_none() && self.env.scenario.has_faults_and_copies();
-            if is_new && may_stall && rng.chance(1, STALLED_ONE_OF) {
+            let mut entries = host.up().informed.catalog.keyspaces.values();
+            let is_fence =
+                entries.any(|entry| entry.state == KeyspaceState::Serving && entry.gate.stage.is_closed());
+            if is_new
+                && may_stall
+                && rng.chance(1, if is_fence { STALLED_AT_FENCE_ONE_OF } else { STALLED_ONE_OF })
+            {
                 host.up().catalog_stalled_until = Time(self.env.now().0 + rng.below(STALL_MAX_NS));
             }
             self.env.timeline.schedule_local(host.incarnation(), delay, Local::FollowCatalog);

@@ -83,10 +83,11 @@ impl World {
         }
     }
 
-    /// The running replicas of a shard without a leader.
+    /// The running replicas of a shard without a leader. A node that has left gets no more updates.
     fn replicas_of(&self, shard: GroupId) -> impl Iterator<Item = &Replica> + Clone {
-        let replicas =
-            self.hosts.ids().into_iter().filter_map(move |id| self.hosts.running(id)?.replica(shard));
+        let placement = self.env.checks.members().replicas.get(&shard);
+        let nodes = placement.into_iter().flat_map(|placement| placement.replicas.next.keys());
+        let replicas = nodes.filter_map(move |id| self.hosts.running(*id)?.replica(shard));
         replicas.filter(|replica| replica.core().has_data())
     }
 

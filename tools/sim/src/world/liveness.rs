@@ -11,7 +11,7 @@ use crate::client::RequestId;
 use crate::scenario::{Keyspace, Settings};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
-use quorate_membership::{GroupPlacement, MemberCommand};
+use quorate_membership::{GroupPlacement, Job, MemberCommand, Task};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{GroupId, NodeId, Time};
 
@@ -112,13 +112,15 @@ impl<'a> LivenessCheck<'a> {
     }
 
     /// Waits until all jobs have ended, and checks what they have left. The replacement of a member can wait for an
-    /// operator.
+    /// operator, or for a new member that is lost.
     fn finish_jobs(&mut self) {
         let deadline = Time(self.until.0 + JOBS_END_MS * MS);
         let mut has_waited = false;
         while self.world.violation().is_none() {
-            let running =
-                self.world.env.checks.members().running_jobs().find(|(_, job)| !job.progress.needs_operator);
+            let env = &self.world.env;
+            let is_for_lost = |job: &Job| matches!(job.task, Task::Replace { new, .. } if !env.scenario.core.contains(&new.0));
+            let must_end = |(_, job): &(u64, &Job)| !job.progress.needs_operator && !is_for_lost(job);
+            let running = env.checks.members().running_jobs().find(must_end);
             let Some((id, job)) = running else { break };
             if self.until >= deadline {
                 let description = format!(

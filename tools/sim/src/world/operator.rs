@@ -73,7 +73,7 @@ impl World {
             ChangeKind::Alter(to) => Change::Alter { keyspace: altered(serving?, to) },
             ChangeKind::Drop { keep_s } => Change::Drop { name, until_s: cluster.unix_s + u64::from(keep_s) },
             ChangeKind::Split { at } => Change::Split { name, at },
-            ChangeKind::Undrop => Change::Undrop { name },
+            ChangeKind::Undrop => Change::Undrop { name, id: None },
             ChangeKind::Purge => {
                 let mut named = declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
                 let dropped = named.find(|hidden| matches!(hidden.state, KeyspaceState::Dropped { .. }));

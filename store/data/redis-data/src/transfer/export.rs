@@ -109,7 +109,7 @@ impl Export {
                 self.note_whole(*to_database, key);
             }
             Change::ExpireAt { key, .. } | Change::Persist { key } => {
-                self.note_elements(database, key, None, [])
+                self.note_elements(database, key, None, []);
             }
             Change::PutFields { key, pairs } | Change::WriteFields { key, pairs, .. } => {
                 self.note_elements(database, key, Some("hash"), pairs.iter().map(|(name, _)| name));

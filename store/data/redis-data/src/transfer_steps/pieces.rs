@@ -53,7 +53,7 @@ pub(super) fn whole(held: Held<'_>, now: UnixMs, out: &mut Vec<Change>) {
             let end = crate::value::End::Right;
             let values = list.iter().map(Bytes::copy_from_slice);
             in_portions(values, Bytes::len, |values| {
-                out.push(Change::Push { key: key.clone(), end, values })
+                out.push(Change::Push { key: key.clone(), end, values });
             });
         }
         Value::SortedSet(set) => put_scores(&key, set.iter(), out),
@@ -74,7 +74,7 @@ pub(super) fn elements(held: Held<'_>, names: &BTreeSet<Bytes>, out: &mut Vec<Ch
             put_fields(&key, names.iter().filter_map(|name| hash.field(name)), out);
             let gone = names.iter().filter(|name| hash.field(name).is_none()).cloned();
             in_portions(gone, Bytes::len, |fields| {
-                out.push(Change::RemoveFields { key: key.clone(), fields })
+                out.push(Change::RemoveFields { key: key.clone(), fields });
             });
         }
         Value::Set(set) => {

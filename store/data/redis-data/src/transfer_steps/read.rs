@@ -57,8 +57,7 @@ impl Export {
         if pass != Pass::Final {
             return matches!(self.progress, Progress::Ended);
         }
-        let mut is_prepared = dataset.prepared_transactions().next().is_some();
-        bug!(FENCE_IGNORES_PREPARED, is_prepared = false);
+        let is_prepared = dataset.prepared_transactions().next().is_some();
         self.changed.is_empty() && !is_prepared
     }
 

@@ -1,9 +1,9 @@
 use crate::transfer::{Obstacle, Page, Pass, Read, Target, TransferResponse, Values};
-use crate::{Command, Dataset, Outcome, UnixMs};
+use crate::{Command, Dataset, Outcome, Transaction, TransactionId, UnixMs};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::codec::{Codec, decode_whole};
-use quorate_types::{GroupId, Rng};
+use quorate_types::{GroupId, Rng, Term};
 
 const LEADER: Target = Target { has_leader: true, is_sharded: false };
 const SOURCE_NOW: UnixMs = UnixMs(1_000_000);
@@ -127,6 +127,21 @@ fn a_dry_run_changes_nothing_for_an_export() {
     pair.pass(Pass::Copy, |_| {});
     pair.source.tentatively(|source| run(source, SOURCE_NOW, "SET of-another-shard 1"));
     assert!(pair.pass(Pass::Final, |_| {}).iter().all(|page| page.values.effects.is_empty()));
+}
+
+#[test]
+fn the_last_pass_waits_for_a_prepared_transaction() {
+    let mut pair = Pair::new(LEADER, &[]);
+    pair.pass(Pass::Copy, |_| {});
+    let id = TransactionId { coordinator: 3, term: Term(2), number: 1 };
+    let commands = vec![Command::parse(vec!["INCR".into(), "late".into()], 0).unwrap()];
+    pair.source
+        .prepare(SOURCE_NOW, 0, id, &Transaction { watched: Vec::new(), commands }, usize::MAX)
+        .unwrap();
+    assert_eq!(pair.read(Pass::Final).unwrap().counts, None);
+    pair.source.finish(id, true);
+    pair.pass(Pass::Final, |_| {});
+    assert_eq!(run(&mut pair.destination, NOW, "GET late"), Reply::text("1"));
 }
 
 fn write_at_random(rng: &mut Rng, dataset: &mut Dataset) {

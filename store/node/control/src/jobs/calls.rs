@@ -5,7 +5,7 @@
 use super::stop::Stop;
 use crate::interface::{CallId, Effect, Outcome, Work};
 use quorate_redis_data::transfer::TransferResponse;
-use quorate_types::{RequestFailure, Time, bug};
+use quorate_types::{RequestFailure, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -82,8 +82,7 @@ impl Calls {
 
     pub fn on_done(&mut self, now: Time, id: CallId, outcome: Result<Outcome, RequestFailure>) {
         let Some(mut call) = self.open.remove(&id) else { return };
-        let mut can_repeat = call.work.can_repeat();
-        bug!(DOUBTFUL_LOAD_REPEATED, can_repeat = true);
+        let can_repeat = call.work.can_repeat();
         match outcome {
             Ok(Outcome::Transfer(TransferResponse::NotYet)) => {}
             Ok(outcome) => return self.done.push_back((call.tag, outcome)),

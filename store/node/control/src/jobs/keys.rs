@@ -76,7 +76,7 @@ impl KeysLoader {
         let page = loop {
             match source.range_within(&request, if request.limit > 1 { budget } else { Cost::ANY }) {
                 Err(ReadError::Refused(Refusal::NeedsLargerBudget)) if request.limit > 1 => {
-                    request.limit /= 8
+                    request.limit /= 8;
                 }
                 page => break page?,
             }
@@ -119,6 +119,7 @@ impl KeysLoader {
         if self.next.is_some() {
             context.call(0, Work::View { keyspace: self.to });
         } else if destination.key_count() == progress.compared - progress.skipped {
+            progress.keys = destination.key_count();
             self.has_compared = true;
         } else {
             return Err(Stop::Fail("the copy has keys that the source lacks, so it was deleted".to_owned()));

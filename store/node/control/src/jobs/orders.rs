@@ -123,12 +123,16 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
         JobStep::Reserve { keyspace }.plan(metadata)?;
         return Ok(names);
     };
-    if matches!(task, Task::Copy { .. }) && (declared.get(&keyspace.name).is_some() || keyspace.has_numbers())
-    {
+    let is_copy = matches!(task, Task::Copy { .. });
+    if is_copy && declared.get(&keyspace.name).is_some() {
         return Err(JobRefusal::NotReady(format!(
-            "a copy is a new keyspace without a database number, so it cannot be {:?}: choose another name",
+            "keyspace {:?} exists, and a copy is a new keyspace: choose another name. `quorate job list` shows earlier copies",
             keyspace.name
         )));
+    } else if is_copy && keyspace.has_numbers() {
+        return Err(JobRefusal::NotReady(
+            "a copy has no database number: leave out `select` and `other_databases`".to_owned(),
+        ));
     } else if keyspace.data != source.data {
         return Err(JobRefusal::NotReady("a copy has the same kind of data as its source".to_owned()));
     }

@@ -72,6 +72,8 @@ fn next_step(
             "{} is a learner: promote it, or cancel the job",
             cluster.name_of(new)
         )));
+    } else if of_new.is_none() {
+        return Err(Wait::Cluster(format!("waits until {} responds", cluster.name_of(new))));
     } else if !of_new.is_some_and(|group| group.members.is_voter(new)) {
         return Err(Wait::Cluster(format!(
             "waits until {} has caught up, and has its vote",

@@ -18,7 +18,7 @@ use crate::interface::{Cluster, Outcome, Survey, Work};
 use quorate_membership::{Phase, Task};
 use quorate_node::declaration::{ChangeRefusal, Data, Declarations, JobStep, Keyspace};
 use quorate_redis_data::transfer::{Counts, Pass};
-use quorate_types::{GroupId, Time, bug};
+use quorate_types::{BUCKETS, GroupId, Time, bug};
 use std::time::Duration;
 
 /// How long a dropped or replaced keyspace keeps its data by default, in seconds.
@@ -29,6 +29,9 @@ const FENCE_MAX: Duration = Duration::from_secs(3);
 const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 /// The fence follows a pass in which one page had all changes of each shard, or this many passes.
 const FOLLOW_PASSES_MAX: u32 = 8;
+/// Uneven shards may cost a cache this fraction (1/n) of its data, or this many bytes.
+const EVICTED_SHARE: u64 = 4;
+const EVICTED_MIN_BYTES: u64 = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct Transfer {
@@ -56,6 +59,8 @@ enum Step {
         loader: Loader,
         follow_passes: u32,
     },
+    /// Waits for the sizes of the loaded shards.
+    Measure(Loader),
     Fence(Loader),
     Drain(Loader),
     /// The source has these keys.
@@ -74,9 +79,10 @@ pub(super) fn check_members(
     if cluster.is_disk_low {
         Err("a disk of the cluster is almost full: free space, and try again".to_owned())
     } else if needs_all && source.data == Data::Redis && !silent.is_empty() {
+        let level = if source.fence_needs_all_members() { source.level } else { wanted.level };
         Err(format!(
-            "from {} to {}, all members must respond, and these do not: {silent}. Start or remove them, and try again",
-            source.level, wanted.level
+            "with the level {level}, all members must respond, and these do not: {silent}. Start or remove them, and try \
+             again"
         ))
     } else {
         Ok(())
@@ -90,20 +96,15 @@ fn check_room(
     source: &Keyspace,
     wanted: &Keyspace,
 ) -> Result<(), String> {
-    let of_shard = |shard: GroupId| {
-        let sizes = survey.values().filter_map(|report| report.capacity.shard_bytes.get(&shard));
-        sizes.max().copied().unwrap_or(0)
-    };
-    let total_bytes: u64 = source.shards().into_iter().map(of_shard).sum();
-    let mib = |len_bytes: u64| len_bytes.div_ceil(1 << 20);
+    let total_bytes: u64 = source.shards().into_iter().map(|shard| size_of_shard(survey, shard)).sum();
     let evicts = wanted.eviction().is_some_and(|eviction| eviction.policy.evicts());
     if let Some(limit) =
         wanted.maxmemory.or(wanted.quota_bytes).filter(|limit| !evicts && limit.0 < total_bytes)
     {
         return Err(format!(
-            "the data has {} MiB, but the new keyspace may have only {} MiB: raise its maxmemory or quota_bytes",
-            mib(total_bytes),
-            limit.0 >> 20
+            "the data has {}, but the new keyspace may have only {}: raise its maxmemory or quota_bytes",
+            shown_size(total_bytes),
+            shown_size(limit.0)
         ));
     }
     let voters = cluster.metadata.voters().count().max(1) as u64;
@@ -112,13 +113,56 @@ fn check_room(
     let needed_bytes = total_bytes.div_ceil(shards) * (shards * copies).div_ceil(voters);
     match survey.iter().find(|(_, report)| report.capacity.free_bytes < needed_bytes) {
         Some((id, report)) => Err(format!(
-            "the copy needs about {} MiB on each node, but {} has room for {} MiB: free memory or disk space there, \
-             or purge dropped keyspaces",
-            mib(needed_bytes),
+            "the copy needs about {} on each node, but {} has room for {}: free memory or disk space there, or purge \
+             dropped keyspaces",
+            shown_size(needed_bytes),
             cluster.name_of(*id),
-            report.capacity.free_bytes >> 20
+            shown_size(report.capacity.free_bytes)
         )),
         None => Ok(()),
+    }
+}
+
+/// Checks that each loaded shard fits in its part of the limit. Keys with the same `{tag}` can fill one of them.
+fn check_shares(survey: &Survey, hidden: &Keyspace) -> Result<(), String> {
+    let Some(limit) = hidden.eviction().filter(|_| hidden.may_split()) else { return Ok(()) };
+    let shards = hidden.shard_set();
+    let mut total_bytes = 0;
+    let mut excess_bytes = 0;
+    let mut needed_bytes = 0;
+    for number in shards.iter() {
+        let len_bytes = size_of_shard(survey, hidden.id.shard(number));
+        let buckets = shards.buckets(number).len() as u64;
+        total_bytes += len_bytes;
+        excess_bytes += len_bytes.saturating_sub(limit.max_memory_bytes / u64::from(BUCKETS) * buckets);
+        needed_bytes = needed_bytes.max(len_bytes.div_ceil(buckets) * u64::from(BUCKETS));
+    }
+    // A full cache loses a few keys whenever its shards are not exactly even.
+    let accepted_bytes = if limit.policy.evicts() {
+        total_bytes.saturating_sub(limit.max_memory_bytes)
+            + (total_bytes / EVICTED_SHARE).max(EVICTED_MIN_BYTES)
+    } else {
+        0
+    };
+    if excess_bytes <= accepted_bytes {
+        return Ok(());
+    }
+    Err(format!(
+        "each new shard gets a part of maxmemory or quota_bytes, and one has more data than that: raise the limit to {}, \
+         use fewer shards, or give fewer keys the same {{tag}}",
+        shown_size(needed_bytes)
+    ))
+}
+
+fn size_of_shard(survey: &Survey, shard: GroupId) -> u64 {
+    let sizes = survey.values().filter_map(|report| report.capacity.shard_bytes.get(&shard));
+    sizes.max().copied().unwrap_or(0)
+}
+
+fn shown_size(len_bytes: u64) -> String {
+    match len_bytes.div_ceil(1 << 10) {
+        kib @ ..10_240 => format!("{kib} KiB"),
+        kib => format!("{} MiB", kib.div_ceil(1 << 10)),
     }
 }
 
@@ -206,6 +250,7 @@ impl Transfer {
                 false => Step::LoadKeys(loader),
             },
             Step::Load { loader, follow_passes } => load(context, loader, follow_passes, source, wanted)?,
+            Step::Measure(loader) => measure(context, loader, wanted)?,
             Step::Fence(loader) => self.fence(context, loader, source)?,
             Step::Drain(mut loader) => match loader.advance(context)? {
                 Some(passed) => Step::Verify(passed.counts),
@@ -300,6 +345,15 @@ fn begin_load(context: &mut Context<'_>, source: &Keyspace, wanted: &Keyspace) -
     }
 }
 
+fn measure(context: &mut Context<'_>, mut loader: Loader, wanted: &Keyspace) -> Result<Step, Stop> {
+    let Some((_, Outcome::Survey(survey))) = context.attempt.calls.take() else {
+        return Ok(Step::Measure(loader));
+    };
+    check_shares(&survey, &Keyspace { id: hidden_of(context), ..wanted.clone() }).map_err(Stop::Fail)?;
+    loader.begin(Pass::Follow);
+    Ok(Step::Load { loader, follow_passes: 0 })
+}
+
 /// Runs the passes before the fence.
 fn load(
     context: &mut Context<'_>,
@@ -315,6 +369,10 @@ fn load(
         follow_passes += u32::from(loader.pass() == Pass::Follow);
         match loader.pass() {
             Pass::Copy => loader.begin(Pass::Compare),
+            Pass::Compare if wanted.may_split() && wanted.eviction().is_some() => {
+                context.call(0, Work::Survey);
+                return Ok(Step::Measure(loader));
+            }
             Pass::Follow if passed.pages == 1 || follow_passes == FOLLOW_PASSES_MAX => {
                 // No client should wait for a fence that cannot be completed.
                 check_members(context.cluster, source, wanted).map_err(Stop::Again)?;

@@ -87,7 +87,7 @@ pub(super) fn change_of(
     match step {
         Some(JobStep::Reserve { .. } | JobStep::Stage { .. }) => job.hidden = Some(entries[0].0),
         Some(JobStep::Publish { .. } | JobStep::Replace { .. } | JobStep::Abandon { .. }) => {
-            job.hidden = None
+            job.hidden = None;
         }
         Some(JobStep::Fence { .. }) | None => {}
     }
@@ -126,8 +126,9 @@ impl Context<'_> {
     }
 
     /// Says what the job waits for, or clears that.
-    pub fn note(&mut self, note: String) {
-        self.attempt.progress.note = note.chars().take(NOTE_LEN_MAX_CHARS).collect();
+    pub fn note(&mut self, mut note: String) {
+        note.truncate(note.char_indices().nth(NOTE_LEN_MAX_CHARS).map_or(note.len(), |(at, _)| at));
+        self.attempt.progress.note = note;
     }
 
     fn may_propose(&mut self) -> bool {

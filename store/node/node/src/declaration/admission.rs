@@ -50,10 +50,10 @@ impl Admission {
         self.refusal_of(request, &mut *request.client_commands()?)
     }
 
-    fn refusal_of<'a>(
+    fn refusal_of(
         &self,
         request: &ShardRequest,
-        commands: &mut dyn Iterator<Item = &'a Command>,
+        commands: &mut dyn Iterator<Item = &Command>,
     ) -> Option<RequestFailure> {
         if self.gate.stage.is_closed() {
             bug!(READS_PASS_FENCE, return (!request.is_read()).then_some(RequestFailure::Fenced));

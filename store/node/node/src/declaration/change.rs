@@ -24,8 +24,9 @@ pub enum Change {
     Split { name: String, at: u8 },
     /// The keyspace stops serving, and keeps its data until `until_s`.
     Drop { name: String, until_s: u64 },
-    /// The newest dropped keyspace with this name serves again.
-    Undrop { name: String },
+    /// The dropped keyspace with this name and this id serves again. By default, it is the newest one, unless a
+    /// conversion has replaced that.
+    Undrop { name: String, id: Option<GroupId> },
     /// Deletes the data of a dropped keyspace.
     Purge { id: GroupId },
     /// Exchanges the names and the database numbers of two keyspaces. `name` must be read-only on all members. Both
@@ -65,6 +66,15 @@ pub enum ChangeRefusal {
     NeedsJob { name: String },
     #[error("no dropped keyspace {name:?} has its data any more: restore it from a backup")]
     NotDropped { name: String },
+    #[error(
+        "the newest dropped keyspace {name:?} has the data from before a conversion, without the writes since then: to serve that, run \
+         `quorate keyspace undrop {name} --id {}`", id.0
+    )]
+    OnlyReplaced { name: String, id: GroupId },
+    #[error(
+        "keyspace {other:?} is a conversion of the same data, and the two cannot serve at once: drop it first"
+    )]
+    SameLineage { other: String },
     #[error(
         "keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be dropped or swapped"
     )]
@@ -121,7 +131,7 @@ impl Change {
                 bug!(DROP_UNAWAITED, awaited_version = 0);
                 vec![planner.removable(name)?.entry(state, awaited_version)]
             }
-            Change::Undrop { name } => vec![planner.undrop(name)?],
+            Change::Undrop { name, id } => vec![planner.undrop(name, *id)?],
             Change::Purge { id } => vec![planner.purge(*id)?],
             Change::Swap { name, other } => planner.swap(name, other)?.into(),
         };
@@ -320,11 +330,19 @@ impl Planner<'_> {
         Ok(now.entry(KeyspaceState::Serving, self.awaited_version(was.id)))
     }
 
-    fn undrop(&self, name: &str) -> Result<Entry, ChangeRefusal> {
-        let hidden = self.declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
+    fn undrop(&self, name: &str, id: Option<GroupId>) -> Result<Entry, ChangeRefusal> {
+        let is_wanted = |keyspace: &Keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id);
+        let hidden = self.declared.hidden().iter().filter(|hidden| is_wanted(&hidden.keyspace));
         let dropped = hidden.filter(|hidden| matches!(hidden.state, KeyspaceState::Dropped { .. }));
         let newest = dropped.max_by_key(|hidden| self.awaited_version(hidden.keyspace.id));
         let keyspace = &newest.ok_or_else(|| ChangeRefusal::NotDropped { name: name.to_owned() })?.keyspace;
+        if id.is_none() && keyspace.gate.stage.is_closed() {
+            return Err(ChangeRefusal::OnlyReplaced { name: name.to_owned(), id: keyspace.id });
+        }
+        // They would share their subscribers.
+        if let Some(other) = self.declared.iter().find(|other| other.lineage() == keyspace.lineage()) {
+            return Err(ChangeRefusal::SameLineage { other: other.name.clone() });
+        }
         self.declared.check_conflicts(keyspace)?;
         self.check_free(keyspace)?;
         // A conversion has left it fenced.

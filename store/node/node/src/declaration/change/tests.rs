@@ -92,6 +92,23 @@ fn a_database_number_is_reserved_before_it_changes_hands() {
 }
 
 #[test]
+fn the_data_from_before_a_conversion_returns_only_by_its_id_and_alone() {
+    let mut cluster = Cluster::new();
+    let from = cluster.change(&create(redis("carts", "causal", ""))).unwrap();
+    let keyspace = redis("carts", "linearizable", "");
+    let hidden = cluster.step(&JobStep::Stage { from, keyspace: keyspace.clone() });
+    cluster.step(&JobStep::Fence { from });
+    cluster.step(&JobStep::Replace { hidden, keyspace, until_s: 100 });
+    let undrop = |id| Change::Undrop { name: "carts".to_owned(), id };
+    cluster.refuses(&undrop(Some(from)), "cannot serve at once");
+    cluster.change(&drop("carts")).unwrap();
+    cluster.change(&Change::Purge { id: hidden }).unwrap();
+    cluster.confirm(2);
+    cluster.refuses(&undrop(None), "from before a conversion");
+    assert_eq!(cluster.change(&undrop(Some(from))), Ok(from));
+}
+
+#[test]
 fn only_a_stronger_guarantee_waits_for_all_members() {
     let mut cluster = Cluster::new();
     let mut check = |level, more, expect: &[&str]| {
@@ -117,7 +134,7 @@ fn only_a_stronger_guarantee_waits_for_all_members() {
 fn a_dropped_name_is_free_when_no_member_serves_it() {
     let mut cluster = Cluster::new();
     let team = || create(Keyspace::plain("team", Data::Keys));
-    let undrop = Change::Undrop { name: "team".to_owned() };
+    let undrop = Change::Undrop { name: "team".to_owned(), id: None };
     let first = cluster.change(&team()).unwrap();
     cluster.refuses(&drop("default"), "cannot be dropped");
     cluster.change(&drop("team")).unwrap();

@@ -51,8 +51,7 @@ impl Fence {
     /// Whether a replica may execute a read without asking the leader.
     pub fn allows_local(&self, read: &ShardRequest) -> bool {
         // A job logs a fence after its last value. Before that entry, this replica has only a part of the keys.
-        let mut is_partial = self.admission.gate.is_loaded && self.version == 0;
-        bug!(PARTIAL_COPY_SERVED, is_partial = false);
+        let is_partial = self.admission.gate.is_loaded && self.version == 0;
         !is_partial && self.refusal(read).is_none()
     }
 }
@@ -82,7 +81,6 @@ impl SpeculativeReplica {
         }
         coverage_points::REFUSED_BY_FENCE.reach();
         if self.coordinator.own_step(&request).is_some() {
-            bug!(DECISION_PASSES_FENCE, return Some(request));
             // This aborts the steps of the other shards.
             let mut actions = Vec::new();
             let _ = self.coordinator.decide(now, &request, Err(Refusal::Changed), &mut actions);
@@ -111,5 +109,25 @@ impl SpeculativeReplica {
             TransferRequest::Read(read) => self.dataset.export(batch.at, self.rng.next_u64(), read),
             TransferRequest::Load(values) => self.dataset.load_values(batch.at, values, &mut batch.effects),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fence;
+    use crate::declaration::{Data, Keyspace};
+    use quorate_membership::Gate;
+    use quorate_redis_data::ShardRequest;
+
+    #[test]
+    fn a_replica_of_a_loaded_keyspace_serves_reads_only_after_the_last_fence() {
+        let gate = Gate { version: 4, is_loaded: true, ..Gate::default() };
+        let mut fence = Fence::new(&Keyspace { gate, ..Keyspace::plain("copy", Data::Redis) }, 0);
+        let read = ShardRequest::Commands(Vec::new());
+        assert!(!fence.allows_local(&read));
+        fence.raise(4);
+        assert!(fence.allows_local(&read));
+        fence.raise(5);
+        assert!(!fence.allows_local(&read), "its catalog is older than this fence");
     }
 }
