@@ -103,7 +103,7 @@ pub enum MemberStep {
     Add {
         member: Member,
     },
-    /// With `abandons`, [`MemberCommand::Abandon`] comes first.
+    /// With `abandons`, [`Abandon`](crate::MemberCommand::Abandon) comes first.
     Remove {
         id: NodeId,
         abandons: bool,
