@@ -28,6 +28,7 @@ use quorate_node::{
     Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest,
 };
 use quorate_os::run_queue_delay;
+use quorate_recovery::LogChange;
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::decode_whole;
 use quorate_types::{Bytes, GroupId, Lock, NodeId, Term, Time};
@@ -370,7 +371,7 @@ impl Executor {
         match effect {
             Effect::Append { group, write, log, then } => {
                 let traced = self.traced.as_mut().and_then(|traced| traced.on_append(now, group, &log));
-                self.disk.log.send(LogJob::Append { group, write, log, then, traced });
+                self.disk.log.send(LogJob::Change(LogChange::Append { group, write, log, then }, traced));
             }
             Effect::Send { to, group, message } => {
                 self.round_trips.on_send(now, to, group, &message);
@@ -413,10 +414,10 @@ impl Executor {
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
             }
             Effect::CompactLog { group, upto, retention } => {
-                self.disk.log.send(LogJob::Compact { group, upto, retention });
+                self.disk.log.send(LogJob::Change(LogChange::Compact { group, upto, retention }, None));
             }
             Effect::RecordCommit { group, index } => {
-                self.disk.log.send(LogJob::RecordCommit { group, index });
+                self.disk.log.send(LogJob::Change(LogChange::RecordCommit { group, index }, None));
             }
             Effect::ReadLog { group, request } => {
                 self.disk.log.send(LogJob::Read { group, request, reader: self.disk.maintenance.clone() });

@@ -11,12 +11,11 @@ use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::peers::PeerSenders;
 use crate::shared::{NodeFailure, NodeShared};
 use crate::traced::TracedAppend;
-use quorate_consensus::raft::{LogWrite, Retention, WriteId};
-use quorate_node::{Input, LogRequest, PeerMessage};
-use quorate_recovery::Log;
+use quorate_node::{Input, LogRequest};
+use quorate_recovery::{BatchObserver, Durable, Log, LogChange};
 use quorate_storage::{Location, RetentionLimits, WalError};
 use quorate_trace::{SpanValue, micros};
-use quorate_types::{GroupId, LogIndex, NodeId, Time};
+use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -35,20 +34,8 @@ const BATCHES_PER_STEP: u32 = 32;
 const IDLE_BEFORE_HOUSEKEEPING: Duration = Duration::from_millis(20);
 
 pub enum LogJob {
-    /// Makes a write durable, and then reports it together with the messages that waited for it.
-    Append {
-        group: GroupId,
-        write: WriteId,
-        log: LogWrite,
-        /// Messages that can be sent after the write is durable.
-        then: Vec<(NodeId, PeerMessage)>,
-        /// The traced entries, if there are any.
-        traced: Option<TracedAppend>,
-    },
-    /// Executes [`quorate_node::Effect::CompactLog`].
-    Compact { group: GroupId, upto: LogIndex, retention: Retention },
-    /// Executes [`quorate_node::Effect::RecordCommit`].
-    RecordCommit { group: GroupId, index: LogIndex },
+    /// With the traced entries of an append, if there are any.
+    Change(LogChange, Option<TracedAppend>),
     /// Finds entries for a follower, which the maintenance thread then reads.
     Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
     /// Finds entries for the continuous backup. There is no response if `first` is not written yet.
@@ -67,7 +54,7 @@ impl LogJob {
     /// The approximate size of the write.
     fn len_bytes(&self) -> usize {
         match self {
-            LogJob::Append { log, .. } => log.commands_len_bytes(),
+            LogJob::Change(LogChange::Append { log, .. }, _) => log.commands_len_bytes(),
             _ => 0,
         }
     }
@@ -207,26 +194,48 @@ impl LogWriter {
 
     /// Writes and syncs the waiting jobs as one batch, if there are any.
     fn write(&mut self, jobs: &JobQueue<LogJob>) -> Result<(), WalError> {
-        let mut batch = Vec::new();
+        let mut changes = Vec::new();
+        let mut reads = Vec::new();
+        let mut all_traced = Vec::new();
+        let mut count = 0;
         let mut len_bytes = 0;
-        while batch.len() < MAX_APPENDS_PER_SYNC
+        while count < MAX_APPENDS_PER_SYNC
             && len_bytes < MAX_LEN_BYTES_PER_SYNC
             && let Some(job) = jobs.pop()
         {
+            count += 1;
             len_bytes += job.len_bytes();
             match job {
+                LogJob::Change(change, traced) => {
+                    changes.push(change);
+                    all_traced.extend(traced);
+                }
+                LogJob::Read { .. } | LogJob::Locate { .. } => reads.push(job),
+                LogJob::Limit(limits) => {
+                    self.log.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits));
+                }
                 LogJob::Open { group, exit } => drop(self.exits.insert(group, exit)),
-                LogJob::Barrier { closed, done } => self.barriers.push((closed, done)),
-                job => batch.push(job),
+                LogJob::Barrier { closed, done } => {
+                    changes.extend(closed.map(|group| LogChange::Forget { group }));
+                    self.barriers.push((closed, done));
+                }
+                LogJob::Stop => self.must_stop = true,
             }
         }
-        if batch.is_empty() && self.barriers.is_empty() {
+        if count == 0 {
             return Ok(());
         }
-        self.must_stop |= !write_batch(&mut self.log, batch, &self.exits, &self.shared)?;
+        let mut reporter = Reporter {
+            exits: &self.exits,
+            shared: &self.shared,
+            traced: all_traced,
+            appends: changes.len(),
+            sync_begun_at: None,
+        };
+        self.log.write_batch(changes, &mut reporter)?;
+        reads.into_iter().for_each(|job| locate(&mut self.log, job));
         for group in self.barriers.iter().filter_map(|(closed, _)| *closed) {
             self.exits.remove(&group);
-            self.log.forget(group)?;
         }
         self.barriers.clear();
         self.needs_maintenance = true;
@@ -237,6 +246,7 @@ impl LogWriter {
     }
 
     fn publish_sizes(&mut self) {
+        self.shared.log_len_bytes.store(self.log.appended_len_bytes(), Ordering::Relaxed);
         if let Some(wal) = self.log.wal() {
             self.shared.log_written_bytes.store(wal.written_bytes(), Ordering::Relaxed);
             self.shared.log_disk_bytes.store(wal.len_bytes(), Ordering::Relaxed);
@@ -257,53 +267,31 @@ impl LogWriter {
     }
 }
 
-/// Writes and syncs one batch. False after [`LogJob::Stop`].
-fn write_batch(
-    to: &mut Log,
-    batch: Vec<LogJob>,
-    exits: &BTreeMap<GroupId, Exit>,
-    shared: &NodeShared,
-) -> Result<bool, WalError> {
-    let mut go_on = true;
-    let mut done: BTreeMap<GroupId, Completed> = BTreeMap::new();
-    let mut compactions = Vec::new();
-    let mut reads = Vec::new();
-    let mut all_traced = Vec::new();
-    let appends = batch.len();
-    for job in batch {
-        match job {
-            LogJob::Append { group, write, log, then, traced } => {
-                to.append(group, &log)?;
-                all_traced.extend(traced);
-                let done = done.entry(group).or_default();
-                done.write = write;
-                for (node, message) in then {
-                    done.then.retain(|(other, _, earlier)| *other != node || !message.replaces(earlier));
-                    done.then.push((node, group, message));
-                }
-            }
-            LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
-            LogJob::RecordCommit { group, index } => to.record_commit(group, index)?,
-            LogJob::Read { .. } | LogJob::Locate { .. } => reads.push(job),
-            LogJob::Limit(limits) => to.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits)),
-            LogJob::Stop => go_on = false,
-            LogJob::Open { .. } | LogJob::Barrier { .. } => unreachable!("they are in no batch"),
-        }
+/// Measures the sync of one batch, and passes its results on.
+struct Reporter<'a> {
+    exits: &'a BTreeMap<GroupId, Exit>,
+    shared: &'a NodeShared,
+    traced: Vec<TracedAppend>,
+    appends: usize,
+    sync_begun_at: Option<Instant>,
+}
+
+impl BatchObserver for Reporter<'_> {
+    fn on_sync_begun(&mut self) {
+        self.sync_begun_at = Some(Instant::now());
+        self.shared.meters.pressure.sync_begins();
     }
-    if !done.is_empty() {
-        let started = Instant::now();
-        shared.meters.pressure.sync_begins();
-        let appended_len_bytes = to.sync()?;
+
+    fn on_synced(&mut self, groups: BTreeMap<GroupId, Durable>) {
+        let started = self.sync_begun_at.expect("a sync begins before it ends");
         let ended = Instant::now();
-        shared.meters.log_sync.note(ended - started);
-        shared.meters.pressure.sync_ended(ended - started);
-        record_spans(shared, &all_traced, started, ended, appends);
-        shared.log_syncs.fetch_add(1, Ordering::Relaxed);
-        shared.log_len_bytes.store(appended_len_bytes, Ordering::Relaxed);
-    }
-    let is_one_group = done.len() == 1;
-    for (group, Completed { write, mut then }) in done {
-        if let Some((inbox, peers)) = exits.get(&group) {
+        self.shared.meters.log_sync.note(ended - started);
+        self.shared.meters.pressure.sync_ended(ended - started);
+        record_spans(self.shared, &self.traced, started, ended, self.appends);
+        self.shared.log_syncs.fetch_add(1, Ordering::Relaxed);
+        let is_one_group = groups.len() == 1;
+        for (group, Durable { write, mut then }) in groups {
+            let Some((inbox, peers)) = self.exits.get(&group) else { continue };
             // The executor must know of a durable write before peers do, because their next messages may refer to it.
             inbox.complete(Event::Input(Input::Persisted { group, write }));
             // Peers wait for these messages, so they bypass the executor. Messages of several groups go through the
@@ -314,11 +302,6 @@ fn write_batch(
             }
         }
     }
-    reads.into_iter().for_each(|job| locate(to, job));
-    for (group, upto, retention) in compactions {
-        to.compact(group, upto, retention)?;
-    }
-    Ok(go_on)
 }
 
 /// Tells another thread where it can read entries.
@@ -353,12 +336,6 @@ fn record_spans(shared: &NodeShared, all: &[TracedAppend], started: Instant, end
             tracer.end(sync);
         }
     }
-}
-
-#[derive(Default)]
-struct Completed {
-    write: WriteId,
-    then: Vec<(NodeId, GroupId, PeerMessage)>,
 }
 
 fn fail(error: &WalError, exits: &BTreeMap<GroupId, Exit>, shared: &NodeShared) {

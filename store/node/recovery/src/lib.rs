@@ -17,6 +17,7 @@
 
 #![forbid(unsafe_code)]
 
+mod batch;
 mod bootstrap;
 pub mod bugs;
 mod catalog;
@@ -30,6 +31,7 @@ mod restored;
 mod shard_tables;
 mod skipped;
 
+pub use batch::{BatchObserver, Durable, LogChange};
 pub use bootstrap::{Bootstrap, Registration};
 pub use catalog::{CatalogFollower, CatalogUpdate};
 pub use error::OpenError;

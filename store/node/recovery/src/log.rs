@@ -36,17 +36,20 @@ impl Log {
         }
     }
 
-    /// Makes all appended writes durable. Returns the number of bytes appended since the start.
+    /// Makes all appended writes durable.
     ///
     /// # Errors
     /// [`WalError`]; the log takes no more writes.
-    pub fn sync(&mut self) -> Result<u64, WalError> {
+    pub fn sync(&mut self) -> Result<(), WalError> {
+        self.wal().map_or(Ok(()), Wal::sync)
+    }
+
+    /// The size of the commands that were appended to files since the start.
+    #[must_use]
+    pub fn appended_len_bytes(&self) -> u64 {
         match self {
-            Log::Durable { wal, appended_len_bytes } => {
-                wal.sync()?;
-                Ok(*appended_len_bytes)
-            }
-            Log::Memory => Ok(0),
+            Log::Durable { appended_len_bytes, .. } => *appended_len_bytes,
+            Log::Memory => 0,
         }
     }
 

@@ -1,8 +1,8 @@
 //! Scheduled events.
 
-use quorate_consensus::raft::{LogWrite, Retention, WriteId};
 use quorate_kv::watch::{StreamId, WatchMessage};
-use quorate_node::{ChunkRequest, Input, LogRequest, PeerMessage};
+use quorate_node::{ChunkRequest, Input, LogRequest};
+use quorate_recovery::{Durable, LogChange};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
 
@@ -75,12 +75,7 @@ pub enum Local {
     /// The log has written a batch.
     LogDone,
     /// The log reports durable writes, and releases the messages that waited for them.
-    LogReport {
-        /// The newest durable write of each group.
-        writes: BTreeMap<GroupId, WriteId>,
-        /// The released messages.
-        then: Vec<(NodeId, GroupId, PeerMessage)>,
-    },
+    LogReport { groups: BTreeMap<GroupId, Durable> },
     /// The node handles the requests that it has collected.
     Round,
     /// Maintenance of the log.
@@ -158,25 +153,7 @@ impl Timer {
 /// A job for the log.
 #[derive(Debug)]
 pub enum LogJob {
-    /// Makes a write durable.
-    Append {
-        group: GroupId,
-        write: WriteId,
-        log: LogWrite,
-        /// Messages to send afterwards.
-        then: Vec<(NodeId, PeerMessage)>,
-    },
-    RecordCommit {
-        group: GroupId,
-        index: LogIndex,
-    },
-    /// Deletes old entries.
-    Compact {
-        group: GroupId,
-        /// Inclusive.
-        upto: LogIndex,
-        retention: Retention,
-    },
+    Change(LogChange),
     /// Reads old entries for a follower.
     Read {
         group: GroupId,

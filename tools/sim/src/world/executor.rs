@@ -10,10 +10,11 @@ use super::{Event, Local, MS, World, caches, coverage_points, descriptions};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
-use quorate_consensus::raft::{Role, WriteId};
+use quorate_consensus::raft::Role;
 use quorate_membership::{Access, failure_detector};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse};
+use quorate_recovery::{Durable, LogChange};
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
@@ -50,7 +51,7 @@ impl World {
                     self.crash_and_restart(id, true, 100 * MS);
                 }
             }
-            Local::LogReport { writes, then } => self.on_log_report(id, writes, then),
+            Local::LogReport { groups } => self.on_log_report(id, &groups),
             Local::Round => {
                 let input = running.connections.take_round();
                 self.step(id, input);
@@ -102,20 +103,15 @@ impl World {
         }
     }
 
-    fn on_log_report(
-        &mut self,
-        id: NodeId,
-        writes: BTreeMap<GroupId, WriteId>,
-        then: Vec<(NodeId, GroupId, PeerMessage)>,
-    ) {
+    fn on_log_report(&mut self, id: NodeId, groups: &BTreeMap<GroupId, Durable>) {
         let incarnation = self.hosts[&id].starts();
-        for (to, group, message) in then {
-            self.send(id, to, group, &message);
+        for (to, group, message) in groups.values().flat_map(|durable| &durable.then) {
+            self.send(id, *to, *group, message);
             if !self.survives_effect(id, incarnation) {
                 return;
             }
         }
-        for (group, write) in writes {
+        for (&group, &Durable { write, .. }) in groups {
             if self.hosts[&id].is_running_as(incarnation) {
                 self.step(id, Input::Persisted { group, write });
             }
@@ -178,7 +174,7 @@ impl World {
                 if let Some(oracle) = env.checks.group(group) {
                     oracle.on_appended(env.timeline.now(), id, &log);
                 }
-                host.queue_log(LogJob::Append { group, write, log, then }, env);
+                host.queue_log(LogJob::Change(LogChange::Append { group, write, log, then }), env);
             }
             Effect::Persist { group, index } => {
                 host.up().request_persist(group, index, &mut env.timeline);
@@ -188,10 +184,10 @@ impl World {
                 running.fail_replica(&detail, disk, env);
             }
             Effect::CompactLog { group, upto, retention } => {
-                host.queue_log(LogJob::Compact { group, upto, retention }, env);
+                host.queue_log(LogJob::Change(LogChange::Compact { group, upto, retention }), env);
             }
             Effect::RecordCommit { group, index } => {
-                host.queue_log(LogJob::RecordCommit { group, index }, env);
+                host.queue_log(LogJob::Change(LogChange::RecordCommit { group, index }), env);
             }
             Effect::ReadLog { group, request } => host.read_log(group, request, env),
             Effect::Send { to, group, message } => self.send(id, to, group, &message),

@@ -8,9 +8,9 @@ use super::{MS, coverage_points};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_archive::LogRead;
-use quorate_consensus::raft::{LogWrite, WriteId};
-use quorate_node::{Input, LogRequest, PeerMessage};
-use quorate_recovery::Log;
+use quorate_consensus::raft::LogWrite;
+use quorate_node::{Input, LogRequest};
+use quorate_recovery::{BatchObserver, Durable, Log, LogChange};
 use quorate_storage::{RetentionLimits, WalError, WalReader};
 use quorate_types::{GroupId, LogIndex, NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,46 +20,47 @@ const REPORT_MAX_NS: u64 = 200_000;
 /// As in the driver: a log that had no work for this time is idle.
 const IDLE_BEFORE_HOUSEKEEPING_NS: u64 = 20_000_000;
 
-/// The contents of a written batch.
+/// The jobs of a batch, and what has become of them.
 #[derive(Default)]
 struct Batch {
-    /// In order.
+    /// In order, for the oracles.
     writes: Vec<(GroupId, LogWrite)>,
-    newest: BTreeMap<GroupId, WriteId>,
-    then: Vec<(NodeId, GroupId, PeerMessage)>,
+    /// Empty unless the writes were synced.
+    durable: BTreeMap<GroupId, Durable>,
     reads: Vec<(GroupId, LogRequest)>,
     /// The shards that a barrier closes, if the batch has one.
     barrier: Option<Vec<GroupId>>,
+    error: Option<WalError>,
 }
 
-/// Writes `jobs` as one batch. All of it is durable when this returns.
-fn write_batch(log: &mut Log, jobs: impl Iterator<Item = LogJob>) -> Result<Batch, WalError> {
-    let mut batch = Batch::default();
-    let mut compactions = Vec::new();
-    for job in jobs {
-        match job {
-            LogJob::Append { group, write, log: what, then } => {
-                log.append(group, &what)?;
-                batch.newest.insert(group, write);
-                batch.then.extend(then.into_iter().map(|(to, message)| (to, group, message)));
-                batch.writes.push((group, what));
+impl BatchObserver for Batch {
+    fn on_synced(&mut self, groups: BTreeMap<GroupId, Durable>) {
+        self.durable = groups;
+    }
+}
+
+impl Batch {
+    fn write(log: &mut Log, jobs: impl Iterator<Item = LogJob>) -> Batch {
+        let mut batch = Batch::default();
+        let mut changes = Vec::new();
+        for job in jobs {
+            match job {
+                LogJob::Change(change) => {
+                    if let LogChange::Append { group, log, .. } = &change {
+                        batch.writes.push((*group, log.clone()));
+                    }
+                    changes.push(change);
+                }
+                LogJob::Read { group, request } => batch.reads.push((group, request)),
+                LogJob::Barrier { closed } => {
+                    changes.extend(closed.iter().map(|group| LogChange::Forget { group: *group }));
+                    batch.barrier = Some(closed);
+                }
             }
-            LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
-            LogJob::RecordCommit { group, index } => log.record_commit(group, index)?,
-            LogJob::Read { group, request } => batch.reads.push((group, request)),
-            LogJob::Barrier { closed } => batch.barrier = Some(closed),
         }
+        batch.error = log.write_batch(changes, &mut batch).err();
+        batch
     }
-    if !batch.writes.is_empty() {
-        log.sync()?;
-    }
-    for (group, upto, retention) in compactions {
-        log.compact(group, upto, retention)?;
-    }
-    for group in batch.barrier.iter().flatten() {
-        log.forget(*group)?;
-    }
-    Ok(batch)
 }
 
 /// The position of the next batch: (segment, offset).
@@ -135,12 +136,12 @@ impl LogWorker {
     }
 
     /// Writes the batch that was begun. `None` if the log has failed before.
-    fn finish(&mut self) -> Option<Result<Batch, WalError>> {
+    fn finish(&mut self) -> Option<Batch> {
         let log = self.log.as_mut()?;
         let before = position(log);
         self.last_batch.get_or_insert(before.1);
-        let batch = write_batch(log, self.jobs.drain(..std::mem::take(&mut self.writing)));
-        if batch.as_ref().is_ok_and(|batch| !batch.writes.is_empty()) {
+        let batch = Batch::write(log, self.jobs.drain(..std::mem::take(&mut self.writing)));
+        if !batch.durable.is_empty() {
             // A batch that started a new segment is at the start of that segment.
             self.last_batch = (position(log).0 == before.0).then_some(before.1);
         }
@@ -152,7 +153,7 @@ impl LogWorker {
         if let Some(log) = &mut self.log {
             self.last_batch.get_or_insert(position(log).1);
             // The node has stopped, so nobody needs the result.
-            let _ = write_batch(log, self.jobs.drain(..self.writing));
+            Batch::write(log, self.jobs.drain(..self.writing));
         }
     }
 
@@ -222,14 +223,15 @@ impl LogWorker {
     /// have followed a misdirected write to detect the loss.
     #[must_use]
     pub fn on_done(&mut self, disk: &mut HostDisk, env: &mut Environment) -> bool {
-        let mut batch = match self.finish() {
-            Some(Ok(batch)) => batch,
-            Some(Err(error)) => {
-                self.on_failure(&error, disk, env);
-                return false;
+        let Some(mut batch) = self.finish() else { return false };
+        if let Some(error) = batch.error.take() {
+            // A deletion can fail after the sync.
+            if !batch.durable.is_empty() {
+                self.report(batch, env);
             }
-            None => return false,
-        };
+            self.on_failure(&error, disk, env);
+            return false;
+        }
         if let Some(closed) = &batch.barrier {
             self.snapshots.retain(|(group, _), _| !closed.contains(group));
             env.timeline.schedule_local(self.owner, 0, Local::BarrierPassed);
@@ -306,7 +308,7 @@ impl LogWorker {
         );
     }
 
-    fn report(&mut self, Batch { writes, newest, then, .. }: Batch, env: &mut Environment) {
+    fn report(&mut self, Batch { writes, durable, .. }: Batch, env: &mut Environment) {
         let now = env.now();
         let id = self.owner.node;
         let mut last = BTreeMap::new();
@@ -319,7 +321,7 @@ impl LogWorker {
         }
         let delay = env.timeline.decide(Topic::Report, id).below(REPORT_MAX_NS);
         let at = self.report_at(Time(now.0 + delay));
-        env.timeline.schedule_local_at(self.owner, at, Local::LogReport { writes: newest, then });
+        env.timeline.schedule_local_at(self.owner, at, Local::LogReport { groups: durable });
     }
 
     /// Does one step of maintenance if the log is idle, and schedules the next one.
@@ -355,15 +357,17 @@ mod tests {
     fn one_batch_is_written_at_a_time_and_reports_stay_in_order() {
         let mut worker =
             LogWorker::new(Incarnation { node: NodeId(1), incarnation: 1 }, Log::Memory, 0, None, Time(5));
-        worker.jobs.extend((1..=3).map(|upto| LogJob::Compact {
-            group: GroupId(1),
-            upto: LogIndex(upto),
-            retention: Default::default(),
+        worker.jobs.extend((1..=3).map(|upto| {
+            LogJob::Change(super::LogChange::Compact {
+                group: GroupId(1),
+                upto: LogIndex(upto),
+                retention: Default::default(),
+            })
         }));
         assert_eq!(worker.ready(), 3);
         worker.writing = 2;
         assert_eq!(worker.ready(), 0);
-        assert!(worker.finish().is_some_and(|batch| batch.is_ok()));
+        assert!(worker.finish().is_some_and(|batch| batch.error.is_none()));
         assert_eq!(worker.ready(), 1);
         assert_eq!([3, 7, 6].map(|at| worker.report_at(Time(at))), [5, 7, 7].map(Time));
         assert_eq!(worker.fail(), Time(7));
