@@ -2,7 +2,7 @@
 
 use crate::interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Survey, Work};
 use crate::jobs::Jobs;
-use quorate_membership::{MemberCommand, Repair, Withheld};
+use quorate_membership::{Member, MemberCommand, Repair, Withheld};
 use quorate_node::declaration::Change;
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
 use quorate_types::{NodeId, Time};
@@ -36,6 +36,8 @@ pub struct Controller {
     observe_at: Time,
     /// The version of the catalog that this node has last proposed to confirm.
     confirmed: u64,
+    /// This node, until the metadata lists it like that.
+    unannounced: Option<Box<Member>>,
 }
 
 impl Controller {
@@ -49,6 +51,7 @@ impl Controller {
             upkeep_at: now,
             observe_at: now + ShardPolicy::INTERVAL,
             confirmed: 0,
+            unannounced: None,
         }
     }
 
@@ -74,6 +77,10 @@ impl Controller {
     pub fn step(&mut self, now: Time, cluster: &Cluster<'_>, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Tick => {}
+            Input::Announce(member) => {
+                self.unannounced = Some(member);
+                self.upkeep_at = now;
+            }
             Input::Observed(shards) => self.split_and_move(now, cluster, &shards, out),
             Input::Done { call, outcome } => match self.survey.take_if(|(survey, _)| *survey == call) {
                 Some(_) => {
@@ -88,6 +95,7 @@ impl Controller {
         self.confirm(cluster, is_due, out);
         if is_due {
             self.upkeep_at = now + INTERVAL;
+            self.announce(cluster, out);
             self.watch_members(now, cluster, out);
             purge(cluster, out);
         }
@@ -108,6 +116,16 @@ impl Controller {
                 command: MemberCommand::Confirm { id: cluster.me, version },
                 notice: None,
             });
+        }
+    }
+
+    /// Updates the entry of this node. After that, an operator can change it for the next start.
+    fn announce(&mut self, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
+        let Some(own) = &self.unannounced else { return };
+        let Some(listed) = cluster.metadata.present.get(&cluster.me) else { return };
+        match MemberCommand::to_update(listed, own) {
+            Some(command) => out.push(Effect::Propose { command, notice: None }),
+            None => self.unannounced = None,
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::liveness::Liveness;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::{Copied, View};
-use quorate_membership::{Capacity, JobId, MemberCommand, Members, Phase, Usage};
+use quorate_membership::{Capacity, JobId, Member, MemberCommand, Members, Phase, Usage};
 use quorate_node::Quorum;
 use quorate_node::declaration::Declarations;
 use quorate_node::forced_recovery::{GroupReport, Order};
@@ -36,6 +36,8 @@ pub struct Cluster<'a> {
 #[derive(Debug)]
 pub enum Input {
     Tick,
+    /// This node has this name, these addresses and this version. They may have changed while it was down.
+    Announce(Box<Member>),
     /// The shards that this node leads, in the order of their groups, after [`Effect::Observe`].
     Observed(Vec<Observation>),
     /// The result of [`Effect::Call`].

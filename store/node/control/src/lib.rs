@@ -21,6 +21,7 @@ pub mod disk;
 mod interface;
 pub mod jobs;
 mod liveness;
+pub mod monitor;
 mod removal;
 mod room;
 

@@ -4,7 +4,7 @@ use crate::handle::Handle;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use quorate_control::{Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work};
 use quorate_kv::{Command, Copied, Envelope};
-use quorate_membership::{MemberCommand, Members, Withheld};
+use quorate_membership::{ClusterVersion, Member, MemberCommand, Members, Withheld};
 use quorate_node::forced_recovery::INDEX_GAP;
 use quorate_node::shard_policy::Observation;
 use quorate_types::{GroupId, Lock, NodeId, RequestFailure};
@@ -16,8 +16,8 @@ impl Handle {
     /// Which members respond.
     #[must_use]
     pub fn liveness(&self) -> Liveness {
-        let directory = &self.inner.peer_directory;
-        Liveness::new(self.inner.me, &directory.connected(), &directory.suspected())
+        let connected = self.inner.peer_directory.connected();
+        self.inner.shared.monitor.with(|monitor| monitor.liveness(connected))
     }
 
     /// Calls `decide` with what this node knows of the cluster, and with this metadata.
@@ -101,6 +101,14 @@ pub async fn run(node: Handle, seed: u64) {
     let mut in_force = node.inner.in_force.subscribe();
     let mut metadata = node.inner.shared.metadata.subscribe();
     let mut tasks: JoinSet<Option<Input>> = JoinSet::new();
+    let config = &node.inner.config;
+    let me = Member {
+        id: node.inner.me,
+        name: config.name.clone(),
+        version: ClusterVersion::SUPPORTED,
+        ..config.me().cloned().unwrap_or_default()
+    };
+    tasks.spawn(std::future::ready(Some(Input::Announce(Box::new(me)))));
     loop {
         let input = tokio::select! {
             Some(ended) = tasks.join_next() => ended.ok().flatten(),

@@ -4,14 +4,14 @@
 //! file that exists only for this purpose.
 
 use crate::config::StorageOptions;
+use crate::peer_monitor::PeerMonitor;
 use quorate_control::disk::Disks;
 use quorate_storage::{DataDir, FreeSpace, RetentionLimits};
-use quorate_types::{Lock, NodeId, Time};
+use quorate_types::Lock;
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How often the free space is checked.
@@ -28,39 +28,29 @@ pub struct DiskSpace {
     options: StorageOptions,
     /// On the fullest disk, at the last check.
     free: Mutex<Option<FreeSpace>>,
-    disks: Mutex<Disks>,
-    /// A copy of [`Disks::is_low`], which each write reads.
-    is_low: AtomicBool,
+    monitor: Arc<PeerMonitor>,
 }
 
 impl DiskSpace {
-    pub fn new(data_dir: Option<&Path>, options: StorageOptions) -> Self {
-        let space = DiskSpace {
-            data_dir: data_dir.map(Path::to_path_buf),
-            options,
-            is_low: AtomicBool::new(false),
-            free: Mutex::default(),
-            disks: Mutex::default(),
-        };
+    pub fn new(data_dir: Option<&Path>, options: StorageOptions, monitor: Arc<PeerMonitor>) -> Self {
+        let space =
+            DiskSpace { data_dir: data_dir.map(Path::to_path_buf), options, free: Mutex::default(), monitor };
         space.check();
         space
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Disks) -> T) -> T {
-        let mut disks = self.disks.hold();
-        let result = change(&mut disks);
-        self.is_low.store(disks.is_low(), Ordering::Relaxed);
-        result
+    fn disks<T>(&self, access: impl FnOnce(&mut Disks) -> T) -> T {
+        self.monitor.with(|monitor| access(monitor.disks_mut()))
     }
 
     /// Whether less than the reserve is free, here or on another member.
     pub fn is_low(&self) -> bool {
-        self.is_low.load(Ordering::Relaxed)
+        self.monitor.is_disk_low()
     }
 
     /// Whether the disk of this node had less free space than the reserve at the last check.
     pub fn is_low_here(&self) -> bool {
-        self.max_delete_len_bytes_here().is_some()
+        self.disks(|disks| disks.report()).is_some()
     }
 
     /// The fullest disk at the last check. `None` without a disk.
@@ -70,42 +60,25 @@ impl DiskSpace {
 
     /// As [`Disks::max_delete_len_bytes`].
     pub fn max_delete_len_bytes(&self) -> Option<u64> {
-        self.disks.hold().max_delete_len_bytes()
-    }
-
-    /// As [`Disks::report`].
-    pub fn max_delete_len_bytes_here(&self) -> Option<u64> {
-        self.disks.hold().report()
+        self.disks(|disks| disks.max_delete_len_bytes())
     }
 
     /// Whether the tables must be flushed soon, so that the free space reflects recent deletes.
     pub fn awaits_flush(&self) -> bool {
-        self.is_low() || self.disks.hold().unflushed_bytes() >= self.options.segment_bytes
+        self.is_low() || self.disks(|disks| disks.unflushed_bytes()) >= self.options.segment_bytes
     }
 
     /// As [`Disks::admit_delete`].
     pub fn admit_delete(&self, len_bytes: u64) -> bool {
-        self.disks.hold().admit_delete(len_bytes)
+        self.disks(|disks| disks.admit_delete(len_bytes))
     }
 
     /// The tables have written the deletes so far.
     pub fn on_flushed(&self) {
-        if self.disks.hold().unflushed_bytes() > 0 {
+        if self.disks(|disks| disks.unflushed_bytes()) > 0 {
             self.check();
-            self.disks.hold().on_flushed();
+            self.disks(Disks::on_flushed);
         }
-    }
-
-    /// Another member has reported a low disk.
-    pub fn on_low_disk(&self, now: Time, member: NodeId, max_delete_len_bytes: u64) {
-        if self.change(|disks| disks.on_report(now, member, max_delete_len_bytes)) {
-            tracing::error!(%member, "the disk of a member is almost full: writes that add data are rejected on all nodes");
-        }
-    }
-
-    /// Removes the members that no longer report a low disk.
-    pub fn forget_others(&self, now: Time) {
-        self.change(|disks| disks.on_tick(now));
     }
 
     /// How large the log may become for other members, if it and the tables have these sizes now.
@@ -123,7 +96,7 @@ impl DiskSpace {
         *self.free.hold() = fullest.as_ref().map(|(free, _)| *free);
         let free_bytes = fullest.as_ref().map(|(free, _)| free.len_bytes);
         let low = fullest.filter(|(free, _)| free.is_low());
-        let was_low = self.change(|disks| {
+        let was_low = self.disks(|disks| {
             let was_low = disks.report().is_some();
             disks.on_measured(free_bytes, low.is_some());
             was_low
@@ -186,6 +159,7 @@ fn retention_limits(
 #[cfg(test)]
 mod tests {
     use super::{BALLAST_FILE, DiskSpace, FreeSpace, StorageOptions, retention_limits};
+    use quorate_types::{NodeId, Time};
 
     #[test]
     fn a_disk_is_low_below_its_reserve_and_then_gets_no_ballast() {
@@ -196,10 +170,11 @@ mod tests {
             segment_bytes,
             ..Default::default()
         };
+        let monitor = || super::PeerMonitor::new(NodeId(1), Time(0), 0, None).into();
         let check = |options, is_low, has_ballast| {
-            let space = DiskSpace::new(Some(dir.path()), options);
+            let space = DiskSpace::new(Some(dir.path()), options, monitor());
             space.adjust_ballast();
-            assert_eq!((space.is_low(), space.max_delete_len_bytes_here().is_some()), (is_low, is_low));
+            assert_eq!((space.is_low(), space.is_low_here()), (is_low, is_low));
             assert!(
                 space.max_delete_len_bytes() < Some(u64::MAX / 3) && space.max_delete_len_bytes() > Some(0)
             );
@@ -208,7 +183,10 @@ mod tests {
         check(options(u64::MAX, 1 << 10), true, false);
         check(options(0, 1 << 10), false, true);
         check(options(0, 1 << 60), false, false);
-        assert!(!DiskSpace::new(None, options(u64::MAX, 1)).is_low(), "a node in memory uses no disk");
+        assert!(
+            !DiskSpace::new(None, options(u64::MAX, 1), monitor()).is_low(),
+            "a node in memory uses no disk"
+        );
     }
 
     #[test]

@@ -11,8 +11,6 @@ use crate::keepalive::StallMonitor;
 use crate::keyspace::Keyspace;
 use crate::log_thread::{LogJob, LogSender};
 use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
-use crate::member_announcement::propose;
-use crate::member_health::HealthMonitor;
 use crate::monitoring;
 use crate::peers::Peers;
 use crate::round_trips::RoundTrips;
@@ -22,8 +20,10 @@ use crate::shared::{GroupShared, NodeFailure};
 use crate::traced::TracedRequests;
 use crate::waiters::Completion;
 use quorate_consensus::raft::Role;
+use quorate_control::monitor::{self, Advice, Monitor, POLL_INTERVAL};
+use quorate_membership::MemberCommand;
+use quorate_membership::failure_detector::MemberState;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::links::Distances;
 use quorate_node::{
     Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest,
 };
@@ -32,14 +32,12 @@ use quorate_recovery::LogChange;
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::decode_whole;
 use quorate_types::{Bytes, GroupId, Lock, NodeId, Term, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How often the status of a group is updated.
-const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 const SYNCHRONIZE: &str = "synchronize the clocks of all machines, for example with chrony, because the last write wins \
                            in causal and eventual keyspaces";
 
@@ -62,13 +60,9 @@ pub struct Executor {
     /// The connections to the peers.
     peers: Peers,
     disk: DiskThreads,
-    /// Detects which members respond. Only on the executor of the default keyspace, which gets these messages.
-    health: Option<HealthMonitor>,
-    /// The members that the failure detector suspects.
-    suspected: Arc<BTreeSet<NodeId>>,
-    /// The members that this node has not reached for seconds.
-    unreachable: Arc<BTreeSet<NodeId>>,
-    distances: Arc<Distances>,
+    /// When the monitor needs a tick. Only the executor of the default keyspace runs it, because it gets its messages.
+    monitor_at: Option<Time>,
+    advice: Advice,
     /// Only with Raft groups, on a node that can have peers.
     stalls: Option<StallMonitor>,
     /// Measures the response times of the peers.
@@ -98,7 +92,6 @@ impl Executor {
         disk: DiskThreads,
     ) -> Executor {
         let node = default.node.clone();
-        let seed = getrandom::u64().unwrap_or(node.me.0);
         let now = node.clock.now();
         let mut executor = Executor {
             position,
@@ -106,11 +99,8 @@ impl Executor {
             shards: BTreeMap::new(),
             peers,
             disk,
-            health: (position == 0)
-                .then(|| HealthMonitor::new(node.me, now, seed, node.config.phi_threshold)),
-            suspected: Arc::default(),
-            unreachable: Arc::default(),
-            distances: Arc::default(),
+            monitor_at: None,
+            advice: Advice::default(),
             stalls: None,
             round_trips: RoundTrips::default(),
             traced: node.shared.tracer.clone().map(|tracer| TracedRequests::new(tracer, node.clock)),
@@ -139,9 +129,11 @@ impl Executor {
 
     /// When this needs its own thread next.
     pub fn next_deadline(&self) -> Time {
-        let health = self.health.as_ref().map(HealthMonitor::next_deadline);
-        let deadlines =
-            [self.core.next_deadline(), health, self.stalls.as_ref().map(StallMonitor::next_deadline)];
+        let deadlines = [
+            self.core.next_deadline(),
+            self.monitor_at,
+            self.stalls.as_ref().map(StallMonitor::next_deadline),
+        ];
         deadlines.into_iter().flatten().fold(self.status_at, Time::min)
     }
 
@@ -175,16 +167,14 @@ impl Executor {
         if now < self.status_at {
             return;
         }
-        self.status_at = now + STATUS_INTERVAL;
+        self.status_at = now + POLL_INTERVAL;
         self.publish_statuses(now);
         self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
-        let mut effects = std::mem::take(&mut self.round.effects);
-        self.update_suspected(now, &mut effects);
-        self.update_links(now, &mut effects);
-        for id in self.node.peer_directory.known(|known| known.needed_removed()) {
-            self.core.step(now, Input::InformRemoved { group: DEFAULT_GROUP, id }, &mut effects);
+        let monitor = &self.node.shared.monitor;
+        let advise = |known: &mut _| monitor.with(|monitor| monitor.advise(known, &mut self.advice));
+        for input in self.node.peer_directory.known(advise) {
+            self.core.step(now, input, &mut self.round.effects);
         }
-        self.round.effects = effects;
         let before = std::mem::replace(&mut self.delayed, run_queue_delay());
         if let (Some(delayed), Some(before)) = (self.delayed, before) {
             self.node.shared.meters.pressure.run_queue.note(delayed.saturating_sub(before));
@@ -193,28 +183,9 @@ impl Executor {
 
     fn take(&mut self, now: Time, event: Event, round: &mut Round) {
         match event {
-            Event::Input(Input::Peer { from, message: PeerMessage::Probe(message), .. }) => {
-                if let Some(health) = &mut self.health {
-                    health.on_message(now, from, message);
-                }
-            }
-            Event::Input(Input::Peer {
-                from,
-                message: PeerMessage::LowDisk { max_delete_len_bytes },
-                ..
-            }) => {
-                self.node.shared.disk_space.on_low_disk(now, from, max_delete_len_bytes);
-            }
-            Event::Input(Input::Peer {
-                from,
-                message: PeerMessage::WallClock { unix, wants_reply },
-                sent_at,
-                ..
-            }) => {
-                self.on_wall_clock(sent_at, now, from, unix);
-                if wants_reply {
-                    self.send_time(from, false);
-                }
+            Event::Input(Input::Peer { from, message, sent_at, .. }) if Monitor::handles(&message) => {
+                let unix = self.node.clock.unix();
+                self.step_monitor(|monitor, out| monitor.on_message(now, unix, from, sent_at, message, out));
             }
             Event::Input(Input::Peer { from, message: PeerMessage::Monitoring { body }, .. }) => {
                 if let Some(response) = self.on_monitoring(now, from, body) {
@@ -320,7 +291,14 @@ impl Executor {
         let needs = self.core.needs();
         self.peers.keep_to(&self.node.peer_directory.addresses(), needs.members.as_ref());
         self.node.peer_directory.set_needs(self.position, needs);
-        self.peers.follow_routes(self.node.clock.now(), self.position);
+        let now = self.node.clock.now();
+        let connections = self.peers.share_connections(self.position);
+        if self.position == 0 {
+            let unix = self.node.clock.unix();
+            let metadata = self.node.peer_directory.known(|known| known.list().clone());
+            self.step_monitor(|monitor, out| monitor.poll(now, unix, &metadata, &connections, out));
+        }
+        self.peers.follow_routes(now, self.position);
         if self.position == 0 {
             let connected = self.peers.connected();
             if !self.node.shared.monitoring.is_shutting_down() {
@@ -354,11 +332,8 @@ impl Executor {
             .drain(..)
             .for_each(|(closed, done)| self.disk.log.send(LogJob::Barrier { closed, done }));
         self.node.shared.waiters.complete_all(std::mem::take(&mut round.completions));
-        if let Some(health) = &mut self.health {
-            health.tick(now);
-            for (to, message) in health.unsent() {
-                self.peers.send(to, DEFAULT_GROUP, &PeerMessage::Probe(message));
-            }
+        if self.monitor_at.is_some_and(|at| at <= now) {
+            self.step_monitor(|monitor, out| monitor.tick(now, out));
         }
         self.peers.flush();
         // The results are not urgent: the node repeats its request after a moment.
@@ -408,7 +383,7 @@ impl Executor {
             Effect::Persist { group, index } => {
                 self.disk.maintenance.send(MaintenanceJob::Persist { group, index });
             }
-            Effect::ChangeMembers { command } => propose(&self.runtime, self.default.clone(), command),
+            Effect::ChangeMembers { command } => self.propose(command),
             Effect::TablesFailed { group, detail } => {
                 let keyspace = self.group(group).map(|shared| shared.name()).unwrap_or_default().into();
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
@@ -460,99 +435,92 @@ impl Executor {
         self.apply(group, MachineInput::Role { term, leads });
     }
 
-    /// Notifies the shards of the members that the failure detector suspects.
-    fn update_suspected(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let suspected = self.node.peer_directory.suspected();
-        if suspected != *self.suspected {
-            self.suspected = Arc::new(suspected);
-            self.core.step(now, Input::Suspected { members: self.suspected.clone() }, effects);
-        }
-    }
-
-    /// Notifies the shards of the members that this node has not reached for seconds, and of their distances.
-    fn update_links(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let unreachable = self.node.shared.links.monitor().unreachable();
-        if unreachable != *self.unreachable {
-            self.unreachable = Arc::new(unreachable);
-            self.core.step(now, Input::Unreachable { members: self.unreachable.clone() }, effects);
-        }
-        let distances = self.node.shared.links.monitor().distances();
-        if distances != *self.distances {
-            self.distances = Arc::new(distances);
-            self.core.step(now, Input::Distances { members: self.distances.clone() }, effects);
-        }
-    }
-
-    /// Informs the other members if the disk of this node is low.
-    fn share_disk_space(&mut self, now: Time) {
-        self.node.shared.disk_space.forget_others(now);
-        let Some(max_delete_len_bytes) = self.node.shared.disk_space.max_delete_len_bytes_here() else {
-            return;
-        };
-        let message = PeerMessage::LowDisk { max_delete_len_bytes };
-        for member in self.node.peer_directory.members() {
-            self.peers.send(member.id, DEFAULT_GROUP, &message);
-        }
-    }
-
     /// Passes the current time to the shards.
     fn tick(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let unix = self.node.shared.wall_clocks().common(now, self.node.clock.unix());
+        let unix = self.common_time(now);
         self.core.step(now, Input::Tick { unix }, effects);
     }
 
-    /// Another member has sent its time, which arrived `now`.
-    fn on_wall_clock(&self, sent_at: Time, now: Time, from: NodeId, unix: UnixMs) {
-        let shared = &self.node.shared;
-        shared.wall_clocks().on_time(sent_at, now, from, unix);
-        let round_trip_us = u64::try_from(now.since(sent_at).as_micros()).unwrap_or(u64::MAX).max(1);
-        shared.meters.traffic.with(from).round_trip_us.store(round_trip_us, Ordering::Relaxed);
+    /// Proposes a change once. The shard repeats it while the metadata does not show it.
+    fn propose(&self, command: MemberCommand) {
+        let default = self.default.clone();
+        self.runtime.spawn(async move { default.execute_own(command).await });
     }
 
-    fn send_time(&mut self, to: NodeId, wants_reply: bool) {
-        self.peers.send(
-            to,
-            DEFAULT_GROUP,
-            &PeerMessage::WallClock { unix: self.node.clock.unix(), wants_reply },
-        );
+    fn common_time(&self, now: Time) -> Option<UnixMs> {
+        let unix = self.node.clock.unix();
+        self.node.shared.monitor.with(|monitor| monitor.common_time(now, unix))
     }
 
-    /// Exchanges the time with the other members, and logs which clocks are wrong.
-    fn compare_clocks(&mut self, now: Time) {
-        let receivers = self.node.shared.wall_clocks().receivers(now);
-        receivers.into_iter().for_each(|(to, wants_reply)| self.send_time(to, wants_reply));
-        let changed = self.node.shared.wall_clocks().changed();
-        for (id, ahead_ms) in changed {
-            let members = self.node.peer_directory.members();
-            let member = members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
-            if ahead_ms == 0 {
-                tracing::info!(member, "the wall clock of a member is right again");
-            } else if members.len() > 2 {
-                tracing::warn!(
-                    member,
-                    ahead_ms,
-                    "the wall clock of a member differs from the clocks of most others: {SYNCHRONIZE}"
-                );
-            } else {
-                tracing::warn!(
-                    member,
-                    ahead_ms,
-                    "the wall clock of a member is ahead of the other one: {SYNCHRONIZE}"
-                );
+    /// Lets the monitor take a step, and carries out its effects.
+    fn step_monitor(&mut self, step: impl FnOnce(&mut Monitor, &mut Vec<monitor::Effect>)) {
+        let mut effects = Vec::new();
+        self.monitor_at = self.node.shared.monitor.with(|monitor| {
+            step(monitor, &mut effects);
+            monitor.next_deadline()
+        });
+        effects.into_iter().for_each(|effect| self.execute_for_monitor(effect));
+    }
+
+    fn execute_for_monitor(&mut self, effect: monitor::Effect) {
+        match effect {
+            monitor::Effect::Send { to, message } => self.peers.send(to, DEFAULT_GROUP, &message),
+            monitor::Effect::Report { to, report } => self.peers.send_report(to, report),
+            monitor::Effect::RoundTrip { member, duration } => {
+                let round_trip_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX).max(1);
+                self.node
+                    .shared
+                    .meters
+                    .traffic
+                    .with(member)
+                    .round_trip_us
+                    .store(round_trip_us, Ordering::Relaxed);
             }
+            monitor::Effect::MemberChanged { member, state: MemberState::Alive } => {
+                tracing::info!(%member, "a member responds again");
+            }
+            monitor::Effect::MemberChanged { member, state } => {
+                // In the log, "dead" is the mark that begins a repair.
+                tracing::info!(%member, confirmed = state == MemberState::Dead, "a member does not respond");
+            }
+            monitor::Effect::ClockChanged { member, ahead_ms } => self.log_clock(member, ahead_ms),
+            monitor::Effect::DiskBecameLow { member } => {
+                tracing::error!(%member, "the disk of a member is almost full: writes that add data are rejected on all nodes");
+            }
+        }
+    }
+
+    fn log_clock(&self, id: NodeId, ahead_ms: i64) {
+        let members = self.node.peer_directory.members();
+        let member = members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
+        if ahead_ms == 0 {
+            tracing::info!(member, "the wall clock of a member is right again");
+        } else if members.len() > 2 {
+            tracing::warn!(
+                member,
+                ahead_ms,
+                "the wall clock of a member differs from the clocks of most others: {SYNCHRONIZE}"
+            );
+        } else {
+            tracing::warn!(
+                member,
+                ahead_ms,
+                "the wall clock of a member is ahead of the other one: {SYNCHRONIZE}"
+            );
         }
     }
 
     /// Records the state of this node once per second. While the history is being read, requests that of the other
     /// members.
     fn record_history(&mut self, now: Time) {
-        let Some(unix) = self.node.shared.wall_clocks().common(now, self.node.clock.unix()) else { return };
+        let Some(unix) = self.common_time(now) else { return };
         let unix_s = unix.0.max(0).unsigned_abs() / 1000;
         if !self.node.shared.history.is_due(unix_s) {
             return;
         }
         self.node.shared.history.record(&handle::Handle { inner: self.node.clone() }.sample(unix_s));
-        let others: Vec<NodeId> = self.node.shared.wall_clocks().others().collect();
+        let others: Vec<NodeId> =
+            self.node.shared.monitor.with(|monitor| monitor.clocks().others().collect());
         self.node.shared.monitoring.forget(now, &others);
         for (to, after_s) in self.node.shared.history.requests(now, &others) {
             self.peers.send(to, DEFAULT_GROUP, &monitoring::Message::HistoryRequest { after_s }.into());
@@ -574,11 +542,7 @@ impl Executor {
 
     fn publish_statuses(&mut self, now: Time) {
         self.link_members();
-        if let Some(health) = &mut self.health {
-            health.set_members(now, self.node.peer_directory.members().iter().map(|member| member.id));
-            self.node.peer_directory.set_health(health.health(now));
-            self.share_disk_space(now);
-            self.compare_clocks(now);
+        if self.position == 0 {
             self.record_history(now);
         }
         if self.node.peer_directory.known(|known| known.must_stop(now, self.node.config.timing.election_max))

@@ -4,7 +4,6 @@ use crate::audit::{AUDIT_LEN_BYTES, AuditLog};
 use crate::clock::Clock;
 use crate::config::{NodeConfig, Timing};
 use crate::early_messages::EarlyMessages;
-use crate::member_health::MemberHealth;
 use crate::meters::Meters;
 use crate::peer_directory::PeerDirectory;
 use crate::pubsub::PubSub;
@@ -13,6 +12,7 @@ use crate::shard_handle::ShardHandle;
 use crate::shared::{NodeFailure, NodeShared};
 use arc_swap::ArcSwap;
 use quorate_consensus::raft::Configuration;
+use quorate_control::monitor::MemberHealth;
 use quorate_kv::Quota;
 use quorate_membership::Member;
 use quorate_node::AutoCompaction;
@@ -146,7 +146,7 @@ impl Handle {
     /// The link to each other member. Empty until all initial members have started.
     #[must_use]
     pub fn links(&self) -> BTreeMap<NodeId, LinkStatus> {
-        let mut links = self.inner.shared.links.monitor().status();
+        let mut links = self.inner.shared.monitor.with(|monitor| monitor.links().status());
         self.inner.peer_directory.known(|known| links.retain(|id, _| known.list().present.contains_key(id)));
         links
     }
@@ -155,20 +155,23 @@ impl Handle {
     #[must_use]
     pub fn cut_off_for(&self) -> Option<Duration> {
         let voters = self.inner.peer_directory.known(|known| known.list().voters().collect());
-        self.inner.shared.links.monitor().cut_off_for(&Configuration::of_voters(voters))
+        self.inner
+            .shared
+            .monitor
+            .with(|monitor| monitor.links().cut_off_for(&Configuration::of_voters(voters)))
     }
 
     /// The state of the other members from the view of this node, for operators. Two nodes can disagree at any time.
     #[must_use]
     pub fn member_health(&self) -> BTreeMap<NodeId, MemberHealth> {
-        self.inner.peer_directory.health()
+        self.inner.shared.monitor.with(|monitor| monitor.health(self.inner.clock.now()))
     }
 
     /// How far the wall clock of each member is ahead of the time on which most of them agree, in milliseconds. Empty
     /// if this node knows only its own clock.
     #[must_use]
     pub fn clocks_ahead_ms(&self) -> BTreeMap<NodeId, i64> {
-        self.inner.shared.wall_clocks().ahead_ms()
+        self.inner.shared.monitor.with(|monitor| monitor.clocks().ahead_ms())
     }
 
     /// The Unix time in seconds, by the clocks of most members.
@@ -182,7 +185,7 @@ impl Handle {
     pub fn unix_ms(&self) -> i64 {
         let now = self.inner.clock.now();
         let own = self.inner.clock.unix();
-        self.inner.shared.wall_clocks().common(now, own).unwrap_or(own).0
+        self.inner.shared.monitor.with(|monitor| monitor.common_time(now, own)).unwrap_or(own).0
     }
 
     /// The time since this node has started.

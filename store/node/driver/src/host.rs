@@ -60,7 +60,6 @@ impl Host {
         follower
             .set_backed_up(default.local_view().backup_settings().is_ok_and(|settings| !settings.is_empty()));
         let update = follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
-        let has_changed = update.is_some();
         if let Some(update) = update {
             let done = self.install(update);
             if let Err(error) = self.executors.start() {
@@ -70,9 +69,7 @@ impl Host {
             // This ends when all threads have dropped their senders.
             let _ = done.recv();
         }
-        if (has_changed || follower.in_force() < follower.declarations().version())
-            && !node.shared.has_log_failed()
-        {
+        if follower.is_unfinished() && !node.shared.has_log_failed() {
             follower.finish()?;
             node.in_force.send_replace(follower.in_force());
         }

@@ -40,7 +40,7 @@ impl MembersChanged {
             let members: Vec<_> =
                 list.present.values().map(|member| format!("{}={}", member.id, member.name)).collect();
             tracing::info!(members = members.join(", "), version = %list.version, "the cluster's list of members");
-            self.shared.wall_clocks().set_members(list);
+            self.shared.monitor.with(|monitor| monitor.on_metadata(list));
         }
         self.peer_directory.set_list(list.clone());
         if list.concerns_shards(&before) {

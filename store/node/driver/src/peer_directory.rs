@@ -3,8 +3,6 @@
 
 use crate::bootstrapping::Bootstrapping;
 use crate::config::NodeConfig;
-use crate::member_health::MemberHealth;
-use quorate_membership::failure_detector::MemberState;
 use quorate_membership::{GroupNeeds, KnownMembers, Member, Members};
 use quorate_types::{ClusterId, CollectMap, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +36,6 @@ struct Peers {
     introduced: BTreeMap<NodeId, AdvertisedAddresses>,
     /// The other members that this node is connected with.
     connected: BTreeSet<NodeId>,
-    /// The results of the failure detector.
-    health: BTreeMap<NodeId, MemberHealth>,
 }
 
 /// The addresses that a node reports when it connects. They are not verified.
@@ -97,7 +93,6 @@ impl PeerDirectory {
             join: Vec::new(),
             introduced: BTreeMap::new(),
             connected: BTreeSet::new(),
-            health: BTreeMap::new(),
         };
         PeerDirectory {
             me,
@@ -226,23 +221,6 @@ impl PeerDirectory {
 
     pub fn set_connected(&self, connected: BTreeSet<NodeId>) {
         self.state.hold().connected = connected;
-    }
-
-    /// The results of the failure detector.
-    pub fn health(&self) -> BTreeMap<NodeId, MemberHealth> {
-        self.state.hold().health.clone()
-    }
-
-    /// The members that the failure detector suspects.
-    pub fn suspected(&self) -> BTreeSet<NodeId> {
-        let state = self.state.hold();
-        let is_suspected = |(_, health): &(&NodeId, &MemberHealth)| health.state != MemberState::Alive;
-        state.health.iter().filter(is_suspected).map(|(id, _)| *id).collect()
-    }
-
-    /// Sets the results of the failure detector.
-    pub fn set_health(&self, health: BTreeMap<NodeId, MemberHealth>) {
-        self.state.hold().health = health;
     }
 
     /// This node itself, and the others that it is connected with.

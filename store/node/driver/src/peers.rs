@@ -14,7 +14,7 @@ use crate::transport::{
 };
 use quorate_membership::ClusterVersion;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::links::{Detours, Route};
+use quorate_node::links::{Connection, Detours, Report, Route};
 use quorate_node::{Input, Lane, PeerMessage};
 use quorate_types::{Bytes, CollectMap, GroupId, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,16 +165,18 @@ impl Peers {
         }
     }
 
-    /// Uses the routes that the link monitor has chosen. The first executor, at `position` 0, also runs the monitor.
+    /// Publishes which connections of the executor at `position` are closed. Returns the state of all connections.
+    pub fn share_connections(&self, position: usize) -> BTreeMap<NodeId, Connection> {
+        let shared = &self.node.shared;
+        let closed = self.links.iter().filter(|(_, lanes)| !lanes.iter().all(Outgoing::is_connected));
+        shared.monitor.set_closed(position, closed.map(|(id, _)| *id).collect());
+        shared.monitor.connections(self.links.keys().copied(), &shared.meters.traffic)
+    }
+
+    /// Uses the routes that the monitor has chosen. The first executor, at `position` 0, logs their changes.
     pub fn follow_routes(&mut self, now: Time, position: usize) {
         let node = self.node.clone();
-        let closed = self.links.iter().filter(|(_, lanes)| !lanes.iter().all(Outgoing::is_connected));
-        node.shared.links.set_closed(position, closed.map(|(id, _)| *id).collect());
-        let reports = match position {
-            0 => node.shared.links.tick(now, self.links.keys().copied(), &node.shared.meters.traffic),
-            _ => Vec::new(),
-        };
-        let routes = node.shared.links.monitor().routes();
+        let routes = node.shared.monitor.with(|monitor| monitor.links().routes());
         if position == 0 {
             self.log_changes(&routes);
         }
@@ -185,17 +187,19 @@ impl Peers {
         let mut detours = Detours::new(node.me);
         detours.set_routes(now, self.bootstrap_id, &routes);
         *self.senders.0.hold() = Some(Arc::new(UrgentLanes { senders, detours }));
-        for (to, report) in reports {
-            if self.detours.via(to).is_some() {
-                let client_urls = self.hello.client_urls.clone();
-                self.send(to, DEFAULT_GROUP, &PeerMessage::Introduction { client_urls });
-            }
-            // A report without a connection must not count as a dropped message.
-            if self.links.get(&to).is_some_and(|[urgent, _]| urgent.is_connected()) {
-                self.send_directly(to, DEFAULT_GROUP, &PeerMessage::Links(report));
-            }
-        }
         self.flush();
+    }
+
+    /// Sends a report of the monitor on the direct link.
+    pub fn send_report(&mut self, to: NodeId, report: Report) {
+        if self.detours.via(to).is_some() {
+            let client_urls = self.hello.client_urls.clone();
+            self.send(to, DEFAULT_GROUP, &PeerMessage::Introduction { client_urls });
+        }
+        // A report without a connection must not count as a dropped message.
+        if self.links.get(&to).is_some_and(|[urgent, _]| urgent.is_connected()) {
+            self.send_directly(to, DEFAULT_GROUP, &PeerMessage::Links(report));
+        }
     }
 
     fn log_changes(&self, routes: &BTreeMap<NodeId, Route>) {

@@ -20,7 +20,7 @@ impl Handle {
     pub(crate) fn sample(&self, unix_s: u64) -> Sample {
         Sample {
             unix_s,
-            silent: self.inner.peer_directory.suspected().into_iter().collect(),
+            silent: self.inner.shared.monitor.with(|monitor| monitor.suspected()).into_iter().collect(),
             keyspaces: self.keyspaces().map(|keyspace| keyspace.sample()).collect(),
         }
     }

@@ -5,9 +5,9 @@ use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::disk_space::DiskSpace;
 use crate::history::{History, Outcomes};
-use crate::links::Links;
 use crate::meters::{Activity, Meters};
 use crate::monitoring::Monitoring;
+use crate::peer_monitor::PeerMonitor;
 use crate::pubsub::PubSub;
 use crate::recovery_report::PreparedTransaction;
 use crate::script_memory::ScriptMemory;
@@ -17,9 +17,7 @@ use quorate_kv::watch::{StreamId, WatchMessage};
 use quorate_kv::{Kv, View};
 use quorate_membership::{Members, TooOld, Withheld};
 use quorate_node::declaration::{Data, Keyspace};
-use quorate_node::{
-    Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState, WallClocks,
-};
+use quorate_node::{Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState};
 use quorate_redis_data::DatabaseSize;
 use quorate_storage::REPLACE_MEMBER;
 use quorate_table::{MemoryTables, Persist, Tables};
@@ -351,15 +349,13 @@ pub struct NodeShared {
     pub script_memory: ScriptMemory,
     pub history: History,
     pub monitoring: Monitoring,
-    pub links: Links,
+    pub monitor: Arc<PeerMonitor>,
     /// The last metadata that the default keyspace has announced.
     pub metadata: watch::Sender<Option<Arc<Members>>>,
     /// As [`Controller::withheld`](quorate_control::Controller::withheld).
     pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
     /// `None` without a continuous backup.
     pub backup: Mutex<Option<BackupProgress>>,
-    /// Access it with [`NodeShared::wall_clocks`].
-    wall_clocks: Mutex<WallClocks>,
 }
 
 impl NodeShared {
@@ -379,6 +375,7 @@ impl NodeShared {
 
     /// `seeds` must differ at each start of a node.
     pub fn new(config: &NodeConfig, me: NodeId, clock: Clock, seeds: &mut Rng) -> NodeShared {
+        let monitor = Arc::new(PeerMonitor::new(me, clock.now(), seeds.next_u64(), config.phi_threshold));
         NodeShared {
             waiters: Waiters::new(seeds.next_u64()),
             failure: watch::Sender::new(None),
@@ -388,7 +385,7 @@ impl NodeShared {
             log_written_bytes: AtomicU64::new(0),
             log_disk_bytes: AtomicU64::new(0),
             log_syncs: AtomicU64::new(0),
-            disk_space: DiskSpace::new(config.data_dir.as_deref(), config.storage),
+            disk_space: DiskSpace::new(config.data_dir.as_deref(), config.storage, monitor.clone()),
             defragmenting: Arc::default(),
             meters: Meters::new(),
             tracer: config.tracer.clone(),
@@ -399,19 +396,13 @@ impl NodeShared {
             backup: Mutex::default(),
             metadata: watch::Sender::default(),
             withheld: Mutex::default(),
-            links: Links::new(clock.now(), seeds.next_u64()),
-            wall_clocks: Mutex::new(WallClocks::new(me, clock.now())),
+            monitor,
         }
     }
 
     /// Whether the log accepts no more writes, or may not have synced earlier ones.
     pub fn has_log_failed(&self) -> bool {
         self.has_log_failed.load(Ordering::SeqCst)
-    }
-
-    /// The wall clocks of all members.
-    pub fn wall_clocks(&self) -> MutexGuard<'_, WallClocks> {
-        self.wall_clocks.hold()
     }
 
     /// Records a failure, after which the node must stop serving requests. Only the first failure counts, with one

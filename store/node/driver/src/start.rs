@@ -3,6 +3,7 @@
 use crate::archiving;
 use crate::clock::Clock;
 use crate::config::NodeConfig;
+use crate::configured_keyspaces::report_differences;
 use crate::crash_file::CrashFile;
 use crate::crash_loop;
 use crate::disk_space::{CHECK_INTERVAL, release_ballast};
@@ -14,7 +15,6 @@ use crate::keepalive::send_keepalives;
 use crate::log_thread::{LogSender, LogWriter, SharedLog};
 use crate::maintenance::Maintenance;
 use crate::maintenance_job::{self, MaintenanceJob};
-use crate::member_announcement::publish;
 use crate::membership::MembersChanged;
 use crate::node_identity::NodeIdentity;
 use crate::notifications_file::NotificationsFile;
@@ -177,9 +177,9 @@ fn follow_catalog(host: &Mutex<Option<(Host, CatalogFollower)>>, changes: &mpsc:
     }
 }
 
-/// Adds the tasks that announce this member, and run its controller.
+/// Adds the tasks that check the configuration of this member, and run its controller.
 fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle) {
-    executors.add_task(Box::pin(publish(handle.default_keyspace())));
+    executors.add_task(Box::pin(report_differences(handle.clone())));
     // The numbers of requests begin at a random one.
     let seed = handle.inner.shared.waiters.first();
     executors.add_task(Box::pin(crate::control::run(handle.clone(), seed)));

@@ -31,6 +31,8 @@ pub struct CatalogFollower {
     /// The list that `declarations` come from.
     list: Arc<Members>,
     in_force: u64,
+    /// Whether the last update still needs its last step.
+    is_unfinished: bool,
 }
 
 /// The differences between two versions of the catalog.
@@ -53,7 +55,8 @@ impl CatalogFollower {
         list: Arc<Members>,
     ) -> Result<CatalogFollower, OpenError> {
         let declarations = Arc::new(declarations);
-        let mut follower = CatalogFollower { opener, dir, gaps: None, declarations, list, in_force: 0 };
+        let mut follower =
+            CatalogFollower { opener, dir, gaps: None, declarations, list, in_force: 0, is_unfinished: true };
         follower.finish()?;
         Ok(follower)
     }
@@ -141,6 +144,7 @@ impl CatalogFollower {
         self.record(false, &declarations)?;
         self.declarations = declarations.clone();
         self.list = list.clone();
+        self.is_unfinished = true;
         let Shards { groups, replicas } = shards;
         Ok(Some(CatalogUpdate { declarations, groups, replicas, altered, purged }))
     }
@@ -165,7 +169,14 @@ impl CatalogFollower {
         self.opener.engine.remove(&is_purged).map_err(failed)?;
         self.record(false, &self.declarations.clone())?;
         self.in_force = self.declarations.version();
+        self.is_unfinished = false;
         Ok(())
+    }
+
+    /// Whether an update waits for [`CatalogFollower::finish`].
+    #[must_use]
+    pub fn is_unfinished(&self) -> bool {
+        self.is_unfinished
     }
 
     /// The version of the catalog at the last successful [`CatalogFollower::finish`], or at the start.

@@ -78,6 +78,11 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     if rng.chance(1, ALSO_ONE_OF) {
         scenario.settings.size_factor = one(rng, &SIZE_FACTORS);
     }
+    // Controllers decide by what the monitor knows, so half of these runs have all of its protocols.
+    if rng.chance(1, 2) {
+        scenario.settings.failure_detector = true;
+        scenario.settings.detours = true;
+    }
     scenario.catalog.shared_sort_by_key(|change| change.at_us);
     scenario.operations.shared_sort_by_key(|operation| operation.at_us);
     scenario.note += "; jobs";

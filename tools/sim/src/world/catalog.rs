@@ -130,8 +130,7 @@ impl World {
     /// Does the last step for a version that the shards of `id` follow, unless it must wait for the log.
     fn finish_catalog(&mut self, id: NodeId) {
         let running = self.hosts[&id].up();
-        let is_finished = running.catalog.in_force() == running.catalog.declarations().version();
-        if is_finished || running.awaits_barrier || running.log.has_failed() {
+        if !running.catalog.is_unfinished() || running.awaits_barrier || running.log.has_failed() {
             return;
         }
         if let Err(error) = running.catalog.finish() {

@@ -7,9 +7,7 @@ use super::event::{Local, Timer};
 use super::noise::Topic;
 use super::{MS, World, coverage_points};
 use crate::violation::Invariant;
-use quorate_control::{
-    CallId, Cluster, Controller, Effect, Input, Liveness, Options, Outcome, Report, Survey, Work,
-};
+use quorate_control::{CallId, Cluster, Controller, Effect, Input, Options, Outcome, Report, Survey, Work};
 use quorate_membership::{Capacity, MemberCommand, Members};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::Order;
@@ -18,7 +16,7 @@ use quorate_node::{Origin, Quorum, RedisRequest, RedisResponse, RedisStatus, ToM
 use quorate_redis_data::transfer::TransferRequest;
 use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_types::{GroupId, NodeId, RequestFailure, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The requests of controllers to shards have ids from here on.
@@ -80,7 +78,7 @@ impl World {
         self.host(id).up().control.as_mut().expect("only a controller causes such events")
     }
 
-    fn send_to_controller(&mut self, id: NodeId, input: Input) {
+    pub(super) fn send_to_controller(&mut self, id: NodeId, input: Input) {
         let delay = self.env.timeline.decide(Topic::Control, id).below(DELAY_MAX_NS);
         self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::Control(input));
     }
@@ -98,18 +96,16 @@ impl World {
             running.group(group).map(|group| group.raft().configuration().clone()).unwrap_or_default()
         };
         let connected = self.hosts.ids().into_iter().filter(|other| self.are_connected(id, *other)).collect();
-        let nobody = BTreeSet::new();
-        let suspected = running.suspicions.as_ref().map_or(&nobody, |suspicions| suspicions.suspected());
         decide(&Cluster {
             me: id,
             metadata: running.machines()[&DEFAULT_GROUP].view().members().clone(),
             declarations: running.catalog.declarations().clone(),
             in_force: running.catalog.in_force(),
             leads: running.group(DEFAULT_GROUP).is_some_and(|group| group.status().is_leader()),
-            liveness: Liveness::new(id, &connected, suspected),
+            liveness: running.monitor.liveness(connected),
             // In phase two, no further purge becomes due, so the catalog comes to rest.
             unix_s: self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now())),
-            is_disk_low: false,
+            is_disk_low: running.monitor.disks().is_low(),
             configuration: &configuration,
         })
     }

@@ -18,6 +18,7 @@ quorate_types::coverage_points! {
     BARE_QUORUM, "sim: only a minimal quorum was healed";
     WRITE_ASTRAY, "sim: a misdirected write was followed by others";
     OLD_COPY, "sim: leaderless replicas started from an old copy of their disk";
+    LOW_DISK_REPORTED, "sim: a node learned that the disk of another one is low";
     SUSPECTED, "sim: the shards of a node learned that a member is suspected";
     RELAYED, "sim: a node relayed a message between two others";
     LOST_MEMBER_REMOVED, "sim: a member that had lost its disk during a membership change was removed";

@@ -78,6 +78,8 @@ pub enum Local {
     LogReport { groups: BTreeMap<GroupId, Durable> },
     /// The node handles the requests that it has collected.
     Round,
+    /// The timer of the monitor.
+    MonitorTick { at: Time },
     /// Maintenance of the log.
     Housekeeping,
     /// A state machine has finished its oldest job.

@@ -11,11 +11,10 @@ use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
 use quorate_consensus::raft::Role;
-use quorate_membership::{Access, failure_detector};
-use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_control::monitor::Monitor;
+use quorate_membership::Access;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse};
 use quorate_recovery::{Durable, LogChange};
-use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
@@ -37,6 +36,7 @@ impl World {
             }
             Local::RouterTick { request, at } => self.redis().on_timer(request, at),
             Local::RetryRedis { request } => self.redis().on_retry(request),
+            Local::MonitorTick { at } => self.on_monitor_timer(id, at),
             Local::ControlTick { at } => self.on_control_timer(id, at),
             Local::Control(input) => self.step_controller(id, input),
             Local::ControlEffect(effect) => self.carry_out(id, effect),
@@ -425,15 +425,7 @@ impl World {
         let local = self.hosts[&to].clock.local(self.env.now());
         let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
         match message {
-            PeerMessage::WallClock { unix, wants_reply } => {
-                self.on_time(to, sent_at, from, unix, wants_reply);
-            }
-            PeerMessage::Probe(message) => {
-                let suspicions = self.host(to).up().suspicions.as_mut().expect("all nodes have one");
-                let messages = suspicions.on_message(local, from, message);
-                self.send_probes(to, messages);
-            }
-            PeerMessage::Links(report) => self.links(to).monitor.on_report(from, report),
+            message if Monitor::handles(&message) => self.send_to_monitor(to, from, sent_at, message),
             PeerMessage::PubSub(message) => self.on_pubsub(to, from, message),
             message => self.step(to, Input::Peer { from, group, message, sent_at }),
         }
@@ -445,7 +437,7 @@ impl World {
         let now = self.env.now();
         let local = host.clock.local(now);
         let unix = host.wall_clock.unix(now);
-        let unix = host.up().clocks.common(local, unix);
+        let unix = host.up().monitor.common_time(local, unix);
         self.step(id, Input::Tick { unix });
     }
 
@@ -455,56 +447,6 @@ impl World {
             for (to, group, message) in self.host(id).up().node.keepalives().collect::<Vec<_>>() {
                 self.send(id, to, group, &message);
             }
-        }
-    }
-
-    /// Runs the failure detector, if there is one, and passes its results to the shards.
-    pub(super) fn detect_failures(&mut self, id: NodeId) {
-        let local = self.hosts[&id].clock.local(self.env.now());
-        let running = self.host(id).up();
-        let Some(suspicions) = &mut running.suspicions else { return };
-        let messages = suspicions.poll(local, running.known.list());
-        let changed = suspicions.take_changed();
-        self.send_probes(id, messages);
-        if let Some(members) = changed {
-            if !members.is_empty() {
-                coverage_points::SUSPECTED.reach();
-            }
-            self.env.timeline.note(id, || format!("it suspects {members:?}"));
-            self.step(id, Input::Suspected { members });
-        }
-    }
-
-    fn send_probes(&mut self, id: NodeId, messages: Vec<(NodeId, failure_detector::Message)>) {
-        for (to, message) in messages {
-            self.send(id, to, DEFAULT_GROUP, &PeerMessage::Probe(message));
-        }
-    }
-
-    /// Exchanges the time with the other members.
-    pub(super) fn compare_clocks(&mut self, id: NodeId) {
-        let local = self.hosts[&id].clock.local(self.env.now());
-        for (to, wants_reply) in self.host(id).up().clocks.receivers(local) {
-            self.send_time(id, to, wants_reply);
-        }
-    }
-
-    fn send_time(&mut self, id: NodeId, to: NodeId, wants_reply: bool) {
-        let message =
-            PeerMessage::WallClock { unix: self.hosts[&id].wall_clock.unix(self.env.now()), wants_reply };
-        self.send(id, to, DEFAULT_GROUP, &message);
-    }
-
-    /// `id` receives the time of another member, which was sent at `sent_at` by its own clock.
-    fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, unix: UnixMs, wants_reply: bool) {
-        let now = self.env.now();
-        let host = self.host(id);
-        let local = host.clock.local(now);
-        // The sender knows the time of this node from an earlier message, which took about as long.
-        let earliest = Time(sent_at.0.saturating_sub(local.since(sent_at).as_nanos() as u64));
-        host.up().clocks.on_time(earliest, local, from, unix);
-        if wants_reply {
-            self.send_time(id, from, false);
         }
     }
 }

@@ -1,18 +1,14 @@
 //! Starts and stops nodes.
 
 use super::links::Links;
-use super::noise::Topic;
 use super::running::Running;
-use super::suspicions::Suspicions;
 use super::{Event, MS, World, coverage_points};
 use crate::client::StreamEvent;
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Raft;
 use quorate_membership::Bootstrapper;
-use quorate_node::WallClocks;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::links::LinkMonitor;
 use quorate_recovery::{Bootstrap, Opened, Registration};
 use quorate_types::{GroupId, NodeId};
 
@@ -75,7 +71,7 @@ impl World {
         let known = self.known_at_start(id);
         let Opened { groups, replicas, log, bootstrap, catalog } = opened;
         let (keyspaces, _) = catalog.declarations().seed(&self.env.keyspaces.declarations, id);
-        let clocks = WallClocks::new(id, self.hosts[&id].clock.local(now));
+        let monitor = self.new_monitor(id);
         let last_batch = self.hosts[&id].disk.last_batch();
         let mut running = Running::new(
             self.hosts[&id].incarnation(),
@@ -83,18 +79,11 @@ impl World {
             bootstrap,
             catalog,
             known,
-            clocks,
+            monitor,
             last_batch,
             &self.env,
         );
-        if self.env.scenario.settings.failure_detector {
-            let seed = self.env.timeline.decide(Topic::Detector, id).next_u64();
-            running.suspicions = Some(Suspicions::new(id, self.hosts[&id].clock.local(now), seed));
-        }
-        if self.env.scenario.settings.detours {
-            let monitor = LinkMonitor::new(self.hosts[&id].clock.local(now), self.hosts[&id].starts());
-            running.links = Some(Links::new(id, monitor, now));
-        }
+        running.links = self.env.scenario.settings.detours.then(|| Links::new(id, now));
         // A new node has only the default keyspace.
         let main = groups.iter().find(|opened| opened.group.id() == self.env.keyspaces.main());
         let raft = main.unwrap_or(&groups[0]).group.raft();

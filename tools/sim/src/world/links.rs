@@ -2,79 +2,56 @@
 
 use super::{Local, World, coverage_points};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::links::{Connection, Detours, Distances, Envelope, Handling, LinkMonitor};
+use quorate_node::links::{Connection, Detours, Envelope, Handling};
 use quorate_node::{Input, PeerMessage};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The links of a running node.
 pub struct Links {
-    pub monitor: LinkMonitor,
     detours: Detours,
     /// The processes of peers to which it has opened a connection.
     connected: BTreeMap<NodeId, u64>,
     /// In simulated time.
     pub started_at: Time,
-    /// The unreachable members that the shards know.
-    unreachable: Arc<BTreeSet<NodeId>>,
-    distances: Arc<Distances>,
 }
 
 impl Links {
     #[must_use]
-    pub fn new(me: NodeId, monitor: LinkMonitor, started_at: Time) -> Links {
-        Links {
-            monitor,
-            detours: Detours::new(me),
-            connected: BTreeMap::new(),
-            started_at,
-            unreachable: Arc::default(),
-            distances: Arc::default(),
-        }
+    pub fn new(me: NodeId, started_at: Time) -> Links {
+        Links { detours: Detours::new(me), connected: BTreeMap::new(), started_at }
     }
 }
 
 impl World {
-    /// Runs the link monitor, if there is one. Passes its results to the shards.
-    pub(super) fn check_links(&mut self, id: NodeId) {
-        let Some(running) = self.hosts.running(id).filter(|running| running.links.is_some()) else { return };
-        let list = running.known.list().clone();
-        let peers: Vec<NodeId> = list.present.keys().copied().chain(running.known.needed_removed()).collect();
+    /// The connections of `id`. Only runs with detours simulate them.
+    pub(super) fn connections(&mut self, id: NodeId) -> BTreeMap<NodeId, Connection> {
+        let Some(running) = self.hosts.running(id).filter(|running| running.links.is_some()) else {
+            return BTreeMap::new();
+        };
+        let members = running.known.list().present.keys().copied();
+        let peers: Vec<NodeId> = members.chain(running.known.needed_removed()).collect();
         let connection = |to: NodeId| {
             let round_trip = Duration::from_micros(self.network.between_regions_us((id.0, to.0)));
             (to, Connection { is_open: self.is_connected(id, to), round_trip })
         };
-        let peers = peers.into_iter().filter(|to| *to != id).map(connection).collect();
+        peers.into_iter().filter(|to| *to != id).map(connection).collect()
+    }
+
+    /// Uses the routes that the monitor has chosen.
+    pub(super) fn follow_routes(&mut self, id: NodeId) {
         let local = self.hosts[&id].clock.local(self.env.now());
-        let links = self.links(id);
-        let reports = links.monitor.tick(local, &peers);
-        let routes = links.monitor.routes();
-        let members = Arc::new(links.monitor.unreachable());
-        let has_changed = std::mem::replace(&mut links.unreachable, members.clone()) != members;
-        let distances = Arc::new(links.monitor.distances());
-        let has_moved = std::mem::replace(&mut links.distances, distances.clone()) != distances;
-        let changed: Vec<_> =
-            routes.iter().filter(|(to, route)| links.detours.via(**to) != route.via).collect();
-        let repeated = links.detours.set_routes(local, list.bootstrap_id, &routes);
-        for (to, route) in changed {
+        let running = self.hosts[&id].up();
+        let Some(links) = &mut running.links else { return };
+        let routes = running.monitor.links().routes();
+        for (to, route) in routes.iter().filter(|(to, route)| links.detours.via(**to) != route.via) {
             let how = || route.via.map_or("directly".to_owned(), |via| format!("through node {via}"));
             self.env.timeline.note(id, || format!("it sends to node {to} {}", how()));
         }
-        for (next, envelope) in repeated {
+        for (next, envelope) in links.detours.set_routes(local, running.known.list().bootstrap_id, &routes) {
             self.send_directly(id, next, DEFAULT_GROUP, &envelope);
-        }
-        for (to, report) in reports {
-            self.send_directly(id, to, DEFAULT_GROUP, &PeerMessage::Links(report));
-        }
-        if has_moved {
-            self.step(id, Input::Distances { members: distances });
-        }
-        if has_changed {
-            self.env.timeline.note(id, || format!("it cannot reach {members:?}"));
-            self.step(id, Input::Unreachable { members });
         }
     }
 
@@ -88,7 +65,13 @@ impl World {
     }
 
     /// Sends a message if there is a connection. Returns whether there is one.
-    fn send_directly(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
+    pub(super) fn send_directly(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        group: GroupId,
+        message: &PeerMessage,
+    ) -> bool {
         let is_connected = self.is_connected(from, to);
         if is_connected {
             self.transmit(from, to, group, message);
@@ -118,13 +101,13 @@ impl World {
         }
     }
 
-    pub(super) fn links(&mut self, id: NodeId) -> &mut Links {
+    fn links(&mut self, id: NodeId) -> &mut Links {
         self.host(id).up().links.as_mut().expect("all nodes of a run with detours have them")
     }
 
     /// Relays or opens an envelope that has arrived at `id` in the message with this number.
     pub(super) fn on_envelope(&mut self, id: NodeId, neighbor: NodeId, number: u64, envelope: Envelope) {
-        let incarnation = self.links(id).monitor.incarnation();
+        let incarnation = self.host(id).up().monitor.links().incarnation();
         match envelope.handling(id, incarnation, neighbor) {
             Handling::Relay => {
                 coverage_points::RELAYED.reach();

@@ -8,7 +8,8 @@ use super::keyspaces::region_name;
 use super::noise::Topic;
 use super::{Event, MS, World, coverage_points};
 use crate::client::member;
-use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, MemberCommand, Members};
+use quorate_control::monitor::POLL_INTERVAL;
+use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, Members};
 use quorate_node::Input;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{NodeId, Time};
@@ -17,10 +18,7 @@ use std::time::Duration;
 
 /// In 1 of this many runs, the initial members are upgraded one after the other.
 const UPGRADED_ONE_OF: u64 = 4;
-/// How long a node waits before it publishes its version again.
-const PUBLISH_PAUSE: Duration = Duration::from_millis(500);
-/// How often a node checks what its groups need: as in the driver, with a small delay.
-const POLL_INTERVAL_NS: u64 = 100 * MS;
+/// How much later than planned a node checks its peers.
 const POLL_LATE_MAX_NS: u64 = 20 * MS;
 
 impl World {
@@ -50,23 +48,15 @@ impl World {
         ClusterVersion(newest - u32::from(self.upgraded_at(id).is_some()))
     }
 
-    /// Publishes the new version of `id` after its upgrade, or its name after a job has added it, until it is listed.
-    fn publish_version(&mut self, id: NodeId) {
-        let now = self.env.now();
-        let is_upgraded = self.upgraded_at(id).is_some_and(|at| at <= now);
-        let running = self.host(id).up();
-        if running.published_at.is_some_and(|at| now.since(at) < PUBLISH_PAUSE) {
-            return;
-        }
-        let members = running.machine(DEFAULT_GROUP).view().members().clone();
-        let Some(listed) = members.present.get(&id).filter(|listed| is_upgraded || !listed.has_started())
-        else {
-            return;
-        };
-        let own = Member { version: ClusterVersion::SUPPORTED, name: member(id.0).name, ..listed.clone() };
-        if let Some(command) = MemberCommand::to_update(listed, &own) {
-            running.published_at = Some(now);
-            self.kv(id).propose(command);
+    /// Describes `id` to its controller after its start, and after its upgrade.
+    fn announce(&mut self, id: NodeId) {
+        let is_initial = id.0 <= self.env.scenario.nodes;
+        let is_old = is_initial && self.upgraded_at(id).is_some_and(|at| self.env.now() < at);
+        let version = if is_old { self.version_at_start(id) } else { ClusterVersion::SUPPORTED };
+        if self.host(id).up().announced.replace(version) != Some(version) {
+            let initial = self.initial_list().into_iter().find(|member| member.id == id);
+            let own = Member { version, ..initial.unwrap_or_else(|| member(id.0)) };
+            self.send_to_controller(id, quorate_control::Input::Announce(Box::new(own)));
         }
     }
 
@@ -87,7 +77,7 @@ impl World {
                 coverage_points::CLUSTER_UPGRADED.reach();
             }
             running.known.set_list(list.clone());
-            running.clocks.set_members(list);
+            running.monitor.on_metadata(list);
             self.refresh_needs(id);
 
             let running = self.hosts[&id].up();
@@ -125,14 +115,14 @@ impl World {
         if self.env.has_upkeep() {
             let late = self.env.timeline.decide(Topic::LocalRead, id).below(POLL_LATE_MAX_NS);
             let incarnation = self.hosts[&id].starts();
-            self.env
-                .timeline
-                .schedule(POLL_INTERVAL_NS + late, Event::CheckMembership { node: id, incarnation });
+            self.env.timeline.schedule(
+                POLL_INTERVAL.as_nanos() as u64 + late,
+                Event::CheckMembership { node: id, incarnation },
+            );
         }
     }
 
-    /// Does what the driver's executor does regularly: it detects failures, compares clocks, and stops a removed node
-    /// permanently, unless it is still needed.
+    /// Polls the monitor, and stops a removed node permanently, unless it is still needed.
     pub(super) fn check_members(&mut self, id: NodeId, incarnation: u64) {
         if !self.hosts[&id].is_running_as(incarnation) {
             return;
@@ -140,21 +130,23 @@ impl World {
         if self.hosts.is_paused(id) {
             return self.schedule_poll(id);
         }
-        self.detect_failures(id);
-        self.check_links(id);
-        if !self.hosts[&id].is_running_as(incarnation) {
-            return;
-        }
+        self.poll_monitor(id);
         if self.env.records_members() {
-            self.publish_version(id);
+            self.announce(id);
             self.check_replication_factors();
         }
-        if self.env.checks.has_shards() {
-            self.compare_clocks(id);
+        if self.env.members_change() && self.must_stop(id) {
+            coverage_points::MEMBER_LEFT.reach();
+            self.env.timeline.note(id, || "it was removed and stops".to_owned());
+            self.host(id).leave();
+            return self.crash(id, false);
         }
-        if !self.env.members_change() {
-            return self.schedule_poll(id);
-        }
+        self.schedule_poll(id);
+        self.advise(id);
+    }
+
+    /// Passes on the refusals that `id` gets when it connects. Returns whether it stops because it was removed.
+    fn must_stop(&mut self, id: NodeId) -> bool {
         self.refresh_needs(id);
         let now = self.env.now();
         let election_max = Duration::from_millis(self.env.scenario.settings.election_max_ms);
@@ -170,18 +162,10 @@ impl World {
             known.on_loss_notice();
         }
         let was_leaving = is_notified || known.is_leaving();
-        if !known.must_stop(local, election_max) {
-            if was_leaving && !known.is_leaving() {
-                coverage_points::LEAVING_PUT_OFF.reach();
-            }
-            for removed in known.needed_removed() {
-                self.step(id, Input::InformRemoved { group: DEFAULT_GROUP, id: removed });
-            }
-            return self.schedule_poll(id);
+        let must_stop = known.must_stop(local, election_max);
+        if !must_stop && was_leaving && !known.is_leaving() {
+            coverage_points::LEAVING_PUT_OFF.reach();
         }
-        coverage_points::MEMBER_LEFT.reach();
-        self.env.timeline.note(id, || "it was removed and stops".to_owned());
-        self.host(id).leave();
-        self.crash(id, false);
+        must_stop
     }
 }

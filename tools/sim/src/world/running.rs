@@ -12,12 +12,12 @@ use super::log_worker::LogWorker;
 use super::machine_worker::MachineWorker;
 use super::noise::Topic;
 use super::restores::NodeBackup;
-use super::suspicions::Suspicions;
 use super::timeline::Timeline;
 use super::{MS, coverage_points};
 use crate::violation::Invariant;
-use quorate_membership::{KnownMembers, Members};
-use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard, WallClocks};
+use quorate_control::monitor::{Advice, Monitor};
+use quorate_membership::{ClusterVersion, KnownMembers, Members};
+use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard};
 use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
@@ -38,16 +38,15 @@ pub struct Running {
     pub known: KnownMembers,
     /// The last list that the shards got.
     pub informed: Arc<Members>,
-    /// The wall clocks of the members.
-    pub clocks: WallClocks,
-    /// Only if the scenario has the failure detector.
-    pub suspicions: Option<Suspicions>,
+    pub monitor: Monitor,
+    pub monitor_timer: Timer,
+    pub advice: Advice,
     /// Only if the members or the keyspaces of the run can change, or shards are placed.
     pub control: Option<Control>,
     /// Only if the scenario has detours.
     pub links: Option<Links>,
-    /// When the node last published its version.
-    pub published_at: Option<Time>,
+    /// The version that the controller has announced.
+    pub announced: Option<ClusterVersion>,
     /// Whether the node may take part in the cluster. Keeps the data directory locked.
     pub bootstrap: Bootstrap,
     pub catalog: CatalogFollower,
@@ -76,7 +75,7 @@ impl Running {
         bootstrap: Bootstrap,
         catalog: CatalogFollower,
         known: KnownMembers,
-        clocks: WallClocks,
+        monitor: Monitor,
         last_batch: Option<u64>,
         env: &Environment,
     ) -> Running {
@@ -88,11 +87,12 @@ impl Running {
             has_failed_replica: false,
             known,
             informed: Arc::default(),
-            clocks,
-            suspicions: None,
+            monitor,
+            monitor_timer: Timer::default(),
+            advice: Advice::default(),
             control: None,
             links: None,
-            published_at: None,
+            announced: None,
             log: LogWorker::new(
                 owner,
                 log,

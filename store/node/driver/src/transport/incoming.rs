@@ -320,7 +320,7 @@ where
     let _permit = permits.try_acquire().map_err(|_| ServeError::TooMany)?;
     let introduction = AdvertisedAddresses::new(hello.peer_address.clone(), &hello.client_urls);
     accepted.peer_directory.introduce(hello.from, introduction);
-    accepted.default_keyspace.node.shared.links.monitor().on_visit(hello.from);
+    accepted.default_keyspace.node.shared.monitor.with(|monitor| monitor.on_visit(hello.from));
     let mut buffer = BytesMut::with_capacity(READ_LEN_BYTES);
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     let mut known_changes = accepted.peer_directory.changes();
@@ -388,7 +388,7 @@ struct Origin {
 impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
     async fn on_envelope(&self, neighbor: NodeId, envelope: Envelope) {
         let node = &self.default_keyspace.node;
-        let incarnation = node.shared.links.monitor().incarnation();
+        let incarnation = node.shared.monitor.with(|monitor| monitor.links().incarnation());
         match envelope.handling(self.me, incarnation, neighbor) {
             Handling::Relay => {
                 (self.deliver)(neighbor, DEFAULT_GROUP, PeerMessage::Envelope(envelope), node.clock.now())
@@ -423,7 +423,14 @@ impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
         let sent_at = match message {
             _ if access == Access::AsLeader && !message.is_of_leader() => return,
             PeerMessage::Envelope(_) => return,
-            PeerMessage::Links(report) => return node.shared.links.monitor().on_report(from, report),
+            // A report has no effects, and the queue of a busy executor must not make a link look broken.
+            PeerMessage::Links(_) => {
+                let unix = node.clock.unix();
+                return node
+                    .shared
+                    .monitor
+                    .with(|monitor| monitor.on_message(now, unix, from, now, message, &mut Vec::new()));
+            }
             PeerMessage::Introduction { client_urls } => {
                 return self.peer_directory.introduce_relayed(from, &client_urls);
             }
