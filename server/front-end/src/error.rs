@@ -28,6 +28,7 @@ pub fn refusal(refusal: Refusal) -> Status {
              or read and delete fewer keys at once",
         ),
         Refusal::NeedsLargerBudget => return overloaded(),
+        Refusal::Fenced => return failure(RequestFailure::ReadOnly),
         Refusal::NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
         Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),

@@ -28,6 +28,7 @@ layout! {
         9 = Tick,
         11 = Copy(copied),
         12 = BackupSettings(settings),
+        13 = Fence { version },
         40 = SessionOpen,
         41 = SessionClose { id },
         45 = Auth(change),

@@ -8,11 +8,12 @@
 //! │ 1: kind │ 8 B LE: time ns │ 1: parts │ 25 B: [trace] │ varint: origin, 8 B LE: number  │ [by] │ session │ command: `codec`   │
 //! └─────────┴─────────────────┴──────────┴───────────────┴─────────────────────────────────┴──────┴─────────┴────────────────────┘
 //!
-//! parts    1 trace   2 by a user   4 by a node   8 session   16 budget   32 wall clock: only these parts follow
+//! parts    1 trace   2 by a user   4 by a node   8 session   16 budget   32 wall clock   64 catalog: only these parts follow
 //! by       name | revision of the access rules; nothing for a node
 //! session  session id | number | acknowledged
 //! budget   after the session: response bytes | written bytes | steps
 //! clock    after the budget: milliseconds since 1970
+//! catalog  after the clock: its version
 //! ```
 //!
 //! The *log time* is a clock that the log carries, so that all replicas agree when a lease expires. Only the leader
@@ -40,6 +41,7 @@ const BY_NODE: u8 = 4;
 const IN_SESSION: u8 = 8;
 const HAS_BUDGET: u8 = 16;
 const HAS_WALL_CLOCK: u8 = 32;
+const HAS_CATALOG: u8 = 64;
 
 /// Space for everything except keys and values.
 const HEAD_LEN_BYTES: usize = 64;
@@ -62,6 +64,9 @@ pub struct Envelope {
     pub budget: Option<Cost>,
     /// When it was proposed, in milliseconds since 1970. Only continuous backups need it.
     pub unix_ms: Option<i64>,
+    /// The last version of the catalog that has restricted the keyspace, as the proposing node knows it. See
+    /// [`Command::Fence`].
+    pub catalog_version: Option<u64>,
     pub command: Command,
 }
 
@@ -87,6 +92,7 @@ impl From<Command> for Envelope {
             session: None,
             budget: None,
             unix_ms: None,
+            catalog_version: None,
             command,
         }
     }
@@ -113,7 +119,10 @@ impl Envelope {
         let trace = if self.trace.is_some() { HAS_TRACE } else { 0 };
         let budget = if self.budget.is_some() { HAS_BUDGET } else { 0 };
         let clock = if self.unix_ms.is_some() { HAS_WALL_CLOCK } else { 0 };
-        out.put_u8(by | trace | budget | clock | if self.session.is_some() { IN_SESSION } else { 0 });
+        let catalog = if self.catalog_version.is_some() { HAS_CATALOG } else { 0 };
+        out.put_u8(
+            by | trace | budget | clock | catalog | if self.session.is_some() { IN_SESSION } else { 0 },
+        );
         if let Some(trace) = self.trace {
             out.extend_from_slice(&trace.to_bytes());
         }
@@ -126,6 +135,7 @@ impl Envelope {
         some::encode(&self.session, &mut out);
         some::encode(&self.budget, &mut out);
         some::encode(&self.unix_ms, &mut out);
+        some::encode(&self.catalog_version, &mut out);
         self.command.encode(&mut out);
         Bytes::from(out)
     }
@@ -141,7 +151,7 @@ impl Envelope {
         }
         let log_time_ns = u64::from_le_bytes(reader.array()?);
         let parts = reader.u8()?;
-        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION | HAS_BUDGET | HAS_WALL_CLOCK) {
+        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION | HAS_BUDGET | HAS_WALL_CLOCK | HAS_CATALOG) {
             return Err(DecodeError::Invalid { field: "parts" });
         }
         let trace = if parts & HAS_TRACE != 0 {
@@ -161,9 +171,10 @@ impl Envelope {
         let session = if parts & IN_SESSION != 0 { some::decode(&mut reader)? } else { None };
         let budget = if parts & HAS_BUDGET != 0 { some::decode(&mut reader)? } else { None };
         let unix_ms = if parts & HAS_WALL_CLOCK != 0 { some::decode(&mut reader)? } else { None };
+        let catalog_version = if parts & HAS_CATALOG != 0 { some::decode(&mut reader)? } else { None };
         let command = reader.read()?;
         reader.finish()?;
-        Ok(Envelope { id, trace, log_time_ns, by, session, budget, unix_ms, command })
+        Ok(Envelope { id, trace, log_time_ns, by, session, budget, unix_ms, catalog_version, command })
     }
 }
 
@@ -232,6 +243,7 @@ mod tests {
         };
         check(&plain, 0, &[]);
         check(&Envelope { unix_ms: Some(3), ..plain.clone() }, 32, &[6]);
+        check(&Envelope { catalog_version: Some(3), ..plain.clone() }, 64, &[3]);
         check(&Envelope { by: Some(By::Node), ..plain.clone() }, 4, &[]);
         let by = Some(By::User { name: "u".to_owned(), auth_revision: 300 });
         check(&Envelope { by: by.clone(), ..plain.clone() }, 2, &[1, b'u', 0xac, 0x02]);

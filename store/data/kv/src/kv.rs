@@ -10,6 +10,7 @@ use crate::auth_apply::{AuthChange, authorize};
 use crate::count_cache::CountCache;
 use crate::envelope::Envelope;
 use crate::event::Event;
+use crate::fence::Fence;
 use crate::lease::LeaseIndex;
 use crate::meta::BACKUP_KEY;
 use crate::meta::{self, FORMAT, MetaError};
@@ -87,6 +88,7 @@ pub struct Kv {
     options: KvOptions,
     indexes: Indexes,
     sessions: SessionIndex,
+    fence: Fence,
     configuration: Bytes,
     view: Arc<View>,
 }
@@ -115,6 +117,7 @@ impl Kv {
         let rows = store.rows.committed();
         let leases = LeaseIndex::open(rows)?;
         let sessions = SessionIndex::open(rows)?;
+        let fence = Fence::open(rows)?;
         let alarms = Alarms::open(rows)?;
         let members = members::open(rows)?;
         let auth = Auth::open(rows)?;
@@ -123,7 +126,7 @@ impl Kv {
         let indexes = Indexes { leases, alarms, members, auth, revision_times, count_cache };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
-        Ok(Kv { store, options, indexes, sessions, configuration, view })
+        Ok(Kv { store, options, indexes, sessions, fence, configuration, view })
     }
 
     /// Applies the log entry at `index`. Later entries see its changes at once, readers after [`Kv::commit`]. Without
@@ -195,12 +198,12 @@ impl Kv {
         let meter = Meter::of_entry(envelope.budget.unwrap_or(Cost::ANY));
         let execution = &Execution { meter, is_awaited, is_in_session: envelope.session.is_some() };
         let Some(write) = envelope.session else {
-            return Ok((self.apply_command(&envelope.command, user, execution)?, self.revision()));
+            return Ok((self.apply_command(envelope, user, execution)?, self.revision()));
         };
         match session::admit(&self.store, write, &envelope.command, user)? {
             Admission::Repeated(outcome, revision) => Ok((outcome, revision)),
             Admission::New(session) => {
-                let outcome = self.apply_command(&envelope.command, user, execution)?;
+                let outcome = self.apply_command(envelope, user, execution)?;
                 let kept = if execution.may_be_kept() { &outcome } else { &Outcome::DoneBefore };
                 self.sessions.record(&mut self.store, write, &session, kept)?;
                 Ok((outcome, self.revision()))
@@ -210,12 +213,15 @@ impl Kv {
 
     fn apply_command(
         &mut self,
-        command: &Command,
+        envelope: &Envelope,
         user: &str,
         execution: &Execution,
     ) -> Result<Outcome, ReadError> {
-        let Kv { store, options, sessions, indexes: Indexes { leases, alarms, members, .. }, .. } = self;
+        let Kv { store, options, sessions, fence, indexes: Indexes { leases, alarms, members, .. }, .. } =
+            self;
+        let command = &envelope.command;
         validate(command)?;
+        fence.admit(envelope)?;
         alarms.admit(command)?;
         match command {
             Command::Put(request) => store.apply_put(request, execution),
@@ -229,6 +235,7 @@ impl Kv {
             Command::LeaseRenew { ids } => leases.renew(store, ids),
             Command::LeaseExpire { leases: due, term } => leases.expire(store, due, *term),
             Command::Copy(copied) => copied.apply(store, leases),
+            Command::Fence { version } => Ok(fence.raise(&mut store.rows, *version)),
             Command::Tick => Ok(Outcome::Done),
             Command::BackupSettings(settings) => {
                 store.rows.put_unhashed(row::META, Bytes::from_static(BACKUP_KEY), settings.clone());

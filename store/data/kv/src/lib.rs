@@ -32,6 +32,7 @@ mod count_tree;
 mod coverage_points;
 pub mod envelope;
 mod event;
+mod fence;
 mod hash;
 mod history;
 mod import;

@@ -204,6 +204,9 @@ pub enum Command {
     Copy(Copied),
     /// Replaces the [settings of the continuous backup](crate::View::backup_settings).
     BackupSettings(Bytes),
+    /// From here on, a command that [changes data](Command::changes_data) is refused if its node had an older catalog.
+    /// A late or repeated fence changes nothing.
+    Fence { version: u64 },
     /// Raises or ends an alarm.
     Alarm(AlarmCommand),
     /// Changes the list of members.
@@ -283,6 +286,8 @@ pub enum Refusal {
     OverBudget,
     /// The request needs more than its caller has reserved. It can be repeated with more.
     NeedsLargerBudget,
+    /// The keyspace has become read-only, and the proposing node did not know that.
+    Fenced,
     /// The session was never opened, was closed, or was replaced because it was idle for the longest time.
     SessionNotFound,
     /// The client has already acknowledged this number, or the number is too far ahead.

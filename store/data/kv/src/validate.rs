@@ -42,6 +42,7 @@ pub fn validate(command: &Command) -> Result<(), Refusal> {
         | Command::Compact { .. }
         | Command::Tick
         | Command::BackupSettings(_)
+        | Command::Fence { .. }
         | Command::SessionOpen
         | Command::SessionClose { .. }
         | Command::Alarm(_) => Ok(()),

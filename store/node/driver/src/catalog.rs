@@ -8,9 +8,7 @@ use quorate_control::Cluster;
 use quorate_control::jobs::JobRefusal;
 use quorate_kv::{Command, Envelope, Refusal};
 use quorate_membership::{CatalogChange, JobId, MemberCommand, MemberRefusal, Members, Phase, Task};
-use quorate_node::declaration::{
-    self, Change, ChangeRefusal, DEFAULT_GROUP, Data, Declarations, awaited_members,
-};
+use quorate_node::declaration::{self, Change, ChangeRefusal, DEFAULT_GROUP, Declarations, awaited_members};
 use quorate_types::{GroupId, RequestFailure};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -247,11 +245,13 @@ impl Handle {
         };
         let ((id, forbids_writes), version) = self.propose(plan).await?;
         let list = self.await_members(version).await;
+        let declarations = Declarations::of_catalog(&list.catalog).map_err(ChangeRefusal::from)?;
         if forbids_writes
-            && let Some(keyspace) = self.hosted_keyspace(id).map(|keyspace| keyspace.declaration())
-            && (keyspace.data, keyspace.level.has_leader()) == (Data::Redis, true)
+            // This node may not have put the change in force yet.
+            && let Some(keyspace) = declarations.iter().find(|keyspace| keyspace.id == id)
+            && keyspace.level.has_leader()
         {
-            self.fence(&keyspace).await?;
+            self.fence(keyspace).await?;
         }
         let behind = list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect();
         Ok(Changed { id, version, behind, awaited: awaited_members(&list, id) })

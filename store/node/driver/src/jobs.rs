@@ -2,10 +2,12 @@
 
 use crate::catalog::ChangeError;
 use crate::handle::Handle;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, RequestOptions};
 use quorate_control::{Outcome, Work, jobs};
+use quorate_kv::{Command, Envelope};
 use quorate_membership::{Job, JobId, Task};
 use quorate_node::Quorum;
+use quorate_node::declaration::Data;
 use quorate_redis_data::transfer::{Cursor, Misfit, Target, TransferRequest, TransferResponse};
 use quorate_types::RequestFailure;
 use std::time::Duration;
@@ -64,11 +66,18 @@ impl Handle {
         Some(job)
     }
 
-    /// Returns once all shards of a keyspace with Redis data and a leader have logged its newest fence.
+    /// Returns once all shards of a keyspace with a leader have logged its newest fence.
     pub(crate) async fn fence(
         &self,
         keyspace: &quorate_node::declaration::Keyspace,
     ) -> Result<(), RequestFailure> {
+        if keyspace.data == Data::Keys {
+            let hosted = self.hosted_keyspace(keyspace.id).ok_or(RequestFailure::NoKeyspace)?;
+            let fence = Envelope::by_node(Command::Fence { version: keyspace.gate.version });
+            // The catalog has the change already, so each failure leaves its outcome open.
+            let logged = hosted.execute_traced(fence, RequestOptions::default()).await;
+            return logged.map(drop).map_err(|_| RequestFailure::TimedOut);
+        }
         let deadline = Instant::now() + self.timing().request_timeout();
         for shard in keyspace.shards() {
             let request = TransferRequest::Fence { version: keyspace.gate.version };

@@ -6,7 +6,7 @@ use crate::registry::Hosted;
 use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
 use crate::watch_stream::WatchStream;
-use quorate_kv::{Command, Envelope, Quota, View};
+use quorate_kv::{Envelope, Quota, Refusal, View};
 use quorate_node::declaration::{Data, Durability, Level};
 use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
 use quorate_redis_data::slots_of;
@@ -239,16 +239,6 @@ impl Keyspace {
         }
     }
 
-    fn check_writable(&self) -> Result<(), RequestFailure> {
-        if self.is_retired() {
-            Err(RequestFailure::NoKeyspace)
-        } else if self.shard().group.declaration.load().read_only {
-            Err(RequestFailure::ReadOnly)
-        } else {
-            Ok(())
-        }
-    }
-
     /// Executes a command once, and waits for the outcome. The command must have passed [`quorate_kv::validate`]. The
     /// node sets the id and the trace of the envelope.
     ///
@@ -274,17 +264,7 @@ impl Keyspace {
         options: RequestOptions,
     ) -> Result<WriteResult, RequestFailure> {
         self.check_serving()?;
-        let changes_data = matches!(
-            envelope.command,
-            Command::Put(_)
-                | Command::Delete(_)
-                | Command::Txn(_)
-                | Command::Copy(_)
-                | Command::LeaseGrant { .. }
-                | Command::LeaseRevoke { .. }
-        );
-        let check_writable = || if changes_data && !self.is_for_job { self.check_writable() } else { Ok(()) };
-        check_writable()?;
+        self.shard().group.declaration.load().admit(&mut envelope)?;
         let deadline = self.deadline(options);
         let (waiting, completion) = self.node.shared.waiters.register();
         envelope.id = ProposalId { origin: self.node.me, sequence: waiting.sequence };
@@ -293,7 +273,9 @@ impl Keyspace {
         match self.wait(completion, deadline).await? {
             // The response of a replica with different data may be wrong, although the write itself is in the log.
             Completion::Write(_) if self.shard().group.diverged().is_some() => Err(RequestFailure::TimedOut),
-            Completion::Write(_) if check_writable().is_err() => Err(RequestFailure::TimedOut),
+            Completion::Write(WriteResult { outcome: Err(Refusal::Fenced), .. }) => {
+                Err(RequestFailure::ReadOnly)
+            }
             Completion::Write(response) => Ok(response),
             Completion::Failed(failure) => Err(failure),
             Completion::ReadReady | Completion::Redis(_) => {

@@ -181,6 +181,7 @@ fn is_for_sessions(command: &Command) -> bool {
         | Command::Auth(_)
         | Command::Copy(_)
         | Command::BackupSettings(_)
+        | Command::Fence { .. }
         | Command::SessionOpen
         | Command::SessionClose { .. } => false,
     }

@@ -6,6 +6,7 @@ mod alarms;
 mod auth;
 mod budget;
 mod copies;
+mod fences;
 mod leases;
 mod members;
 mod reads;

@@ -3,6 +3,7 @@
 //! [`quorate_membership::Gate`] describes how a fence makes that version binding.
 
 use super::Keyspace;
+use quorate_kv::Envelope;
 use quorate_membership::{Gate, Stage};
 use quorate_redis_data::transfer::{Pass, Target, TransferRequest};
 use quorate_redis_data::{Command, ShardRequest};
@@ -17,6 +18,18 @@ pub(crate) struct Admission {
 }
 
 impl Keyspace {
+    /// Checks a command for etcd keys before it is proposed, and notes in it which catalog has allowed it.
+    ///
+    /// # Errors
+    /// [`RequestFailure::ReadOnly`].
+    pub fn admit(&self, envelope: &mut Envelope) -> Result<(), RequestFailure> {
+        if self.read_only && envelope.command.changes_data() {
+            return Err(RequestFailure::ReadOnly);
+        }
+        envelope.catalog_version = Some(self.gate.version).filter(|version| *version > 0);
+        Ok(())
+    }
+
     pub(crate) fn admission(&self) -> Admission {
         Admission { gate: self.gate, is_read_only: self.read_only, lost_databases: self.lost_databases }
     }
