@@ -2,6 +2,7 @@
 
 use crate::interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Survey, Work};
 use crate::jobs::Jobs;
+use crate::purge::purge;
 use quorate_membership::{Member, MemberCommand, Repair, Withheld};
 use quorate_node::declaration::Change;
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 /// How often a controller looks for work, and repeats a proposal that has had no effect.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A survey for a repair counts as lost after this time.
+/// How often a purge that waits for the backup asks the members.
+const BACKUP_INTERVAL: Duration = Duration::from_secs(30);
+/// A survey counts as lost after this time.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The settings of a controller.
@@ -28,12 +31,13 @@ pub struct Options {
 /// The decisions of one node.
 pub struct Controller {
     repair: Repair,
-    /// The survey that the next decision about a repair waits for, and until when.
+    /// The survey that the next decision about a repair or a purge waits for, and until when.
     survey: Option<(CallId, Time)>,
     policy: ShardPolicy,
     jobs: Jobs,
     upkeep_at: Time,
     observe_at: Time,
+    check_backup_at: Time,
     /// The version of the catalog that this node has last proposed to confirm.
     confirmed: u64,
     /// This node, until the metadata lists it like that.
@@ -49,6 +53,7 @@ impl Controller {
             policy: ShardPolicy::default(),
             jobs: Jobs::new(options.seed, options.index_gap),
             upkeep_at: now,
+            check_backup_at: now,
             observe_at: now + ShardPolicy::INTERVAL,
             confirmed: 0,
             unannounced: None,
@@ -86,6 +91,7 @@ impl Controller {
                 Some(_) => {
                     if let Ok(Outcome::Survey(survey)) = outcome {
                         self.mark(now, cluster, &survey, out);
+                        purge(cluster, &survey, out);
                     }
                 }
                 None => self.jobs.on_done(now, call, outcome),
@@ -97,7 +103,10 @@ impl Controller {
             self.upkeep_at = now + INTERVAL;
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
-            purge(cluster, out);
+            if purge(cluster, &Survey::new(), out) && now >= self.check_backup_at {
+                self.check_backup_at = now + BACKUP_INTERVAL;
+                self.begin_survey(now, out);
+            }
         }
         if now >= self.observe_at {
             self.observe_at = now + ShardPolicy::INTERVAL;
@@ -133,7 +142,13 @@ impl Controller {
         let silent = cluster.liveness.silent(&cluster.metadata).collect();
         let must_decide = self.repair.observe(now, &cluster.metadata, silent, cluster.leads);
         self.survey.take_if(|(_, until)| *until <= now);
-        if must_decide && self.survey.is_none() {
+        if must_decide {
+            self.begin_survey(now, out);
+        }
+    }
+
+    fn begin_survey(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if self.survey.is_none() {
             let call = self.jobs.next_call();
             self.survey = Some((call, now + SURVEY_TIMEOUT));
             out.push(Effect::Call { call, work: Work::Survey });
@@ -184,11 +199,4 @@ impl Controller {
             }
         }
     }
-}
-
-/// Deletes the data of a keyspace that has been dropped for long enough. An undrop that comes first wins.
-fn purge(cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
-    let due = Change::due(&cluster.metadata, cluster.unix_s).filter(|_| cluster.leads);
-    let change = due.and_then(|due| due.plan(&cluster.metadata, cluster.me).ok()?.change);
-    out.extend(change.map(|change| Effect::Propose { command: change.into(), notice: None }));
 }

@@ -10,7 +10,7 @@ use quorate_node::forced_recovery::{GroupReport, Order};
 use quorate_node::shard_policy::Observation;
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
 use quorate_types::{GroupId, NodeId, RequestFailure};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What one node knows of the cluster. All of it can be old.
@@ -28,6 +28,8 @@ pub struct Cluster<'a> {
     pub unix_s: u64,
     /// Whether the disk of any member is almost full.
     pub is_disk_low: bool,
+    /// Whether a continuous backup is enabled.
+    pub has_backup: bool,
     /// The members of a Raft group. Empty if this node does not know them.
     pub configuration: &'a dyn Fn(GroupId) -> Configuration,
 }
@@ -95,6 +97,8 @@ pub type Survey = BTreeMap<NodeId, Report>;
 pub struct Report {
     pub capacity: Capacity,
     pub groups: BTreeMap<GroupId, GroupReport>,
+    /// The shards that it backs up, and of which the backup can restore a moment.
+    pub archived: BTreeSet<GroupId>,
 }
 
 /// A decision that operators should find in the log.

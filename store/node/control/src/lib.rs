@@ -22,6 +22,7 @@ mod interface;
 pub mod jobs;
 mod liveness;
 pub mod monitor;
+mod purge;
 mod removal;
 mod room;
 

@@ -204,6 +204,7 @@ mod tests {
             liveness: Liveness::new(NodeId(7), &connected, &[].into()),
             unix_s: 0,
             is_disk_low: false,
+            has_backup: false,
             configuration: &|_| Configuration::of_voters(ids(known)),
         };
         let removal = Removal::new(&cluster, NodeId(id));

@@ -74,7 +74,7 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
                 }
                 Err(error) => {
                     let progress =
-                        BackupProgress { error: Some(error.to_string()), keyspaces: BTreeMap::new() };
+                        BackupProgress { error: Some(error.to_string()), ..BackupProgress::default() };
                     *node.inner.shared.backup.hold() = Some(progress);
                     sleep(POLL_INTERVAL).await;
                 }
@@ -276,12 +276,13 @@ impl Session<'_> {
         let now_ms = self.node.unix_ms();
         let before = std::mem::take(led_since_ms);
         let mut progress =
-            BackupProgress { error: archiver.error().map(str::to_owned), keyspaces: BTreeMap::new() };
+            BackupProgress { error: archiver.error().map(str::to_owned), ..BackupProgress::default() };
         for (shard, _) in self.led().into_iter().filter(|(shard, _)| !shard.is_retired()) {
             let group = shard.shard().group.id;
             let since_ms =
                 *led_since_ms.entry(group).or_insert(before.get(&group).copied().unwrap_or(now_ms));
             let windows = archiver.published().shards.get(&group).map(History::windows).unwrap_or_default();
+            progress.archived.extend((!windows.is_empty()).then_some(group));
             // A large snapshot may take as long as the interval.
             let pause_ms = if shard.has_leader() { 0 } else { 2 * self.settings.policy().interval_ms };
             let due_ms = windows.last().map_or(since_ms, |last| since_ms.max(last.until_ms + pause_ms));

@@ -1,7 +1,8 @@
 //! How far the continuous backup of this node has come.
 
 use quorate_archive::Window;
-use std::collections::BTreeMap;
+use quorate_types::GroupId;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Default, Debug)]
 pub struct BackupProgress {
@@ -9,6 +10,8 @@ pub struct BackupProgress {
     pub error: Option<String>,
     /// The keyspaces that this node backs up shards of, by name.
     pub keyspaces: BTreeMap<String, KeyspaceProgress>,
+    /// Those of these shards of which a moment can be restored.
+    pub archived: BTreeSet<GroupId>,
 }
 
 #[derive(Clone, Debug)]

@@ -38,6 +38,7 @@ impl Handle {
             liveness: self.liveness(),
             unix_s: self.unix_s(),
             is_disk_low: self.disk_is_low(),
+            has_backup: self.backup_settings().is_some(),
             configuration: &configuration,
         })
     }
@@ -70,8 +71,9 @@ impl Handle {
         Ok(match work {
             Work::Survey => {
                 let reports = self.recovery_reports(false).await.into_iter();
-                let reports =
-                    reports.map(|(id, own)| (id, Report { capacity: own.capacity, groups: own.groups }));
+                let reports = reports.map(|(id, own)| {
+                    (id, Report { capacity: own.capacity, groups: own.groups, archived: own.archived })
+                });
                 Outcome::Survey(reports.collect())
             }
             Work::Transfer { shard, request, quorum } => {

@@ -4,7 +4,7 @@ use crate::audit::audit_name;
 use quorate_node::RedisMachine;
 use quorate_node::forced_recovery::GroupReport;
 use quorate_types::{GroupId, layout};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many transactions of a shard are listed, and how many keys of each.
 const TRANSACTIONS_MAX: usize = 64;
@@ -18,6 +18,8 @@ pub struct RecoveryReport {
     pub keys: BTreeMap<GroupId, u64>,
     /// Only on request, and only for shards that this node leads or that have no leader.
     pub prepared: BTreeMap<GroupId, Vec<PreparedTransaction>>,
+    /// As [`quorate_control::Report::archived`].
+    pub archived: BTreeSet<GroupId>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,7 +31,7 @@ pub struct PreparedTransaction {
 }
 
 layout! {
-    struct RecoveryReport { capacity, groups, keys, prepared }
+    struct RecoveryReport { capacity, groups, keys, prepared, archived }
     struct PreparedTransaction { coordinator, keys }
 }
 

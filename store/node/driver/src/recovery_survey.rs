@@ -76,7 +76,8 @@ impl Handle {
 
     async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {
         let registry = self.inner.registry.load_full();
-        let mut report = RecoveryReport { capacity: self.capacity(), ..RecoveryReport::default() };
+        let archived = self.backup_progress().unwrap_or_default().archived;
+        let mut report = RecoveryReport { capacity: self.capacity(), archived, ..RecoveryReport::default() };
         let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
             let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };

@@ -106,6 +106,7 @@ impl World {
             // In phase two, no further purge becomes due, so the catalog comes to rest.
             unix_s: self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now())),
             is_disk_low: running.monitor.disks().is_low(),
+            has_backup: self.env.scenario.settings.backup,
             configuration: &configuration,
         })
     }
@@ -199,7 +200,10 @@ impl World {
                 free_bytes: if is_full { 0 } else { u64::MAX },
                 shard_bytes: members.shards_placed_on(other).map(|shard| (shard, 1)).collect(),
             };
-            Some((other, Report { capacity, groups: groups.collect() }))
+            let published = running.backup.iter().flat_map(|backup| &backup.archiver.published().shards);
+            let archived =
+                published.filter(|(_, history)| !history.windows().is_empty()).map(|(id, _)| *id).collect();
+            Some((other, Report { capacity, groups: groups.collect(), archived }))
         };
         let mut survey: Survey = self.hosts.ids().into_iter().filter_map(report).collect();
         let earlier = std::mem::replace(&mut self.control(id).reports, survey.clone());

@@ -156,20 +156,6 @@ impl Change {
             id,
         })
     }
-
-    /// The change that is due at `unix_s` because a keyspace has been dropped for long enough.
-    #[must_use]
-    pub fn due(list: &Members, unix_s: u64) -> Option<Change> {
-        let is_over = |entry: &CatalogEntry| match entry.state {
-            KeyspaceState::Dropped { until_s } => until_s <= unix_s,
-            KeyspaceState::Creating | KeyspaceState::Serving | KeyspaceState::Purged => false,
-        };
-        list.catalog
-            .keyspaces
-            .iter()
-            .find(|(_, entry)| is_over(entry))
-            .map(|(id, _)| Change::Purge { id: *id })
-    }
 }
 
 /// The names of the members without whose confirmation the last change of keyspace `id` is not complete.

@@ -140,7 +140,7 @@ fn a_dropped_name_is_free_when_no_member_serves_it() {
     cluster.change(&drop("team")).unwrap();
     assert_eq!(cluster.change(&undrop), Ok(first));
     cluster.change(&drop("team")).unwrap();
-    cluster.change(&Change::due(&cluster.0, 100).unwrap()).unwrap();
+    cluster.change(&Change::Purge { id: first }).unwrap();
     cluster.refuses(&undrop, "has its data any more");
     cluster.refuses(&team(), "n2 may still accept writes");
     cluster.confirm(2);
