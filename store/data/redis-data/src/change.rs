@@ -115,9 +115,7 @@ fn change_sorted_set(editor: &mut Editor<'_>, change: &Change) -> Applied {
             count(members, |member| sorted_set::remove(editor, member))
         }
         (Value::SortedSet(set), Change::RemoveBetween { ends, .. }) => {
-            let [(first, first_score), (last, last_score)] = &**ends;
-            let start = set.count_before(*first_score, first, false);
-            let ranks = start..set.count_before(*last_score, last, true).max(start);
+            let ranks = set.ranks_between(ends);
             if !ranks.is_empty() {
                 sorted_set::remove_ranks(editor, ranks.clone());
             }

@@ -171,19 +171,26 @@ impl Dataset {
     /// # Panics
     /// If the state differs from the one that the effect was created for, or the database does not exist.
     pub fn apply(&mut self, effect: &Effect) -> Applied {
-        let applied = self.state.apply(effect);
-        if self.export.is_some() && applied.changed {
-            self.note_for_export(effect);
+        // The last database has the transactions, which stay here.
+        if self.export.is_some() && effect.database <= self.script_database() {
+            return self.apply_and_export(effect);
         }
-        applied
+        self.state.apply(effect)
     }
 
     #[cold]
-    fn note_for_export(&mut self, effect: &Effect) {
-        // The last database has the transactions, which stay here.
-        if effect.database <= self.script_database() {
-            self.export.take_if(|export| !export.note(effect));
+    fn apply_and_export(&mut self, effect: &Effect) -> Applied {
+        let mut export = self.export.take().expect("the caller has checked it");
+        let key = effect.change.key();
+        if let Some(before) = key.and_then(|key| self.get(effect.database, key)) {
+            export.note_removed(effect, before.value);
         }
+        let applied = self.state.apply(effect);
+        let after = key.and_then(|key| self.get(effect.database, key)).map(|held| held.value);
+        if !applied.changed || export.note(effect, after, self.state.position()) {
+            self.export = Some(export);
+        }
+        applied
     }
 
     pub(crate) fn running_export(&self) -> Option<&Export> {
@@ -228,7 +235,7 @@ impl Dataset {
     /// # Panics
     /// If some of them are [forgotten](Dataset::forget).
     pub fn retract(&mut self, to: Savepoint) {
-        self.export.take_if(|export| export.has_read_after(to.state));
+        self.export.take_if(|export| !export.on_retracted(to.state));
         self.state.retract(to.state);
         self.published.undo(to.messages);
         self.write_limits.undo(to.entry_len_bytes);

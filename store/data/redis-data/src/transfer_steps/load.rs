@@ -18,7 +18,13 @@ fn needed_kind(change: &Change) -> Option<&'static str> {
         Change::PutFields { .. } | Change::WriteFields { .. } | Change::RemoveFields { .. } => Some("hash"),
         Change::AddMembers { .. } | Change::RemoveMembers { .. } => Some("set"),
         Change::PutScores { .. } | Change::RemoveScores { .. } => Some("zset"),
-        Change::Push { .. } => Some("list"),
+        Change::Overwrite { .. } => Some("string"),
+        Change::Push { .. }
+        | Change::Pop { .. }
+        | Change::SetAt { .. }
+        | Change::Insert { .. }
+        | Change::RemoveAt { .. }
+        | Change::Keep { .. } => Some("list"),
         Change::Stream { .. } => Some("stream"),
         _ => None,
     }

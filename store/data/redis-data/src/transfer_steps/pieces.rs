@@ -176,7 +176,7 @@ fn group_changes(group: &StreamGroup) -> Vec<GroupChange> {
     changes
 }
 
-/// Adds `by_ms` to all times in a change that [`whole`] or [`elements`] has made.
+/// Adds `by_ms` to all times in a change that an export sends.
 pub(super) fn shift(change: &mut Change, by_ms: i64) {
     let add = |at_ms: &mut i64| *at_ms = at_ms.saturating_add(by_ms);
     match change {

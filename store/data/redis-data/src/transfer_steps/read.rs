@@ -5,11 +5,12 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Effect};
 use crate::entry::UnixMs;
 use crate::inspect::Held;
-use crate::transfer::export::{Changed, Export, Key, Progress};
+use crate::transfer::export::{Changed, Export, Key, PARTIAL_LEN_MIN, Progress};
 use crate::transfer::{
     Check, Counts, Cursor, ITEM_LEN_BYTES, Misfit, Page, Pass, Read, TransferResponse, effect_len_bytes,
 };
 use bytes::Bytes;
+use quorate_types::codec::decode_whole;
 use quorate_types::{GroupId, bug};
 use std::collections::BTreeSet;
 
@@ -19,8 +20,6 @@ const PAGE_LEN_BYTES: usize = 256 << 10;
 const DIGEST_LEN_BYTES: usize = 4;
 /// How many keys a scan reads before it looks at the size of the page.
 const SCAN_STEP: usize = 16;
-/// A value with fewer elements is always sent whole, so that its digest is compared.
-const PARTIAL_LEN_MIN: usize = if cfg!(test) { 4 } else { 128 };
 
 impl Export {
     fn read(&mut self, dataset: &Dataset, now: UnixMs, pass: Pass) -> Page {
@@ -125,6 +124,13 @@ impl Export {
         }
         let names = held.filter(|_| !was_misfit).and_then(|held| self.only_elements(held, changed));
         let mut changes = Vec::new();
+        if let Changed::Edits(edits) = changed
+            && names.is_some()
+        {
+            let decoded =
+                |edit: &Bytes| decode_whole::<Change>(edit.clone()).expect("the export has encoded it");
+            changes.extend(edits.iter().map(decoded));
+        }
         match (held, names) {
             (Some(held), Some(names)) => pieces::elements(held, names, &mut changes),
             (Some(held), None) => pieces::whole(held, now, &mut changes),
@@ -143,9 +149,14 @@ impl Export {
         names.is_none()
     }
 
-    /// The changed elements, if the destination needs nothing else of the value.
+    /// The changed elements, if the destination needs only these and the edits of the value.
     fn only_elements<'a>(&self, held: Held<'_>, changed: &'a Changed) -> Option<&'a BTreeSet<Bytes>> {
-        let Changed::Elements { kind, names, has_new_expiry } = changed else { return None };
+        static NONE: BTreeSet<Bytes> = BTreeSet::new();
+        let (kind, names, has_new_expiry) = match changed {
+            Changed::Whole => return None,
+            Changed::Edits(_) => return Some(&NONE),
+            Changed::Elements { kind, names, has_new_expiry } => (kind, names, has_new_expiry),
+        };
         // A hidden keyspace without a leader cannot stop its expiry, so it may have lost the value.
         let may_be_gone = !self.target.has_leader && (*has_new_expiry || held.expires_at_ms.is_some());
         let is_same_kind = kind.is_none_or(|kind| kind == held.value.kind());

@@ -188,15 +188,90 @@ fn the_destination_follows_writes_during_all_passes() {
     }
 }
 
+/// Commands that create a value of each kind with this many elements.
+fn large_values(len: usize) -> Vec<String> {
+    let pairs: String = (0..len).map(|number| format!(" {number} e{number}")).collect();
+    let mut lines: Vec<String> =
+        ["ZADD zset", "HSET hash", "SADD set", "RPUSH list"].map(|start| start.to_owned() + &pairs).into();
+    lines.extend((1..=len).map(|number| format!("XADD stream {number} f v")));
+    lines.extend([format!("SETRANGE text {len} x"), "XGROUP CREATE stream group 0".to_owned()]);
+    lines
+}
+
+/// Commands that change a small part of these values.
+const EDITS: [&str; 24] = [
+    "ZINCRBY zset 1 e7",
+    "ZREMRANGEBYRANK zset 0 3",
+    "ZPOPMAX zset 3",
+    "HINCRBY hash count 1",
+    "HPEXPIRE hash 1 FIELDS 1 5",
+    "SPOP set",
+    "LPUSH list a b",
+    "RPOP list",
+    "LMOVE list list LEFT RIGHT",
+    "LSET list 2 c",
+    "LINSERT list BEFORE e9 d",
+    "LREM list 1 e11",
+    "LTRIM list 1 -2",
+    "PEXPIRE list 90000",
+    "PERSIST list",
+    "XADD stream * f w",
+    "XREADGROUP GROUP group worker COUNT 2 STREAMS stream >",
+    "XAUTOCLAIM stream group other 0 0 COUNT 1",
+    "XACK stream group 2-0",
+    "XDEL stream 9-0",
+    "XTRIM stream MINID 3",
+    "XGROUP DELCONSUMER stream group other",
+    "APPEND text more",
+    "SETBIT text 3 1",
+];
+
 #[test]
-fn a_change_of_a_large_value_sends_only_its_element() {
-    let members: String = (0..50_000).map(|member| format!(" {member} player{member}")).collect();
-    let mut pair = Pair::new(LEADER, &[&format!("ZADD board{members}")]);
-    assert!(pair.pass(Pass::Copy, |_| {}).len() > 1, "a large value has several pages");
-    run(&mut pair.source, SOURCE_NOW, "ZINCRBY board 1 player7");
-    let pages = pair.pass(Pass::Final, |_| {});
-    assert!(pages.len() == 1 && pages[0].values.len_bytes() < 200);
-    pair.assert_same("ZSCORE board player7");
+fn a_small_change_of_a_large_value_sends_little() {
+    let mut pair = Pair::new(LEADER, &large_values(10_000).iter().map(String::as_str).collect::<Vec<_>>());
+    assert!(pair.pass(Pass::Copy, |_| {}).len() > 1, "large values have several pages");
+    // With the last command, a field has expired.
+    let late = (UnixMs(SOURCE_NOW.0 + 5), "HSET hash count 0");
+    for (now, line) in EDITS.map(|line| (SOURCE_NOW, line)).into_iter().chain([late]) {
+        assert!(!run(&mut pair.source, now, line).is_error(), "{line}");
+        let pages = pair.pass(Pass::Follow, |_| {});
+        assert!(pages.len() == 1 && (1..300).contains(&pages[0].values.len_bytes()), "{line}");
+    }
+    pair.pass(Pass::Compare, |_| {});
+}
+
+#[test]
+fn edits_arrive_once_and_in_order_unless_they_are_undone() {
+    let others = [
+        "DEL list",
+        "RENAME text list",
+        "LTRIM list 0 1",
+        "RPUSH list 1 2 3 4 5",
+        "SADD list a",
+        "DEL stream",
+    ];
+    for seed in 0..300 {
+        let mut rng = Rng::new(seed);
+        let mut pair = Pair::new(LEADER, &large_values(12).iter().map(String::as_str).collect::<Vec<_>>());
+        let mut edit = |source: &mut Dataset| {
+            for _ in 0..rng.below(30) {
+                let lines = if rng.chance(1, 30) { &others[..] } else { &EDITS };
+                let before = source.savepoint();
+                run(source, SOURCE_NOW, lines[rng.below(lines.len() as u64) as usize]);
+                if rng.chance(1, 15) {
+                    source.retract(before);
+                }
+            }
+        };
+        // Each comparison checks the digests of all values.
+        for pass in [Pass::Copy, Pass::Compare, Pass::Follow, Pass::Follow, Pass::Compare] {
+            pair.pass(pass, &mut edit);
+        }
+        pair.pass(Pass::Final, |_| {});
+        for line in ["PTTL list", "LRANGE list 0 -1", "GET text", "XPENDING stream group - + 99", "DBSIZE"] {
+            pair.assert_same(line);
+        }
+    }
 }
 
 #[test]

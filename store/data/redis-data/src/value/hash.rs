@@ -109,6 +109,21 @@ impl<'a> Hash<'a> {
         }
     }
 
+    /// The fields that [`remove_expired`] would remove.
+    pub(crate) fn expired_names(self, now_ms: i64, count_max: usize) -> Vec<Vec<u8>> {
+        match self.layout {
+            Layout::Packed(..) => {
+                let due =
+                    self.fields().filter(|field| field.expires_at_ms.is_some_and(|at_ms| now_ms > at_ms));
+                due.take(count_max).map(|field| field.name.to_vec()).collect()
+            }
+            Layout::Large(table) => {
+                let due = table.expiries().take_while(|(at_ms, _)| now_ms > *at_ms);
+                due.take(count_max).map(|(_, name)| name.to_vec()).collect()
+            }
+        }
+    }
+
     /// The number of hidden fields.
     pub(crate) fn expired(self) -> usize {
         let is_due = |at_ms: &i64| self.now_ms > *at_ms;

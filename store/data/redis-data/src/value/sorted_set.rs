@@ -20,6 +20,7 @@ use super::digest;
 use super::packed::{Walk, allocated_bytes};
 use crate::incarnation::Incarnation;
 use crate::read_counter::note_read;
+use bytes::Bytes;
 use packed::Packed;
 use quorate_ranking::{Ranking, Score};
 use quorate_resp::Reply;
@@ -220,6 +221,15 @@ impl<'a> SortedSet<'a> {
             Members::Ranked(ranked) if or_equal => ranked.ranking.count_to(score),
             Members::Ranked(ranked) => ranked.ranking.count_below(score),
         }
+    }
+
+    /// The ranks from the first of these members to the second one.
+    pub(crate) fn ranks_between(
+        self,
+        [(first, first_score), (last, last_score)]: &[(Bytes, Score); 2],
+    ) -> Range<usize> {
+        let start = self.count_before(*first_score, first, false);
+        start..self.count_before(*last_score, last, true).max(start)
     }
 
     /// The number of members before a score and name, which need not exist; with `or_equal`, including an equal one.
