@@ -50,7 +50,7 @@ pub enum Error {
         source: Status,
     },
     /// The cluster rejected the call. **Nothing was changed.**
-    #[error("{call}: {}", source.message())]
+    #[error("{call}: {}", with_advice(source))]
     Refused {
         call: &'static str,
         #[source]
@@ -89,6 +89,14 @@ impl Error {
             | Error::Refused { source, .. } => Some(source.code()),
             _ => None,
         }
+    }
+}
+
+/// The message, and what a Quorate node adds to a text of etcd.
+fn with_advice(status: &Status) -> String {
+    match status.metadata().get("quorate-advice").and_then(|advice| advice.to_str().ok()) {
+        Some(advice) => format!("{}: {advice}", status.message()),
+        None => status.message().to_owned(),
     }
 }
 

@@ -4,6 +4,7 @@ use quorate_driver::{RequestFailure, TableError};
 use quorate_kv::{ReadError, Refusal};
 use quorate_membership::MemberRefusal;
 use quorate_types::Revision;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 /// A status with etcd's prefix.
@@ -28,7 +29,7 @@ pub fn refusal(refusal: Refusal) -> Status {
              or read and delete fewer keys at once",
         ),
         Refusal::NeedsLargerBudget => return overloaded(),
-        Refusal::Fenced => return failure(RequestFailure::ReadOnly),
+        Refusal::Fenced => return failure(RequestFailure::ReadOnly, false),
         Refusal::NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
         Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),
@@ -217,7 +218,13 @@ pub(crate) fn bad_member_urls() -> Status {
 
 /// Without this member, too few would be left for a quorum.
 pub(crate) fn not_enough_started() -> Status {
-    status(Code::FailedPrecondition, "re-configuration failed due to not enough started members")
+    let mut refusal =
+        status(Code::FailedPrecondition, "re-configuration failed due to not enough started members");
+    // The text must stay that of etcd, so the advice is in a header.
+    let advice = "too few of the remaining members are connected to form a majority, so writes would stop. Restart a \
+                  member first, or add a new one";
+    refusal.metadata_mut().insert("quorate-advice", MetadataValue::from_static(advice));
+    refusal
 }
 
 /// The login does not match the users that this node has, but they may be out of date.

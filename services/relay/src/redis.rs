@@ -140,7 +140,7 @@ mod tests {
         check("LOADING Redis is loading the dataset in memory", None);
         check("ERR value is not a valid float", Some(Subject::Argument));
         check("ERR no such leaderboard: create it with LB.CREATE", Some(Subject::Unknown));
-        check("SPREAD highest 4: this leaderboard has shards", Some(Subject::Unknown));
+        check("SPREAD this leaderboard has shards", Some(Subject::Unknown));
         check("WRONGTYPE Operation against a key holding the wrong kind of value", Some(Subject::Key));
         check("ERR this is new", Some(Subject::Unknown));
         check("ERR Unknown Redis command called from script script: f_1", Some(Subject::Command));

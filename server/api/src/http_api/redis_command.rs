@@ -130,7 +130,9 @@ pub(super) fn failed(text: &[u8]) -> Response {
 /// The code for the text of an error reply.
 pub(super) fn code_of(text: &[u8]) -> ErrorCode {
     match text.split(|byte| *byte == b' ').next().unwrap_or_default() {
-        b"ERR" if text.starts_with(b"ERR no such leaderboard") => ErrorCode::LeaderboardNotFound,
+        b"ERR" if text == quorate_redis_data::errors::NO_LEADERBOARD.as_bytes() => {
+            ErrorCode::LeaderboardNotFound
+        }
         b"SESSIONLOST" => ErrorCode::SessionLost,
         b"WRONGTYPE" => ErrorCode::WrongType,
         b"NOPERM" => ErrorCode::PermissionDenied,

@@ -437,7 +437,7 @@ impl RedisSession {
 /// Adds the quota to an error that names only `maxmemory`, as in Redis. Clients recognize its beginning.
 fn name_quota(reply: &mut Reply, quota_bytes: u64) {
     if let Reply::Error(text) = reply
-        && text.ends_with(b"'maxmemory'.")
+        && text.ends_with(ResourceLimit::Memory.reason().as_bytes())
     {
         let advice =
             format!(" The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes");

@@ -21,13 +21,21 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// The reply to a `FUNCTION` command that has failed with `error`, if it only repeats an earlier one.
     pub(super) async fn repeated_change(&mut self, command: &Command, error: &[u8]) -> Option<Reply> {
-        let exists = error.starts_with(b"ERR Library ") && error.ends_with(b" already exists");
+        // Other codes say that the command was refused. With this one, the stored libraries show what has happened.
+        let was_executed = error.starts_with(b"ERR ");
         match &command.arguments()[1..] {
-            [name, _] if is(name, "delete") && error == b"ERR Library not found" => Some(Reply::OK),
-            [name, code] if is(name, "load") && exists => {
+            [name, _] if is(name, "delete") && error == quorate_redis_data::errors::NO_LIBRARY.as_bytes() => {
+                Some(Reply::OK)
+            }
+            [name, code] if is(name, "load") && was_executed => {
                 self.libraries(command.database()).await?.remove(code).map(Reply::Bulk)
             }
-            [name, dump, ..] if is(name, "restore") && exists => {
+            [name, dump, policy @ ..]
+                if is(name, "restore")
+                    && was_executed
+                    && policy.len() <= 1
+                    && policy.iter().all(|policy| is(policy, "append")) =>
+            {
                 let libraries = self.libraries(command.database()).await?;
                 let codes = rdb::functions(dump, ENTRY_LEN_MAX_BYTES).ok()?;
                 codes.iter().all(|code| libraries.contains_key(code)).then_some(Reply::OK)

@@ -15,7 +15,7 @@ use quorate_redis_data::pubsub::{Message, SubscriberInterest};
 use quorate_redis_data::transfer;
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Expiry, Lookups, MemoryMeter,
-    Outcome, RequestLimit, UnixMs,
+    Outcome, RequestLimit, UnixMs, errors,
 };
 use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, Read, TableError};
@@ -454,7 +454,7 @@ impl MergedData {
         Ok(match (reply, update.take_sum()) {
             (Reply::Bulk(_), Some(Value::Bytes(sum))) => Reply::Bulk(Bytes::copy_from_slice(&sum)),
             (Reply::Double(_), Some(Value::Score(sum))) => Reply::Double(sum.get()),
-            (Reply::Error(text), _) if String::from_utf8_lossy(&text).contains("not an integer") => {
+            (Reply::Error(text), _) if text == errors::NOT_INTEGER || text == errors::FIELD_NOT_INTEGER => {
                 self.count_beyond_range(command, update)?.unwrap_or(Reply::Error(text))
             }
             (reply, _) => reply,

@@ -40,6 +40,8 @@ pub(crate) enum Mode {
     Searched = 1,
     /// It writes the result of other commands, which have their own keyspace notifications.
     Silent = 2,
+    /// A router continues it if its leaderboard has shards.
+    Redirectable = 3,
 }
 
 /// The resource that a node lacks to store more data.
@@ -62,7 +64,9 @@ impl ResourceLimit {
         Reply::error(format!("EXECABORT Transaction discarded because of: {}", self.reason()))
     }
 
-    pub(crate) const fn reason(self) -> &'static str {
+    /// The text with which both errors end.
+    #[must_use]
+    pub const fn reason(self) -> &'static str {
         match self {
             ResourceLimit::Memory => "OOM command not allowed when used memory > 'maxmemory'.",
             ResourceLimit::Disk => {
@@ -113,6 +117,23 @@ impl Command {
     /// nevertheless: it may delete data or release a lock.
     pub fn note_resource_limit(&mut self, resource_limit: ResourceLimit) {
         self.resource_limit = (self.spec.group == Group::Script).then_some(resource_limit);
+    }
+
+    /// If its key is a leaderboard with shards, it gets a reply for [`Spread::of`](crate::Spread::of), not an error.
+    /// The caller must not pass that reply to a client.
+    pub fn accept_redirect(&mut self) {
+        self.mode = Mode::Redirectable;
+    }
+
+    /// The reply after a failure.
+    pub(crate) fn reply_to(&self, failure: Failure) -> Reply {
+        match failure {
+            // No command has a push as its reply.
+            Failure::Spread { shards, is_lowest_best } if self.mode == Mode::Redirectable => {
+                Reply::Push(vec![Reply::Integer(shards.into()), Reply::Bool(is_lowest_best)])
+            }
+            other => other.into(),
+        }
     }
 
     /// Its reads do not count for eviction (`CLIENT NO-TOUCH`), except those of `TOUCH`.

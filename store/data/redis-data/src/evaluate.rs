@@ -87,7 +87,7 @@ impl Dataset {
         let response = self.charge_arguments(command).and_then(|()| respond(&view, command.spec, read));
         self.state().uses().ignore_reads(false);
         self.end_request();
-        response.unwrap_or_else(Reply::from)
+        response.unwrap_or_else(|failure| command.reply_to(failure))
     }
 
     /// Evaluates a command and applies its effects. All random choices depend on `seed`.
@@ -339,7 +339,7 @@ impl Dataset {
         {
             self.notify(Some(command), &effects[first..]);
         }
-        tried.unwrap_or_else(|failure| BlockingResult::Done(failure.into()))
+        tried.unwrap_or_else(|failure| BlockingResult::Done(command.reply_to(failure)))
     }
 }
 

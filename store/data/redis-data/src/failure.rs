@@ -5,13 +5,31 @@ use std::borrow::Cow;
 
 /// An error. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Failure(Cow<'static, [u8]>);
+pub(crate) enum Failure {
+    Text(Cow<'static, [u8]>),
+    /// The key is a leaderboard whose players are in this many shards.
+    Spread {
+        shards: u16,
+        is_lowest_best: bool,
+    },
+}
+
+const SPREAD: &str = "SPREAD the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read \
+                      with LB commands, ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts";
+
+/// Errors with the code `ERR` that other crates must recognize. They compare whole replies with these.
+pub mod known {
+    pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
+    pub const FIELD_NOT_INTEGER: &str = "ERR hash value is not an integer";
+    pub const NO_LEADERBOARD: &str = "ERR no such leaderboard: create it with LB.CREATE";
+    pub const NO_LIBRARY: &str = "ERR Library not found";
+}
 
 impl Failure {
     pub(crate) const WRONG_TYPE: Failure =
         Failure::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
     pub(crate) const SYNTAX: Failure = Failure::fixed("ERR syntax error");
-    pub(crate) const NOT_INTEGER: Failure = Failure::fixed("ERR value is not an integer or out of range");
+    pub(crate) const NOT_INTEGER: Failure = Failure::fixed(known::NOT_INTEGER);
     pub(crate) const NOT_FLOAT: Failure = Failure::fixed("ERR value is not a valid float");
     pub(crate) const NO_SUCH_KEY: Failure = Failure::fixed("ERR no such key");
     pub(crate) const NOT_POSITIVE: Failure = Failure::fixed("ERR value is out of range, must be positive");
@@ -31,12 +49,12 @@ impl Failure {
     pub(crate) const SAME_OBJECT: Failure = Failure::fixed("ERR source and destination objects are the same");
 
     pub(crate) const fn fixed(text: &'static str) -> Failure {
-        Failure(Cow::Borrowed(text.as_bytes()))
+        Failure::Text(Cow::Borrowed(text.as_bytes()))
     }
 
     /// An error that may contain arbitrary bytes from the client.
     pub(crate) fn made(text: impl Into<Vec<u8>>) -> Failure {
-        Failure(Cow::Owned(text.into()))
+        Failure::Text(Cow::Owned(text.into()))
     }
 
     pub(crate) fn wrong_count(name: &str) -> Failure {
@@ -50,9 +68,10 @@ impl Failure {
 
 impl From<Failure> for Reply {
     fn from(failure: Failure) -> Reply {
-        match failure.0 {
-            Cow::Borrowed(text) => Reply::error(text),
-            Cow::Owned(text) => Reply::error(text),
+        match failure {
+            Failure::Text(Cow::Borrowed(text)) => Reply::error(text),
+            Failure::Text(Cow::Owned(text)) => Reply::error(text),
+            Failure::Spread { .. } => Reply::error(SPREAD),
         }
     }
 }

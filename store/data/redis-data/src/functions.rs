@@ -8,7 +8,7 @@ use crate::command::ResourceLimit;
 use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
-use crate::failure::Failure;
+use crate::failure::{Failure, known};
 use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
 use crate::rights::Rights;
 use crate::script::{self, Rules};
@@ -102,7 +102,7 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
         "delete" => {
             let library = edit.dataset.library_database();
             let is_gone = edit.make_in(library, Change::Delete { key: rest[0].clone() }).changed;
-            if is_gone { Ok(Reply::OK) } else { Err(Failure::fixed("ERR Library not found")) }
+            if is_gone { Ok(Reply::OK) } else { Err(Failure::fixed(known::NO_LIBRARY)) }
         }
         "flush" if rest.len() <= 1 && rest.iter().all(|mode| is(mode, "async") || is(mode, "sync")) => {
             flush(edit);

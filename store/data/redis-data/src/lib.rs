@@ -98,6 +98,7 @@ pub use effect::{Applied, Change, Effect, Expiry};
 pub use entry::{UnixMs, Version};
 pub use evaluate::{Evaluated, Outcome, Transaction};
 pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
+pub use failure::known as errors;
 pub use inspect::{DatabaseSize, Held};
 pub use keys::CURSOR_BUCKET_SHIFT;
 pub use locks::TransactionId;

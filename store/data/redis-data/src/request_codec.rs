@@ -142,6 +142,7 @@ impl Codec for Command {
             0 => Mode::Plain,
             1 => Mode::Searched,
             2 => Mode::Silent,
+            3 => Mode::Redirectable,
             _ => return Err(DecodeError::Invalid { field: "mode of a command" }),
         };
         match number >> u16::BITS & 3 {

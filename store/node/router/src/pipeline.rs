@@ -134,12 +134,13 @@ impl Pipeline {
                 self.left.insert(1, commands.pop()?);
             }
         });
-        let all = (self.outcomes.len()..).zip(&commands);
-        // Commands that are routed again belong to another pipeline, which continues them.
-        let leaderboards = all.filter(|(_, command)| {
-            context.round.within.is_none() && may_continue(command, shards.is_sharded)
-        });
-        self.leaderboards = leaderboards.map(|(position, command)| (position, command.clone())).collect();
+        for (position, command) in (self.outcomes.len()..).zip(&mut commands) {
+            // Commands that are routed again belong to another pipeline, which continues them.
+            if context.round.within.is_none() && may_continue(command, shards.is_sharded) {
+                self.leaderboards.push_back((position, command.clone()));
+                command.accept_redirect();
+            }
+        }
         Some(Running::Batch(Batch::new(context, commands)))
     }
 }

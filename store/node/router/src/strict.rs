@@ -67,7 +67,9 @@ impl Strict {
         names.extend(commands.iter().filter_map(leaderboard_of));
         let query = |(database, name): &Name| {
             let arguments = vec![Bytes::from_static(b"lb.info"), name.clone()];
-            Command::parse(arguments, *database).expect("the command exists")
+            let mut query = Command::parse(arguments, *database).expect("the command exists");
+            query.accept_redirect();
+            query
         };
         let queries = Batch::new(context, names.iter().map(query).collect());
         Ok(Strict { watched, commands, state: StrictRound::Lookup(names.into_iter().collect(), queries) })

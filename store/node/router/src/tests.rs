@@ -352,9 +352,14 @@ fn msetex_without_a_condition_is_split_with_its_options() {
     }
 }
 
+/// The reply for a leaderboard with this many shards.
+fn redirect(shards: i64) -> Reply {
+    Reply::Push(vec![Reply::Integer(shards), Reply::Bool(false)])
+}
+
 #[test]
 fn a_leaderboard_is_dropped_in_its_shards_before_the_next_command() {
-    let spread = Reply::error("SPREAD highest 1: elsewhere");
+    let spread = redirect(1);
     let one = || replies([Reply::Integer(1)]);
     let mut test = Test::pipeline(UNSHARDED, "lb.drop a; exists a");
     test.round(&["0 lb.drop a"], [replies([spread])]);
@@ -641,7 +646,7 @@ fn a_strict_transaction_aborts_after_an_error_even_in_one_shard() {
 fn a_strict_transaction_writes_to_the_shards_of_a_leaderboard() {
     let scores = |scores: &[f64]| Reply::Array(scores.iter().copied().map(Reply::Double).collect());
     let mut test = strict(UNSHARDED, "lb.add a 1 x 2 y 3 z; set b 1");
-    test.round(&["0 lb.info a"], [replies([Reply::error("SPREAD highest 2: elsewhere")])]);
+    test.round(&["0 lb.info a"], [replies([redirect(2)])]);
     let committed = vec![vec![scores(&[2.0, 3.0]), scores(&[1.0]), Reply::OK]];
     test.round(
         &["0 commit [0: lb.add a@{14} 2 y 3 z; lb.add a@{171} 1 x; set b 1]"],
@@ -654,7 +659,7 @@ fn a_strict_transaction_writes_to_the_shards_of_a_leaderboard() {
 fn a_strict_transaction_that_has_committed_can_lose_a_long_reply() {
     let dropped = Reply::error("ERR the reply is too long");
     let mut test = strict(UNSHARDED, "lb.add a 1 x 2 y 3 z; set b 1");
-    test.round(&["0 lb.info a"], [replies([Reply::error("SPREAD highest 2: elsewhere")])]);
+    test.round(&["0 lb.info a"], [replies([redirect(2)])]);
     let committed = vec![vec![dropped.clone(), dropped.clone(), Reply::OK]];
     test.round(
         &["0 commit [0: lb.add a@{14} 2 y 3 z; lb.add a@{171} 1 x; set b 1]"],

@@ -95,7 +95,7 @@ impl Remove {
             }
             Named::Present(member) => {
                 let removed = remove(client, &member, self.accept_lost_data, self.force).await;
-                let members = removed.map_err(explained)?.members;
+                let members = removed?.members;
                 report(&format!("removed member {}", shown(&member)), &members, json)
             }
         }
@@ -165,16 +165,4 @@ fn report(text: &str, members: &[pb::Member], json: bool) -> Result<(), Failure>
     }
     println!("{text}");
     Ok(())
-}
-
-/// Adds the reason to the error that protects the quorum.
-fn explained(error: quorate_client::Error) -> Failure {
-    let protects_quorum = error.to_string().contains("not enough started members");
-    if protects_quorum {
-        return Failure::new(format!(
-            "{error}: too few of the remaining members are connected to form a majority, so writes would stop. Restart a member \
-             first, or add a new one"
-        ));
-    }
-    error.into()
 }

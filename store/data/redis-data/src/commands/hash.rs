@@ -3,7 +3,7 @@
 use crate::argument::integer;
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
-use crate::failure::Failure;
+use crate::failure::{Failure, known};
 use crate::number::Wide;
 use crate::spec::CommandResult;
 use crate::value::{Element, Hash};
@@ -126,7 +126,7 @@ pub(crate) fn hincrby(edit: &mut Edit<'_>) -> CommandResult {
     let amount = integer(edit.argument(3))?;
     let value = match current(edit)? {
         None => 0,
-        Some(text) => parse_integer(&text).ok_or(Failure::fixed("ERR hash value is not an integer"))?,
+        Some(text) => parse_integer(&text).ok_or(Failure::fixed(known::FIELD_NOT_INTEGER))?,
     };
     let sum = value.checked_add(amount).ok_or(Failure::OVERFLOW)?;
     let mut text = Vec::new();

@@ -7,12 +7,7 @@ use super::rules::{Rules, ScoreOrder};
 use crate::failure::Failure;
 use crate::slot::{has_tag, spread_names};
 use bytes::Bytes;
-use quorate_resp::{Reply, parse_integer};
-
-/// The prefix of the reply to a command for such a leaderboard.
-const CODE: &[u8] = b"SPREAD ";
-const HIGHEST: &str = "highest";
-const LOWEST: &str = "lowest";
+use quorate_resp::Reply;
 
 /// The shards of a leaderboard, and the order of its players.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,14 +19,13 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Parses a reply about the leaderboard `name`; `None` if it has no shards.
+    /// The shards of the leaderboard `name`, if this is the reply to a command that
+    /// [accepts a redirect](crate::Command::accept_redirect). `None` if it has no shards.
     #[must_use]
     pub fn of(reply: &Reply, name: &Bytes) -> Option<Spread> {
-        let Reply::Error(text) = reply else { return None };
-        let mut args = text.strip_prefix(CODE)?.split(|byte| [b' ', b':'].contains(byte));
-        let order = args.next()?;
-        let count = u16::try_from(parse_integer(args.next()?)?).ok()?;
-        Some(Spread::new(name, count, order == LOWEST.as_bytes()))
+        let Reply::Push(fields) = reply else { return None };
+        let [Reply::Integer(count), Reply::Bool(is_lowest_best)] = fields[..] else { return None };
+        Some(Spread::new(name, count.try_into().ok()?, is_lowest_best))
     }
 
     /// The shards that `LB.CREATE name` creates with these options, if they are valid. `has_shards`: the keyspace has
@@ -49,11 +43,7 @@ impl Spread {
 
 /// The reply for the key that has only the rules.
 pub(super) fn refusal(rules: &Rules) -> Failure {
-    let order = if rules.best == ScoreOrder::Lowest { LOWEST } else { HIGHEST };
-    let count = rules.shards.unwrap_or(1);
-    let text = "the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read with LB commands, \
-                ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts";
-    Failure::made([CODE, format!("{order} {count}: {text}").as_bytes()].concat())
+    Failure::Spread { shards: rules.shards.unwrap_or(1), is_lowest_best: rules.best == ScoreOrder::Lowest }
 }
 
 #[cfg(test)]
@@ -69,7 +59,10 @@ mod tests {
     fn a_reply_names_the_shards() {
         let spread = |options: &str| {
             let rules = Rules::parse(options.split(' ').map(str::as_bytes)).expect("rules");
-            Spread::of(&Reply::from(refusal(&rules)), &NAME)
+            let mut command = crate::Command::parse(vec!["lb.info".into(), NAME], 0).expect("a command");
+            assert!(command.reply_to(refusal(&rules)).is_error());
+            command.accept_redirect();
+            Spread::of(&command.reply_to(refusal(&rules)), &NAME)
         };
         let shards = vec!["weekly@{14}".into(), "weekly@{171}".into()];
         assert_eq!(

@@ -8,7 +8,7 @@ use super::season::Season;
 use super::sharded;
 use crate::context::View;
 use crate::entry::UnixMs;
-use crate::failure::Failure;
+use crate::failure::{Failure, known};
 use crate::request_budget::{LOOKUP_STEPS, RequestBudget};
 use crate::spec::CommandResult;
 use crate::value::{Hash, RankQuery, SortedSet, Value};
@@ -91,7 +91,7 @@ pub(super) fn declared(view: &View<'_>, name: &[u8]) -> Result<Rules, Failure> {
         return Err(if view.exists(name) {
             Failure::WRONG_TYPE
         } else {
-            Failure::fixed("ERR no such leaderboard: create it with LB.CREATE")
+            Failure::fixed(known::NO_LEADERBOARD)
         });
     };
     if rules.shards.is_none() { Ok(rules) } else { Err(sharded::refusal(&rules)) }

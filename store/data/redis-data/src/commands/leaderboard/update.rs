@@ -72,7 +72,7 @@ pub(crate) fn create(edit: &mut Edit<'_>) -> CommandResult {
     }
     // An earlier command may have created only some shards, so the front end creates them again.
     let has_shards = found.is_some() && wanted.shards.is_some();
-    Ok(if has_shards { sharded::refusal(&wanted).into() } else { Reply::OK })
+    if has_shards { Err(sharded::refusal(&wanted)) } else { Ok(Reply::OK) }
 }
 
 /// Checks that the keys for the scores of a new leaderboard do not exist.
