@@ -18,7 +18,6 @@ mod problem;
 mod query;
 mod response;
 mod routes;
-mod schema;
 mod server;
 mod signature;
 mod web_page;
@@ -27,14 +26,16 @@ pub use accept::{accept, stopped};
 pub use client::{HttpClient, retry_after};
 pub use metrics::MetricsText;
 pub use openapi::{OPENAPI, OPENAPI_PATH, openapi};
-pub use operation::{Body, Location, Operation, Parameter};
+pub use operation::{Body, Content, Empty, Location, Operation, Parameter, Values, json_of};
 pub use parsed_size::{parsed_document_len_bytes, parsed_len_bytes};
 pub use pool::{HttpError, Pool};
-pub use problem::{ErrorCode, PROBLEM_JSON, json_error, json_error_with};
+pub use problem::{ErrorCode, PROBLEM_JSON, Problem, json_error, json_error_with};
 pub use query::Query;
 pub use response::{JSON, Request, Response, TEXT, json_response, response, text_response};
-pub use routes::{Arguments, Routes, Section, Topic, method_not_allowed, path_not_found};
-pub use schema::json_schema;
+pub use routes::{
+    Arguments, Route, Routes, Section, Topic, Unrouted, method_not_allowed, path_not_found, router,
+    unknown_path,
+};
 pub use server::{IDLE_TIMEOUT, serve};
 pub use signature::{InvalidSigningKey, Signer};
 pub use web_page::{host_name, is_for_monitoring, is_from_own_page, is_from_web_page, may_be_rebound};

@@ -8,7 +8,9 @@
 
 use crate::response::{Response, response};
 use http::StatusCode;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 
 pub const PROBLEM_JSON: &str = "application/problem+json";
 /// The type that IANA has registered for requests over a rate limit.
@@ -96,6 +98,19 @@ impl ErrorCode {
     }
 }
 
+/// An error, as in RFC 9457. It can have further fields, and later releases can add codes.
+#[derive(Serialize, JsonSchema, Debug)]
+pub struct Problem {
+    r#type: String,
+    title: &'static str,
+    status: u16,
+    /// What went wrong with this request, and what to do.
+    detail: String,
+    code: &'static str,
+    #[serde(flatten)]
+    further: Map<String, Value>,
+}
+
 /// An error response. `detail` says what went wrong with this request, and what to do.
 #[must_use]
 pub fn json_error(code: ErrorCode, detail: &str) -> Response {
@@ -107,16 +122,20 @@ pub fn json_error(code: ErrorCode, detail: &str) -> Response {
 /// # Panics
 /// If `fields` is not an object.
 #[must_use]
-pub fn json_error_with(code: ErrorCode, detail: &str, mut fields: Value) -> Response {
-    fields["type"] = match code {
-        ErrorCode::RateLimited => QUOTA_EXCEEDED.into(),
-        _ => format!("urn:quorate:error:{}", code.name()).into(),
+pub fn json_error_with(code: ErrorCode, detail: &str, fields: Value) -> Response {
+    let Value::Object(further) = fields else { panic!("the fields of an error are an object") };
+    let problem = Problem {
+        r#type: match code {
+            ErrorCode::RateLimited => QUOTA_EXCEEDED.to_owned(),
+            _ => format!("urn:quorate:error:{}", code.name()),
+        },
+        title: code.title(),
+        status: code.status().as_u16(),
+        detail: detail.to_owned(),
+        code: code.name(),
+        further,
     };
-    fields["title"] = code.title().into();
-    fields["status"] = code.status().as_u16().into();
-    fields["detail"] = detail.into();
-    fields["code"] = code.name().into();
-    response(code.status(), PROBLEM_JSON, format!("{fields}\n"))
+    response(code.status(), PROBLEM_JSON, format!("{}\n", json!(problem)))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use http::Uri;
 use percent_encoding::percent_decode_str;
 
 /// The names and values after the `?`, in their order. A parameter without a value has an empty one.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {

@@ -1,16 +1,26 @@
 //! The table of an API's routes.
 //!
-//! **Problem.** A description that is written beside the code misses the next route. **Idea.** One table both selects
-//! the handler and describes it. **Invariant.** No request reaches a handler with a method, a path or a query parameter
+//! **Problem.** A description that is written beside the code misses the next route. **Idea.** One table gives axum its
+//! routes, and describes them. **Invariant.** No request reaches a handler with a method, a path or a query parameter
 //! that the description lacks.
 
 use crate::operation::{Location, Operation};
 use crate::problem::{ErrorCode, json_error};
 use crate::query::Query;
 use crate::response::Response;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::IntoResponse;
+use axum::routing::{MethodFilter, MethodRouter};
+use http::request::Parts;
 use http::{HeaderValue, Method, Uri, header};
 use percent_encoding::percent_decode_str;
+use quorate_types::BoxFuture;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::Arc;
+use tower_service::Service;
 
 /// What the operations of an API have in common.
 #[derive(Clone, Copy, Debug)]
@@ -18,8 +28,6 @@ pub struct Topic {
     pub name: &'static str,
     /// The page of the manual that explains it, as a path below `docs`.
     pub page: &'static str,
-    /// Named types.
-    pub schemas: &'static [(&'static str, &'static str)],
     /// The errors that each operation can have, besides those of the server.
     pub errors: &'static [ErrorCode],
 }
@@ -28,7 +36,6 @@ pub struct Topic {
 #[derive(Debug)]
 pub struct Routes<A: 'static> {
     pub topic: Topic,
-    /// The first match counts.
     pub table: &'static [(A, Operation)],
 }
 
@@ -40,18 +47,37 @@ pub struct Section {
     pub operations: Vec<(String, Operation)>,
 }
 
-/// The parameters in the URL of a request.
-#[derive(Debug)]
-pub struct Arguments<'a> {
-    path: Vec<(&'static str, &'a str)>,
+/// The operation that a request is for.
+#[derive(Clone, Debug)]
+pub struct Route<A> {
+    pub action: A,
+    pub arguments: Arguments,
+}
+
+/// The parameters in the URL of a request. Unlike axum's, they can be any bytes.
+#[derive(Clone, Debug)]
+pub struct Arguments {
+    /// The path of the operation, which `uri` matches.
+    template: &'static str,
+    uri: Uri,
     pub query: Query,
 }
 
-impl<'a> Arguments<'a> {
+impl Arguments {
+    fn new(operation: &Operation, uri: &Uri) -> Result<Arguments, String> {
+        let known = operation.parameters.iter().filter(|parameter| parameter.location == Location::Query);
+        let query = Query::of(uri).only(&known.map(|parameter| parameter.name).collect::<Vec<_>>())?;
+        Ok(Arguments { template: operation.path, uri: uri.clone(), query })
+    }
+
     /// A parameter in the path, still percent-encoded. It is empty if the route has none with this name.
     #[must_use]
-    pub fn raw(&self, name: &str) -> &'a str {
-        self.path.iter().find(|pair| pair.0 == name).map_or("", |pair| pair.1)
+    pub fn raw(&self, name: &str) -> &str {
+        let names = self.template.split('/');
+        let values = self.uri.path().splitn(names.clone().count(), '/');
+        let is_meant =
+            |segment: &str| segment.starts_with('{') && segment.trim_matches(['{', '*', '?', '}']) == name;
+        names.zip(values).find(|(segment, _)| is_meant(segment)).map_or("", |(_, value)| value)
     }
 
     #[must_use]
@@ -65,29 +91,89 @@ impl<'a> Arguments<'a> {
     }
 }
 
-impl<A: Copy + Debug> Routes<A> {
-    /// The action for a request.
+/// Handles the operation at a position of a table. With one type for all APIs, axum's code is compiled once.
+type Handler =
+    Arc<dyn Fn(usize, Arguments, Request) -> BoxFuture<'static, axum::response::Response> + Send + Sync>;
+
+fn method_routers(operations: Vec<&'static Operation>, handler: &Handler) -> Vec<(String, MethodRouter)> {
+    let mut by_path: BTreeMap<&str, (MethodRouter, Vec<&str>)> = BTreeMap::new();
+    for (position, operation) in operations.into_iter().enumerate() {
+        let handler = handler.clone();
+        let respond = async move |request: Request| match Arguments::new(operation, request.uri()) {
+            Ok(arguments) => handler(position, arguments, request).await,
+            Err(text) => json_error(ErrorCode::InvalidRequest, &text).map(Body::from),
+        };
+        let method: Method = operation.method.parse().expect("a table has valid methods");
+        let filter = MethodFilter::try_from(method).expect("axum knows them");
+        let (methods, allowed) = by_path.entry(operation.path).or_default();
+        *methods = std::mem::take(methods).on(filter, respond);
+        allowed.push(operation.method);
+    }
+    let mut all = Vec::new();
+    for (path, (methods, mut allowed)) in by_path {
+        allowed.sort_unstable();
+        let methods = methods
+            .fallback(async move |request: Parts| Unrouted(request).refuse(method_not_allowed(&allowed)));
+        // A parameter of axum is never empty.
+        if let Some(optional) = path.split('/').find(|segment| segment.ends_with("?}")) {
+            all.push((path.replace(optional, ""), methods.clone()));
+        }
+        all.push((path.replace('?', ""), methods));
+    }
+    all
+}
+
+/// A request for which no table has an operation. It is an extension of its refusal, so that a server can demand a
+/// login first.
+#[derive(Clone, Debug)]
+pub struct Unrouted(pub Parts);
+
+impl Unrouted {
+    fn refuse(self, mut refusal: Response) -> axum::response::Response {
+        refusal.extensions_mut().insert(self);
+        refusal.map(Body::from)
+    }
+}
+
+/// The handler for the paths that no table has.
+pub async fn unknown_path(request: Parts) -> axum::response::Response {
+    Unrouted(request).refuse(path_not_found())
+}
+
+/// A router with these paths. Others get [`path_not_found`].
+pub fn router(paths: Vec<(String, MethodRouter)>) -> Router {
+    let empty = Router::new().fallback(unknown_path);
+    paths.into_iter().fold(empty, |router, (path, methods)| router.route(&path, methods))
+}
+
+impl<A: Copy + Debug + Send + Sync> Routes<A> {
+    /// The paths for a [`router`]. `handler` gets the requests for all operations, and `HEAD` for those with `GET`.
+    pub fn paths<F>(
+        &self,
+        handler: impl Fn(Route<A>, Request) -> F + Send + Sync + 'static,
+    ) -> Vec<(String, MethodRouter)>
+    where
+        F: Future<Output: IntoResponse> + Send + 'static,
+    {
+        let table = self.table;
+        let handler: Handler = Arc::new(move |position, arguments, request| {
+            let response = handler(Route { action: table[position].0, arguments }, request);
+            Box::pin(async move { response.await.into_response() })
+        });
+        method_routers(table.iter().map(|(_, operation)| operation).collect(), &handler)
+    }
+
+    /// The route of a request, for tests that call a handler without a server. It builds a router each time.
     ///
     /// # Errors
-    /// The response, if the API lacks the path, the method or a query parameter.
-    #[expect(clippy::result_large_err, reason = "an error is the response for the client")]
-    pub fn find<'a>(&self, method: &Method, uri: &'a Uri) -> Result<(A, Arguments<'a>), Response> {
-        let mut allowed = Vec::new();
-        for (action, operation) in self.table {
-            let Some(path) = captures(operation.path, uri.path()) else { continue };
-            if operation.method != method.as_str() {
-                allowed.push(operation.method);
-                continue;
-            }
-            let known = operation.parameters.iter().filter(|parameter| parameter.location == Location::Query);
-            return match Query::of(uri).only(&known.map(|parameter| parameter.name).collect::<Vec<_>>()) {
-                Ok(query) => Ok((*action, Arguments { path, query })),
-                Err(text) => Err(json_error(ErrorCode::InvalidRequest, &text)),
-            };
-        }
-        allowed.sort_unstable();
-        allowed.dedup();
-        Err(if allowed.is_empty() { path_not_found() } else { method_not_allowed(&allowed) })
+    /// The head of the refusal, if the API lacks the path, the method or a query parameter.
+    pub async fn resolve(&self, method: &Method, uri: &Uri) -> Result<Route<A>, http::response::Parts> {
+        let mut request = Request::new(Body::empty());
+        *request.method_mut() = method.clone();
+        *request.uri_mut() = uri.clone();
+        let Ok(response) = router(self.paths(async |route, _| axum::Extension(route))).call(request).await;
+        let (mut head, _) = response.into_parts();
+        head.extensions.remove().ok_or(head)
     }
 
     #[must_use]
@@ -111,61 +197,44 @@ pub fn method_not_allowed(allowed: &[&str]) -> Response {
     response
 }
 
-/// The parameters in `path`, if it has the form of `pattern`.
-fn captures<'a>(pattern: &'static str, path: &'a str) -> Option<Vec<(&'static str, &'a str)>> {
-    let count = if pattern.ends_with("*}") { pattern.split('/').count() } else { usize::MAX };
-    let mut segments = path.splitn(count, '/');
-    let mut found = Vec::new();
-    for expected in pattern.split('/') {
-        let segment = segments.next()?;
-        match expected.strip_prefix('{') {
-            Some(name) if !segment.is_empty() || name.ends_with("?}") => {
-                found.push((name.trim_end_matches(['?', '*', '}']), segment));
-            }
-            None if segment == expected => {}
-            _ => return None,
-        }
-    }
-    segments.next().is_none().then_some(found)
-}
-
 #[cfg(test)]
 mod tests {
     use super::{Routes, Topic};
-    use crate::operation::{Operation, Parameter};
+    use crate::operation::{Operation, Parameter, Values};
 
     const ROUTES: Routes<u8> = Routes {
-        topic: Topic { name: "", page: "", schemas: &[], errors: &[] },
+        topic: Topic { name: "", page: "", errors: &[] },
         table: &[
-            (1, Operation::new("GET", "/a/all", "").parameters(&[Parameter::query("n", "integer", "")])),
+            (1, Operation::new("GET", "/a/all", "").parameters(&[Parameter::query("n", Values::Number, "")])),
             (2, Operation::new("GET", "/a/{x}", "")),
             (3, Operation::new("PUT", "/a/{x}", "")),
-            (4, Operation::new("GET", "/b/{x*}", "")),
+            (4, Operation::new("GET", "/b/{*x}", "")),
             (5, Operation::new("GET", "/c/{x?}", "")),
         ],
     };
 
-    #[test]
-    fn the_first_route_with_the_path_and_the_method_counts() {
-        let check = |method: &str, url: &str, expect: Result<(u8, &str), (u16, &str)>| {
+    #[tokio::test]
+    async fn a_request_reaches_only_a_described_operation() {
+        let check = async |method: &str, url: &str, expect: Result<(u8, &str), (u16, &str)>| {
             let method = method.parse().expect("a method");
             let uri = url.parse().expect("a URL");
-            let found = ROUTES.find(&method, &uri).map(|(action, arguments)| (action, arguments.text("x")));
+            let found =
+                ROUTES.resolve(&method, &uri).await.map(|route| (route.action, route.arguments.text("x")));
             let found = found.as_ref().map(|(action, text)| (*action, &**text)).map_err(|refusal| {
-                let allowed = refusal.headers().get("allow").map(|allowed| allowed.to_str().expect("text"));
-                (refusal.status().as_u16(), allowed.unwrap_or_default())
+                let allowed = refusal.headers.get("allow").map(|allowed| allowed.to_str().expect("text"));
+                (refusal.status.as_u16(), allowed.unwrap_or_default())
             });
             assert_eq!(found, expect, "{method} {url}");
         };
-        check("GET", "/a/all?n=1", Ok((1, "")));
-        check("GET", "/a/b%2Fc", Ok((2, "b/c")));
-        check("PUT", "/a/all", Ok((3, "all")));
-        check("GET", "/b/c//d/", Ok((4, "c//d/")));
-        check("GET", "/c/", Ok((5, "")));
-        check("GET", "/a/all?m=1", Err((400, "")));
-        check("POST", "/a/all", Err((405, "GET, PUT")));
+        check("GET", "/a/all?n=1", Ok((1, ""))).await;
+        check("GET", "/a/b%2Fc", Ok((2, "b/c"))).await;
+        check("PUT", "/a/%FF", Ok((3, "\u{fffd}"))).await;
+        check("GET", "/b/c//d/", Ok((4, "c//d/"))).await;
+        check("GET", "/c/", Ok((5, ""))).await;
+        check("GET", "/a/all?m=1", Err((400, ""))).await;
+        check("POST", "/a/b", Err((405, "GET, PUT"))).await;
         for missing in ["/", "/a", "/a/", "/a/b/", "/a/b/c", "/b", "/b/", "/c"] {
-            check("GET", missing, Err((404, "")));
+            check("GET", missing, Err((404, ""))).await;
         }
     }
 }

@@ -204,7 +204,7 @@ async fn try_routes(world: &World, token: &str) {
         "NAME-cache/commands",
         "NAME/user=a",
     ];
-    for (path, _) in http_api::routes::all() {
+    for path in http_api::routes::prefixes() {
         let paths = rests
             .iter()
             .filter(|rest| path.ends_with('*') || rest.is_empty())

@@ -15,6 +15,14 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Node(pub Arc<Server>);
 
+impl Node {
+    /// The server that has received a request.
+    #[must_use]
+    pub fn of(request: &axum::extract::Request) -> Arc<Server> {
+        request.extensions().get::<Node>().expect("it is inserted before routing").0.clone()
+    }
+}
+
 impl FromRequestParts<()> for Node {
     type Rejection = Infallible;
 

@@ -4,8 +4,8 @@ use crate::large_requests::MemoryWaiter;
 use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::request_body::Reservation;
 use crate::server::Server;
+use http::Response;
 use http::request::Parts;
-use http::{Method, Response};
 use quorate_http::{ErrorCode, json_error};
 use quorate_types::Bytes;
 use std::time::Duration;
@@ -16,11 +16,6 @@ pub const PAGE_LEN_BYTES: u64 = 64 << 10;
 pub const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take to send a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The method of the route for a request. `HEAD` is like `GET`, but its response has no body.
-pub fn routed(method: &Method) -> &Method {
-    if method == Method::HEAD { &Method::GET } else { method }
-}
 
 /// The body of a request. Call it only after the client was authorized, because its memory is reserved.
 ///

@@ -1,7 +1,9 @@
 //! Rate-limited warnings about slow calls and clients, with the likely cause.
 
 use quorate_driver::{Evidence, Handle, SlowRequest};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -66,19 +68,35 @@ impl SlowLog {
     }
 }
 
+/// The newest first.
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SlowRequests {
+    requests: Vec<SlowRequestInfo>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "SlowRequest")]
+struct SlowRequestInfo {
+    /// A Unix time in seconds.
+    at: u64,
+    method: &'static str,
+    took_ms: u64,
+    cause: &'static str,
+    len_bytes: usize,
+}
+
 /// The last slow requests of all ports as JSON, the newest first.
 pub fn recent_json(handle: &Handle) -> String {
-    let request = |request: SlowRequest| {
-        json!({
-            "at": request.at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
-            "method": request.method,
-            "took_ms": millis(request.took),
-            "cause": request.cause.name(),
-            "len_bytes": request.len_bytes,
-        })
+    let request = |request: SlowRequest| SlowRequestInfo {
+        at: request.at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+        method: request.method,
+        took_ms: millis(request.took),
+        cause: request.cause.name(),
+        len_bytes: request.len_bytes,
     };
-    let requests: Vec<Value> = handle.meters().slow_requests.recent().into_iter().map(request).collect();
-    json!({ "requests": requests }).to_string()
+    let requests = handle.meters().slow_requests.recent().into_iter().map(request).collect();
+    json!(SlowRequests { requests }).to_string()
 }
 
 fn millis(duration: Duration) -> u64 {

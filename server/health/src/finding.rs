@@ -1,11 +1,12 @@
 //! One thing that is wrong, or worth knowing.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
 quorate_types::named! {
     /// How soon somebody must act.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum Severity (name, named) {
         /// Nobody must act.
@@ -21,8 +22,9 @@ quorate_types::named! {
     /// The type of a finding, causes before their consequences.
     ///
     /// Its name is also the heading of its section in `docs/operating/health.md`.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "kebab-case")]
+    #[schemars(rename = "FindingKind")]
     pub enum Kind (name, named) {
         NodeDown = "node-down",
         NodeRestarting = "node-restarting",
@@ -71,7 +73,7 @@ quorate_types::named! {
 }
 
 /// What a finding is about. Nodes are named as in [`MemberStatus::name`](crate::status::MemberStatus::name).
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Subject {
     /// For a link: the sender. `None` if the finding is about no node, or about several.
     pub node: Option<String>,
@@ -82,7 +84,7 @@ pub struct Subject {
     pub region: Option<String>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     pub kind: Kind,
     pub severity: Severity,

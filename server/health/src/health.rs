@@ -3,11 +3,12 @@
 use crate::finding::{Finding, Severity};
 use crate::status::Restorable;
 use quorate_node::declaration::Level;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The body of `GET /v1/health`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     /// The time of the newest status, in seconds.
     pub unix_s: u64,
@@ -32,7 +33,7 @@ impl Health {
 
 quorate_types::named! {
     /// Whether a member takes part in the cluster.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "kebab-case")]
     pub enum NodeState (name) {
         Up = "up",
@@ -47,7 +48,7 @@ quorate_types::named! {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeHealth {
     pub name: String,
     pub id: String,
@@ -63,7 +64,7 @@ pub struct NodeHealth {
     pub lag: Option<u64>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyspaceHealth {
     pub name: String,
     pub level: Level,
@@ -88,7 +89,7 @@ pub struct KeyspaceHealth {
 }
 
 /// What a keyspace can still lose while all of its shards serve reads and writes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Tolerance {
     /// The number of further nodes, whichever they are. `None` if a shard accepts no writes already.
     pub nodes: Option<u32>,
@@ -98,7 +99,7 @@ pub struct Tolerance {
     pub summary: String,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ShardHealth {
     pub number: u32,
     pub leader: Option<String>,

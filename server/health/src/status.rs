@@ -6,10 +6,11 @@
 use crate::finding::Subject;
 pub use quorate_node::RefusalCause;
 use quorate_node::declaration::{Keyspace, Level};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The body of `GET /v1/status`.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeStatus {
     pub name: String,
@@ -61,7 +62,7 @@ pub struct NodeStatus {
 }
 
 /// A running job.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JobStatus {
     pub id: u64,
@@ -101,7 +102,7 @@ impl NodeStatus {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PauseStatus {
     pub left_ms: u64,
@@ -110,7 +111,7 @@ pub struct PauseStatus {
 }
 
 /// A member, as the reporting node sees it.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemberStatus {
     pub id: String,
@@ -142,7 +143,7 @@ pub struct MemberStatus {
 }
 
 /// Why shards stay on a member that has been silent for longer than `--repair-after`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "reason", rename_all = "kebab-case")]
 pub enum RepairWithheld {
     Outage,
@@ -151,7 +152,7 @@ pub enum RepairWithheld {
     NoRoom { node: String },
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyspaceStatus {
     pub name: String,
     pub level: Level,
@@ -196,7 +197,7 @@ impl KeyspaceStatus {
 }
 
 /// A split that is not complete.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SplitStatus {
     pub new_shard: u32,
     /// How long this node has known of it.
@@ -204,7 +205,7 @@ pub struct SplitStatus {
 }
 
 /// The revisions, limits and leases of a keyspace with etcd keys.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HistoryStatus {
     pub revision: i64,
@@ -220,7 +221,7 @@ pub struct HistoryStatus {
 }
 
 /// Counters since the start of the node.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LookupStatus {
     pub hits: u64,
@@ -228,7 +229,7 @@ pub struct LookupStatus {
     pub evicted_keys: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ShardStatus {
     /// Numbers rise, and have gaps.
@@ -258,7 +259,7 @@ pub struct ShardStatus {
 }
 
 /// The copy of a shard on the reporting node. Without a leader, the indexes are the number of updates that it has.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReplicaStatus {
     /// `leader`, `follower`, `learner` or a state of an election. Without a leader, `replica` or `copying`.
@@ -294,7 +295,7 @@ impl ReplicaStatus {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct FollowerStatus {
     pub name: String,
@@ -307,7 +308,7 @@ pub struct FollowerStatus {
     pub catching_up: Option<CatchUp>,
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct CatchUp {
     pub is_from_snapshot: bool,
@@ -318,7 +319,7 @@ pub struct CatchUp {
     pub is_outrun: bool,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RefusalStatus {
     pub cause: RefusalCause,
     pub requests: u64,
@@ -326,7 +327,7 @@ pub struct RefusalStatus {
     pub seconds: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyLoad {
     /// With escapes, and shortened if it is long. `None` if it is [hidden](NodeStatus::hide_keys).
     pub key: Option<String>,
@@ -334,7 +335,7 @@ pub struct KeyLoad {
     pub requests_per_s: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DiskStatus {
     /// `None` if the node has no disk.
@@ -350,7 +351,7 @@ pub struct DiskStatus {
     pub syncing_ms: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemoryStatus {
     pub resident_bytes: Option<u64>,
@@ -362,7 +363,7 @@ pub struct MemoryStatus {
     pub is_full: bool,
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConnectionStatus {
     /// Of etcd and HTTP clients.
@@ -372,7 +373,7 @@ pub struct ConnectionStatus {
     pub open_files_max: Option<u64>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateStatus {
     /// `clients` or `peers`.
     pub port: String,
@@ -380,8 +381,9 @@ pub struct CertificateStatus {
 }
 
 /// The sagas of a keyspace that this node drives.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "SagaDriverStatus")]
 pub struct SagaStatus {
     pub keyspace: String,
     pub driven: u64,
@@ -397,7 +399,7 @@ pub struct SagaStatus {
 }
 
 /// When a finding began.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Onset {
     /// The name of a [`Kind`](crate::Kind), which another release may not know.
     pub kind: String,
@@ -406,7 +408,7 @@ pub struct Onset {
     pub unix_s: u64,
 }
 
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupStatus {
     /// What fails at the moment.
@@ -415,7 +417,7 @@ pub struct BackupStatus {
 }
 
 /// The shards of a keyspace that a node backs up.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KeyspaceBackup {
     pub name: String,
@@ -427,7 +429,7 @@ pub struct KeyspaceBackup {
 }
 
 /// The moments that the continuous backup has.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Restorable {
     pub from_unix_s: u64,

@@ -12,17 +12,19 @@ use quorate_archive::ObjectError;
 use quorate_archive::driver::{Bucket, BucketError, Destination, Settings};
 use quorate_driver::{AuditEvent, AuditKind, Keyspace, RequestOptions, audit_name, without_client};
 use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::http_request::body_of;
 use quorate_front_end::server::Server;
 use quorate_front_end::{admission, audit};
 use quorate_http::{
-    ErrorCode, Operation, Parameter, Response, Routes, Topic, json_error, json_response, response,
+    Content, Empty, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error,
+    json_of, json_response, response,
 };
 use quorate_kv::{Command, Envelope};
 use quorate_node::declaration::{DEFAULT_GROUP, Data};
 use quorate_redis_data::ENTRY_LEN_MAX_BYTES;
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, GroupId, Lock};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -47,61 +49,61 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
     topic: Topic {
         name: "Backups",
         page: "operating/backups.md",
-        schemas: &[("Backup", "{url: string | null, keep_s: integer, interval_s: integer, encrypted: boolean, unix_ms: integer}")],
         errors: &[ErrorCode::Conflict],
     },
     table: &[
-        (Action::GetBackup, Operation::new("GET", "/v1/backup", "Get the settings of the continuous backup").responses(&[(200, "Backup")])),
+        (Action::GetBackup, Operation::new("GET", "/v1/backup", "Get the settings of the continuous backup").responses(&[(200, json_of::<BackupInfo>())])),
         (
             Action::EnableBackup,
             Operation::new("POST", "/v1/backup/enable", "Start the continuous backup, or change its settings")
                 .body(
-                    "{destination: {url: string, endpoint?: string | null, region?: string | null, access_key_id?: string \
-                     | null, secret_access_key?: string | null, key?: string | null}, keep_s: 30..4294967295, interval_s: \
-                     1..4294967295}",
+                    json_of::<BackupRequest>(),
                     r#"{"destination": {"url": "s3://backups/production"}, "keep_s": 604800, "interval_s": 3600}"#,
                 )
-                .responses(&[(200, "Backup")])
+                .responses(&[(200, json_of::<BackupInfo>())])
                 .errors(&[ErrorCode::Interrupted]),
         ),
         (
             Action::DisableBackup,
             Operation::new("POST", "/v1/backup/disable", "Stop the continuous backup; its objects stay")
-                .responses(&[(200, "Backup")])
+                .responses(&[(200, json_of::<BackupInfo>())])
                 .errors(&[ErrorCode::Interrupted]),
         ),
         (
             Action::GetBackupManifest,
-            Operation::new("GET", "/v1/backup/manifest", "Read the list of objects, for `quorate backup`").responses(&[(200, "bytes")]),
+            Operation::new("GET", "/v1/backup/manifest", "Read the list of objects, for `quorate backup`").responses(&[(200, Content::Bytes)]),
         ),
         (
             Action::GetBackupObject,
-            Operation::new("GET", "/v1/backup/objects/{name*}", "Read an object, for `quorate backup`")
+            Operation::new("GET", "/v1/backup/objects/{*name}", "Read an object, for `quorate backup`")
                 .parameters(&[Parameter::path("name", "shards/1/0.log", "The name of the object")])
-                .responses(&[(200, "bytes")]),
+                .responses(&[(200, Content::Bytes)]),
         ),
         (
             Action::LoadRestoredData,
             Operation::new("POST", "/v1/backup/load", "Write restored data to a keyspace, for `quorate backup`")
-                .parameters(&[Parameter::query("id", "0..4294967295", "The id of the keyspace").required("7")])
-                .body("bytes", "")
-                .responses(&[(200, "{}")])
+                .parameters(&[Parameter::query("id", Values::u32_from(0), "The id of the keyspace").required("7")])
+                .body(Content::Bytes, "")
+                .responses(&[(200, json_of::<Empty>())])
                 .errors(&[ErrorCode::KeyspaceNotFound, ErrorCode::Interrupted, ErrorCode::OutOfSpace]),
         ),
     ],
 };
 
 /// The body of `POST /v1/backup/enable`. The fields are those of [`Settings`].
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupRequest {
     pub destination: Destination,
+    #[schemars(range(min = KEEP_MIN_S, max = u32::MAX))]
     pub keep_s: u32,
+    #[schemars(range(min = 1, max = u32::MAX))]
     pub interval_s: u32,
 }
 
 /// The settings without their secrets.
-#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+#[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
+#[schemars(rename = "Backup")]
 pub struct BackupInfo {
     /// `None` without a continuous backup.
     pub url: Option<String>,
@@ -112,12 +114,14 @@ pub struct BackupInfo {
     pub unix_ms: i64,
 }
 
-pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(
+    Route { action, arguments }: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let server = &*server;
     let (mut parts, body) = request.into_parts();
     require_root(server, &parts, "use backups").await?;
-    let uri = parts.uri.clone();
-    let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
     Ok(Page(match action {
         Action::GetBackup => info(server),
         Action::EnableBackup => {
@@ -143,7 +147,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
                 ENTRY_LEN_MAX_BYTES
             };
             match without_client(compare::load(&to, body_of(&mut parts, body, limit).await?)).await {
-                Ok(()) => json_response(StatusCode::OK, &serde_json::json!({})),
+                Ok(()) => json_response(StatusCode::OK, &Empty {}),
                 Err(CompareError::Failed(failure)) => {
                     json_error(ErrorCode::Interrupted, &failure.to_string())
                 }

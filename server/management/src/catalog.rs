@@ -21,14 +21,16 @@ use quorate_driver::{
 use quorate_front_end::admission::{self, Visitor};
 use quorate_front_end::audit;
 use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::http_request::body_of;
 use quorate_front_end::server::Server;
-use quorate_http::{ErrorCode, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Response, Route, json_error, json_response};
 use quorate_membership::{Members, Usage};
 use quorate_node::declaration::{
-    Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, awaited_members,
+    Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, Settings,
+    awaited_members,
 };
 use routes::Action;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Reverse;
@@ -47,7 +49,7 @@ const BACKUP_KEEP_S: u64 = 10;
 const COMPARE_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
 
 /// The response to `GET /v1/keyspaces`.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct KeyspaceList {
     /// Those that serve clients, sorted by name.
     pub keyspaces: Vec<KeyspaceInfo>,
@@ -56,7 +58,8 @@ pub struct KeyspaceList {
 }
 
 /// One keyspace in the catalog.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
+#[schemars(rename = "Keyspace")]
 pub struct KeyspaceInfo {
     pub name: String,
     pub level: Level,
@@ -80,7 +83,7 @@ pub struct KeyspaceInfo {
 }
 
 /// [`KeyspaceState`] without its times.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyspacePhase {
     Creating,
@@ -204,13 +207,15 @@ fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
 }
 
 /// Handles a request whose path starts with `/v1/keyspaces`.
-pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(
+    Route { action, arguments }: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let uri = request.uri().clone();
-    let found = ROUTES.find(routed(request.method()), &uri);
     let server = &server;
     let (mut parts, body) = request.into_parts();
     let visitor = authenticate(server, &parts).await?;
-    let (action, arguments) = found?;
     let name = &*arguments.text("keyspace");
     let query = &arguments.query;
     let id = query.value("id").map(str::parse::<u32>).transpose();
@@ -308,25 +313,23 @@ impl Target<'_> {
     }
 }
 
-async fn alter(
-    server: &Server,
-    target: Target<'_>,
-    settings: &Map<String, Value>,
-) -> Result<KeyspaceInfo, Response> {
+async fn alter(server: &Server, target: Target<'_>, settings: &Settings) -> Result<KeyspaceInfo, Response> {
     // Whether the settings can be read does not depend on the old ones.
-    let renamed = patched(&Keyspace::plain(target.name, Data::Keys), settings);
+    let renamed = settings.applied_to(&Keyspace::plain(target.name, Data::Keys));
     if renamed.map_err(|error| invalid(&format!("invalid settings: {error}")))?.name != target.name {
         return Err(invalid("`name` cannot be altered: `quorate keyspace swap` exchanges two names"));
     }
     let change = |declarations: &Declarations| {
-        let keyspace = patched(target.find(declarations)?, settings).map_err(|_| ChangeRefusal::Overtaken)?;
+        let keyspace =
+            settings.applied_to(target.find(declarations)?).map_err(|_| ChangeRefusal::Overtaken)?;
         Ok(Change::Alter { keyspace })
     };
     described(server, server.handle.change_keyspace(change).await)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 struct SplitOptions {
     shard: Option<u8>,
 }
@@ -405,19 +408,11 @@ async fn split_needs_bytes(server: &Arc<Server>, keyspace: &Keyspace, parent: us
     }
 }
 
-/// `was` with other settings. Null stands for the default of a setting.
-fn patched(was: &Keyspace, settings: &Map<String, Value>) -> serde_json::Result<Keyspace> {
-    let mut all: Map<String, Value> = serde_json::from_value(serde_json::to_value(was)?)?;
-    all.extend(settings.clone());
-    // The other settings accept null, and an unknown one must be refused.
-    let has_default = |name: &str| matches!(name, "durability" | "data" | "other_databases" | "read_only");
-    all.retain(|name, value| !(value.is_null() && has_default(name)));
-    serde_json::from_value(all.into())
-}
-
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 struct DropOptions {
+    #[schemars(range(max = KEEP_MAX_S))]
     keep_s: Option<u64>,
 }
 
@@ -479,8 +474,9 @@ async fn undrop(
     described(server, server.handle.change_keyspace(|_| Ok(change.clone())).await)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(inline)]
 struct SwapOptions {
     other: String,
 }

@@ -12,13 +12,17 @@ use quorate_driver::{AuditEvent, AuditKind};
 use quorate_front_end::admission::{self, Visitor};
 use quorate_front_end::audit;
 use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::{body_of, routed};
+use quorate_front_end::http_request::body_of;
 use quorate_front_end::server::Server;
-use quorate_http::{ErrorCode, Operation, Parameter, Response, Routes, Topic, json_error, json_response};
+use quorate_http::{
+    ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error, json_of,
+    json_response,
+};
 use quorate_membership::{Job, JobId, Members, Phase, Task};
 use quorate_node::declaration::Keyspace;
 use quorate_types::NodeId;
 pub use replace::ReplaceRequest;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -37,65 +41,55 @@ pub(crate) enum Action {
 const ID: Parameter = Parameter::path("id", "7", "The id of the job");
 
 pub(crate) const ROUTES: Routes<Action> = Routes {
-    topic: Topic {
-        name: "Jobs",
-        page: "operating/jobs.md",
-        schemas: &[(
-            "Job",
-            "{id: integer, kind: 'create' | 'copy' | 'convert' | 'replace' | 'recover', summary: string, \
-             keyspaces: [string], user: string | null, phase: 'checking' | 'loading' | 'fencing' | 'finishing' | \
-             'done' | 'failed' | 'canceled', attempt: integer, keys: integer, loaded: integer, compared: integer, \
-             skipped: integer, pause_ms: integer, note: string | null, needs_operator: boolean, \
-             new_member: string | null, started_s: integer, advanced_s: integer}",
-        )],
-        errors: &[],
-    },
+    topic: Topic { name: "Jobs", page: "operating/jobs.md", errors: &[] },
     table: &[
         (
             Action::ListJobs,
             Operation::new("GET", "/v1/jobs", "List the running and the recent jobs, newest first")
-                .parameters(&[Parameter::query("fresh", "flag", "Ask a majority, not only this node")])
-                .responses(&[(200, "{jobs: [Job]}")]),
+                .parameters(&[Parameter::query("fresh", Values::Flag, "Ask a majority, not only this node")])
+                .responses(&[(200, json_of::<JobList>())]),
         ),
         (
             Action::GetJob,
             Operation::new("GET", "/v1/jobs/{id}", "Get a job")
                 .parameters(&[
                     ID,
-                    Parameter::query("wait_ms", "0..60000", "First wait this long for its end"),
+                    Parameter::query(
+                        "wait_ms",
+                        Values::Between(0, 60_000),
+                        "First wait this long for its end",
+                    ),
                 ])
-                .responses(&[(200, "Job")])
+                .responses(&[(200, json_of::<JobInfo>())])
                 .errors(&[ErrorCode::JobNotFound]),
         ),
         (
             Action::CancelJob,
             Operation::new("POST", "/v1/jobs/{id}/cancel", "Undo a job that has not passed its commit point")
                 .parameters(&[ID])
-                .responses(&[(200, "Job")])
+                .responses(&[(200, json_of::<JobInfo>())])
                 .errors(&[ErrorCode::JobNotFound, ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
         ),
         (
             Action::ReplaceMember,
             Operation::new("POST", "/v1/members/replace", "Start a job that replaces a member")
-                .body(
-                    "{member: string, peer_url: string, accept_lost_data?: boolean, force?: boolean}",
-                    r#"{"member": "n3", "peer_url": "http://10.0.0.4:2380"}"#,
-                )
-                .responses(&[(202, "Job")])
+                .body(json_of::<ReplaceRequest>(), r#"{"member": "n3", "peer_url": "http://10.0.0.4:2380"}"#)
+                .responses(&[(202, json_of::<JobInfo>())])
                 .errors(&[ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
         ),
     ],
 };
 
 /// The response to `GET /v1/jobs`.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct JobList {
     /// Newest first.
     pub jobs: Vec<JobInfo>,
 }
 
 /// One job. Times are Unix times in seconds.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
+#[schemars(rename = "Job")]
 pub struct JobInfo {
     pub id: u64,
     pub kind: JobKind,
@@ -127,7 +121,7 @@ pub struct JobInfo {
 
 quorate_types::named! {
     /// What a job does.
-    #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+    #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum JobKind (name, named) {
         Create = "create",
@@ -140,7 +134,7 @@ quorate_types::named! {
 
 quorate_types::named! {
     /// [`Phase`], for clients.
-    #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+    #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum JobPhase (name, named) {
         Checking = "checking",
@@ -235,13 +229,14 @@ fn seen_by(server: &Server, parts: &Parts, visitor: &Visitor, mut job: JobInfo) 
     Some(job)
 }
 
-pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(
+    Route { action, arguments }: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let server = &*server;
-    let uri = request.uri().clone();
-    let found = ROUTES.find(routed(request.method()), &uri);
     let (mut parts, body) = request.into_parts();
     let visitor = authenticate(server, &parts).await?;
-    let (action, arguments) = found?;
     let id = arguments.text("id").parse::<JobId>().map_err(|_| not_found(&arguments.text("id")));
     let job = match action {
         Action::ListJobs => {

@@ -12,7 +12,8 @@ use quorate_front_end::large_requests::MemoryWaiter;
 use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// The maximum number of locks in a list.
 const LOCKS_MAX: usize = 1000;
@@ -22,6 +23,30 @@ const CLIENTS_MAX: usize = 20;
 const LIST_LEN_BYTES: u64 = 24 * queue::LISTED_LEN_MAX_BYTES as u64;
 /// Idempotency keys have leases with keys of the same form. They are not locks.
 const NO_LOCKS: &[u8] = b"idempotency/";
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct LockList {
+    locks: Vec<Lock>,
+}
+
+/// A lock or an election.
+#[derive(Serialize, JsonSchema)]
+struct Lock {
+    name: String,
+    /// The number of its clients.
+    count: usize,
+    /// The first ones, beginning with the holder.
+    clients: Vec<LockClient>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct LockClient {
+    fencing_token: i64,
+    key: String,
+    value: String,
+    expires_in_s: Option<i64>,
+}
 
 /// The locks whose keys the client may read. The first client of each one holds it.
 pub(super) async fn locks(Node(server): Node, parts: Parts) -> Result<Page, Page> {
@@ -47,23 +72,23 @@ fn list(home: &Home) -> Response {
     };
     let client = |client: &KeyValue| {
         let lease = client.lease.and_then(|id| view.lease(id, false, now_ns).ok().flatten());
-        json!({
-            "fencing_token": client.create_revision.0,
-            "key": String::from_utf8_lossy(&client.key),
-            "value": String::from_utf8_lossy(&client.value),
-            "expires_in_s": lease.map(|lease| lease.remaining_ttl_s),
-        })
+        LockClient {
+            fencing_token: client.create_revision.0,
+            key: String::from_utf8_lossy(&client.key).into(),
+            value: String::from_utf8_lossy(&client.value).into(),
+            expires_in_s: lease.map(|lease| lease.remaining_ttl_s),
+        }
     };
     let lock = |(name, clients): (&Bytes, &Vec<KeyValue>)| {
         // With many leases, the list can lack its key.
         let holder = queue::first_listed(&view, name).filter(|first| first.key != clients[0].key);
-        json!({
-            "name": String::from_utf8_lossy(name),
-            "count": clients.len() + usize::from(holder.is_some()),
-            "clients": holder.iter().chain(clients).take(CLIENTS_MAX).map(client).collect::<Vec<Value>>(),
-        })
+        Lock {
+            name: String::from_utf8_lossy(name).into(),
+            count: clients.len() + usize::from(holder.is_some()),
+            clients: holder.iter().chain(clients).take(CLIENTS_MAX).map(client).collect(),
+        }
     };
     let locks = queues.iter().filter(|(name, _)| !name.starts_with(NO_LOCKS) && may_read(name));
-    let locks: Vec<Value> = locks.take(LOCKS_MAX).map(lock).collect();
-    json_response(StatusCode::OK, &json!({ "locks": locks }))
+    let locks = locks.take(LOCKS_MAX).map(lock).collect();
+    json_response(StatusCode::OK, &LockList { locks })
 }

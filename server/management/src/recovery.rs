@@ -8,12 +8,15 @@ use quorate_control::jobs::describe_obstacle;
 use quorate_driver::{AuditEvent, Member, RecoveryReport};
 use quorate_front_end::admission;
 use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::{body_of, routed};
-use quorate_http::{ErrorCode, Operation, Response, Routes, Topic, json_error, json_response};
+use quorate_front_end::http_request::body_of;
+use quorate_http::{
+    ErrorCode, Operation, Response, Route, Routes, Topic, json_error, json_of, json_response,
+};
 use quorate_membership::{Members, Task};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
 use quorate_node::forced_recovery::{INDEX_GAP, Plan, Recovery, Verdict};
 use quorate_types::{GroupId, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,22 +28,17 @@ pub(crate) enum Action {
 }
 
 pub(crate) const ROUTES: Routes<Action> = Routes {
-    topic: Topic { name: "Recovery", page: "operating/repair.md", schemas: &[], errors: &[ErrorCode::Conflict] },
+    topic: Topic { name: "Recovery", page: "operating/repair.md", errors: &[ErrorCode::Conflict] },
     table: &[(
         Action::RecoverShards,
         Operation::new("POST", "/v1/recovery", "Plan the recovery of shards, or start its job")
-            .body("{lost: [string], allow_empty?: boolean, execute?: boolean}", r#"{"lost": []}"#)
-            .responses(&[(
-                200,
-                "{lost: [string], is_fenced: boolean, shards: [{keyspace: string, shard: integer, outcome: string, node: \
-                 string | null, keys: integer}], transactions: [{keyspace: string, shard: integer, coordinator: integer, \
-                 keys: [string]}], job: Job | null}",
-            )])
+            .body(json_of::<RecoveryRequest>(), r#"{"lost": []}"#)
+            .responses(&[(200, json_of::<RecoveryPlan>())])
             .errors(&[ErrorCode::OutcomeUnknown]),
     )],
 };
 
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryRequest {
     /// Names or ids.
@@ -53,7 +51,7 @@ pub struct RecoveryRequest {
 }
 
 /// The state before the job.
-#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+#[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct RecoveryPlan {
     /// The names of the nodes that are not recorded as lost yet.
     pub lost: Vec<String>,
@@ -66,7 +64,7 @@ pub struct RecoveryPlan {
     pub job: Option<JobInfo>,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct AffectedShard {
     pub keyspace: String,
     pub shard: u32,
@@ -76,7 +74,7 @@ pub struct AffectedShard {
     pub keys: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ShardOutcome {
     Elects,
@@ -87,7 +85,7 @@ pub enum ShardOutcome {
 }
 
 /// A prepared transaction, with its first keys in `shard`.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct OpenTransaction {
     pub keyspace: String,
     pub shard: u32,
@@ -95,11 +93,11 @@ pub struct OpenTransaction {
     pub keys: Vec<String>,
 }
 
-pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(_: Route<Action>, request: Request) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let server = &*server;
     let (mut parts, body) = request.into_parts();
     require_root(server, &parts, "recover shards").await?;
-    ROUTES.find(routed(&parts.method), &parts.uri)?;
     let request: RecoveryRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
     let list = server.handle.default_keyspace().local_view().members().clone();
     let recovery = Recovery {

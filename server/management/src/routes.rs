@@ -2,20 +2,17 @@
 
 mod pages;
 
-pub use crate::catalog::routes::ROUTES as CATALOG;
-
 use crate::console::handlers as console;
 use crate::{audit_log, backup, catalog, health, jobs, locks, metrics, recovery, status, vars};
-use axum::extract::Request;
 use axum::handler::Handler;
-use axum::routing::{MethodRouter, any, get};
+use axum::routing::{MethodRouter, get};
 use http::StatusCode;
 use pages::Action;
 use quorate_front_end::extract::{Authenticated, Node, Page};
 use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use quorate_front_end::slow_log;
 use quorate_http::{JSON, Section, method_not_allowed, response};
-use quorate_types::{BoxFuture, Bytes};
+use quorate_types::Bytes;
 
 /// The tables that select the handlers below `/v1`.
 #[must_use]
@@ -29,35 +26,31 @@ pub fn sections() -> Vec<Section> {
     ]
 }
 
-/// All routes except those of [`catalog()`]. A path that ends with `*` is a prefix. `description` returns the OpenAPI
-/// description of the node.
-pub fn all(description: fn() -> Bytes) -> Vec<(&'static str, MethodRouter)> {
+/// All routes. `description` returns the OpenAPI description of the node.
+pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
     let pages =
         pages::ROUTES.table.iter().map(|(action, operation)| (operation.path, page_of(*action, description)));
     let others = [
-        ("/v1/backup", any(backup::respond)),
-        ("/v1/backup/*", any(backup::respond)),
-        ("/v1/jobs", any(jobs::respond)),
-        ("/v1/jobs/*", any(jobs::respond)),
-        ("/v1/members/replace", any(jobs::respond)),
-        ("/v1/recovery", any(recovery::respond)),
         ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
         ("/health", page(health::health)),
         ("/livez", page(health::live)),
-        ("/livez/*", page(health::live)),
+        ("/livez/", page(health::live)),
+        ("/livez/{*rest}", page(health::live)),
         ("/readyz", page(health::ready)),
-        ("/readyz/*", page(health::ready)),
+        ("/readyz/", page(health::ready)),
+        ("/readyz/{*rest}", page(health::ready)),
         ("/metrics", page(metrics::page)),
         ("/version", page(version)),
         ("/", page(console::root)),
-        ("/console/*", page(console::files)),
+        ("/console/", page(console::files)),
+        ("/console/{*rest}", page(console::files)),
     ];
-    pages.chain(others).collect()
-}
-
-/// Handles a request for a route in [`CATALOG`]. They share their prefix with the routes for data.
-pub fn catalog(node: Node, request: Request) -> BoxFuture<'static, Result<Page, Page>> {
-    Box::pin(catalog::respond(node, request))
+    let mut all: Vec<_> = pages.chain(others).map(|(path, methods)| (path.to_owned(), methods)).collect();
+    all.extend(catalog::ROUTES.paths(catalog::respond));
+    all.extend(backup::ROUTES.paths(backup::respond));
+    all.extend(jobs::ROUTES.paths(jobs::respond));
+    all.extend(recovery::ROUTES.paths(recovery::respond));
+    all
 }
 
 /// The route for unknown paths outside `/v1`.

@@ -609,14 +609,19 @@ mod tests {
     }
 
     #[test]
-    fn the_helm_chart_knows_all_fields_of_a_keyspace() {
-        let error = Declarations::parse("[[keyspace]]\nx = 1").expect_err("an unknown field").to_string();
-        let (_, fields) = error.split_once("expected one of ").expect("the error lists the fields");
-        let fields = format!("[{}]", fields.trim().replace('`', "\""));
-        assert!(
-            include_str!("../../../packaging/helm/quorate/values.schema.json").contains(&fields),
-            "{fields}"
-        );
+    fn the_helm_chart_has_the_schema_of_a_keyspace() {
+        const START: &str = "\n    \"keyspace\": ";
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/helm/quorate/values.schema.json");
+        let found = std::fs::read_to_string(path).expect("the chart has a schema");
+        let (before, rest) = found.split_once(START).expect("it defines a keyspace");
+        let (_, after) = rest.split_once("\n    }").expect("the definition ends");
+        let schema = format!("{:#}", quorate_node::declaration::Keyspace::schema()).replace('\n', "\n    ");
+        let generated = [before, START, &schema, after].concat();
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(path, generated).expect("it can be written");
+        } else {
+            assert!(found == generated, "run: UPDATE=1 cargo test -p quorate-serve helm_chart");
+        }
     }
 
     #[test]

@@ -3,7 +3,10 @@
 
 use crate::serving::{self, StopSignals};
 use crate::traces::TraceArgs;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::Router;
+use axum::body::Body;
+use axum::routing::post;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -11,10 +14,7 @@ use prost::Message;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_http::{
-    ErrorCode, JSON, OPENAPI, OPENAPI_PATH, Request, Section, Topic, json_error, method_not_allowed, openapi,
-    path_not_found, response,
-};
+use quorate_http::{ErrorCode, JSON, OPENAPI, Request, Routes, Topic, json_error, openapi, response};
 use quorate_idempotency::{Keys, api as idempotency};
 use quorate_limits::driver::{RecordStoreLimits, api as limits, envoy};
 use quorate_postgres::PostgresRecordStore;
@@ -28,6 +28,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use tokio::net::TcpListener;
+use tower_service::Service;
 
 /// The longest body of a request.
 const BODY_LEN_MAX_BYTES: usize = idempotency::BODY_LEN_MAX_BYTES;
@@ -36,15 +37,24 @@ const GRPC_LEN_MAX_BYTES: usize = 64 << 10;
 const GRPC_INVALID_ARGUMENT: u16 = 3;
 const GRPC_UNAVAILABLE: u16 = 14;
 
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    GetDescription,
+}
+
+const ROUTES: Routes<Action> = Routes {
+    topic: Topic { name: "Description", page: "using/http.md", errors: &[] },
+    table: &[(Action::GetDescription, OPENAPI)],
+};
+
 static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
     use ErrorCode::{
         InvalidRequest, MethodNotAllowed, Overloaded, PathNotFound, TooLarge, Unavailable, WebPageRefused,
     };
     let errors =
         [InvalidRequest, WebPageRefused, PathNotFound, MethodNotAllowed, TooLarge, Unavailable, Overloaded];
-    let topic = Topic { name: "Description", page: "using/http.md", schemas: &[], errors: &[] };
-    let own = Section { topic, operations: vec![("GetDescription".to_owned(), OPENAPI)] };
-    let sections = [sagas::ROUTES.section(), idempotency::ROUTES.section(), limits::ROUTES.section(), own];
+    let sections =
+        [sagas::ROUTES.section(), idempotency::ROUTES.section(), limits::ROUTES.section(), ROUTES.section()];
     openapi("Quorate sidecar", &errors, &sections).to_string().into()
 });
 
@@ -129,10 +139,7 @@ impl Args {
         });
         println!("Sagas, rate limits and idempotency keys are served at http://{}/v1/.", self.listen);
         println!("Use `quorate saga --endpoints {}` for sagas.", self.listen);
-        let served = quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| {
-            let blocks = blocks.clone();
-            async move { blocks.respond(&request).await }
-        });
+        let served = blocks.serve(listener);
         tokio::select! {
             () = served => Ok(()),
             stopped = signals.wait(&[]) => stopped,
@@ -168,28 +175,55 @@ impl Blocks {
         response
     }
 
-    async fn respond(&self, request: &Request) -> http::Response<Page> {
-        let path = request.uri().path();
-        let response = if path == envoy::PATH {
-            return self.respond_to_envoy(request).await;
-        } else if path == OPENAPI_PATH && request.method() == Method::GET {
-            response(StatusCode::OK, JSON, DESCRIPTION.clone())
-        } else if path == OPENAPI_PATH {
-            method_not_allowed(&["GET"])
-        } else if request.uri().path_and_query().is_some_and(|url| url.as_str().contains("%00")) {
-            // PostgreSQL cannot store it in a key.
-            json_error(ErrorCode::InvalidRequest, "a name cannot contain a zero byte")
-        } else if path.starts_with(limits::PREFIX) {
-            self.limits.respond(request).await
-        } else if path.starts_with(idempotency::PREFIX) {
-            idempotency::respond(&self.keys, request, true).await
-        } else if path.starts_with(sagas::PATH) {
-            sagas::respond(&self.sagas, request).await
-        } else {
-            path_not_found()
+    /// Serves clients until it is dropped.
+    async fn serve(self: Arc<Self>, listener: TcpListener) {
+        let router = router();
+        let respond = move |mut request: Request| {
+            let mut router = router.clone();
+            request.extensions_mut().insert(self.clone());
+            async move {
+                // PostgreSQL cannot store it in a key.
+                if request.uri().path_and_query().is_some_and(|url| url.as_str().contains("%00")) {
+                    return json_error(ErrorCode::InvalidRequest, "a name cannot contain a zero byte")
+                        .map(Body::from);
+                }
+                let Ok(response) = router.call(request.map(Body::from)).await;
+                response
+            }
         };
-        response.map(|body| Full::new(body).boxed_unsync())
+        quorate_http::serve(listener, BODY_LEN_MAX_BYTES, respond).await;
     }
+}
+
+fn router() -> Router {
+    let mut paths = sagas::ROUTES.paths(async |route, request| {
+        let (blocks, request) = received(request).await;
+        sagas::respond(&blocks.sagas, &route, &request).await.map(Body::from)
+    });
+    paths.extend(idempotency::ROUTES.paths(async |route, request| {
+        let (blocks, request) = received(request).await;
+        idempotency::respond(&blocks.keys, &route, &request, true).await.map(Body::from)
+    }));
+    paths.extend(limits::ROUTES.paths(async |route, request| {
+        let (blocks, request) = received(request).await;
+        blocks.limits.respond(&route, &request).await.map(Body::from)
+    }));
+    paths.extend(
+        ROUTES.paths(async |_, _| response(StatusCode::OK, JSON, DESCRIPTION.clone()).map(Body::from)),
+    );
+    let to_envoy = async |request| {
+        let (blocks, request) = received(request).await;
+        blocks.respond_to_envoy(&request).await
+    };
+    quorate_http::router(paths).route(envoy::PATH, post(to_envoy))
+}
+
+/// The services, and the request as the server has received it.
+async fn received(request: http::Request<Body>) -> (Arc<Blocks>, Request) {
+    let (mut parts, body) = request.into_parts();
+    let blocks = parts.extensions.remove().expect("they are inserted before routing");
+    let body = axum::body::to_bytes(body, usize::MAX).await.expect("it is in memory");
+    (blocks, Request::from_parts(parts, body))
 }
 
 fn grpc_status(status: u16, text: &str) -> HeaderMap {
@@ -203,7 +237,7 @@ fn grpc_status(status: u16, text: &str) -> HeaderMap {
 
 #[cfg(test)]
 mod tests {
-    use super::{BODY_LEN_MAX_BYTES, Blocks};
+    use super::{Blocks, limits};
     use http::Request;
     use quorate_idempotency::Keys;
     use quorate_limits::driver::RecordStoreLimits;
@@ -236,14 +270,12 @@ mod tests {
             keys: Keys::new(record_store),
         });
         let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).expect("valid");
-        let defined = blocks.limits.respond(&define).await;
+        let route = limits::ROUTES.resolve(define.method(), define.uri()).await.expect("it exists");
+        let defined = blocks.limits.respond(&route, &define).await;
         assert_eq!(defined.status(), 200, "{defined:?}");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        tokio::spawn(quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| {
-            let blocks = blocks.clone();
-            async move { blocks.respond(&request).await }
-        }));
+        tokio::spawn(blocks.serve(listener));
         let mut envoy =
             RateLimitServiceClient::connect(format!("http://{address}")).await.expect("it listens");
         let request = |domain: &str| RateLimitRequest {

@@ -8,11 +8,11 @@ use crate::layer::{Problem, key_of};
 use crate::response::Fields;
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
 use http::StatusCode;
-use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Request, Response, Route, json_error, json_response};
 use quorate_record_store::RecordStoreError;
 use quorate_types::BoxFuture;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::time::Duration;
 
 /// Paths of the API start with this.
@@ -20,12 +20,15 @@ pub const PREFIX: &str = "/v1/idempotency/";
 /// The longest request body.
 pub const BODY_LEN_MAX_BYTES: usize = 1 << 20;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct Begin {
     fingerprint: String,
     /// How long the attempt may take.
+    #[schemars(range(max = 3840))]
     timeout_s: Option<u64>,
     /// How long the key is kept.
+    #[schemars(range(max = 2_764_800))]
     retention_s: Option<u64>,
 }
 
@@ -39,28 +42,49 @@ impl Begin {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct Finish {
     attempt: Attempt,
     /// Without it, the key is released.
+    #[schemars(with = "Option<Saved>")]
     response: Option<Fields>,
 }
 
-/// The reply for a request that was carried out before.
-#[derive(Serialize)]
-struct Repeated {
-    state: &'static str,
-    response: Fields,
+/// Whether the caller carries out a request.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "state", rename_all = "lowercase")]
+#[schemars(inline)]
+enum Decision {
+    Run {
+        attempt: Attempt,
+    },
+    /// It was carried out before.
+    Done {
+        #[schemars(with = "Saved")]
+        response: Fields,
+    },
 }
 
-/// Handles a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
+/// What has become of a key.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "state", rename_all = "lowercase")]
+#[schemars(inline)]
+enum Finished {
+    Done,
+    Released,
+}
+
+/// Handles a request for one of the [`ROUTES`]. The caller has checked that the client may send it. A client
 /// that may not read the records learns only whether it may run the request.
-pub fn respond<'a>(keys: &'a Keys, request: &'a Request, may_read: bool) -> BoxFuture<'a, Response> {
+pub fn respond<'a>(
+    keys: &'a Keys,
+    route: &'a Route<Action>,
+    request: &'a Request,
+    may_read: bool,
+) -> BoxFuture<'a, Response> {
     Box::pin(async move {
-        let (action, arguments) = match ROUTES.find(request.method(), request.uri()) {
-            Ok(found) => found,
-            Err(refusal) => return refusal,
-        };
+        let Route { action, arguments } = route;
         let scope = &*arguments.text("scope");
         let body = request.body();
         if scope.len() > KEY_LEN_MAX_BYTES {
@@ -99,15 +123,13 @@ pub fn respond<'a>(keys: &'a Keys, request: &'a Request, may_read: bool) -> BoxF
 
 async fn begin(keys: &Keys, scope: &str, key: &str, begin: &Begin, may_read: bool) -> Response {
     match keys.begin_with(begin.times(), scope, key, &begin.fingerprint).await {
-        Ok(Begun::Run(attempt)) => {
-            json_response(StatusCode::OK, &json!({ "state": "run", "attempt": attempt }))
-        }
+        Ok(Begun::Run(attempt)) => json_response(StatusCode::OK, &Decision::Run { attempt }),
         Ok(_) if !may_read => {
             let text = "permission denied: this key was used before, and the user may not read its record";
             json_error(ErrorCode::PermissionDenied, text)
         }
         Ok(Begun::Repeated(response)) => {
-            json_response(StatusCode::OK, &Repeated { state: "done", response: response.to_json() })
+            json_response(StatusCode::OK, &Decision::Done { response: response.to_json() })
         }
         Ok(Begun::InProgress) => Problem::InProgress.buffered(),
         Ok(Begun::Mismatch) => Problem::Mismatch.buffered(),
@@ -118,7 +140,7 @@ async fn begin(keys: &Keys, scope: &str, key: &str, begin: &Begin, may_read: boo
 async fn finish(keys: &Keys, finish: Finish) -> Response {
     let Some(response) = finish.response else {
         return match keys.release(&finish.attempt).await {
-            Ok(()) => json_response(StatusCode::OK, &json!({ "state": "released" })),
+            Ok(()) => json_response(StatusCode::OK, &Finished::Released),
             Err(error) => failed(&error),
         };
     };
@@ -127,8 +149,8 @@ async fn finish(keys: &Keys, finish: Finish) -> Response {
         Err(error) => return json_error(ErrorCode::InvalidRequest, &format!("invalid response: {error}")),
     };
     match keys.complete(&finish.attempt, response).await {
-        Ok(Completed::Saved) => json_response(StatusCode::OK, &json!({ "state": "done" })),
-        Ok(Completed::Released) => json_response(StatusCode::OK, &json!({ "state": "released" })),
+        Ok(Completed::Saved) => json_response(StatusCode::OK, &Finished::Done),
+        Ok(Completed::Released) => json_response(StatusCode::OK, &Finished::Released),
         Ok(Completed::Superseded) => {
             let text = "another attempt has taken the place of this one; its response counts";
             json_error(ErrorCode::Superseded, text)

@@ -11,6 +11,7 @@ use crate::periods::Periods;
 use crate::response::{Response, is_kept};
 use quorate_record_store::{Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write};
 use quorate_types::{Bytes, bug};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +82,7 @@ pub enum Begun<A = Attempt> {
 }
 
 /// The right to carry out a request.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Attempt {
     pub scope: String,
     pub key: String,

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, StatusCode};
 use http_body_util::Full;
 use quorate_types::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -14,12 +15,15 @@ use std::collections::BTreeMap;
 pub(crate) type Fields = BTreeMap<String, Box<RawValue>>;
 
 /// A response that is sent again to everybody who repeats the request.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SavedResponse")]
 pub struct Response {
     pub status: u16,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, Value>")]
     pub headers: BTreeMap<String, String>,
     #[serde(default)]
+    #[schemars(with = "Value")]
     pub body: String,
     /// Whether the body is encoded in base64, because it is not text.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -3,6 +3,7 @@
 //! A request is described by pairs of a key and a value, such as `user=ann`. The rules are a tree of such pairs, with
 //! the field names of Envoy's rate limit service.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub struct Demand {
 }
 
 /// The limits of a domain.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rules {
     /// The name of the domain. It is part of the URL, too.
@@ -43,7 +44,7 @@ pub struct Rules {
     descriptors: Vec<Descriptor>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Descriptor {
     key: String,
@@ -58,8 +59,9 @@ struct Descriptor {
 }
 
 /// How many requests are admitted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "RateLimit")]
 pub struct Limit {
     pub unit: Unit,
     pub requests_per_unit: u32,
@@ -77,7 +79,7 @@ pub struct Limit {
     pub fallback: Option<Fallback>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Fallback {
     Allow,
@@ -87,7 +89,7 @@ pub enum Fallback {
 }
 
 quorate_types::named! {
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum Unit (name) {
         Second = "second",

@@ -24,9 +24,9 @@ async fn check(record_store: impl RecordStore) {
     let limits = [(); 2].map(|()| Arc::new(RecordStoreLimits::new(record_store.clone())));
     let count =
         |path: &str| Request::post(format!("/v1/limits/api/{path}")).body(Bytes::new()).expect("valid");
-    assert_eq!(limits[0].respond(&count("user=ann")).await.status(), 404, "no rules yet");
+    assert_eq!(respond(&limits[0], &count("user=ann")).await.status(), 404, "no rules yet");
     let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).expect("valid");
-    let saved = limits[0].respond(&define).await;
+    let saved = respond(&limits[0], &define).await;
     assert_eq!(saved.status(), 200, "{saved:?}");
 
     for (path, requests_count, expect) in [("user=ann", 60, 20..=20), ("path=%2F", 1200, 500..=1000)] {
@@ -34,7 +34,7 @@ async fn check(record_store: impl RecordStore) {
         for number in 0..requests_count {
             let limits = limits[number % 2].clone();
             let request = count(path);
-            requests.spawn(async move { limits.respond(&request).await.status() });
+            requests.spawn(async move { respond(&limits, &request).await.status() });
         }
         let statuses = requests.join_all().await;
         let admitted = statuses.iter().filter(|status| **status == 200).count();
@@ -49,4 +49,9 @@ async fn processes_share_limits() {
     check(MemoryRecordStore::default()).await;
     let Some(database) = quorate_processes::postgres_database() else { return };
     check(PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap()).await;
+}
+
+async fn respond(limits: &RecordStoreLimits, request: &Request<Bytes>) -> http::Response<Bytes> {
+    let route = quorate_limits::driver::api::ROUTES.resolve(request.method(), request.uri()).await;
+    limits.respond(&route.expect("the API has it"), request).await
 }

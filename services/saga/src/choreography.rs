@@ -3,6 +3,7 @@
 //! **Idea.** Each event names the thing that it is about. With a list of the events that should follow each other, all
 //! events about one thing make up an instance, and what is missing can be seen.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -26,15 +27,16 @@ const NAME_LEN_MAX_BYTES: usize = 128;
 /// "#;
 /// quorate_saga::Choreography::parse(text).expect("valid");
 /// ```
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Choreography {
     #[serde(rename = "event")]
     events: Vec<Expected>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "ExpectedEvent")]
 struct Expected {
     name: String,
     /// The event that it should follow.
@@ -60,7 +62,7 @@ pub enum ChoreographyError {
 }
 
 /// Something that has happened.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ObservedEvent {
     pub name: String,
     /// Recognizes an event that arrives twice.
@@ -75,7 +77,8 @@ pub struct Instance {
 }
 
 /// An event that should come.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "MissingEvent")]
 pub struct Missing {
     pub name: String,
     pub after: String,

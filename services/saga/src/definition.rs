@@ -12,6 +12,7 @@ use crate::json::Json;
 use crate::template::{self, SECRET, Unclosed};
 use conditions::Pattern;
 use quorate_idempotency::Operation;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -57,7 +58,7 @@ pub(crate) const INPUT: &str = "input";
 /// "#;
 /// assert_eq!(quorate_saga::Definition::parse(text).expect("valid").name(), "order");
 /// ```
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
     saga: DefinitionHeader,
@@ -65,7 +66,7 @@ pub struct Definition {
     pub(crate) steps: Vec<Step>,
 }
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct DefinitionHeader {
     name: String,
@@ -85,8 +86,9 @@ fn retention_default_s() -> u64 {
 }
 
 /// How a step can end, and whether it can be undone.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(rename = "StepKind")]
 pub enum Kind {
     /// It can be undone.
     #[default]
@@ -108,8 +110,9 @@ impl Kind {
 }
 
 /// One call, and how to undo it.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "StepDefinition")]
 pub struct Step {
     pub name: String,
     #[serde(default)]

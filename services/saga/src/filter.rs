@@ -4,6 +4,7 @@ use crate::json::Json;
 use crate::keys::{ENDED, RUNNING};
 use crate::record::{Saga, Status};
 use quorate_types::SharedSort;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -126,7 +127,7 @@ fn contains(input: &Json, text: &str) -> bool {
 }
 
 /// What sagas of one group have in common.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, JsonSchema)]
 struct Kind {
     definition: String,
     status: &'static str,
@@ -139,7 +140,8 @@ struct Kind {
 pub struct Summary(BTreeMap<Kind, u64>);
 
 /// A group of sagas, for JSON.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "SagaGroup")]
 pub struct Group<'a> {
     count: u64,
     #[serde(flatten)]

@@ -3,6 +3,7 @@
 //! **Problem.** `serde_json::Value` rounds numbers to 64 bits, so a service would get another amount than the client
 //! has sent. **Idea.** A number stays the text that it was. `serde_json` checks the syntax.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -13,7 +14,8 @@ use std::fmt;
 const DEPTH_MAX: usize = 100;
 
 /// A JSON value. Two numbers are equal if they are written in the same way.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, JsonSchema)]
+#[schemars(with = "Value", inline)]
 pub enum Json {
     #[default]
     Null,

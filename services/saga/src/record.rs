@@ -15,6 +15,7 @@ use crate::sizes::memory_len_bytes;
 use crate::step::{CannotCompensate, Operation, StepRecord, StepState, undone_by_hand};
 use crate::template::{SAGA_ID, Scope, root_of, walk};
 use quorate_types::{TraceContext, bug};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ const RESTORED: &str = "restored from a backup: its services may know more than 
 const RESTORED_PAUSED: &str = "paused before a restore: its services may know more than this record";
 
 /// A saga. Times are Unix times of the node that drove it then.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Saga {
     pub id: String,
     pub definition: String,
@@ -97,8 +98,9 @@ pub struct Saga {
 }
 
 quorate_types::named! {
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
+    #[schemars(rename = "SagaStatus")]
     pub enum Status (name) {
         Running = "running",
         /// Its steps are being undone.
@@ -110,7 +112,7 @@ quorate_types::named! {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Waiting {
     /// When it continues at the latest. Without it, only a signal or an operator continues it.
     pub until_ms: Option<u64>,
@@ -124,7 +126,7 @@ pub struct Origin {
     pub trace: Option<TraceContext>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Note {
     pub at_ms: u64,
     pub text: String,

@@ -2,10 +2,11 @@
 
 use crate::json::Json;
 use crate::sizes::memory_len_bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a step waits for.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Signal {
     /// The step is done, with this result.

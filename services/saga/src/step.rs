@@ -3,9 +3,11 @@
 use crate::definition::Definition;
 use crate::json::Json;
 pub use quorate_idempotency::Operation;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Step")]
 pub struct StepRecord {
     pub name: String,
     pub state: StepState,
@@ -33,7 +35,7 @@ pub struct StepRecord {
     pub result: Json,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StepState {
     /// It was not called.

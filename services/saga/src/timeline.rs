@@ -3,9 +3,11 @@
 use crate::record::{Saga, Status};
 use crate::step::{StepRecord, StepState};
 use quorate_types::SharedSort;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// An event with its time after the saga's creation.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Moment {
     pub after_ms: u64,
     pub text: String,

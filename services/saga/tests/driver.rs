@@ -157,7 +157,7 @@ async fn many_sagas_are_found_and_changed_in_pages() {
     let send_request = async |method: &str, query: &str, body: &'static str| {
         let uri = format!("/v1/sagas?{query}");
         let request = Request::builder().method(method).uri(uri).body(Bytes::from(body)).unwrap();
-        let response = api::respond(&sagas, &request).await;
+        let response = call_api(&sagas, &request).await;
         let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
         assert_eq!(response.status(), 200, "{body}");
         body
@@ -199,7 +199,7 @@ async fn an_event_that_arrives_twice_starts_one_saga() {
     let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;
     let start = async |key: &str, query: &str, input: &str| {
         let request = Request::post(format!("/v1/sagas/trip?{query}")).header("idempotency-key", key);
-        let response = api::respond(&sagas, &request.body(Bytes::from(input.to_owned())).unwrap()).await;
+        let response = call_api(&sagas, &request.body(Bytes::from(input.to_owned())).unwrap()).await;
         let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
         (response.status().as_u16(), body["id"].as_str().unwrap_or_default().to_owned())
     };
@@ -224,7 +224,7 @@ async fn parameters_are_decoded_and_checked() {
     let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;
     let send_request = async |method: &str, url: &str| {
         let request = Request::builder().method(method).uri(url).body(r#"{"city": "Oslo"}"#.into()).unwrap();
-        let response = api::respond(&sagas, &request).await;
+        let response = call_api(&sagas, &request).await;
         (response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned())
     };
     let (status, saga) = send_request("POST", "/v1/sagas/trip?id=trip%3A1&wait=30").await;
@@ -293,4 +293,11 @@ async fn a_deleted_definition_stays_for_the_sagas_that_use_it() {
     assert!(first.operate("a", &Filter::default(), &order).await.unwrap());
     assert_eq!(first.delete("trip", None).await.unwrap(), Deleted { removed: vec![1], in_use: vec![] });
     assert_eq!((first.versions("trip").await.unwrap(), define(REMINDER).await), (Vec::new(), 3));
+}
+
+async fn call_api(sagas: &Sagas, request: &Request<Bytes>) -> Response<Bytes> {
+    match api::ROUTES.resolve(request.method(), request.uri()).await {
+        Ok(route) => api::respond(sagas, &route, request).await,
+        Err(refusal) => Response::from_parts(refusal, Bytes::new()),
+    }
 }

@@ -54,7 +54,7 @@ const PURE: [&str; 17] = [
     "tools/sim/src/protocols",
 ];
 /// The libraries that pure crates may use.
-const PURE_LIBRARIES: [&str; 16] = [
+const PURE_LIBRARIES: [&str; 17] = [
     "bytes",
     "crc",
     "xxhash-rust",
@@ -64,6 +64,7 @@ const PURE_LIBRARIES: [&str; 16] = [
     "slab",
     "rustc-hash",
     "rustc_apfloat",
+    "schemars",
     "serde",
     "serde_json",
     "toml",

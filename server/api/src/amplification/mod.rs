@@ -83,7 +83,7 @@ impl Search {
         let target = Target::start().await;
         target.fill().await;
         let bodies = pages::bodies();
-        for (route, _) in routes::all() {
+        for route in &routes::prefixes() {
             for (line, body) in pages::preparation(route) {
                 target.send(&line, body.as_bytes(), false).await;
             }

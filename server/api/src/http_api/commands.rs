@@ -22,8 +22,10 @@ use quorate_redis_server::Session;
 use quorate_resp::{Reply, double_text};
 use quorate_types::Bytes;
 use ring::digest::{Context, SHA256};
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,9 +34,10 @@ const COMMANDS_MAX: usize = 1_000;
 /// A command that waits for data gets an error after this time.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(untagged)]
-enum Body {
+#[schemars(rename = "Commands")]
+pub(super) enum Body {
     Many(Vec<Vec<Arg>>),
     One(Vec<Arg>),
     Conditional(Conditional),
@@ -42,33 +45,38 @@ enum Body {
 }
 
 /// A command of whose result the client needs only the digest.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Digest {
+#[schemars(inline)]
+pub(super) struct Digest {
     digest: Vec<Arg>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Conditional {
+#[schemars(inline)]
+pub(super) struct Conditional {
     compare: Vec<Comparison>,
     success: Vec<Vec<Arg>>,
 }
 
 /// A read, and the result that it must have.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct Comparison {
     command: Vec<Arg>,
     result: Value,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Deserialize, JsonSchema)]
 #[serde(untagged)]
-enum Arg {
+#[schemars(rename = "Argument")]
+pub(super) enum Arg {
     Text(String),
     Number(serde_json::Number),
     Binary {
         #[serde(deserialize_with = "from_base64")]
+        #[schemars(with = "String")]
         base64: Vec<u8>,
     },
 }
@@ -175,7 +183,7 @@ impl Runner {
         let refused = |(code, text): Failure| json_error(code, &String::from_utf8_lossy(&text));
         match commands {
             Body::One(args) => match self.run(args).await {
-                Ok(reply) => self.json(&Outcome(reply)),
+                Ok(reply) => self.json(&Outcomes::One(Outcome::of(&reply))),
                 Err(failure) => refused(failure),
             },
             Body::Digest(Digest { digest }) => match self.run(digest).await {
@@ -198,9 +206,9 @@ impl Runner {
                         None => self.run(args).await.unwrap_or_else(|(_, text)| Reply::Error(text)),
                     };
                     reply_budget.keep(&mut result);
-                    results.push(Outcome(result));
+                    results.push(result);
                 }
-                self.json(&results)
+                self.json(&Outcomes::Many(results.iter().map(Outcome::of).collect()))
             }
         }
     }
@@ -264,7 +272,7 @@ impl Runner {
         let reply = session.run_together(memory, watched, commands, database).await;
         self.may_have_written = !is_refusal(&reply) && !matches!(reply, Reply::Null | Reply::NullArray);
         let Reply::Array(replies) = checked(reply)? else { return Err(changed()) };
-        Ok(self.json(&replies.into_iter().map(Outcome).collect::<Vec<_>>()))
+        Ok(self.json(&Outcomes::Many(replies.iter().map(Outcome::of).collect())))
     }
 
     fn json(&self, results: &impl Serialize) -> Response {
@@ -320,20 +328,34 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
     }
 }
 
-/// The result of a command: `{"result": …}` or `{"error": "…"}`.
-struct Outcome(Reply);
+/// The result of a command.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Outcome<'a> {
+    Result(#[schemars(with = "Value")] Json<'a>),
+    Error(Cow<'a, str>),
+}
 
-impl Serialize for Outcome {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.0 {
-            error @ Reply::Error(_) => Json(error).serialize(serializer),
-            reply => serializer.collect_map([("result", Json(reply))]),
+impl Outcome<'_> {
+    fn of(reply: &Reply) -> Outcome<'_> {
+        match reply {
+            Reply::Error(text) => Outcome::Error(String::from_utf8_lossy(text)),
+            reply => Outcome::Result(Json(reply)),
         }
     }
 }
 
+/// The results of one command, or of several.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub(super) enum Outcomes<'a> {
+    One(Outcome<'a>),
+    Many(Vec<Outcome<'a>>),
+}
+
 /// A reply as JSON. Bytes that are not text become `{"base64": "…"}`.
-struct Json<'a>(&'a Reply);
+pub(super) struct Json<'a>(&'a Reply);
 
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -8,14 +8,14 @@ mod routes;
 
 pub(super) use routes::ROUTES;
 
-use super::redis_command::{self, as_json, bounded_json, failed, with_token};
+use super::redis_command::{self, Deleted, Done, StoredValue, bounded_json, failed, with_token};
 use super::{commands, siblings};
 use axum::extract::Request;
 use http::{Method, StatusCode};
 use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::{body_of, routed, to_parse};
+use quorate_front_end::http_request::{body_of, to_parse};
 use quorate_front_end::redis::RedisSession;
-use quorate_http::{ErrorCode, Query, json_error, parsed_len_bytes};
+use quorate_http::{ErrorCode, Query, Route, json_error, json_response, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level};
 use quorate_redis_server::{CommandFailure, Quorum, Session};
 use quorate_resp::Reply;
@@ -27,12 +27,14 @@ use std::time::Duration;
 const COPIES_HEADER: &str = "quorate-copies";
 
 /// Handles a request below `/v1/keyspaces` that is not for the catalog.
-pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(
+    Route { action, arguments }: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let (mut parts, body) = request.into_parts();
     // This comes first, because the other errors describe keyspaces.
     let mut session = redis_command::session(&server, &parts.headers)?;
-    let uri = parts.uri.clone();
-    let (action, arguments) = ROUTES.find(routed(&parts.method), &uri)?;
     let keyspace = &*arguments.text("keyspace");
     let key = arguments.bytes("key");
     let quorum = quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
@@ -68,7 +70,9 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
     {
         Reply::Error(text) => failed(&text),
         Reply::Null => json_error(ErrorCode::KeyNotFound, "no such key"),
-        reply => bounded_json(&server, StatusCode::OK, &as_json(&reply)),
+        Reply::Bulk(value) => bounded_json(&server, StatusCode::OK, &StoredValue::of(&value)),
+        Reply::Integer(deleted) => json_response(StatusCode::OK, &Deleted { deleted }),
+        _ => json_response(StatusCode::OK, &Done { ok: true }),
     };
     let mut page = match action {
         Action::GetKey => run(&mut session, vec![arg(b"get"), key]).await,

@@ -11,10 +11,10 @@ pub(super) use routes::ROUTES;
 use super::redis_command::{self, failed, with_token};
 use axum::extract::Request;
 use http::StatusCode;
-use json::Shape;
+use json::{LeaderboardRules, Shape};
 use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::{body_of, routed, to_parse};
-use quorate_http::{Arguments, ErrorCode, Response, json_error, json_response, parsed_len_bytes};
+use quorate_front_end::http_request::{body_of, to_parse};
+use quorate_http::{Arguments, ErrorCode, Response, Route, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
 use quorate_redis_server::Session;
@@ -22,6 +22,7 @@ use quorate_redis_server::Store;
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 use routes::Action;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 const TOP_DEFAULT: &str = "10";
@@ -36,13 +37,16 @@ struct LeaderboardCommand {
 }
 
 /// Handles a request whose path starts with `/v1/leaderboards/`.
-pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(
+    Route { action, arguments }: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let server = &*server;
     let (mut parts, body) = request.into_parts();
     let mut session = redis_command::session(server, &parts.headers)?;
     let body = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
-    let (action, arguments) = ROUTES.find(routed(&parts.method), &parts.uri)?;
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let command = command_of(action, &arguments, key, &body)
         .map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
@@ -63,7 +67,7 @@ pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page
 /// What is wrong with the body.
 fn command_of(
     action: Action,
-    arguments: &Arguments<'_>,
+    arguments: &Arguments,
     key: Option<String>,
     body: &[u8],
 ) -> Result<LeaderboardCommand, String> {
@@ -71,9 +75,9 @@ fn command_of(
     let player = arguments.bytes("player");
     let parameter = |name, default| Bytes::from(query.value(name).unwrap_or(default).to_owned());
     let (command, rest, shape) = match action {
-        Action::GetLeaderboard => ("lb.info", Vec::new(), Shape::AsItIs),
+        Action::GetLeaderboard => ("lb.info", Vec::new(), Shape::Leaderboard),
         Action::CreateLeaderboard => ("lb.create", rules(body)?, Shape::Done),
-        Action::DropLeaderboard => ("lb.drop", Vec::new(), Shape::Count("deleted")),
+        Action::DropLeaderboard => ("lb.drop", Vec::new(), Shape::Deleted),
         Action::AddScores => {
             let (pairs, players) = scores(body)?;
             let once = key.into_iter().flat_map(|key| [Bytes::from_static(b"once"), key.into()]);
@@ -82,7 +86,7 @@ fn command_of(
         Action::ListTopPlayers => ("lb.top", vec![parameter("count", TOP_DEFAULT)], Shape::Rows),
         Action::EstimateRank => ("lb.estimate", vec![parameter("score", "")], Shape::Estimate),
         Action::GetRank => ("lb.rank", vec![player], Shape::Rank),
-        Action::RemovePlayer => ("lb.rem", vec![player], Shape::Count("removed")),
+        Action::RemovePlayer => ("lb.rem", vec![player], Shape::Removed),
         Action::ListNeighbors => ("lb.around", vec![player, parameter("count", AROUND_DEFAULT)], Shape::Rows),
     };
     let mut args = vec![Bytes::from_static(command.as_bytes()), arguments.bytes("leaderboard")];
@@ -101,8 +105,11 @@ fn object(body: &[u8], example: &str) -> Result<Map<String, Value>, String> {
 /// Converts rules to options of `LB.CREATE`.
 fn rules(body: &[u8]) -> Result<Vec<Bytes>, String> {
     let mut options = Vec::new();
-    for (name, value) in object(body, r#"{"merge": "max", "season": "week"}"#)? {
+    let rules = object(body, r#"{"merge": "max", "season": "week"}"#)?;
+    LeaderboardRules::deserialize(&rules).map_err(|error| format!("invalid rules: {error}"))?;
+    for (name, value) in rules {
         let value = match value {
+            Value::Null => continue,
             Value::String(text) => text,
             other => other.to_string(),
         };
@@ -134,7 +141,12 @@ fn written(reply: Reply, shape: &Shape) -> Response {
         Reply::Error(text) if text == OTHER_SCORES.as_bytes() => Problem::Mismatch.buffered(),
         Reply::Error(text) => failed(&text),
         Reply::Null | Reply::NullArray => json_error(ErrorCode::PlayerNotFound, "no such player"),
-        reply => json_response(StatusCode::OK, &shape.write(reply)),
+        reply => match shape.write(reply) {
+            Ok(body) => json_response(StatusCode::OK, &body),
+            Err(error) => {
+                json_error(ErrorCode::Internal, &format!("the reply has an unexpected form: {error}"))
+            }
+        },
     }
 }
 
@@ -142,10 +154,10 @@ fn written(reply: Reply, shape: &Shape) -> Response {
 mod tests {
     use super::{ROUTES, command_of};
 
-    fn args(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
+    async fn args(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
         let uri = format!("/v1/leaderboards/{path}?{query}").parse().expect("a URL");
-        let found = ROUTES.find(&method.parse().expect("a method"), &uri);
-        let (action, arguments) = found.map_err(|refusal| match refusal.status().as_u16() {
+        let found = ROUTES.resolve(&method.parse().expect("a method"), &uri).await;
+        let super::Route { action, arguments } = found.map_err(|refusal| match refusal.status.as_u16() {
             404 => "path",
             405 => "method",
             _ => "request",
@@ -154,31 +166,31 @@ mod tests {
         Ok(command.args.iter().map(|arg| String::from_utf8_lossy(arg)).collect::<Vec<_>>().join(" "))
     }
 
-    #[test]
-    fn requests_are_commands() {
-        let check = |method: &str,
-                     path: &str,
-                     query: &str,
-                     body: &str,
-                     expect: Result<&str, &'static str>| {
-            let found = args(method, path, query, body);
+    #[tokio::test]
+    async fn requests_are_commands() {
+        let check = async |method: &str,
+                           path: &str,
+                           query: &str,
+                           body: &str,
+                           expect: Result<&str, &'static str>| {
+            let found = args(method, path, query, body).await;
             assert_eq!(found.as_deref().map_err(|wrong| *wrong), expect, "{method} {path}?{query} {body}");
         };
-        check("GET", "game", "", "", Ok("lb.info game"));
-        check("PUT", "a%20b", "", r#"{"merge":"max","keep":3}"#, Ok("lb.create a b keep 3 merge max"));
-        check("PUT", "game", "", r#"{"shards":2}"#, Ok("lb.create game shards 2"));
-        check("POST", "game/scores", "", r#"{"ann":1.5}"#, Ok("lb.add game 1.5 ann"));
-        check("GET", "game/top", "season=-1&from=3", "", Ok("lb.top game 10 from 3 season -1"));
-        check("GET", "game/players/a%2Fb", "", "", Ok("lb.rank game a/b"));
-        check("GET", "game/players/ann/around", "count=2", "", Ok("lb.around game ann 2"));
-        check("GET", "game/estimate", "score=1e%2B3", "", Ok("lb.estimate game 1e+3"));
-        check("DELETE", "game/players/ann", "", "", Ok("lb.rem game ann"));
-        check("DELETE", "game/players/ann", "season=-1", "", Err("request"));
-        check("GET", "", "", "", Err("path"));
-        check("GET", "game/bottom", "", "", Err("path"));
-        check("POST", "game/top", "", "", Err("method"));
-        check("POST", "game/scores", "", "", Err("request"));
-        check("POST", "game/scores", "", r#"{"ann":"high"}"#, Err("request"));
-        check("PUT", "game", "", "[]", Err("request"));
+        check("GET", "game", "", "", Ok("lb.info game")).await;
+        check("PUT", "a%20b", "", r#"{"merge":"max","keep":3}"#, Ok("lb.create a b keep 3 merge max")).await;
+        check("PUT", "game", "", r#"{"shards":2}"#, Ok("lb.create game shards 2")).await;
+        check("POST", "game/scores", "", r#"{"ann":1.5}"#, Ok("lb.add game 1.5 ann")).await;
+        check("GET", "game/top", "season=-1&from=3", "", Ok("lb.top game 10 from 3 season -1")).await;
+        check("GET", "game/players/a%2Fb", "", "", Ok("lb.rank game a/b")).await;
+        check("GET", "game/players/ann/around", "count=2", "", Ok("lb.around game ann 2")).await;
+        check("GET", "game/estimate", "score=1e%2B3", "", Ok("lb.estimate game 1e+3")).await;
+        check("DELETE", "game/players/ann", "", "", Ok("lb.rem game ann")).await;
+        check("DELETE", "game/players/ann", "season=-1", "", Err("request")).await;
+        check("GET", "", "", "", Err("path")).await;
+        check("GET", "game/bottom", "", "", Err("path")).await;
+        check("POST", "game/top", "", "", Err("method")).await;
+        check("POST", "game/scores", "", "", Err("request")).await;
+        check("POST", "game/scores", "", r#"{"ann":"high"}"#, Err("request")).await;
+        check("PUT", "game", "", "[]", Err("request")).await;
     }
 }

@@ -24,7 +24,7 @@ use quorate_front_end::grpc::Body;
 use quorate_front_end::http_request::{CAPACITY_TIMEOUT, PAGE_LEN_BYTES};
 use quorate_front_end::request_body::{RequestBody, Reservation};
 use quorate_front_end::server::Server;
-use quorate_http::{ErrorCode, json_error};
+use quorate_http::{ErrorCode, Unrouted, json_error};
 use quorate_management::console;
 use quorate_node::RefusalCause;
 use quorate_types::Bytes;
@@ -88,7 +88,13 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
     let uri = request.uri().clone();
     let event = admission::audit_event(server, request.headers(), request.extensions(), method.as_str());
     request.extensions_mut().insert(Node(server.clone()));
-    let Ok(page) = ROUTER.clone().call(request).await;
+    let Ok(mut page) = ROUTER.clone().call(request).await;
+    // A stranger gets the same response to all requests of an API.
+    if let Some(Unrouted(request)) = page.extensions_mut().remove()
+        && admission::visitor(server, &request.headers, &request.extensions).await == Visitor::Stranger
+    {
+        page = json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED).map(Into::into);
+    }
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status()) {
         let targets = vec![audit_name(uri.path().as_bytes())];
         let outcome = page.status().to_string();

@@ -9,11 +9,10 @@ use quorate_front_end::redis::RedisSession;
 use quorate_front_end::server::Server;
 use quorate_front_end::session::{self, Seen};
 use quorate_front_end::staleness;
-use quorate_http::{ErrorCode, JSON, Parameter, Response, json_error, response};
+use quorate_http::{ErrorCode, JSON, Parameter, Response, Values, json_error, response};
 use quorate_redis_server::Session;
-use quorate_resp::Reply;
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::{Value, json};
 use std::io;
 use std::time::SystemTime;
 
@@ -22,12 +21,15 @@ const SHORT_LEN_BYTES: usize = 256 << 10;
 /// A longer body is never built.
 const BODY_LEN_MAX_BYTES: usize = 256 << 20;
 
-pub(super) const DATABASE: Parameter =
-    Parameter::query("database", "0..65535", "The number of the Redis database; by default the lowest one");
+pub(super) const DATABASE: Parameter = Parameter::query(
+    "database",
+    Values::Between(0, 65_535),
+    "The number of the Redis database; by default the lowest one",
+);
 pub(super) const SESSION: Parameter =
-    Parameter::header(session::HEADER, "string", "Empty at first, then this header of the last response");
+    Parameter::header(session::HEADER, Values::Text, "Empty at first, then this header of the last response");
 pub(super) const STALENESS: Parameter =
-    Parameter::header(staleness::HEADER, "0..", "How stale a read may be");
+    Parameter::header(staleness::HEADER, Values::From(0), "How stale a read may be");
 /// The errors that any command can have.
 pub(super) const ERRORS: &[ErrorCode] = &[
     ErrorCode::CommandFailed,
@@ -144,29 +146,44 @@ pub(super) fn code_of(text: &[u8]) -> ErrorCode {
     }
 }
 
-/// A reply as JSON. Values that are not text are encoded.
-pub(super) fn as_json(reply: &Reply) -> Value {
-    match reply {
-        Reply::Bulk(value) => match str::from_utf8(value) {
-            Ok(text) => json!({ "value": text }),
-            Err(_) => json!({ "value_base64": STANDARD.encode(value) }),
-        },
-        Reply::Integer(deleted) => json!({ "deleted": deleted }),
-        _ => json!({ "ok": true }),
+/// A string. It is encoded unless it is text.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "Value")]
+pub(super) enum StoredValue {
+    Value(String),
+    ValueBase64(String),
+}
+
+impl StoredValue {
+    pub fn of(value: &[u8]) -> StoredValue {
+        match str::from_utf8(value) {
+            Ok(text) => StoredValue::Value(text.to_owned()),
+            Err(_) => StoredValue::ValueBase64(STANDARD.encode(value)),
+        }
     }
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Deleted {
+    pub deleted: i64,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Done {
+    pub ok: bool,
 }
 
 #[cfg(test)]
 mod tests {
-    use super::as_json;
-    use quorate_resp::Reply;
+    use super::StoredValue;
+    use serde_json::json;
 
     #[test]
     fn values_that_are_not_text_are_encoded() {
-        let check = |reply: Reply, expect: &str| assert_eq!(as_json(&reply).to_string(), expect);
-        check(Reply::text("a"), r#"{"value":"a"}"#);
-        check(Reply::Bulk(vec![0xff].into()), r#"{"value_base64":"/w=="}"#);
-        check(Reply::Integer(1), r#"{"deleted":1}"#);
-        check(Reply::OK, r#"{"ok":true}"#);
+        assert_eq!(json!(StoredValue::of(b"a")), json!({ "value": "a" }));
+        assert_eq!(json!(StoredValue::of(&[0xff])), json!({ "value_base64": "/w==" }));
     }
 }

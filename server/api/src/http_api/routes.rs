@@ -1,22 +1,19 @@
 //! The routes of the HTTP API, except for etcd's calls.
 //!
-//! **Invariant.** The router knows only paths that are the same on every node. An API with data gets all paths below
-//! its prefix, and authenticates the client before it says whether a path exists. Then its table selects the handler.
-//! The OpenAPI description is generated from these tables.
+//! **Invariant.** The router knows only paths that are the same on every node. Those below `/v1` come from the
+//! tables that also generate the OpenAPI description.
 
 use super::{keys, leaderboards, services};
 use axum::Router;
-use axum::extract::Request;
 use axum::routing::{MethodRouter, any};
-use http::StatusCode;
-use quorate_front_end::extract::{Node, Page};
-use quorate_front_end::http_request::routed;
-use quorate_http::{ErrorCode, Section, openapi, path_not_found};
+use quorate_http::{ErrorCode, Section, openapi, unknown_path};
 use quorate_management::routes as management;
 use quorate_types::Bytes;
 use serde_json::json;
 use std::sync::LazyLock;
 
+/// They match the paths below `/v1` that no table has.
+const UNKNOWN: [&str; 2] = ["/v1/", "/v1/{*rest}"];
 /// The errors that any request can get.
 const ERRORS: &[ErrorCode] = &[
     ErrorCode::InvalidRequest,
@@ -53,38 +50,29 @@ pub fn api_sections() -> Vec<Section> {
     data.into_iter().chain(management::sections()).collect()
 }
 
-/// All routes. A path that ends with `*` is a prefix. The search for amplification reads this list, too.
-pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
-    let data = [
-        ("/v1/keyspaces", any(keyspace)),
-        ("/v1/keyspaces/*", any(keyspace)),
-        ("/v1/leaderboards/*", any(leaderboards::respond)),
-        ("/v1/sagas", any(services::saga)),
-        ("/v1/sagas/*", any(services::saga)),
-        ("/v1/idempotency/*", any(services::idempotency_key)),
-        ("/v1/limits/*", any(services::limit)),
-        ("/v1/*", any(async || Page(path_not_found()))),
-    ];
-    management::all(|| DESCRIPTION.clone()).into_iter().chain(data).collect()
-}
-
-/// A path below `/v1/keyspaces` is about a keyspace itself, or about its data.
-async fn keyspace(node: Node, request: Request) -> Result<Page, Page> {
-    let found = management::CATALOG.find(routed(request.method()), request.uri());
-    if found.is_err_and(|refusal| refusal.status() == StatusCode::NOT_FOUND) {
-        keys::respond(node, request).await
-    } else {
-        management::catalog(node, request).await
-    }
+fn all() -> Vec<(String, MethodRouter)> {
+    let mut all = management::all(|| DESCRIPTION.clone());
+    all.extend(keys::ROUTES.paths(keys::respond));
+    all.extend(leaderboards::ROUTES.paths(leaderboards::respond));
+    all.extend(quorate_saga::driver::api::ROUTES.paths(services::saga));
+    all.extend(quorate_idempotency::api::ROUTES.paths(services::idempotency_key));
+    all.extend(quorate_limits::driver::api::ROUTES.paths(services::limit));
+    all.extend(UNKNOWN.map(|path| (path.to_owned(), any(unknown_path))));
+    all
 }
 
 pub(super) fn router() -> Router {
-    let router = Router::new().fallback_service(management::not_found());
-    all().into_iter().fold(router, |router, (path, methods)| match path.strip_suffix('*') {
-        // axum's wildcard does not match an empty rest.
-        Some(prefix) => router.route(prefix, methods.clone()).route(&format!("{prefix}{{*rest}}"), methods),
-        None => router.route(path, methods),
-    })
+    quorate_http::router(all()).fallback_service(management::not_found())
+}
+
+/// The paths of all routes, for tests that try each one. Those with parameters are prefixes that end with `*`.
+#[cfg(test)]
+pub(crate) fn prefixes() -> std::collections::BTreeSet<String> {
+    let prefix = |path: String| match path.split_once('{') {
+        Some((fixed, _)) => format!("{}*", fixed.split_inclusive('/').take(3).collect::<String>()),
+        None => path,
+    };
+    all().into_iter().map(|(path, _)| prefix(path)).collect()
 }
 
 #[cfg(test)]
@@ -95,10 +83,11 @@ mod tests {
     fn each_route_below_v1_is_described() {
         let operations = api_sections().into_iter().flat_map(|section| section.operations);
         let described: Vec<&str> = operations.map(|(_, operation)| operation.path).collect();
-        for (route, _) in all().iter().filter(|(route, _)| route.starts_with("/v1/")) {
-            let is_served = |path: &&str| {
-                path == route || route.strip_suffix('*').is_some_and(|start| path.starts_with(start))
-            };
+        for (route, _) in
+            all().iter().filter(|(route, _)| route.starts_with("/v1/") && !super::UNKNOWN.contains(&&**route))
+        {
+            let is_served =
+                |path: &&str| [path.replace('?', ""), path.replace("{player?}", "")].contains(route);
             assert!(described.iter().any(is_served), "add {route} to a table of routes");
         }
     }

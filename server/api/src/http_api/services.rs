@@ -14,7 +14,7 @@ use quorate_front_end::NodeRecordStore;
 use quorate_front_end::extract::{Node, Page};
 use quorate_front_end::home::{FOREIGN_LIMIT, Home};
 use quorate_front_end::http_request::{body_of, to_parse};
-use quorate_http::{ErrorCode, Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
+use quorate_http::{ErrorCode, Response, Route, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
 use quorate_limits::Demand;
@@ -31,7 +31,7 @@ const IDEMPOTENCY_KEYS: &str = "idempotency/";
 #[expect(clippy::result_large_err, reason = "an error is the response for the client")]
 fn permit(home: &Home, method: &Method, keys: &str) -> Result<(), Response> {
     let range = KeyRange::prefix(keys.as_bytes());
-    let need = if method == Method::GET { Need::Read(&range) } else { Need::Write(&range) };
+    let need = if method.is_safe() { Need::Read(&range) } else { Need::Write(&range) };
     if home.may(&[need]) {
         return Ok(());
     }
@@ -66,7 +66,8 @@ fn saga_client(home: &Home) -> Client {
     Client::new(user, may)
 }
 
-pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn saga(route: Route<sagas::Action>, request: Request) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let (parts, body) = request.into_parts();
     let home = Home::enter(server, &parts).await?;
     let request = whole(&home, parts, body, sagas::BODY_LEN_MAX_BYTES).await?;
@@ -75,13 +76,17 @@ pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, P
     let driver = driver.map_err(|error| json_error(ErrorCode::Unavailable, &error.to_string()))?;
     let text = "sagas run only in the default keyspace, and in the home of a user";
     let driver = driver.ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, text))?;
-    if sagas::adds_records(&request) {
+    if sagas::adds_records(route.action, &request) {
         home.check_space(request.body().len())?;
     }
-    Ok(Page(sagas::respond(&driver.for_client(saga_client(&home)), &request).await))
+    Ok(Page(sagas::respond(&driver.for_client(saga_client(&home)), &route, &request).await))
 }
 
-pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn idempotency_key(
+    route: Route<idempotency::Action>,
+    request: Request,
+) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let (parts, body) = request.into_parts();
     let home = Home::enter(server, &parts).await?;
     permit(&home, &parts.method, IDEMPOTENCY_KEYS)?;
@@ -90,13 +95,14 @@ pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Res
         home.check_space(request.body().len())?;
     }
     let may_read = permit(&home, &Method::GET, IDEMPOTENCY_KEYS).is_ok();
-    Ok(Page(idempotency::respond(&home.served.idempotency, &request, may_read).await))
+    Ok(Page(idempotency::respond(&home.served.idempotency, &route, &request, may_read).await))
 }
 
-pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn limit(route: Route<limits::Action>, request: Request) -> Result<Page, Page> {
+    let server = Node::of(&request);
     let (parts, body) = request.into_parts();
     let home = Home::enter(server, &parts).await?;
-    let (domain, demand) = match limits::parse(&parts.method, &parts.uri)? {
+    let (domain, demand) = match limits::parse(&route)? {
         limits::Target::Count { domain, entries, hits } => (domain, Demand { entries, hits, rate: None }),
         limits::Target::Rules { domain } => {
             permit(&home, &parts.method, RULES)?;

@@ -12,7 +12,7 @@
 //! deletion, and return. So the context also has a session token, if other nodes may lack anything: such a node first
 //! waits for what the client has read.
 
-use super::redis_command::{as_json, failed};
+use super::redis_command::{StoredValue, failed};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -23,7 +23,8 @@ use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_idempotency::{fingerprint, optional_key_of};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, ClusterId};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// The header for contexts in requests and responses.
 const HEADER: &str = "quorate-context";
@@ -34,6 +35,21 @@ const RANDOM_LEN_BYTES: usize = 12;
 const TOKEN_START: u8 = b'.';
 /// More are refused, so that clients that never read cannot fill the disk.
 const SIBLINGS_MAX: i64 = 100;
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Siblings {
+    siblings: Vec<StoredValue>,
+    /// A write with this context replaces these values.
+    context: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct SiblingWritten {
+    ok: bool,
+    context: String,
+}
 
 /// Handles a request for the siblings of `key`.
 pub(super) async fn respond(
@@ -146,8 +162,8 @@ fn read(reply: &Reply, token: Vec<u8>) -> Response {
         pairs.iter().map(|(field, value)| (text(field), text(value))).collect();
     siblings.sort_unstable();
     let context: Vec<u8> = siblings.iter().flat_map(|(field, _)| field.to_vec()).chain(token).collect();
-    let values: Vec<Value> = siblings.into_iter().map(|(_, value)| as_json(&Reply::Bulk(value))).collect();
-    with_context(json!({ "siblings": values }), &context)
+    let siblings = siblings.iter().map(|(_, value)| StoredValue::of(value)).collect();
+    with_context(&Siblings { siblings, context: String::from_utf8_lossy(&context).into() }, &context)
 }
 
 /// `reply` is that of one command, or of several that were executed together.
@@ -157,13 +173,15 @@ fn written(reply: &Reply, context: &[u8]) -> Response {
         replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
     match failure {
         Some(text) => failed(text),
-        None => with_context(json!({ "ok": true }), context),
+        None => with_context(
+            &SiblingWritten { ok: true, context: String::from_utf8_lossy(context).into() },
+            context,
+        ),
     }
 }
 
-fn with_context(mut body: Value, context: &[u8]) -> Response {
-    body["context"] = String::from_utf8_lossy(context).into();
-    let mut response = json_response(StatusCode::OK, &body);
+fn with_context(body: &impl Serialize, context: &[u8]) -> Response {
+    let mut response = json_response(StatusCode::OK, body);
     if let Ok(context) = HeaderValue::from_bytes(context) {
         response.headers_mut().insert(HEADER, context);
     }

@@ -74,12 +74,17 @@ async fn any_etcd_cluster_can_count() {
     let client = Arc::new(client);
     let limits = [client.clone(), client].map(|store| RecordStoreLimits::new(store));
     let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).unwrap();
-    assert_eq!(limits[0].respond(&define).await.status(), 200);
+    assert_eq!(respond(&limits[0], &define).await.status(), 200);
     let mut statuses = Vec::new();
     for limits in limits.iter().cycle().take(4) {
         let request = Request::post("/v1/limits/api/user=ann").body(Bytes::new()).unwrap();
-        statuses.push(limits.respond(&request).await.status().as_u16());
+        statuses.push(respond(&limits, &request).await.status().as_u16());
     }
     assert_eq!(statuses, [200, 200, 429, 429]);
     fixture.close().await;
+}
+
+async fn respond(limits: &RecordStoreLimits, request: &quorate_http::Request) -> quorate_http::Response {
+    let route = quorate_limits::driver::api::ROUTES.resolve(request.method(), request.uri()).await;
+    limits.respond(&route.unwrap(), request).await
 }

@@ -3,7 +3,7 @@
 use super::json_api::send;
 use super::{Fixture, serve_with};
 use quorate_api::{ServerOptions, api_sections, start_sagas};
-use quorate_http::{ErrorCode, Location, Operation, Parameter, Section};
+use quorate_http::{Content, ErrorCode, Location, Operation, Parameter, Section, Values};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -26,18 +26,39 @@ const REFUSED: &[(&str, &str)] = &[
     ("LoadRestoredData", "keyspace_not_found"),
 ];
 
+/// The types that a schema allows, if it has several. Each one gets the fields that they have in common.
+fn alternatives(schema: &Value) -> Option<Vec<Value>> {
+    if let Some(types) = schema["type"].as_array() {
+        let mut all = vec![schema.clone(); types.len()];
+        all.iter_mut().zip(types).for_each(|(single, kind)| single["type"] = kind.clone());
+        return Some(all);
+    }
+    let mut all = schema["anyOf"].as_array().or(schema["oneOf"].as_array())?.clone();
+    for single in all.iter_mut().filter(|_| schema["properties"].is_object()) {
+        for (name, field) in schema["properties"].as_object().unwrap() {
+            single["properties"][name] = field.clone();
+        }
+        let required =
+            [schema, &*single].map(|part| part["required"].as_array().cloned().unwrap_or_default());
+        single["required"] = required.concat().into();
+    }
+    Some(all)
+}
+
 /// Whether `value` has this type. Unlike in JSON Schema, an object with listed fields must have no others. So a new
 /// field fails this test until it is described.
 fn conforms(description: &Value, schema: &Value, value: &Value) -> bool {
-    let of = |schema, value| conforms(description, schema, value);
+    let of = |schema: &Value, value: &Value| conforms(description, schema, value);
     if let Some(name) = schema["$ref"].as_str() {
         return of(description.pointer(&name[1..]).unwrap(), value);
-    } else if let Some(alternatives) = schema["anyOf"].as_array() {
-        return alternatives.iter().any(|candidate| of(candidate, value));
     } else if let Some(strings) = schema["enum"].as_array() {
         return strings.contains(value);
+    } else if let Some(alternatives) = alternatives(schema) {
+        return alternatives.iter().any(|candidate| of(candidate, value));
     } else if let Some(string) = schema.get("const") {
         return string == value;
+    } else if let Some(is_allowed) = schema.as_bool() {
+        return is_allowed;
     }
     match (schema["type"].as_str(), value) {
         (Some("object"), Value::Object(fields)) if schema.get("properties").is_some() => {
@@ -84,7 +105,7 @@ async fn each_example_gets_a_described_response() {
     let sagas = Some(start_sagas(fixture.node.handle(), Vec::new(), None).unwrap());
     let options = ServerOptions { sagas, ..ServerOptions::default() };
     let front = serve_with(fixture.node.handle().clone(), options).await;
-    let description = send(front.address, "GET /v1/openapi.json", "", "").await.json();
+    let description: Value = send(front.address, "GET /v1/openapi.json", "", "").await.body.parse().unwrap();
     for reference in description.to_string().split("\"$ref\":\"#").skip(1) {
         let (name, _) = reference.split_once('"').unwrap();
         assert!(description.pointer(name).is_some(), "the type {name} is missing");
@@ -93,9 +114,9 @@ async fn each_example_gets_a_described_response() {
     let mut wrong = Vec::new();
     let mut job = String::new();
     for (id, operation) in api_sections().into_iter().flat_map(|section| section.operations) {
-        let described = &description["paths"][operation.template()][operation.method.to_lowercase()];
+        let described = described(&description, &operation);
         assert!(described["operationId"] == id && ids.insert(id.clone()), "{id} is not unique");
-        if operation.responses == [(200, "events")] {
+        if matches!(operation.responses, [(_, Content::Events)]) {
             continue;
         }
         let (line, headers) = example(&operation);
@@ -166,6 +187,7 @@ Bodies are JSON. Their types are written like this:
 | `[T]` | an array |
 | `{a: T, b?: T}` | an object; `b` can be missing. Later releases can add fields to responses |
 | `{*: T}` | an object whose other fields have any names |
+| `Name` | one of the [types](#types) |
 | `flag` | a parameter that counts whatever its value is |
 | `bytes` | any content, not JSON |
 | `events` | a stream of server-sent events |
@@ -182,7 +204,54 @@ fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-fn write_operation(page: &mut String, operation: &Operation) -> std::fmt::Result {
+/// A schema in the notation of the manual.
+fn notation(schema: &Value) -> String {
+    let literal = |value: &Value| value.to_string().replace('"', "'");
+    if let Some(name) = schema["$ref"].as_str() {
+        return name.rsplit('/').next().unwrap().to_owned();
+    } else if let Some(values) = schema["enum"].as_array() {
+        return values.iter().map(literal).collect::<Vec<_>>().join(" | ");
+    } else if let Some(all) = alternatives(schema) {
+        return all.iter().map(notation).collect::<Vec<_>>().join(" | ").replace("null | null", "null");
+    } else if let Some(value) = schema.get("const") {
+        return literal(value);
+    }
+    match (schema["type"].as_str(), &schema["minimum"], &schema["maximum"]) {
+        (None, ..) => "any".to_owned(),
+        (Some("array"), ..) => format!("[{}]", notation(&schema["items"])),
+        (Some("integer"), Value::Number(min), Value::Number(max)) => format!("{min}..{max}"),
+        (Some("integer"), Value::Number(min), _) => format!("{min}.."),
+        (Some("object"), ..) => {
+            let mut fields = Vec::new();
+            for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+                let is_required =
+                    schema["required"].as_array().into_iter().flatten().any(|other| other == name);
+                fields.push(format!("{name}{}: {}", if is_required { "" } else { "?" }, notation(field)));
+            }
+            let others = schema.get("additionalProperties").filter(|others| others.as_bool() != Some(false));
+            fields.extend(others.map(|others| format!("*: {}", notation(others))));
+            format!("{{{}}}", fields.join(", "))
+        }
+        (Some(kind), ..) => kind.to_owned(),
+    }
+}
+
+/// The type of a request or a response, from its description.
+fn type_of(content: Content, described: &Value) -> String {
+    match content {
+        Content::Json(_) => {
+            notation(&described["content"].as_object().unwrap().values().next().unwrap()["schema"])
+        }
+        Content::Bytes => "bytes".to_owned(),
+        Content::Events => "events".to_owned(),
+    }
+}
+
+fn described<'a>(description: &'a Value, operation: &Operation) -> &'a Value {
+    &description["paths"][operation.template()][operation.method.to_lowercase()]
+}
+
+fn write_operation(page: &mut String, operation: &Operation, described: &Value) -> std::fmt::Result {
     writeln!(
         page,
         "\n### {} {}\n\n{}.\n",
@@ -203,9 +272,15 @@ fn write_operation(page: &mut String, operation: &Operation) -> std::fmt::Result
         }
     }
     if let Some(body) = operation.body {
-        writeln!(page, "- {}: `{}`", if body.is_required { "Body" } else { "Optional body" }, body.schema)?;
+        writeln!(
+            page,
+            "- {}: `{}`",
+            if body.is_required { "Body" } else { "Optional body" },
+            type_of(body.content, &described["requestBody"])
+        )?;
     }
-    for (status, schema) in operation.responses {
+    for (status, content) in operation.responses {
+        let schema = type_of(*content, &described["responses"][status.to_string()]);
         writeln!(page, "- Status {status}: `{schema}`")?;
     }
     if !operation.errors.is_empty() {
@@ -214,25 +289,33 @@ fn write_operation(page: &mut String, operation: &Operation) -> std::fmt::Result
     Ok(())
 }
 
-fn write_section(page: &mut String, Section { topic, operations }: &Section) -> std::fmt::Result {
+fn write_section(
+    page: &mut String,
+    Section { topic, operations }: &Section,
+    description: &Value,
+) -> std::fmt::Result {
     writeln!(page, "\n## {}\n\n[The guide](../{}) explains these requests.", topic.name, topic.page)?;
     let mut rows = Vec::new();
-    for one in operations.iter().flat_map(|(_, operation)| operation.parameters) {
-        let location = format!("{:?}", one.location).to_lowercase();
-        let schema = one.schema.replace('|', "\\|");
-        let row = format!("| `{}` | {location} | `{schema}` | {} |", one.name, one.meaning);
-        if !rows.contains(&row) {
-            rows.push(row);
+    for (_, operation) in operations {
+        for (position, parameter) in operation.parameters.iter().enumerate() {
+            let location = format!("{:?}", parameter.location).to_lowercase();
+            let schema = match parameter.values {
+                Values::Flag => "flag".to_owned(),
+                _ => notation(&described(description, operation)["parameters"][position]["schema"])
+                    .replace('|', "\\|"),
+            };
+            let row = format!("| `{}` | {location} | `{schema}` | {} |", parameter.name, parameter.meaning);
+            if !rows.contains(&row) {
+                rows.push(row);
+            }
         }
     }
     if !rows.is_empty() {
         writeln!(page, "\n| parameter | in | type | meaning |\n|---|---|---|---|\n{}", rows.join("\n"))?;
     }
-    writeln!(page, "\n| type | definition |\n|---|---|")?;
-    for (name, schema) in topic.schemas {
-        writeln!(page, "| `{name}` | `{}` |", schema.replace('|', "\\|"))?;
-    }
-    operations.iter().try_for_each(|(_, operation)| write_operation(page, operation))
+    operations
+        .iter()
+        .try_for_each(|(_, operation)| write_operation(page, operation, described(description, operation)))
 }
 
 #[test]
@@ -243,7 +326,12 @@ fn the_manual_shows_the_routes() {
     for code in ErrorCode::ALL {
         writeln!(page, "| {} | `{}` | {} |", code.status().as_u16(), code.name(), code.title()).unwrap();
     }
-    api_sections().iter().try_for_each(|section| write_section(&mut page, section)).unwrap();
+    let description = quorate_http::openapi("", &[], &api_sections());
+    api_sections().iter().try_for_each(|section| write_section(&mut page, section, &description)).unwrap();
+    page += "\n## Types\n\nThe OpenAPI description also explains the fields.\n\n| type | definition |\n|---|---|\n";
+    for (name, schema) in description["components"]["schemas"].as_object().unwrap() {
+        writeln!(page, "| `{name}` | `{}` |", notation(schema).replace('|', "\\|")).unwrap();
+    }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/http.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &page).unwrap();

@@ -1,6 +1,6 @@
 //! Starts the jobs that copy or convert a keyspace.
 
-use super::{Target, check_no_heirs, patched};
+use super::{Target, check_no_heirs};
 use crate::jobs::{self, JobInfo};
 use crate::request::{invalid, refused, unavailable};
 use http::request::Parts;
@@ -9,9 +9,9 @@ use quorate_front_end::admission;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_membership::Task;
-use quorate_node::declaration::{ChangeRefusal, Data, DeclarationError, Keyspace};
+use quorate_node::declaration::{ChangeRefusal, Data, DeclarationError, Keyspace, Settings};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::time::Duration;
 
 /// How long the search for keys that the new keyspace cannot hold may take.
@@ -36,11 +36,11 @@ const LIMIT_OF_SHARDS_WITHOUT_LEADER: &str =
 const LIMIT_OF_LEADER: &str = "all writes on a node that reaches no majority. Of concurrent values, only the one that reads show is kept";
 
 /// The body of `POST /v1/keyspaces/NAME/convert`.
-#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+#[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ConvertRequest {
     /// As for `alter`.
-    pub settings: Map<String, Value>,
+    pub settings: Settings,
     /// Leaves the keys behind that the new declaration cannot hold. Otherwise, they make the job fail.
     pub leave_keys: bool,
     /// Only returns the plan.
@@ -48,14 +48,14 @@ pub struct ConvertRequest {
 }
 
 /// The body of `POST /v1/keyspaces/NAME/copy`.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CopyRequest {
     /// The name of the new keyspace.
     pub to: String,
     /// The settings in which it differs from the source.
     #[serde(default)]
-    pub settings: Map<String, Value>,
+    pub settings: Settings,
     #[serde(default)]
     pub leave_keys: bool,
     /// Homes and permissions may name the new keyspace already.
@@ -64,7 +64,7 @@ pub struct CopyRequest {
 }
 
 /// What a change of settings means for the data and the clients.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct Conversion {
     /// Whether all keys must move. If not, `alter` makes the change, and no job is started.
     pub moves_keys: bool,
@@ -78,7 +78,7 @@ pub struct Conversion {
 }
 
 /// A key that a declaration cannot hold.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct MisfitInfo {
     pub database: u16,
     /// With escapes, and shortened.
@@ -86,8 +86,8 @@ pub struct MisfitInfo {
     pub reason: String,
 }
 
-fn with_settings(was: &Keyspace, settings: &Map<String, Value>) -> Result<Keyspace, Response> {
-    let now = patched(was, settings).map_err(|error| invalid(&format!("invalid settings: {error}")))?;
+fn with_settings(was: &Keyspace, settings: &Settings) -> Result<Keyspace, Response> {
+    let now = settings.applied_to(was).map_err(|error| invalid(&format!("invalid settings: {error}")))?;
     if now.name == was.name { Ok(now) } else { Err(invalid("`name` is no setting")) }
 }
 
@@ -123,7 +123,7 @@ pub(super) async fn convert(
     let now = with_settings(was, &request.settings)?;
     // Splits add shards without changing the declaration.
     let merges =
-        request.settings.get("shards").is_some_and(|shards| shards.as_u64() == now.shards.map(u64::from))
+        request.settings.0.get("shards").is_some_and(|shards| shards.as_u64() == now.shards.map(u64::from))
             && now.shards.is_some_and(|shards| shards != was.shard_count());
     let moves_keys = merges || matches!(now.replacing(was), Err(DeclarationError::NeedsConversion { .. }));
     let declaration = now.converting(was).map_err(|error| refused(&error.into()))?;

@@ -13,6 +13,7 @@ use quorate_kv::Command;
 use quorate_node::declaration::Data;
 use quorate_types::Bytes;
 use quorate_types::codec::decode_whole;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 const STEP: Duration = Duration::from_millis(500);
 
 /// What a step does.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CompareMode {
     /// Counts the differences.
@@ -30,7 +31,7 @@ pub enum CompareMode {
 }
 
 /// The body of `POST /v1/keyspaces/NAME/compare`. `NAME` is the destination.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CompareRequest {
     pub from: String,
@@ -42,14 +43,14 @@ pub struct CompareRequest {
 }
 
 /// Where a pass continues. Only nodes interpret it.
-#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+#[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct ComparePosition {
     part: u16,
     cursor: String,
 }
 
 /// The result of a step, or the sum of several.
-#[derive(Clone, Default, Serialize, Deserialize, Debug)]
+#[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
 pub struct CompareResponse {
     /// `None` at the end of the pass.
     pub next: Option<ComparePosition>,

@@ -5,7 +5,7 @@
 
 pub(crate) mod handlers;
 mod info;
-mod overview;
+pub(crate) mod overview;
 mod pages;
 mod timeline;
 

@@ -7,6 +7,7 @@ use quorate_front_end::monitor_state::Collected;
 use quorate_health::status::{DiskStatus, MemoryStatus};
 use quorate_health::{Health, NodeHealth};
 use quorate_types::SharedSort;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const RECENT_S: u64 = 5;
 const EVENTS_MAX: usize = 50;
 
 /// The state of the cluster, as one node knows it.
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 pub(crate) struct Overview {
     /// The name of the node that knows it.
     node: String,
@@ -36,7 +37,7 @@ pub(crate) struct Overview {
     events: Vec<Event>,
 }
 
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 struct Timeline {
     from: u64,
     to: u64,
@@ -44,7 +45,7 @@ struct Timeline {
     keyspaces: Vec<Lane<Served>>,
 }
 
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 struct KeyspaceRow {
     name: String,
     /// Requests per second in equal intervals of the last ten minutes, oldest first.
@@ -55,7 +56,7 @@ struct KeyspaceRow {
     staleness_us: Option<u64>,
 }
 
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 struct NodeRow {
     name: String,
     /// These three are `None` if its status has not arrived.
@@ -67,7 +68,7 @@ struct NodeRow {
     clock_ahead_ms: Option<i64>,
 }
 
-#[derive(Serialize, PartialEq, Eq, Debug)]
+#[derive(Serialize, PartialEq, Eq, Debug, JsonSchema)]
 struct Event {
     at: u64,
     text: String,

@@ -3,6 +3,7 @@
 use super::info::Info;
 use quorate_driver::{Availability, KeyspaceSample, Sample};
 use quorate_types::NodeId;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,14 +14,16 @@ const STALE: Duration = Duration::from_secs(1);
 const GAP_MAX_S: u64 = 2;
 
 /// A row with spans, oldest first.
-#[derive(Serialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Lane<K> {
     pub name: String,
     pub spans: Vec<Span<K>>,
 }
 
 /// From the start of second `from` until the start of second `to`, as Unix times.
-#[derive(Serialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Span<K> {
     pub from: u64,
     pub to: u64,
@@ -29,7 +32,7 @@ pub(crate) struct Span<K> {
 }
 
 /// What a node did.
-#[derive(Serialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub(crate) enum Role {
     Leader {
@@ -41,7 +44,7 @@ pub(crate) enum Role {
 }
 
 /// What clients got from a keyspace.
-#[derive(Serialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, JsonSchema)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub(crate) enum Served {
     /// There were no requests.

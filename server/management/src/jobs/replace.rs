@@ -10,10 +10,11 @@ use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_membership::{JobId, Members, Phase, Task};
 use quorate_types::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /v1/members/replace`.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceRequest {
     /// The name of the old member, or its id in hexadecimal.

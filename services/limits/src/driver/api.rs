@@ -8,15 +8,17 @@ pub use routes::{Action, ROUTES};
 
 use crate::driver::limits::{KEYS, Uncounted, Verdict};
 use crate::{Entry, Rules};
-use http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
+use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use quorate_http::{
-    ErrorCode, JSON, Request, Response, json_error, json_error_with, json_response, method_not_allowed,
-    response,
+    Empty, ErrorCode, JSON, Request, Response, Route, json_error, json_error_with, json_response,
+    method_not_allowed, response,
 };
 use quorate_idempotency::api::failed;
 use quorate_record_store::{Commit, RecordStore, Write};
 use quorate_types::{BoxFuture, Bytes};
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
 use std::time::Duration;
 
@@ -34,12 +36,36 @@ pub enum Target {
     Count { domain: String, entries: Vec<Entry>, hits: u32 },
 }
 
-/// Reads the path and the query of a request. The path starts with [`PREFIX`].
+/// The result for a request. If no rule limits it, it is admitted, and has no other fields.
+#[derive(Serialize, JsonSchema)]
+struct Counted {
+    admitted: bool,
+    #[serde(flatten)]
+    allowance: Option<Allowance>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Allowance {
+    /// How many further requests would be admitted now.
+    left: u64,
+    reset_s: Option<u64>,
+}
+
+/// The further fields of the error `rate_limited`.
+#[derive(Serialize, JsonSchema)]
+struct Limited {
+    #[serde(flatten)]
+    counted: Counted,
+    retry_s: Option<u64>,
+    #[serde(rename = "violated-policies")]
+    violated_policies: Vec<&'static str>,
+}
+
+/// Reads the path and the query of a request.
 ///
 /// # Errors
 /// The response, if they are invalid.
-pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
-    let (action, arguments) = ROUTES.find(method, uri)?;
+pub fn parse(Route { action, arguments }: &Route<Action>) -> Result<Target, Response> {
     let domain = arguments.text("domain");
     if !matches!(action, Action::CountRequest) {
         return Ok(Target::Rules { domain });
@@ -70,7 +96,7 @@ pub fn rules<'a>(
     Box::pin(async move {
         let key = format!("{KEYS}{domain}");
         let write = match *request.method() {
-            Method::GET => {
+            Method::GET | Method::HEAD => {
                 return match record_store.get(&key).await {
                     Ok(Some(rules)) => response(StatusCode::OK, JSON, [&*rules.value, b"\n"].concat()),
                     Ok(None) => no_rules(),
@@ -91,7 +117,7 @@ pub fn rules<'a>(
             _ => return method_not_allowed(&["DELETE", "GET", "PUT"]),
         };
         match record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
-            Ok(_) => json_response(StatusCode::OK, &json!({})),
+            Ok(_) => json_response(StatusCode::OK, &Empty {}),
             Err(error) => failed(&error),
         }
     })
@@ -110,7 +136,7 @@ pub fn no_rules() -> Response {
 pub fn counted(result: Result<Option<Verdict>, Uncounted>) -> Result<Response, Uncounted> {
     Ok(match result? {
         Some(verdict) => verdict_response(&verdict),
-        None => json_response(StatusCode::OK, &json!({ "admitted": true })),
+        None => json_response(StatusCode::OK, &Counted { admitted: true, allowance: None }),
     })
 }
 
@@ -130,14 +156,14 @@ fn verdict_response(verdict: &Verdict) -> Response {
     let state =
         until_s.map_or_else(|| format!("\"{name}\";r={left}"), |t| format!("\"{name}\";r={left};t={t}"));
     let mut headers = vec![(POLICY, policy), (STATE, state)];
-    let mut body = json!({ "admitted": is_admitted, "left": left, "reset_s": reset_s });
+    let counted =
+        Counted { admitted: *is_admitted, allowance: Some(Allowance { left: (*left).into(), reset_s }) };
     let mut response = if *is_admitted {
-        json_response(StatusCode::OK, &body)
+        json_response(StatusCode::OK, &counted)
     } else {
         let retry_s = retry.map(|retry| seconds(retry).max(1));
         headers.extend(retry_s.map(|retry_s| (header::RETRY_AFTER, retry_s.to_string())));
-        body["violated-policies"] = json!([name]);
-        body["retry_s"] = retry_s.into();
+        let body = json!(Limited { counted, retry_s, violated_policies: vec![name] });
         json_error_with(ErrorCode::RateLimited, "too many requests", body)
     };
     let header = |(name, value): (HeaderName, String)| Some((name, HeaderValue::from_str(&value).ok()?));
@@ -162,25 +188,24 @@ mod tests {
         assert_eq!(response.headers()["ratelimit"], "\"minute\";r=100;t=0");
     }
 
-    #[test]
-    fn the_path_is_decoded() {
+    async fn counting(url: &str) -> Option<Target> {
+        parse(&super::ROUTES.resolve(&Method::POST, &url.parse().expect("a URL")).await.ok()?).ok()
+    }
+
+    #[tokio::test]
+    async fn the_path_is_decoded() {
         for path in ["/v1/limits/my-api/user=a%3Db", "/v1/limits/my%2Dapi/user%3Da%3Db"] {
-            let parsed = parse(&Method::POST, &path.parse().expect("a URL"));
-            let Ok(Target::Count { domain, entries, .. }) = parsed else { panic!("{path}: {parsed:?}") };
+            let Some(Target::Count { domain, entries, .. }) = counting(path).await else { panic!("{path}") };
             assert_eq!((&*domain, &*entries[0].key, &*entries[0].value), ("my-api", "user", "a=b"));
         }
     }
 
-    #[test]
-    fn a_misspelled_parameter_is_an_error() {
-        let hits = |url: &str| match parse(&Method::POST, &url.parse().expect("a URL")) {
-            Ok(Target::Count { hits, .. }) => hits,
-            _ => 0,
-        };
-        assert_eq!(
-            ["", "?hits=5", "?hits=0", "?hit=5"]
-                .map(|query| hits(&format!("/v1/limits/api/user=ann{query}"))),
-            [1, 5, 0, 0]
-        );
+    #[tokio::test]
+    async fn a_misspelled_parameter_is_an_error() {
+        for (query, expect) in [("", Some(1)), ("?hits=5", Some(5)), ("?hits=0", None), ("?hit=5", None)] {
+            let target = counting(&format!("/v1/limits/api/user=ann{query}")).await;
+            let hits = if let Some(Target::Count { hits, .. }) = target { Some(hits) } else { None };
+            assert_eq!(hits, expect, "{query}");
+        }
     }
 }

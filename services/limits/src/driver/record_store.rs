@@ -5,7 +5,7 @@ use crate::driver::counts::{Counts, uncounted};
 use crate::driver::envoy;
 use crate::driver::limits::{KEYS, Limits, Uncounted, Verdict};
 use crate::{Demand, Rules};
-use quorate_http::{ErrorCode, Request, Response, json_error};
+use quorate_http::{ErrorCode, Request, Response, Route, json_error};
 use quorate_idempotency::api::failed;
 use quorate_proto::ratelimit as pb;
 use quorate_record_store::{RecordStore, RecordStoreError};
@@ -37,9 +37,9 @@ impl RecordStoreLimits {
         }
     }
 
-    /// Handles a request whose path starts with [`api::PREFIX`].
-    pub async fn respond(&self, request: &Request) -> Response {
-        let (domain, entries, hits) = match api::parse(request.method(), request.uri()) {
+    /// Handles a request for one of [`api::ROUTES`].
+    pub async fn respond(&self, route: &Route<api::Action>, request: &Request) -> Response {
+        let (domain, entries, hits) = match api::parse(route) {
             Ok(Target::Count { domain, entries, hits }) => (domain, entries, hits),
             Ok(Target::Rules { domain }) => {
                 return api::rules(self.counts.record_store(), &domain, request).await;
@@ -130,13 +130,18 @@ mod tests {
     use quorate_types::Bytes;
     use std::sync::Arc;
 
+    async fn respond(limits: &RecordStoreLimits, request: &Request<Bytes>) -> http::Response<Bytes> {
+        let route = crate::driver::api::ROUTES.resolve(request.method(), request.uri()).await;
+        limits.respond(&route.expect("the API has it"), request).await
+    }
+
     #[tokio::test]
     async fn envoy_can_set_the_limit_and_the_hits_of_a_descriptor() {
         let store = Arc::new(MemoryRecordStore::default());
         let processes = [store.clone(), store].map(|store| RecordStoreLimits::new(store));
         let rules = "[[descriptors]]\nkey = 'user'\nrate_limit = { unit = 'day', requests_per_unit = 3 }";
         let define = Request::put("/v1/limits/api").body(Bytes::from(rules)).expect("valid");
-        assert_eq!(processes[0].respond(&define).await.status(), 200);
+        assert_eq!(respond(&processes[0], &define).await.status(), 200);
         // One character for each request: admitted, over the limit, or invalid.
         let check = async |(key, value): (&str, &str),
                            limit: Option<(u32, Unit)>,
@@ -182,7 +187,7 @@ mod tests {
                 )
             };
             let define = Request::put("/v1/limits/api").body(Bytes::from(rule("all", 7) + &rule("user", 3)));
-            assert_eq!(limits.respond(&define.expect("valid")).await.status(), 200);
+            assert_eq!(respond(&limits, &define.expect("valid")).await.status(), 200);
             for (user, expect) in [("ann", 3), ("bob", 3), ("cem", 1)] {
                 let descriptor = |key: &str| {
                     let value = if key == "user" { user } else { "x" }.to_owned();

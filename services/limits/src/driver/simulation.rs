@@ -13,6 +13,11 @@ const PROCESSES: usize = 3;
 const REQUESTS: u64 = 150;
 const LIMIT: usize = 100;
 
+async fn respond(limits: &RecordStoreLimits, request: &Request<Bytes>) -> http::Response<Bytes> {
+    let route = crate::driver::api::ROUTES.resolve(request.method(), request.uri()).await;
+    limits.respond(&route.expect("the API has it"), request).await
+}
+
 async fn run(seed: u64) {
     let mut rng = Rng::new(seed);
     let record_store = Arc::new(FaultyRecordStore::new(seed));
@@ -21,12 +26,12 @@ async fn run(seed: u64) {
     let limit = format!(r#"{{"unit": "day", "requests_per_unit": {LIMIT}, "fast": {fast}}}"#);
     let rules = format!(r#"{{"descriptors": [{{"key": "user", "rate_limit": {limit}}}]}}"#);
     let define = Request::put("/v1/limits/api").body(Bytes::from(rules)).expect("valid");
-    while !processes[0].respond(&define).await.status().is_success() {}
+    while !respond(&processes[0], &define).await.status().is_success() {}
     let mut request = || {
         let process = processes[rng.below(PROCESSES as u64) as usize].clone();
         tokio::spawn(async move {
             let request = Request::post("/v1/limits/api/user=ann").body(Bytes::new()).expect("valid");
-            process.respond(&request).await.status() == 200
+            respond(&process, &request).await.status() == 200
         })
     };
     let mut admitted = 0;

@@ -2,6 +2,7 @@
 
 use super::{Kind, Step, StepProblem, check_paths};
 use crate::template::{self, HeaderPart, Scope};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const HEADERS_MAX: usize = 16;
@@ -32,7 +33,7 @@ const SECRET_HEADERS: [&str; 4] = ["authorization", "proxy-authorization", "cook
 
 quorate_types::named! {
     /// The method of a request.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "UPPERCASE")]
     pub enum Method (name) {
         Post = "POST",

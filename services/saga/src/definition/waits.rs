@@ -4,6 +4,7 @@ use super::{Definition, Kind, Step, StepProblem, WAIT_MAX_S};
 use crate::signal::{Reply, Signal};
 use crate::sizes::shortened;
 use crate::template::{self, Scope};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -14,7 +15,7 @@ const REPLY_DEFAULT_S: u64 = 300;
 const UNIX_MAX_S: u64 = 7_258_118_400;
 
 /// A number of seconds.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "a number of seconds, or a placeholder such as \"{input.delay_s}\"")]
 pub enum Seconds {
     Fixed(u64),

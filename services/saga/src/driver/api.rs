@@ -1,22 +1,26 @@
 //! Sagas as JSON: `/v1/sagas`, as described in `docs/using/sagas.md`.
 
+mod bodies;
 mod routes;
 
 pub use routes::{Action, ROUTES};
 
-use crate::driver::choreographies::now_ms;
+use crate::driver::choreographies::{self, now_ms};
 use crate::driver::definitions;
 use crate::driver::rights::Right;
 use crate::driver::sagas::{Page, SagaError, Sagas};
-use crate::{Definition, Filter, Json, Moment, Order, Refusal, Saga, Signal, Status, StoredDefinition};
+use crate::{Definition, Filter, Json, Order, Refusal, Signal, Status, StoredDefinition};
+use bodies::{
+    CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList, DefinitionVersions,
+    DoneBody, EditBody, NotDoneBody, RefusedSaga, SagaDetails, SagaList, SagaSummary, StartedSaga,
+};
 use http::StatusCode;
-use quorate_http::{ErrorCode, Query, Request, Response, json_error, json_response};
+use quorate_http::{ErrorCode, Query, Request, Response, Route, json_error, json_response};
 use quorate_idempotency::{Problem, api, fingerprint, optional_key_of};
 use quorate_record_store::Freshness;
 use quorate_trace::{SpanKind, TRACEPARENT};
 use quorate_types::{BoxFuture, TraceContext};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -38,39 +42,51 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A signal or an order of this size is accepted by a store that is almost full.
 const SMALL_BODY_LEN_BYTES: usize = 1 << 10;
 
-/// Handles a request whose path starts with [`PATH`], if the [client](Sagas::for_client) has the right.
-pub fn respond<'a>(sagas: &'a Sagas, request: &'a Request) -> BoxFuture<'a, Response> {
-    Box::pin(async move { route(sagas, request).await.unwrap_or_else(|refusal| refusal) })
+/// Handles a request for one of the [`ROUTES`], if the [client](Sagas::for_client) has the right.
+pub fn respond<'a>(
+    sagas: &'a Sagas,
+    route: &'a Route<Action>,
+    request: &'a Request,
+) -> BoxFuture<'a, Response> {
+    Box::pin(async move { handle(sagas, route, request).await.unwrap_or_else(|refusal| refusal) })
 }
 
 /// Whether a request adds a saga, a definition, an event or a large value. Other requests must also work in a store
 /// that is almost full, so that its sagas can end.
 #[must_use]
-pub fn adds_records(request: &Request) -> bool {
+pub fn adds_records(action: Action, request: &Request) -> bool {
     request.body().len() > SMALL_BODY_LEN_BYTES
-        || ROUTES.find(request.method(), request.uri()).is_ok_and(|(action, _)| {
-            matches!(
-                action,
-                Action::StartSaga | Action::PutDefinition | Action::PutChoreography | Action::AddEvent
-            )
-        })
+        || matches!(
+            action,
+            Action::StartSaga | Action::PutDefinition | Action::PutChoreography | Action::AddEvent
+        )
 }
 
-async fn route(sagas: &Sagas, request: &Request) -> Result<Response, Response> {
-    let (action, arguments) = ROUTES.find(request.method(), request.uri())?;
+async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Result<Response, Response> {
+    let Route { action, arguments } = route;
     let name = &*arguments.text("name");
     let id = &*arguments.text("id");
     let query = &arguments.query;
     let body = request.body();
-    let choreography = async |right, path: &[&str]| {
-        permit(sagas, right, name)?;
-        Ok(sagas.choreographies.respond(&*sagas.record_store, path, query.has("late"), request).await)
-    };
+    let store = &*sagas.record_store;
+    let store_failed = |error| api::failed(&error);
     match action {
-        Action::PutChoreography => choreography(Right::DefineChoreography, &[name]).await,
-        Action::AddEvent => choreography(Right::Signal, &[name]).await,
-        Action::ListInstances => choreography(Right::Read, &[name]).await,
-        Action::GetInstance => choreography(Right::Read, &[name, &arguments.text("subject")]).await,
+        Action::PutChoreography => {
+            permit(sagas, Right::DefineChoreography, name)?;
+            choreographies::define(store, name, body).await.map_err(store_failed)
+        }
+        Action::AddEvent => {
+            permit(sagas, Right::Signal, name)?;
+            sagas.choreographies.add(store, name, request.headers()).await.map_err(store_failed)
+        }
+        Action::ListInstances => {
+            permit(sagas, Right::Read, name)?;
+            choreographies::list(store, name, query.has("late")).await.map_err(store_failed)
+        }
+        Action::GetInstance => {
+            permit(sagas, Right::Read, name)?;
+            choreographies::show(store, name, &arguments.text("subject")).await.map_err(store_failed)
+        }
         Action::ListDefinitions => list_definitions(sagas).await,
         Action::PutDefinition => {
             permit(sagas, Right::Define, name)?;
@@ -110,7 +126,7 @@ async fn route(sagas: &Sagas, request: &Request) -> Result<Response, Response> {
             let id = query.value("id").map(str::to_owned).or(key.map(|key| id_of(name, &key)));
             Ok(begin(sagas, name, id, query, request).await)
         }
-        Action::GetSaga => get(sagas, name).await,
+        Action::GetSaga => Ok(json_response(StatusCode::OK, &get(sagas, name).await?)),
     }
 }
 
@@ -180,11 +196,9 @@ async fn list_definitions(sagas: &Sagas) -> Result<Response, Response> {
         let Some((name, version)) = readable else { continue };
         by_name.entry(name).or_default()[usize::from(definitions::is_deleted(entry))].push(version);
     }
-    let line = |(name, [versions, deleted]): (&str, [Vec<u32>; 2])| json!({ "name": name, "versions": versions, "deleted": deleted });
-    Ok(json_response(
-        StatusCode::OK,
-        &json!({ "definitions": by_name.into_iter().map(line).collect::<Vec<_>>() }),
-    ))
+    let lines =
+        by_name.into_iter().map(|(name, [versions, deleted])| DefinitionVersions { name, versions, deleted });
+    Ok(json_response(StatusCode::OK, &DefinitionList { definitions: lines.collect() }))
 }
 
 /// This version, or the one that a new saga would use.
@@ -194,7 +208,12 @@ async fn get_definition(sagas: &Sagas, name: &str, version: Option<u32>) -> Resu
     let is_meant =
         |stored: &&StoredDefinition| version.map_or(!stored.is_deleted, |version| version == stored.version);
     let stored = versions.iter().rfind(is_meant).ok_or_else(|| failed(&Refusal::UnknownDefinition.into()))?;
-    let body = json!({ "name": name, "version": stored.version, "deleted": stored.is_deleted, "definition": *stored.definition });
+    let body = DefinitionInfo {
+        name,
+        version: stored.version,
+        deleted: stored.is_deleted,
+        definition: &stored.definition,
+    };
     Ok(json_response(StatusCode::OK, &body))
 }
 
@@ -203,12 +222,17 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
         Ok(definition) => definition,
         Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
     };
-    if definition.name() != name {
+    if name == "definitions" {
+        return json_error(
+            ErrorCode::InvalidRequest,
+            "the path for this name lists the definitions: choose another one",
+        );
+    } else if definition.name() != name {
         let text = format!("the definition has the name {:?}, but the path has {name:?}", definition.name());
         return json_error(ErrorCode::InvalidRequest, &text);
     }
     match sagas.define(&definition).await {
-        Ok(version) => json_response(StatusCode::OK, &json!({ "name": name, "version": version })),
+        Ok(version) => json_response(StatusCode::OK, &Defined { name, version }),
         Err(error) => failed(&error),
     }
 }
@@ -260,31 +284,25 @@ async fn begin(
         Ok(started) => match &started.saga {
             Some(saga) if !sagas.client.may(Right::Read, definition) => {
                 let status = if saga.has_ended() { StatusCode::OK } else { StatusCode::ACCEPTED };
-                json_response(status, &json!({ "id": saga.id, "status": saga.status }))
+                json_response(status, &StartedSaga::Brief { id: &saga.id, status: saga.status })
             }
-            Some(saga) if saga.has_ended() => json_response(StatusCode::OK, saga),
-            Some(saga) => json_response(StatusCode::ACCEPTED, saga),
-            None => json_response(StatusCode::ACCEPTED, &json!({ "id": started.id, "status": "running" })),
+            Some(saga) if saga.has_ended() => json_response(StatusCode::OK, &StartedSaga::Whole(saga)),
+            Some(saga) => json_response(StatusCode::ACCEPTED, &StartedSaga::Whole(saga)),
+            None => json_response(
+                StatusCode::ACCEPTED,
+                &StartedSaga::Brief { id: &started.id, status: Status::Running },
+            ),
         },
         Err(error) => failed(&error),
     }
 }
 
-async fn get(sagas: &Sagas, id: &str) -> Result<Response, Response> {
-    #[derive(Serialize)]
-    struct Shown {
-        #[serde(flatten)]
-        saga: Saga,
-        has_exact_attempts: bool,
-        timeline: Vec<Value>,
-    }
+async fn get(sagas: &Sagas, id: &str) -> Result<SagaDetails, Response> {
     let Some((saga, has_exact_attempts)) = sagas.inspect(id).await.map_err(|error| failed(&error))? else {
         return Err(missing(sagas, Right::Read).await);
     };
     permit(sagas, Right::Read, &saga.definition).map_err(|_| denied(Right::Read, ANY_NAME))?;
-    let moment = |moment: Moment| json!({ "after_ms": moment.after_ms, "text": moment.text });
-    let timeline = saga.timeline().into_iter().map(moment).collect();
-    Ok(json_response(StatusCode::OK, &Shown { saga, has_exact_attempts, timeline }))
+    Ok(SagaDetails { timeline: saga.timeline(), saga, has_exact_attempts })
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -325,86 +343,70 @@ async fn list(sagas: &Sagas, query: &Query) -> Result<Response, Response> {
     let (filter, page) = selection(query).map_err(invalid)?;
     if query.has("count") {
         let (summary, next) = sagas.count(&filter, &page.after).await.map_err(|error| failed(&error))?;
-        let body = json!({ "count": summary.count(), "groups": summary.groups(), "next": next });
+        let body = SagaList::Counted { count: summary.count(), groups: summary.groups(), next };
         return Ok(json_response(StatusCode::OK, &body));
     }
-    let line = |saga: Saga| {
-        json!({
-            "step": saga.current_step().map(|step| &step.name),
-            "id": saga.id,
-            "definition": saga.definition,
-            "version": saga.version,
-            "status": saga.status,
-            "reason": saga.reason,
-            "repeated_because": saga.repeated_because,
-            "needs_operator": saga.needs_operator,
-            "paused": saga.paused,
-            "waiting": saga.waiting,
-            "created_at_ms": saga.created_at_ms,
-            "ended_at_ms": saga.ended_at_ms,
-        })
-    };
-    let found = sagas.list(&filter, &page, line).await.map_err(|error| failed(&error))?;
-    Ok(json_response(StatusCode::OK, &json!({ "sagas": found.items, "next": found.next })))
+    let found = sagas.list(&filter, &page, SagaSummary::of).await.map_err(|error| failed(&error))?;
+    Ok(json_response(StatusCode::OK, &SagaList::Listed { sagas: found.items, next: found.next }))
+}
+
+/// Reads the body of an order. `needed` names its fields for an error.
+fn fields<T: DeserializeOwned>(body: &[u8], needed: &str) -> Result<T, String> {
+    // serde would also read the fields from an array.
+    let is_object = body.trim_ascii_start().starts_with(b"{");
+    serde_json::from_slice(body)
+        .ok()
+        .filter(|_| is_object)
+        .ok_or_else(|| format!("the body must contain {needed}"))
 }
 
 /// What an operator wants, from the name of the operation and the body of the request.
 async fn order(sagas: &Sagas, operation: &str, body: &[u8]) -> Result<Order, String> {
-    let refuse = |text: &str| Err(text.to_owned());
-    let body: Json = match body {
-        [] => Json::Null,
-        body => match serde_json::from_slice(body) {
-            Ok(body) => body,
-            Err(error) => return refuse(&format!("the body is not JSON: {error}")),
-        },
-    };
-    let text = |name: &str| body.get(name).and_then(Json::as_str).map(str::to_owned);
-    let order = match (operation, text("reason"), text("step")) {
-        ("retry", ..) => Order::Retry,
-        ("upgrade", ..) => {
+    if !body.is_empty() {
+        serde_json::from_slice::<Json>(body).map_err(|error| format!("the body is not JSON: {error}"))?;
+    }
+    Ok(match operation {
+        "retry" => Order::Retry,
+        "upgrade" => {
             // Another node may have saved the newest version a moment ago.
             sagas.refresh().await;
             Order::Upgrade
         }
-        ("pause", ..) => Order::Pause,
-        ("resume", ..) => Order::Resume,
-        ("cancel", Some(reason), _) => Order::Cancel { reason },
-        ("done", Some(reason), Some(step)) => {
-            Order::Done { step, reason, result: body.get("result").cloned().unwrap_or_default() }
+        "pause" => Order::Pause,
+        "resume" => Order::Resume,
+        "cancel" => {
+            let CancelBody { reason } = fields(body, r#"a "reason", as in {"reason": "sold out"}"#)?;
+            Order::Cancel { reason }
         }
-        ("not-done", Some(reason), Some(step)) => {
-            let undone =
-                body.get("undone").map_or(Ok(Vec::new()), |steps| serde_json::from_str(&steps.to_string()));
-            let Ok(undone) = undone else { return refuse(r#""undone" must be a list of steps"#) };
+        "done" => {
+            let DoneBody { step, reason, result } =
+                fields(body, r#"a "step" and a "reason", and can contain its "result""#)?;
+            Order::Done { step, reason, result }
+        }
+        "not-done" => {
+            let needed = r#"a "step" and a "reason", and can contain a list of steps that are "undone""#;
+            let NotDoneBody { step, reason, undone } = fields(body, needed)?;
             Order::NotDone { step, reason, undone }
         }
-        ("edit", Some(reason), _) if body.get("input").is_some() => {
-            Order::Edit { reason, input: body.get("input").cloned().unwrap_or_default() }
-        }
-        ("edit", ..) => return refuse(r#"the body must contain an "input" and a "reason""#),
-        ("cancel", ..) => return refuse(r#"the body must contain a "reason", as in {"reason": "sold out"}"#),
-        ("not-done", ..) => {
-            let text =
-                r#"the body must contain a "step" and a "reason", and can contain steps that are "undone""#;
-            return refuse(text);
-        }
-        ("done", ..) => {
-            return refuse(r#"the body must contain a "step" and a "reason", and can contain its "result""#);
+        "edit" => {
+            let EditBody { input, reason } = fields(body, r#"an "input" and a "reason""#)?;
+            Order::Edit { reason, input }
         }
         _ => {
             let text =
                 "there are these operations: cancel, retry, edit, done, not-done, upgrade, pause, resume";
-            return refuse(text);
+            return Err(text.to_owned());
         }
-    };
-    Ok(order)
+    })
 }
 
 /// Carries out an order for one saga.
 async fn carry_out(sagas: &Sagas, id: &str, order: &Order, permit: &Permit) -> Result<Response, Response> {
     match sagas.operate(id, &permit.filter, order).await {
-        Ok(true) if permit.may_read => get(sagas, id).await,
-        Ok(true) => Ok(json_response(StatusCode::OK, &json!({ "id": id }))),
+        Ok(true) if permit.may_read => {
+            Ok(json_response(StatusCode::OK, &ChangedSaga::Whole(get(sagas, id).await?.into())))
+        }
+        Ok(true) => Ok(json_response(StatusCode::OK, &ChangedSaga::Brief { id: id.to_owned() })),
         Ok(false) => Err(json_error(ErrorCode::SagaNotFound, NO_SAGA)),
         Err(error @ SagaError::Refused(_)) if !permit.may_read => {
             let text =
@@ -429,9 +431,9 @@ async fn operate_all(sagas: &Sagas, query: &Query, body: &[u8]) -> Result<Respon
     filter.is_active = true;
     let order = order(sagas, query.value("operation").unwrap_or_default(), body).await.map_err(invalid)?;
     let changed = sagas.operate_all(&filter, &page, &order).await.map_err(|error| failed(&error))?;
-    let refused = |(id, error): &(String, SagaError)| json!({ "id": id, "code": code_of(error).name(), "detail": error.to_string() });
-    let refused: Vec<Value> = changed.refused.iter().map(refused).collect();
-    let body = json!({ "changed": changed.count, "refused": refused, "next": changed.next });
+    let refusal = |(id, error)| RefusedSaga { id, code: code_of(&error).name(), detail: error.to_string() };
+    let refused = changed.refused.into_iter().map(refusal).collect();
+    let body = ChangedSagas { changed: changed.count, refused, next: changed.next };
     Ok(json_response(StatusCode::OK, &body))
 }
 

@@ -4,13 +4,14 @@
 use crate::{CHOREOGRAPHIES, Choreography, INSTANCES, Instance, Missing, ObservedEvent};
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode;
-use quorate_http::{ErrorCode, Request, Response, json_error, json_response};
-use quorate_idempotency::{Leases, api};
+use quorate_http::{ErrorCode, Response, json_error, json_response};
+use quorate_idempotency::Leases;
 use quorate_record_store::{
     Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
 };
 use quorate_types::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How long an instance is kept after its last event.
@@ -32,7 +33,7 @@ pub(crate) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
-fn json_of(value: &impl serde::Serialize) -> Bytes {
+fn json_of(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("it is plain data").into()
 }
 
@@ -46,8 +47,35 @@ fn escaped(name: &str) -> String {
     name.replace('%', "%25").replace('/', "%2F")
 }
 
-fn view(id: &str, instance: &Instance, missing: &[Missing]) -> Value {
-    json!({ "id": id, "events": instance.events, "missing": missing })
+/// The events about one subject.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Instance")]
+pub(crate) struct InstanceInfo {
+    id: String,
+    events: Vec<ObservedEvent>,
+    missing: Vec<Missing>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct InstanceList {
+    instances: Vec<InstanceInfo>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct EventAdded {
+    is_new: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct Named<'a> {
+    name: &'a str,
+}
+
+fn view(id: &str, instance: Instance, missing: Vec<Missing>) -> InstanceInfo {
+    InstanceInfo { id: id.to_owned(), events: instance.events, missing }
 }
 
 impl Choreographies {
@@ -55,26 +83,8 @@ impl Choreographies {
         Choreographies { leases: Leases::new(RETENTION) }
     }
 
-    /// Handles a request for `choreographies/NAME` or `choreographies/NAME/ID`.
-    pub(crate) async fn respond(
-        &self,
-        record_store: &dyn RecordStore,
-        path: &[&str],
-        only_late: bool,
-        request: &Request,
-    ) -> Response {
-        let response = match (request.method().as_str(), path) {
-            ("PUT", [name]) => define(record_store, name, request.body()).await,
-            ("POST", [name]) => self.add(record_store, name, request.headers()).await,
-            ("GET", [name]) => list(record_store, name, only_late).await,
-            ("GET", [name, id]) => show(record_store, name, id).await,
-            _ => Ok(json_error(ErrorCode::PathNotFound, "use /v1/sagas/choreographies/NAME or .../NAME/ID")),
-        };
-        response.unwrap_or_else(|error| api::failed(&error))
-    }
-
     /// Adds an event to its instance.
-    async fn add(
+    pub(crate) async fn add(
         &self,
         record_store: &dyn RecordStore,
         name: &str,
@@ -105,13 +115,15 @@ impl Choreographies {
             let revision = found.as_ref().map_or(0, |entry| entry.revision);
             let mut instance: Instance = found.as_ref().map(read).transpose()?.unwrap_or_default();
             if !instance.add(event.clone()) {
-                return Ok(json_response(StatusCode::OK, &json!({ "is_new": false })));
+                return Ok(json_response(StatusCode::OK, &EventAdded { is_new: false }));
             }
             let conditions = vec![Condition { key: key.clone(), revision }];
             let lease = Some(self.leases.take(record_store).await?);
             let writes = vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
             match record_store.commit(Commit { conditions, writes }).await {
-                Ok(Committed::At(_)) => return Ok(json_response(StatusCode::OK, &json!({ "is_new": true }))),
+                Ok(Committed::At(_)) => {
+                    return Ok(json_response(StatusCode::OK, &EventAdded { is_new: true }));
+                }
                 Ok(Committed::Conflict(_)) => {}
                 Err(error) => {
                     self.leases.forget().await;
@@ -123,7 +135,7 @@ impl Choreographies {
     }
 }
 
-async fn define(
+pub(crate) async fn define(
     record_store: &dyn RecordStore,
     name: &str,
     body: &[u8],
@@ -135,7 +147,7 @@ async fn define(
     let key = format!("{CHOREOGRAPHIES}{name}");
     let writes = vec![Write::Put { key, value: json_of(&choreography), lease: None }];
     record_store.commit(Commit { conditions: Vec::new(), writes }).await?;
-    Ok(json_response(StatusCode::OK, &json!({ "name": name })))
+    Ok(json_response(StatusCode::OK, &Named { name }))
 }
 
 /// The events that should follow each other. Without a definition, nothing is expected.
@@ -146,18 +158,22 @@ async fn choreography(
     record_store.get(&format!("{CHOREOGRAPHIES}{name}")).await?.as_ref().map(read).transpose()
 }
 
-async fn show(record_store: &dyn RecordStore, name: &str, id: &str) -> Result<Response, RecordStoreError> {
+pub(crate) async fn show(
+    record_store: &dyn RecordStore,
+    name: &str,
+    id: &str,
+) -> Result<Response, RecordStoreError> {
     let Some(entry) = record_store.get(&format!("{INSTANCES}{name}/{}", escaped(id))).await? else {
         return Ok(json_error(ErrorCode::InstanceNotFound, "there was no event about this"));
     };
     let choreography = choreography(record_store, name).await?;
     let instance: Instance = read(&entry)?;
     let missing = choreography.map(|choreography| instance.missing(&choreography, now_ms()));
-    Ok(json_response(StatusCode::OK, &view(id, &instance, &missing.unwrap_or_default())))
+    Ok(json_response(StatusCode::OK, &view(id, instance, missing.unwrap_or_default())))
 }
 
 /// The instances that wait for an event.
-async fn list(
+pub(crate) async fn list(
     record_store: &dyn RecordStore,
     name: &str,
     only_late: bool,
@@ -179,7 +195,7 @@ async fn list(
             let instance: Instance = read(entry)?;
             let missing = instance.missing(&choreography, now_ms);
             if missing.iter().any(|event| event.is_late || !only_late) {
-                found.push(view(&entry.key[prefix.len()..], &instance, &missing));
+                found.push(view(&entry.key[prefix.len()..], instance, missing));
                 len_bytes += entry.value.len();
             }
             if found.len() == LIST_LEN || len_bytes > LIST_LEN_MAX_BYTES {
@@ -187,7 +203,7 @@ async fn list(
             }
         }
     }
-    Ok(json_response(StatusCode::OK, &json!({ "instances": found })))
+    Ok(json_response(StatusCode::OK, &InstanceList { instances: found }))
 }
 
 #[cfg(test)]
@@ -207,7 +223,13 @@ mod tests {
                 let request =
                     headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
                 let request = request.body(Bytes::from_static(body.as_bytes())).expect("valid");
-                let response = choreographies.respond(&record_store, path, true, &request).await;
+                let response = match (method, path) {
+                    ("PUT", _) => super::define(&record_store, path[0], request.body()).await,
+                    ("POST", _) => choreographies.add(&record_store, path[0], request.headers()).await,
+                    (_, [name, id]) => super::show(&record_store, name, id).await,
+                    _ => super::list(&record_store, path[0], true).await,
+                };
+                let response = response.expect("the store works");
                 (response.status().as_u16(), String::from_utf8_lossy(response.body()).trim_end().to_owned())
             };
         let event = [("ce-subject", "a%2F7"), ("ce-type", "paid"), ("ce-id", "e1")];

@@ -1,9 +1,10 @@
 //! The node that drives a saga, as its record names it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A node that drives sagas.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Driver {
     pub node: String,
     /// The revision at which it registered. A restarted node gets a new one.

@@ -9,6 +9,7 @@
 //! field `lost` of the next one. The log has no field for values or passwords.
 
 use quorate_types::{Lock, SharedSort};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -30,7 +31,7 @@ const TAIL_LEN_BYTES: u64 = 1 << 20;
 
 quorate_types::named! {
     /// The name of the file of an event.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum AuditKind (name, named) {
         /// Users, rights, members, keyspaces and settings.
@@ -44,7 +45,7 @@ quorate_types::named! {
 }
 
 /// What happened.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEvent {
     /// `None` if the client has not logged in.
     pub user: Option<String>,
@@ -62,7 +63,7 @@ pub struct AuditEvent {
 }
 
 /// A line of the log.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuditRecord {
     /// In UTC, as in RFC 3339, with milliseconds. So the texts have the order of the times.
     pub time: String,

@@ -3,11 +3,12 @@
 use crate::replica::Replica;
 use quorate_consensus::raft::{CatchUp, Configuration, Role};
 use quorate_types::{GroupId, LogIndex, NodeId, Term};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 quorate_types::named! {
     /// Why a node could not execute a request, although its client did nothing wrong. The text completes "because".
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "kebab-case")]
     pub enum RefusalCause (text) {
         NoLeader = "no leader was known",

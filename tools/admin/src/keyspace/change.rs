@@ -1,5 +1,6 @@
 //! `quorate keyspace create`, `alter`, `drop` and `undrop`: one change each.
 
+use super::flags::SettingFlags;
 use super::list::time_left;
 use super::wait::Wait;
 use super::{confirm, line, lines, name, refused, report};
@@ -10,83 +11,9 @@ use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
-use quorate_node::declaration::{
-    Audit, ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Durability, Keyspace, Level,
-};
-use serde::Serialize;
-use serde_json::{Map, Value, json};
+use quorate_node::declaration::{ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Keyspace, Settings};
+use serde_json::{Value, json};
 use std::time::Duration;
-
-/// The settings of a declaration. The node checks them.
-#[derive(clap::Args, Serialize, Debug)]
-struct Settings {
-    /// Consistency level. Causal and eventual need Redis data
-    #[arg(long, value_parser = Level::ALL.map(Level::name))]
-    level: Option<String>,
-    /// Kind of data: etcd keys, which is the default, or Redis data
-    #[arg(long, value_parser = ["keys", "redis"])]
-    data: Option<String>,
-    /// Database number for Redis clients. Without one, they reach the keyspace by its name or as their home
-    #[arg(long, value_name = "N")]
-    select: Option<u16>,
-    /// Give the keyspace all database numbers that no other keyspace has
-    #[arg(long)]
-    other_databases: bool,
-    /// Where an acknowledged write is stored; the default is disk
-    #[arg(long, value_parser = Durability::ALL.map(Durability::name))]
-    durability: Option<String>,
-    /// Refuse sequential reads that could be older than this
-    #[arg(long, value_name = "MS")]
-    max_staleness_ms: Option<u32>,
-    /// Number of nodes that must have a causal or eventual write
-    #[arg(long, value_name = "N")]
-    writes: Option<u8>,
-    /// Number of nodes that an eventual read queries
-    #[arg(long, value_name = "N")]
-    reads: Option<u8>,
-    /// Number of nodes that store each shard
-    #[arg(long, value_name = "N")]
-    replicas: Option<u8>,
-    /// Number of shards at the start
-    #[arg(long, value_name = "N")]
-    shards: Option<u16>,
-    /// Size at which a shard of a linearizable keyspace with --replicas splits; the default is 1gb
-    #[arg(long, value_name = "SIZE")]
-    split_bytes: Option<String>,
-    /// Size of Redis data at which keys are evicted or writes are refused, such as 500mb
-    #[arg(long, value_name = "SIZE")]
-    maxmemory: Option<String>,
-    /// Which keys are evicted at --maxmemory, such as allkeys-lru
-    #[arg(long, value_name = "POLICY")]
-    eviction: Option<String>,
-    /// Size of the data at which writes are refused, such as 500mb
-    #[arg(long, value_name = "SIZE")]
-    quota_bytes: Option<String>,
-    /// Requests per second that each node accepts
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    quota_requests_per_s: Option<u32>,
-    /// Client connections that each node accepts
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    quota_connections: Option<u32>,
-    /// Also record all deletes, or all writes, in the audit log
-    #[arg(long, value_parser = Audit::ALL.map(Audit::name))]
-    audit: Option<String>,
-    /// Preferred region of the leader
-    #[arg(long, value_name = "REGION")]
-    leader_region: Option<String>,
-    /// Refuse writes
-    #[arg(long)]
-    read_only: bool,
-}
-
-impl Settings {
-    /// Those that were given, with their names in a declaration.
-    fn given(&self) -> Map<String, Value> {
-        let mut all = json!(self).as_object().cloned().unwrap_or_default();
-        all.retain(|_, value| !matches!(value, Value::Null | Value::Bool(false)));
-        all
-    }
-}
 
 /// Create a keyspace, and wait until every node that responds serves it
 #[derive(clap::Args, Debug)]
@@ -101,7 +28,7 @@ pub(crate) struct Create {
     #[arg(value_parser = name)]
     name: String,
     #[command(flatten)]
-    settings: Settings,
+    settings: SettingFlags,
     /// Create it although homes or permissions still name it, such as those of a dropped keyspace
     #[arg(long)]
     keep_rights: bool,
@@ -110,7 +37,7 @@ pub(crate) struct Create {
 impl Create {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let existed = api.list().await?.keyspaces.iter().any(|keyspace| keyspace.name == self.name);
-        let mut declaration = self.settings.given();
+        let Settings(mut declaration) = self.settings.0.clone();
         declaration.insert("name".to_owned(), json!(self.name));
         let created =
             api.post(if self.keep_rights { "?keep_rights" } else { "" }, &declaration.into()).await?;
@@ -155,7 +82,7 @@ pub(crate) struct Alter {
 #[derive(clap::Args, Debug)]
 pub(super) struct Changes {
     #[command(flatten)]
-    settings: Settings,
+    settings: SettingFlags,
     /// Reset settings to their defaults, such as read-only or max-staleness-ms
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
     unset: Vec<String>,
@@ -166,8 +93,8 @@ pub(super) struct Changes {
 
 impl Changes {
     /// With their names in a declaration. Null resets one.
-    pub(super) fn settings(&self) -> Result<Map<String, Value>, Failure> {
-        let mut settings = self.settings.given();
+    pub(super) fn settings(&self) -> Result<Settings, Failure> {
+        let Settings(mut settings) = self.settings.0.clone();
         for setting in &self.unset {
             if settings.insert(setting.replace('-', "_"), Value::Null).is_some_and(|value| !value.is_null()) {
                 return Err(Failure::Usage(format!(
@@ -175,14 +102,14 @@ impl Changes {
                 )));
             }
         }
-        Ok(settings)
+        Ok(Settings(settings))
     }
 }
 
 impl Alter {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let settings = self.changes.settings()?;
-        if settings.is_empty() {
+        if settings.0.is_empty() {
             return Err(Failure::Usage("give at least one setting, such as --level, or --unset".to_owned()));
         }
         let list = api.list().await?;
@@ -196,7 +123,7 @@ impl Alter {
             println!("{}", describe(was, &plan));
             return Ok(());
         } else if !plan.moves_keys {
-            let now = self.wait.for_all(api, api.alter(was, &request.settings.into()).await?).await?;
+            let now = self.wait.for_all(api, api.alter(was, &json!(request.settings)).await?).await?;
             return match lines(&was.declaration, &now.declaration) {
                 same if same.is_empty() => {
                     report(&format!("keyspace {} already has these settings", self.name), &now, json)

@@ -3,6 +3,7 @@
 mod apply;
 mod change;
 mod copy;
+mod flags;
 mod list;
 mod pair;
 mod split;

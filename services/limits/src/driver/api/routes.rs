@@ -1,6 +1,8 @@
 //! The routes of rate limits.
 
-use quorate_http::{ErrorCode, Operation, Parameter, Routes, Topic};
+use super::{Counted, Limited};
+use crate::Rules;
+use quorate_http::{Empty, ErrorCode, Operation, Parameter, Routes, Topic, Values, json_of};
 use quorate_idempotency::api::STORE_ERRORS;
 
 #[derive(Clone, Copy, Debug)]
@@ -14,51 +16,39 @@ pub enum Action {
 const RULES: &str = "/v1/limits/{domain}";
 const DOMAIN: Parameter = Parameter::path("domain", "api", "The name of a set of rules");
 
-const SCHEMAS: &[(&str, &str)] = &[
-    ("Rules", "{domain?: string, descriptors: [Descriptor]}"),
-    ("Descriptor", "{key: string, value?: string, rate_limit?: RateLimit, descriptors?: [Descriptor]}"),
-    (
-        "RateLimit",
-        "{unit: 'second' | 'minute' | 'hour' | 'day' | 'week' | 'month' | 'year', requests_per_unit: 0..4294967295, \
-         burst?: 0..4294967295, fast?: boolean, shadow_mode?: boolean, fallback?: 'allow' | 'refuse' | 'share'}",
-    ),
-];
-
 pub const ROUTES: Routes<Action> = Routes {
-    topic: Topic { name: "Rate limits", page: "using/rate-limits.md", schemas: SCHEMAS, errors: STORE_ERRORS },
+    topic: Topic { name: "Rate limits", page: "using/rate-limits.md", errors: STORE_ERRORS },
     table: &[
         (
             Action::PutRules,
             Operation::new("PUT", RULES, "Replace the rules of a domain; the body can also be TOML")
                 .parameters(&[DOMAIN])
                 .body(
-                    "Rules",
+                    json_of::<Rules>(),
                     r#"{"descriptors": [{"key": "user", "rate_limit": {"unit": "day", "requests_per_unit": 5}}]}"#,
                 )
-                .responses(&[(200, "{}")]),
+                .responses(&[(200, json_of::<Empty>())]),
         ),
         (
             Action::GetRules,
             Operation::new("GET", RULES, "Get the rules of a domain")
                 .parameters(&[DOMAIN])
-                .responses(&[(200, "Rules")])
+                .responses(&[(200, json_of::<Rules>())])
                 .errors(&[ErrorCode::RulesNotFound]),
         ),
         (
             Action::CountRequest,
-            Operation::new("POST", "/v1/limits/{domain}/{entries*}", "Count a request")
+            Operation::new("POST", "/v1/limits/{domain}/{*entries}", "Count a request")
                 .parameters(&[
                     DOMAIN,
                     Parameter::path("entries", "user=ann", "The request, as segments of the form `key=value`"),
-                    Parameter::query("hits", "1..4294967295", "How many requests it counts as"),
+                    Parameter::query("hits", Values::u32_from(1), "How many requests it counts as"),
                 ])
                 .responses(&[
-                    (200, "{admitted: boolean, left?: integer, reset_s?: integer | null}"),
+                    (200, json_of::<Counted>()),
                     (
                         429,
-                        "{type: string, title: string, status: integer, detail: string, code: string, \
-                         admitted?: boolean, left?: integer, reset_s?: integer | null, retry_s?: integer | null, \
-                         violated-policies?: [string]}",
+                        json_of::<Limited>(),
                     ),
                 ])
                 .errors(&[
@@ -75,7 +65,7 @@ pub const ROUTES: Routes<Action> = Routes {
             Action::DeleteRules,
             Operation::new("DELETE", RULES, "Delete the rules of a domain")
                 .parameters(&[DOMAIN])
-                .responses(&[(200, "{}")]),
+                .responses(&[(200, json_of::<Empty>())]),
         ),
     ],
 };

@@ -13,6 +13,7 @@ use crate::{Definition, RUNNING, Refusal, StoredDefinition, definition_key};
 use quorate_http::parsed_len_bytes;
 use quorate_record_store::{Commit, Committed, Condition, Entry, Freshness, RecordStoreError, Write};
 use quorate_types::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -20,7 +21,8 @@ use std::collections::BTreeSet;
 const DEFINE_ATTEMPTS: u32 = 8;
 
 /// What has become of the versions that were to be deleted.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, JsonSchema)]
+#[schemars(inline)]
 pub struct Deleted {
     /// They are gone.
     pub removed: Vec<u32>,

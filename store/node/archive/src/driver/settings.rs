@@ -1,13 +1,14 @@
 //! The settings of a continuous backup. They have secrets, so they have no `Debug`.
 
 use crate::interface::Policy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The usual maximum size of an object before compression.
 const OBJECT_LEN_BYTES: usize = 2 << 20;
 
 /// Where a backup is, and how to get access.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Destination {
     /// `s3://BUCKET/PATH`, or the absolute path of a directory.

@@ -2,7 +2,9 @@
 
 use super::{Data, DeclarationError, Keyspace};
 use quorate_redis_data::{Eviction, EvictionPolicy, parse_memory_size};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::borrow::Cow;
 
 /// [`EvictionPolicy`] in declarations: its name in Redis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +32,16 @@ impl<'de> Deserialize<'de> for Policy {
     }
 }
 
+impl JsonSchema for Policy {
+    fn schema_name() -> Cow<'static, str> {
+        "EvictionPolicy".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "enum": EvictionPolicy::ALL.map(EvictionPolicy::name) })
+    }
+}
+
 /// A size in bytes: a number, or a text with a unit, such as `"500mb"`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct MemorySize(pub u64);
@@ -49,6 +61,16 @@ impl<'de> Deserialize<'de> for MemorySize {
         };
         let bytes = bytes.filter(|bytes| *bytes > 0);
         bytes.map(MemorySize).ok_or_else(|| de::Error::custom("this must be a size, such as \"500mb\""))
+    }
+}
+
+impl JsonSchema for MemorySize {
+    fn schema_name() -> Cow<'static, str> {
+        "Size".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": ["integer", "string"], "minimum": 1 })
     }
 }
 

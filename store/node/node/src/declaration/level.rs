@@ -1,11 +1,12 @@
 //! Consistency levels.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 quorate_types::named! {
     /// The guarantee for the reads and writes of a keyspace, strongest first.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum Level (name, named) {
         /// Each operation takes effect at one point between its request and its response.

@@ -41,6 +41,7 @@ mod difference;
 mod error;
 mod job_step;
 mod level;
+mod settings;
 mod shards;
 
 pub(crate) use admission::Admission;
@@ -52,10 +53,12 @@ pub use error::DeclarationError;
 pub use job_step::JobStep;
 pub use level::Level;
 pub use quorate_membership::KeyspaceState;
+pub use settings::Settings;
 pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS};
 
 use quorate_membership::{Catalog, Gate};
 use quorate_types::{GroupId, ShardSet, SharedSort};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -77,7 +80,7 @@ pub const MAX_NAME_LEN_BYTES: usize = 63;
 
 quorate_types::named! {
     /// Where an acknowledged write is stored.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum Durability (name, named) {
         /// Synced to the disks of a quorum.
@@ -91,7 +94,7 @@ quorate_types::named! {
 }
 
 /// The kind of data in a keyspace, which determines its protocol.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Data {
     /// Pairs with revisions, leases and watches, for etcd clients.
@@ -103,7 +106,7 @@ pub enum Data {
 
 quorate_types::named! {
     /// Which requests of clients the audit log records, in addition to flushes and refusals.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "lowercase")]
     pub enum Audit (name, named) {
         /// Those that may remove data.
@@ -113,45 +116,45 @@ quorate_types::named! {
     }
 }
 
+// The comments of the fields are also the help of their flags, and their descriptions in OpenAPI.
 /// One declared keyspace.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "Declaration")]
 pub struct Keyspace {
     /// The group of its first shard. [`Declarations`] assigns it, and never uses it for another keyspace.
     #[serde(skip)]
     pub id: GroupId,
-    /// 1 to [`MAX_NAME_LEN_BYTES`] lowercase letters, digits and `-`, starting with a letter.
+    /// Lowercase letters, digits and `-`, starting with a letter.
+    #[schemars(pattern("^[a-z][a-z0-9-]*$"), length(max = MAX_NAME_LEN_BYTES))]
     pub name: String,
+    /// Consistency level. Causal and eventual need Redis data.
     pub level: Level,
-    /// Where an acknowledged write is stored.
+    /// Where an acknowledged write is stored; the default is disk.
     #[serde(default)]
     pub durability: Durability,
+    /// Kind of data: etcd keys, which is the default, or Redis data.
     #[serde(default)]
     pub data: Data,
-    /// The database number that Redis clients select. Without it and without `other_databases`, clients reach the
-    /// keyspace by its name or as their home, and it has all numbers for itself.
+    /// Database number for Redis clients. Without one, they reach the keyspace by its name or as their home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<u16>,
-    /// Whether it has all database numbers that no other keyspace has. At most one keyspace does.
+    /// Give the keyspace all database numbers that no other keyspace has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub other_databases: bool,
-    /// Maximum staleness of reads in milliseconds, for [`Level::Sequential`]. Default: no limit.
+    /// Refuse sequential reads that could be older than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_staleness_ms: Option<u32>,
-    /// The number of nodes that must have a write before it is acknowledged, in keyspaces without a leader. Default:
-    /// [`DEFAULT_WRITE_QUORUM`].
+    /// Number of nodes that must have a causal or eventual write; the default is 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<u8>,
-    /// The number of nodes that a read contacts, for [`Level::Eventual`]. Default: 1. If `reads` and `writes` together
-    /// are more than the number of nodes, reads see every acknowledged write.
+    /// Number of nodes that an eventual read queries; the default is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<u8>,
-    /// The number of nodes that store each shard of the data, for [`Level::Linearizable`] and [`Level::Eventual`].
-    /// Default: all nodes store all data.
+    /// Number of nodes that store each linearizable or eventual shard; the default is all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
-    /// The number of shards at the start. With [`Level::Linearizable`], each shard is a Raft group. With `replicas`,
-    /// the default is 1, or [`DEFAULT_LEADERLESS_SHARDS`] without a leader. Without both, the keyspace is not sharded.
+    /// Number of shards at the start. Without it and without `replicas`, the keyspace is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
     /// The shards that splits have added. The catalog sets it.
@@ -169,32 +172,31 @@ pub struct Keyspace {
     /// With `other_databases`: a bit for each number that another keyspace has. The catalog sets it.
     #[serde(skip)]
     pub lost_databases: u16,
-    /// The size at which a shard splits, with [`Level::Linearizable`] and `replicas`. Default: 1 GiB.
+    /// Size at which a shard of a linearizable keyspace with `replicas` splits; the default is 1gb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_bytes: Option<MemorySize>,
-    /// The size of the data at which keys are evicted or writes are rejected. Default: no limit. The value can have a
-    /// unit, as in Redis: `"500mb"`.
+    /// Size of Redis data at which keys are evicted or writes are refused, such as 500mb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxmemory: Option<MemorySize>,
-    /// Which keys are evicted at `maxmemory`, with the names of Redis' policies. Default: none.
+    /// Which keys are evicted at `maxmemory`; the default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Policy>,
-    /// The preferred region of the leader.
+    /// Preferred region of the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_region: Option<String>,
-    /// Whether clients can only read.
+    /// Refuse writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// The size of the data at which writes that add data are refused. The value can have a unit: `"500mb"`. Default:
-    /// the quota of the node for etcd keys, and no limit for Redis data.
+    /// Size of the data at which writes are refused, such as 500mb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<MemorySize>,
-    /// The number of requests per second that each node accepts. Default: no limit.
+    /// Requests per second that each node accepts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_requests_per_s: Option<NonZeroU32>,
-    /// The number of client connections that each node accepts. Default: no limit.
+    /// Client connections that each node accepts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_connections: Option<NonZeroU32>,
+    /// Also record all deletes, or all writes, in the audit log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<Audit>,
 }

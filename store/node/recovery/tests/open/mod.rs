@@ -263,7 +263,8 @@ fn errors_name_failed_tables_and_invalid_timing() {
 fn a_node_in_memory_starts_without_data() {
     let mut opened = open_ephemeral(&plan(), || NOW, || 3).unwrap();
     append(&mut opened.log, 1, 2);
-    assert_eq!(opened.log.sync().unwrap(), 0, "the log stores nothing");
+    opened.log.sync().unwrap();
+    assert_eq!(opened.log.appended_len_bytes(), 0, "the log stores nothing");
     apply(&mut opened.groups[0], 1, 2);
     assert_eq!(state(&open_ephemeral(&plan(), || NOW, || 3).unwrap()), (0, None, 0, 0));
 }
