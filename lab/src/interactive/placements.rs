@@ -2,7 +2,7 @@
 //!
 //! Source of the ring: DeCandia et al.: "Dynamo" (2007), §4.2.
 
-use quorate_membership::{Member, MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_types::{CollectMap, GroupId, NodeId, StateHash};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ fn ring(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
 fn shards(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
     let member = |id| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:2380"));
     let groups: Vec<GroupId> = (0..SHARDS).map(|shard| GroupId(GroupId::PER_KEYSPACE + shard)).collect();
-    let mut list = Members::of([member(1)], 1);
+    let mut list = ClusterMetadata::of([member(1)], 1);
     list.start_replicas(&groups, &[NodeId(1)], Some(REPLICAS));
     for id in 2..=nodes {
         list =

@@ -24,7 +24,7 @@ use quorate_front_end::extract::{Node, Page};
 use quorate_front_end::http_request::body_of;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, Route, json_error, json_response};
-use quorate_membership::{Members, Usage};
+use quorate_membership::{ClusterMetadata, Usage};
 use quorate_node::declaration::{
     Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, Settings,
     awaited_members,
@@ -93,7 +93,7 @@ pub enum KeyspacePhase {
 }
 
 impl KeyspaceList {
-    fn of(list: &Members) -> Result<KeyspaceList, Response> {
+    fn of(list: &ClusterMetadata) -> Result<KeyspaceList, Response> {
         let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| refused(&error.into()))?;
         let behind = list.unconfirmed(list.catalog.version).map(|id| list.present[&id].name.clone());
         let behind: Vec<String> = behind.collect();

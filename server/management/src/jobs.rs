@@ -18,7 +18,7 @@ use quorate_http::{
     ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error, json_of,
     json_response,
 };
-use quorate_membership::{Job, JobId, Members, Phase, Task};
+use quorate_membership::{ClusterMetadata, Job, JobId, Phase, Task};
 use quorate_node::declaration::Keyspace;
 use quorate_types::NodeId;
 pub use replace::ReplaceRequest;
@@ -155,7 +155,7 @@ impl JobPhase {
 }
 
 impl JobInfo {
-    pub(crate) fn of(metadata: &Members, id: JobId, job: &Job) -> JobInfo {
+    pub(crate) fn of(metadata: &ClusterMetadata, id: JobId, job: &Job) -> JobInfo {
         let (kind, summary) = describe(metadata, job);
         let progress = &job.progress;
         JobInfo {
@@ -192,7 +192,7 @@ impl JobInfo {
     }
 }
 
-fn describe(metadata: &Members, job: &Job) -> (JobKind, String) {
+fn describe(metadata: &ClusterMetadata, job: &Job) -> (JobKind, String) {
     let line =
         |declaration: &str| Keyspace::decode(declaration).map(|keyspace| keyspace.line()).unwrap_or_default();
     let name = |id: &NodeId| metadata.name_of(*id);

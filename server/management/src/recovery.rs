@@ -12,7 +12,7 @@ use quorate_front_end::http_request::body_of;
 use quorate_http::{
     ErrorCode, Operation, Response, Route, Routes, Topic, json_error, json_of, json_response,
 };
-use quorate_membership::{Members, Task};
+use quorate_membership::{ClusterMetadata, Task};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Keyspace, Level};
 use quorate_node::forced_recovery::{INDEX_GAP, Plan, Recovery, Verdict};
 use quorate_types::{GroupId, NodeId};
@@ -129,7 +129,7 @@ pub(super) async fn respond(_: Route<Action>, request: Request) -> Result<Page, 
 }
 
 /// A name means the present member that has it, or else all removed ones.
-fn resolve(list: &Members, names: &[String]) -> Result<BTreeSet<NodeId>, Response> {
+fn resolve(list: &ClusterMetadata, names: &[String]) -> Result<BTreeSet<NodeId>, Response> {
     let mut ids = BTreeSet::new();
     for given in names {
         let find = |members: &BTreeMap<NodeId, Member>| {
@@ -150,7 +150,7 @@ impl RecoveryPlan {
     fn add_shards(
         &mut self,
         keyspace: &Keyspace,
-        list: &Members,
+        list: &ClusterMetadata,
         lost: &BTreeSet<NodeId>,
         plan: &Plan,
         reports: &BTreeMap<NodeId, RecoveryReport>,

@@ -4,7 +4,9 @@
 
 use crate::repair::{Case, check, cluster, notes};
 use quorate_consensus::raft::Configuration;
-use quorate_membership::{CatalogEntry, InitialVoters, KeyspaceState, Member, MemberCommand, Members};
+use quorate_membership::{
+    CatalogEntry, ClusterMetadata, InitialVoters, KeyspaceState, Member, MemberCommand,
+};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::{GroupReport, INDEX_GAP, Obstacle, Plan, Recovery, Reports, Verdict};
 use quorate_sim::bugs;
@@ -82,7 +84,7 @@ fn recovers(bug: Option<Bug>) -> bool {
 const LOW: GroupId = GroupId(256);
 const HIGH: GroupId = GroupId(384);
 
-type Change = fn(&mut Members, &mut Reports);
+type Change = fn(&mut ClusterMetadata, &mut Reports);
 
 fn of(reports: &mut Reports, node: u64, group: GroupId) -> &mut GroupReport {
     reports.entry(NodeId(node)).or_default().entry(group).or_insert_with(without_replica)
@@ -98,7 +100,7 @@ fn replica(last: u64, voters: [u64; 3]) -> GroupReport {
     GroupReport { last, members, has_copy: true, can_campaign: true, ..without_replica() }
 }
 
-fn begin_split(list: &mut Members) {
+fn begin_split(list: &mut ClusterMetadata) {
     let entry = CatalogEntry {
         declaration: String::new(),
         state: KeyspaceState::Serving,
@@ -121,9 +123,9 @@ fn leader() -> GroupReport {
 /// The nodes 4 and 5 are lost and rejected. Node 1 has the last copy of `LOW`, and `HIGH` has none.
 fn plan(bug: Option<Bug>, change: Change) -> Result<Plan, Obstacle> {
     let recovery = Recovery { lost: [4, 5].map(NodeId).into(), allows_empty: true, index_gap: INDEX_GAP };
-    let list = Members::of((1..=5).map(|id| Member::new(NodeId(id), "n", "")), 7);
+    let list = ClusterMetadata::of((1..=5).map(|id| Member::new(NodeId(id), "n", "")), 7);
     let mut list = list.apply(&MemberCommand::Lose { ids: recovery.lost.clone(), abandons: false }).unwrap();
-    assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+    assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(), Ok(&list));
     list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
     let mut reports = Reports::new();
     for group in [LOW, HIGH] {

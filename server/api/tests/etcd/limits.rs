@@ -78,7 +78,7 @@ async fn any_etcd_cluster_can_count() {
     let mut statuses = Vec::new();
     for limits in limits.iter().cycle().take(4) {
         let request = Request::post("/v1/limits/api/user=ann").body(Bytes::new()).unwrap();
-        statuses.push(respond(&limits, &request).await.status().as_u16());
+        statuses.push(respond(limits, &request).await.status().as_u16());
     }
     assert_eq!(statuses, [200, 200, 429, 429]);
     fixture.close().await;

@@ -12,7 +12,7 @@ use crate::server::Server;
 use quorate_consensus::raft::Configuration;
 use quorate_control::{Removal, RemovalRefusal};
 use quorate_kv::{Command, Outcome, Refusal};
-use quorate_membership::{Member, MemberCommand, MemberRefusal, Members, is_same_address};
+use quorate_membership::{ClusterMetadata, Member, MemberCommand, MemberRefusal, is_same_address};
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::{NodeId, Revision};
 use std::net::Ipv4Addr;
@@ -46,7 +46,11 @@ pub(super) async fn member_list(call: Rpc, request: pb::MemberListRequest) -> Re
 ///
 /// # Errors
 /// The status for the client, if the cluster cannot get a member there.
-pub fn checked_peer_urls(server: &Server, list: &Members, urls: Vec<String>) -> Result<Vec<String>, Status> {
+pub fn checked_peer_urls(
+    server: &Server,
+    list: &ClusterMetadata,
+    urls: Vec<String>,
+) -> Result<Vec<String>, Status> {
     let peer_urls = checked_urls(urls)?;
     if list.present.values().any(|member| member.peer_urls.is_empty()) {
         return Err(error::no_peer_address());
@@ -170,7 +174,7 @@ pub(super) async fn member_promote(call: Rpc, request: pb::MemberPromoteRequest)
     Reply::new(&pb::MemberPromoteResponse { header, members: members(&call, &list) })
 }
 
-async fn change(call: &Rpc, command: MemberCommand) -> Result<Arc<Members>, Status> {
+async fn change(call: &Rpc, command: MemberCommand) -> Result<Arc<ClusterMetadata>, Status> {
     wait_for_bootstrap(call).await;
     match call.execute(Command::Members(command)).await?.outcome {
         Outcome::Members(list) => Ok(list),
@@ -206,7 +210,7 @@ fn timeout(call: &Rpc, max: Duration) -> Duration {
 
 /// Waits while the replicas of a causal or eventual keyspace change. It gives up after a while, because a new
 /// member may need long to copy the data.
-async fn settle_replicas(call: &Rpc, are_unsettled: impl Fn(&Members) -> bool) {
+async fn settle_replicas(call: &Rpc, are_unsettled: impl Fn(&ClusterMetadata) -> bool) {
     let settled = async {
         while are_unsettled(call.served.keyspace.local_view().members()) {
             tokio::time::sleep(BOOTSTRAP_POLL).await;
@@ -243,7 +247,7 @@ fn is_unusual_ipv4(host: &str) -> bool {
 /// Refuses peer URLs at which a member other than `own` serves clients.
 fn check_client_ports(
     server: &Server,
-    list: &Members,
+    list: &ClusterMetadata,
     own: Option<NodeId>,
     urls: &[String],
 ) -> Result<(), Status> {
@@ -261,7 +265,7 @@ fn check_client_ports(
 }
 
 /// The members for clients. Before there is a list, these are the members that this node was started with.
-fn members(call: &Rpc, list: &Members) -> Vec<pb::Member> {
+fn members(call: &Rpc, list: &ClusterMetadata) -> Vec<pb::Member> {
     if list.present.is_empty() {
         return call.server.handle.members().iter().map(|member| shown(call, member)).collect();
     }

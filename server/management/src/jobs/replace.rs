@@ -8,7 +8,7 @@ use quorate_front_end::admission;
 use quorate_front_end::etcd::checked_peer_urls;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error};
-use quorate_membership::{JobId, Members, Phase, Task};
+use quorate_membership::{ClusterMetadata, JobId, Phase, Task};
 use quorate_types::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -67,13 +67,13 @@ pub(super) async fn start(
 }
 
 /// The newest job that has added `new` to replace `old`.
-fn linking(metadata: &Members, old: NodeId, new: NodeId) -> Option<JobId> {
+fn linking(metadata: &ClusterMetadata, old: NodeId, new: NodeId) -> Option<JobId> {
     let links = |task: &Task| matches!(*task, Task::Replace { old: one, new: other, .. } if (one, other) == (old, new));
     metadata.jobs.iter().rev().find(|(_, job)| links(&job.task)).map(|(id, _)| *id)
 }
 
 /// `earlier` is the member that has the new address already. It may have taken the name of the old one.
-fn old_member(metadata: &Members, named: &str, earlier: Option<&Member>) -> Result<NodeId, String> {
+fn old_member(metadata: &ClusterMetadata, named: &str, earlier: Option<&Member>) -> Result<NodeId, String> {
     let is_named =
         |member: &&Member| member.name == named || u64::from_str_radix(named, 16) == Ok(member.id.0);
     let others = metadata.present.values().filter(|member| Some(*member) != earlier);
@@ -95,7 +95,7 @@ fn old_member(metadata: &Members, named: &str, earlier: Option<&Member>) -> Resu
 }
 
 /// Checks that the member at the new address is not there by mistake.
-fn check_earlier(metadata: &Members, old: NodeId, new: &Member) -> Result<(), String> {
+fn check_earlier(metadata: &ClusterMetadata, old: NodeId, new: &Member) -> Result<(), String> {
     let new_name = metadata.name_of(new.id);
     let old_name = metadata.name_of(old);
     if new.id == old {

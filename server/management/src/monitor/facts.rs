@@ -13,7 +13,7 @@ use quorate_health::status::{
     MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
-use quorate_membership::{Members, Withheld};
+use quorate_membership::{ClusterMetadata, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::Store;
@@ -28,7 +28,7 @@ fn ms(duration: Duration) -> u64 {
     duration.as_millis() as u64
 }
 
-fn jobs(metadata: &Members) -> Vec<quorate_health::status::JobStatus> {
+fn jobs(metadata: &ClusterMetadata) -> Vec<quorate_health::status::JobStatus> {
     let status = |(id, job)| {
         let JobInfo { summary, note, needs_operator, advanced_s, .. } = JobInfo::of(metadata, id, job);
         quorate_health::status::JobStatus { id, summary, note, needs_operator, advanced_s }
@@ -102,7 +102,12 @@ fn backup(progress: BackupProgress) -> BackupStatus {
     }
 }
 
-fn of_members(server: &Server, members: Vec<Member>, list: &Members, names: &Names) -> Vec<MemberStatus> {
+fn of_members(
+    server: &Server,
+    members: Vec<Member>,
+    list: &ClusterMetadata,
+    names: &Names,
+) -> Vec<MemberStatus> {
     let handle = &server.handle;
     let withheld = server.handle.withheld_repairs();
     let health = handle.member_health();

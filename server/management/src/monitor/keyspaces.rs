@@ -7,11 +7,16 @@ use quorate_health::status::{
     SplitStatus,
 };
 use quorate_kv::AlarmKind;
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::Data;
 use quorate_types::{LogIndex, NodeId};
 
-pub(super) fn status(handle: &Handle, keyspace: &Keyspace, list: &Members, names: &Names) -> KeyspaceStatus {
+pub(super) fn status(
+    handle: &Handle,
+    keyspace: &Keyspace,
+    list: &ClusterMetadata,
+    names: &Names,
+) -> KeyspaceStatus {
     let declaration = &*keyspace.declaration();
     let of_shard = |shard: Keyspace| match keyspace.level().has_leader() {
         true => with_leader(&shard, handle.node_id(), list, names),
@@ -73,7 +78,7 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
     }
 }
 
-fn with_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> ShardStatus {
+fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Names) -> ShardStatus {
     let status = shard.status().borrow().clone();
     let target = list.configuration(status.group);
     let is_kept = status.members.contains(me);
@@ -117,7 +122,7 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> S
     }
 }
 
-fn without_leader(shard: &Keyspace, me: NodeId, list: &Members, names: &Names) -> ShardStatus {
+fn without_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Names) -> ShardStatus {
     let status = shard.status().borrow().clone();
     let (voters, learners, moving_to) = match list.replicas.get(&status.group) {
         Some(placement) => {

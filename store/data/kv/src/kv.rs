@@ -254,7 +254,7 @@ impl Kv {
     }
 
     /// Sets the list of a store that is restored from a backup. The next [`Kv::commit`] stores it.
-    pub fn import_members(&mut self, list: quorate_membership::Members) {
+    pub fn import_members(&mut self, list: quorate_membership::ClusterMetadata) {
         members::replace(&mut self.indexes.members, &mut self.store.rows, list);
     }
 

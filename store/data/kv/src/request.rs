@@ -4,7 +4,7 @@ use crate::alarm::{Alarm, AlarmCommand};
 use crate::auth::AuthCommand;
 
 pub use crate::keys::KeyRange;
-use quorate_membership::{MemberCommand, MemberRefusal, Members};
+use quorate_membership::{ClusterMetadata, MemberCommand, MemberRefusal};
 use quorate_types::{Bytes, LeaseId, Revision, SessionId};
 use std::sync::Arc;
 
@@ -250,7 +250,7 @@ pub enum Outcome {
         alarms: Vec<Alarm>,
     },
     /// Response to [`Command::Members`]: the new list.
-    Members(Arc<Members>),
+    Members(Arc<ClusterMetadata>),
 }
 
 /// Why a request was rejected. It has had no effect.

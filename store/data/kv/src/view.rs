@@ -19,7 +19,7 @@ use crate::state::{ReadError, StoreState};
 use crate::store::Store;
 use crate::validate::{is_read_only, validate_range, validate_txn};
 use crate::{range, row, session_rows, txn};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_table::{Snapshot, TableError};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, StateHash, Term};
 use std::fmt;
@@ -41,7 +41,7 @@ pub struct View {
 pub(crate) struct Indexes {
     pub(crate) leases: LeaseIndex,
     pub(crate) alarms: Alarms,
-    pub(crate) members: Arc<Members>,
+    pub(crate) members: Arc<ClusterMetadata>,
     pub(crate) auth: Auth,
     pub(crate) revision_times: RevisionTimes,
     /// Not replicated, and not in rows.
@@ -182,7 +182,7 @@ impl View {
     /// The list of members. Empty until the initial members are recorded, and always empty outside the default
     /// keyspace.
     #[must_use]
-    pub fn members(&self) -> &Arc<Members> {
+    pub fn members(&self) -> &Arc<ClusterMetadata> {
         &self.indexes.members
     }
 

@@ -9,7 +9,7 @@ use crate::history::{self, History, Span};
 use crate::interface::{Confirmed, Effect, Input, Job, JobId, Outcome, Policy, Round};
 use crate::manifest::Manifest;
 use crate::writer::ShardWriter;
-use quorate_membership::{CatalogEntry, KeyspaceState, Members};
+use quorate_membership::{CatalogEntry, ClusterMetadata, KeyspaceState};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
 use quorate_types::{GroupId, Rng, SharedSort, Term};
@@ -27,7 +27,7 @@ pub struct Archiver {
     /// What the bucket is known to list.
     published: Manifest,
     /// The catalog and the time just before the last read of the bucket. Other nodes may have stored more since.
-    last_read: Option<(Arc<Members>, i64)>,
+    last_read: Option<(Arc<ClusterMetadata>, i64)>,
     writers: BTreeMap<GroupId, ShardWriter>,
     jobs: BTreeMap<JobId, Purpose>,
     last_job: u64,
@@ -53,7 +53,7 @@ pub struct Archiver {
 
 enum Purpose {
     /// These shards wait for the history that earlier leaders have written.
-    ReadManifests(Vec<Confirmed>, (Arc<Members>, i64)),
+    ReadManifests(Vec<Confirmed>, (Arc<ClusterMetadata>, i64)),
     WriteManifest(Manifest),
     Log(GroupId, Term),
     /// With the id of the snapshot.

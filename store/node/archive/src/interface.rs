@@ -5,7 +5,7 @@ use crate::manifest::Manifest;
 use crate::segment::Part;
 use quorate_consensus::raft::Entry;
 use quorate_kv::View;
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::StoredState;
 use quorate_node::declaration::Keyspace;
 use quorate_types::{Bytes, GroupId, LogIndex, Revision, StateHash, Term};
@@ -23,7 +23,7 @@ pub enum Input {
 #[derive(Debug)]
 pub struct Round {
     pub policy: Policy,
-    pub members: Arc<Members>,
+    pub members: Arc<ClusterMetadata>,
     /// The shards that this node believes to lead, with their terms. The leader of the default keyspace also lists the
     /// first shard of each keyspace without a leader.
     pub led: BTreeMap<GroupId, Term>,

@@ -3,7 +3,7 @@
 use crate::liveness::Liveness;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::{Copied, View};
-use quorate_membership::{Capacity, JobId, Member, MemberCommand, Members, Phase, Usage};
+use quorate_membership::{Capacity, ClusterMetadata, JobId, Member, MemberCommand, Phase, Usage};
 use quorate_node::Quorum;
 use quorate_node::declaration::Declarations;
 use quorate_node::forced_recovery::{GroupReport, Order};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub struct Cluster<'a> {
     pub me: NodeId,
     /// As of the last entry of the default keyspace that this node has applied.
-    pub metadata: Arc<Members>,
+    pub metadata: Arc<ClusterMetadata>,
     /// The declarations that this node serves, and the version of the catalog that it has in force.
     pub declarations: Arc<Declarations>,
     pub in_force: u64,

@@ -1,6 +1,6 @@
 //! Which members respond. Every decision of the control plane uses this one definition.
 
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_types::NodeId;
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ impl Liveness {
     }
 
     /// The members that have been started, and do not respond.
-    pub fn silent<'a>(&'a self, metadata: &'a Members) -> impl Iterator<Item = NodeId> + 'a {
+    pub fn silent<'a>(&'a self, metadata: &'a ClusterMetadata) -> impl Iterator<Item = NodeId> + 'a {
         let started = metadata.present.values().filter(|member| member.has_started());
         started.map(|member| member.id).filter(|id| !self.responds(*id))
     }

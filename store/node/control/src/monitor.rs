@@ -1,7 +1,7 @@
 //! What a node learns about its peers: whether they respond, and the state of their links, clocks and disks.
 //!
-//! **Problem:** four protocols watch the peers, and each has its own messages and timers. A simulator that connects them
-//! by itself tests another node than the one in production.
+//! **Problem:** four protocols watch the peers, and each has its own messages and timers. A simulator that connects
+//! them by itself tests another node than the one in production.
 //!
 //! **Idea:** a [`Monitor`] contains all four. Its driver calls [`Monitor::poll`] at an interval, passes messages to
 //! [`Monitor::on_message`], and gives the shards what [`Monitor::advise`] returns.
@@ -11,7 +11,7 @@
 use crate::disk::Disks;
 use crate::liveness::Liveness;
 use quorate_membership::failure_detector::{self, Detector, MemberState, PhiThreshold};
-use quorate_membership::{KnownMembers, Members};
+use quorate_membership::{ClusterMetadata, KnownMembers};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Connection, Distances, LinkMonitor, Report};
 use quorate_node::{Input, PeerMessage, WallClocks};
@@ -129,7 +129,7 @@ impl Monitor {
     }
 
     /// The log has this metadata. Call this before the shards get it, because they need the time of its members.
-    pub fn on_metadata(&mut self, metadata: &Members) {
+    pub fn on_metadata(&mut self, metadata: &ClusterMetadata) {
         self.clocks.set_members(metadata);
     }
 
@@ -138,7 +138,7 @@ impl Monitor {
         &mut self,
         now: Time,
         unix: UnixMs,
-        metadata: &Members,
+        metadata: &ClusterMetadata,
         connections: &BTreeMap<NodeId, Connection>,
         out: &mut Vec<Effect>,
     ) {
@@ -340,7 +340,7 @@ mod tests {
     /// Runs the first members of a cluster for five seconds. The others are silent.
     fn run(members: u64, monitors: &mut [Monitor]) {
         let member = |id| Member { id: NodeId(id), ..Member::default() };
-        let metadata = Members::of((1..=members).map(member), 0);
+        let metadata = ClusterMetadata::of((1..=members).map(member), 0);
         for ms in (0..5_000).step_by(10) {
             let now = Time::from_millis(ms);
             let mut unsent = Vec::new();

@@ -42,19 +42,19 @@ fn successors(declared: &Declarations, dropped: &Hidden) -> Vec<GroupId> {
 mod tests {
     use super::*;
     use crate::{Liveness, Report};
-    use quorate_membership::{CatalogChange, Members};
+    use quorate_membership::{CatalogChange, ClusterMetadata};
     use quorate_node::declaration::{JobStep, Keyspace};
     use quorate_types::NodeId;
 
     const ME: NodeId = NodeId(1);
 
     /// The metadata after a conversion to two shards, and these shards. The old data is due at second 100.
-    fn converted() -> (Members, Vec<GroupId>) {
+    fn converted() -> (ClusterMetadata, Vec<GroupId>) {
         let file = "[[keyspace]]\nname = 'a'\nlevel = 'linearizable'\ndata = 'redis'";
         let (first, _): (CatalogChange, _) =
             Declarations::default().seed(&Declarations::parse(file).unwrap(), ME);
-        let mut metadata = Members::of_backup(&first).unwrap();
-        let serving = |metadata: &Members| {
+        let mut metadata = ClusterMetadata::of_backup(&first).unwrap();
+        let serving = |metadata: &ClusterMetadata| {
             Declarations::of_catalog(&metadata.catalog).unwrap().get("a").unwrap().clone()
         };
         let source = serving(&metadata);

@@ -175,7 +175,7 @@ fn describe(keyspace: &Keyspace, numbers: &[usize]) -> String {
 mod tests {
     use super::{Cluster, Configuration, GroupId, NodeId, Removal};
     use crate::Liveness;
-    use quorate_membership::{GroupPlacement, InitialVoters, Member, Members};
+    use quorate_membership::{ClusterMetadata, GroupPlacement, InitialVoters, Member};
 
     const LED: GroupId = GroupId(256);
     const EVENTUAL: GroupId = GroupId(1 << 20);
@@ -183,7 +183,7 @@ mod tests {
     /// The silent replicas that keep `id` from being removed. Nodes 1 to 3 of seven keep the shards.
     fn lacking(id: u64, down: &[u64], known: &[u64], writes: u8) -> [Option<Vec<u64>>; 2] {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let mut list = Members::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
+        let mut list = ClusterMetadata::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
         let voters = ids(&[1, 2, 3]);
         let leader = NodeId(1);
         list.start_replicas(&[EVENTUAL], &voters, Some(3));

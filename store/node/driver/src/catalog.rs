@@ -7,7 +7,7 @@ use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use quorate_control::Cluster;
 use quorate_control::jobs::JobRefusal;
 use quorate_kv::{Command, Envelope, Refusal};
-use quorate_membership::{CatalogChange, JobId, MemberCommand, MemberRefusal, Members, Phase, Task};
+use quorate_membership::{CatalogChange, ClusterMetadata, JobId, MemberCommand, MemberRefusal, Phase, Task};
 use quorate_node::declaration::{self, Change, ChangeRefusal, DEFAULT_GROUP, Declarations, awaited_members};
 use quorate_types::{GroupId, RequestFailure};
 use std::sync::Arc;
@@ -140,7 +140,7 @@ impl Handle {
     ///
     /// # Errors
     /// [`RequestFailure`], at the latest after the time limit of a request.
-    pub async fn sync_catalog(&self) -> Result<Arc<Members>, RequestFailure> {
+    pub async fn sync_catalog(&self) -> Result<Arc<ClusterMetadata>, RequestFailure> {
         let default = self.default_keyspace();
         let deadline = Instant::now() + self.timing().request_timeout();
         let wanted = default
@@ -286,7 +286,7 @@ impl Handle {
 
     /// Waits until the members that respond have this version of the catalog in force, but no longer than a request
     /// may take. Returns the metadata then.
-    pub(crate) async fn await_members(&self, version: u64) -> Arc<Members> {
+    pub(crate) async fn await_members(&self, version: u64) -> Arc<ClusterMetadata> {
         let default = self.default_keyspace();
         let deadline = Instant::now() + self.timing().request_timeout();
         loop {

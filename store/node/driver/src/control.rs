@@ -4,7 +4,7 @@ use crate::handle::Handle;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use quorate_control::{Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work};
 use quorate_kv::{Command, Copied, Envelope};
-use quorate_membership::{ClusterVersion, Member, MemberCommand, Members, Withheld};
+use quorate_membership::{ClusterMetadata, ClusterVersion, Member, MemberCommand, Withheld};
 use quorate_node::forced_recovery::INDEX_GAP;
 use quorate_node::shard_policy::Observation;
 use quorate_types::{GroupId, Lock, NodeId, RequestFailure};
@@ -21,7 +21,11 @@ impl Handle {
     }
 
     /// Calls `decide` with what this node knows of the cluster, and with this metadata.
-    pub fn with_cluster<T>(&self, metadata: Arc<Members>, decide: impl FnOnce(&mut Cluster<'_>) -> T) -> T {
+    pub fn with_cluster<T>(
+        &self,
+        metadata: Arc<ClusterMetadata>,
+        decide: impl FnOnce(&mut Cluster<'_>) -> T,
+    ) -> T {
         let registry = self.inner.registry.load_full();
         let configuration = |group| {
             let shard = registry.shards.get(&group);
@@ -45,7 +49,7 @@ impl Handle {
 
     /// The newest metadata on this node. It can be old.
     #[must_use]
-    pub fn metadata(&self) -> Arc<Members> {
+    pub fn metadata(&self) -> Arc<ClusterMetadata> {
         let announced = self.inner.shared.metadata.borrow().clone();
         // The announcement of a change can come before its view.
         announced.unwrap_or_else(|| self.default_keyspace().local_view().members().clone())

@@ -3,7 +3,7 @@
 use crate::inbox::{Event, Inbox};
 use crate::peer_directory::PeerDirectory;
 use crate::shared::{NodeFailure, NodeShared};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::Input;
 use quorate_types::Lock;
 use std::sync::mpsc::SyncSender;
@@ -24,12 +24,12 @@ pub struct MembersChanged {
 #[derive(Default)]
 pub struct Informed {
     inboxes: Vec<Inbox>,
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
 }
 
 impl MembersChanged {
     /// The log now contains `list`.
-    pub fn notify(&self, list: &Arc<Members>) {
+    pub fn notify(&self, list: &Arc<ClusterMetadata>) {
         if let Err(too_old) = list.check_version() {
             self.shared.fail(NodeFailure::TooOld(too_old));
         }
@@ -65,7 +65,7 @@ impl MembersChanged {
     }
 }
 
-fn inform(inbox: &Inbox, list: &Arc<Members>) {
+fn inform(inbox: &Inbox, list: &Arc<ClusterMetadata>) {
     inbox.complete(Event::MembersChanged);
     inbox.complete(Event::Input(Input::Members { list: list.clone() }));
 }

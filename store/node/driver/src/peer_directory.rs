@@ -3,7 +3,7 @@
 
 use crate::bootstrapping::Bootstrapping;
 use crate::config::NodeConfig;
-use quorate_membership::{GroupNeeds, KnownMembers, Member, Members};
+use quorate_membership::{ClusterMetadata, GroupNeeds, KnownMembers, Member};
 use quorate_types::{ClusterId, CollectMap, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -68,7 +68,7 @@ impl Peers {
     /// The addresses of `id` in the list and in the start options. For a member that joined later, the start options
     /// contain its name, but not its id.
     fn known_addresses(&self, id: NodeId) -> Vec<String> {
-        let Members { present, removed, .. } = &**self.known.list();
+        let ClusterMetadata { present, removed, .. } = &**self.known.list();
         let listed = present.get(&id).or_else(|| removed.get(&id));
         let name = listed.map(|member| &member.name).filter(|name| !name.is_empty());
         let has_name = |member: &&Member| Some(&member.name) == name;
@@ -120,7 +120,7 @@ impl PeerDirectory {
     }
 
     /// Sets the list of members, which is in the log now.
-    pub fn set_list(&self, list: Arc<Members>) {
+    pub fn set_list(&self, list: Arc<ClusterMetadata>) {
         self.known(|known| known.set_list(list));
         self.changes.fetch_add(1, Ordering::Release);
     }
@@ -137,7 +137,7 @@ impl PeerDirectory {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// The cluster's [`Members::bootstrap_id`]; 0 if this node does not know it.
+    /// The cluster's [`ClusterMetadata::bootstrap_id`]; 0 if this node does not know it.
     pub fn bootstrap_id(&self) -> u64 {
         self.known(|known| known.list().bootstrap_id)
     }
@@ -235,7 +235,7 @@ impl PeerDirectory {
 mod tests {
     use super::{AdvertisedAddresses, PeerDirectory};
     use crate::config::NodeConfig;
-    use quorate_membership::{GroupNeeds, Member, MemberCommand, Members};
+    use quorate_membership::{ClusterMetadata, GroupNeeds, Member, MemberCommand};
     use quorate_types::NodeId;
     use std::collections::BTreeMap;
     use std::sync::Arc;
@@ -265,7 +265,7 @@ mod tests {
             peer_directory.set_needs(0, GroupNeeds { members, is_led: true, ..GroupNeeds::default() });
         };
         need(Some(&[1, 2]));
-        let list = Members::of([member(1), member(2)], 7);
+        let list = ClusterMetadata::of([member(1), member(2)], 7);
         let list = list.apply(&MemberCommand::Remove { id: NodeId(2) }).expect("there is another voter");
         peer_directory.set_list(Arc::new(list));
         check(&peer_directory, &[(2, &["h2:1"])]);
@@ -280,7 +280,7 @@ mod tests {
     fn a_member_that_has_moved_is_tried_at_all_addresses() {
         let configured = Member::new(NodeId(2), "", "new:1");
         let peer_directory = PeerDirectory::new(NodeId(1), &[member(1), configured], false);
-        peer_directory.set_list(Arc::new(Members::of([member(1), member(2)], 0)));
+        peer_directory.set_list(Arc::new(ClusterMetadata::of([member(1), member(2)], 0)));
         check(&peer_directory, &[(2, &["h2:1", "new:1"])]);
         introduce(&peer_directory, 2, "newest:1");
         peer_directory.set_needs(0, GroupNeeds { members: None, is_led: false, ..GroupNeeds::default() });
@@ -296,7 +296,7 @@ mod tests {
         let peer_directory =
             PeerDirectory::new(NodeId(1), &[member(1), configured], false).with_options(&options);
         let listed = [member(1), Member::new(NodeId(2), "b", "b:1"), Member::new(NodeId(3), "c", "c:1")];
-        peer_directory.set_list(Arc::new(Members::of(listed, 0)));
+        peer_directory.set_list(Arc::new(ClusterMetadata::of(listed, 0)));
         check(&peer_directory, &[(2, &["b:1", "new-b:1"]), (3, &["c:1", "new-c:1", "new-b:1"])]);
         assert_eq!(
             peer_directory.known_addresses(NodeId(2)),
@@ -309,7 +309,7 @@ mod tests {
     fn a_member_with_several_addresses_is_tried_at_each_one() {
         let both = Member::new(NodeId(2), "", "a:1,b:1");
         let peer_directory = PeerDirectory::new(NodeId(1), &[member(1), both.clone()], false);
-        peer_directory.set_list(Arc::new(Members::of([member(1), both], 0)));
+        peer_directory.set_list(Arc::new(ClusterMetadata::of([member(1), both], 0)));
         check(&peer_directory, &[(2, &["a:1", "b:1"])]);
     }
 
@@ -319,10 +319,10 @@ mod tests {
         let client_urls = vec!["http://said".to_owned()];
         peer_directory
             .introduce(NodeId(2), AdvertisedAddresses { client_urls, ..AdvertisedAddresses::default() });
-        peer_directory.set_list(Arc::new(Members::of([member(2)], 0)));
+        peer_directory.set_list(Arc::new(ClusterMetadata::of([member(2)], 0)));
         assert_eq!(peer_directory.members()[0].client_urls, ["http://said"]);
         let listed = Member { client_urls: vec!["http://listed".to_owned()], ..member(2) };
-        peer_directory.set_list(Arc::new(Members::of([listed], 0)));
+        peer_directory.set_list(Arc::new(ClusterMetadata::of([listed], 0)));
         assert_eq!(peer_directory.members()[0].client_urls, ["http://listed"]);
     }
 }

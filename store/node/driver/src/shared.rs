@@ -15,7 +15,7 @@ use crate::waiters::Waiters;
 use arc_swap::ArcSwap;
 use quorate_kv::watch::{StreamId, WatchMessage};
 use quorate_kv::{Kv, View};
-use quorate_membership::{Members, TooOld, Withheld};
+use quorate_membership::{ClusterMetadata, TooOld, Withheld};
 use quorate_node::declaration::{Data, Keyspace};
 use quorate_node::{Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState};
 use quorate_redis_data::DatabaseSize;
@@ -351,7 +351,7 @@ pub struct NodeShared {
     pub monitoring: Monitoring,
     pub monitor: Arc<PeerMonitor>,
     /// The last metadata that the default keyspace has announced.
-    pub metadata: watch::Sender<Option<Arc<Members>>>,
+    pub metadata: watch::Sender<Option<Arc<ClusterMetadata>>>,
     /// As [`Controller::withheld`](quorate_control::Controller::withheld).
     pub withheld: Mutex<BTreeMap<NodeId, Withheld>>,
     /// `None` without a continuous backup.

@@ -13,7 +13,7 @@
 
 use crate::declaration::DEFAULT_GROUP;
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
-use quorate_membership::{MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, MemberCommand};
 use quorate_types::{CollectMap, GroupId, LogIndex, NodeId, Term, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,7 +125,7 @@ impl Recovery {
     ///
     /// # Errors
     /// [`Obstacle`].
-    pub fn plan(&self, list: &Members, reports: &Reports) -> Result<Plan, Obstacle> {
+    pub fn plan(&self, list: &ClusterMetadata, reports: &Reports) -> Result<Plan, Obstacle> {
         let lost = &self.lost | &list.lost;
         if let Some(id) = lost.iter().find(|id| reports.contains_key(id)) {
             return Err(Obstacle::Responds(*id));
@@ -166,7 +166,7 @@ impl Recovery {
     }
 
     /// A plan that records the lost nodes. That also restarts the shards without a leader that only they had.
-    fn fence(&self, list: &Members, lost: &BTreeSet<NodeId>, reports: &Reports) -> Plan {
+    fn fence(&self, list: &ClusterMetadata, lost: &BTreeSet<NodeId>, reports: &Reports) -> Plan {
         let is_gone = |id: &NodeId| lost.contains(id) || !list.present.contains_key(id);
         let gone =
             list.replicas.iter().filter(|(_, placement)| placement.replicas.current.keys().all(is_gone));
@@ -184,7 +184,7 @@ impl Recovery {
         }
     }
 
-    fn order(&self, group: GroupId, list: &Members, reports: &Reports) -> Option<Order> {
+    fn order(&self, group: GroupId, list: &ClusterMetadata, reports: &Reports) -> Option<Order> {
         let replicas = &replicas_of(group, reports);
         let node = best(replicas)?;
         let term = replicas.values().map(|replica| replica.term).max()?;
@@ -210,14 +210,14 @@ fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {
 }
 
 /// The parent of `group`, if their split is not complete, and no survivor has a log of `group`.
-fn unsplit_parent(group: GroupId, list: &Members, reports: &Reports) -> Option<GroupId> {
+fn unsplit_parent(group: GroupId, list: &ClusterMetadata, reports: &Reports) -> Option<GroupId> {
     let (parent, child) = list.catalog.keyspaces.get(&group.keyspace())?.pending_split(group.keyspace())?;
     (child == group && replicas_of(child, reports).values().all(|replica| replica.last.1 == LogIndex(0)))
         .then_some(parent)
 }
 
 /// Whether the buckets of `group` are still in its parent.
-fn awaits_split(group: GroupId, list: &Members, reports: &Reports) -> bool {
+fn awaits_split(group: GroupId, list: &ClusterMetadata, reports: &Reports) -> bool {
     bug!(UNSPLIT_CHILD_EMPTIED, return false);
     let Some(parent) = unsplit_parent(group, list, reports).map(|parent| replicas_of(parent, reports)) else {
         return false;

@@ -9,7 +9,7 @@ use quorate_consensus::raft::{
     Configuration, Contradiction, Entry, LogWrite, Retention, Role, SnapshotMeta, WriteId,
 };
 use quorate_kv::{Command, Envelope};
-use quorate_membership::{MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, MemberCommand};
 use quorate_redis_data::UnixMs;
 use quorate_redis_data::pubsub::Message;
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
@@ -128,7 +128,7 @@ pub enum Input {
     /// the nodes of new groups and of keyspaces without a leader.
     Members {
         /// The list in the log of the default keyspace.
-        list: Arc<Members>,
+        list: Arc<ClusterMetadata>,
     },
     /// The members that the failure detector suspects. This is advice: requests go to other nodes first.
     Suspected { members: Arc<BTreeSet<NodeId>> },

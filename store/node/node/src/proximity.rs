@@ -1,6 +1,6 @@
 //! Which replica is the nearest one. This is advice: no guarantee depends on it.
 
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(crate) struct Proximity {
 }
 
 impl Proximity {
-    pub fn set_regions(&mut self, list: &Members, me: NodeId) {
+    pub fn set_regions(&mut self, list: &ClusterMetadata, me: NodeId) {
         let region = list.present.get(&me).map(|member| &member.region);
         let others = list.present.values().filter(|member| Some(&member.region) != region);
         self.in_other_regions = others.map(|member| member.id).collect();

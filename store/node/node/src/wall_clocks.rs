@@ -13,7 +13,7 @@
 //!
 //! **Source:** Mills et al., RFC 5905 (NTP): the message with the shortest round trip has the smallest error.
 
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_redis_data::UnixMs;
 use quorate_types::{CollectMap, NodeId, Time, bug};
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl WallClocks {
     }
 
     /// Sets the members of the cluster.
-    pub fn set_members(&mut self, list: &Members) {
+    pub fn set_members(&mut self, list: &ClusterMetadata) {
         let others = list.present.keys().copied().filter(|id| *id != self.me);
         self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect_map();
     }
@@ -167,15 +167,15 @@ impl WallClocks {
 #[cfg(test)]
 mod tests {
     use super::WallClocks;
-    use quorate_membership::{Member, Members};
+    use quorate_membership::{ClusterMetadata, Member};
     use quorate_redis_data::UnixMs;
     use quorate_types::{NodeId, Time};
 
     const UNIX_MS: i64 = 1_700_000_000_000;
 
-    fn members(count: u64) -> Members {
+    fn members(count: u64) -> ClusterMetadata {
         let member = |id| Member { id: NodeId(id), ..Member::default() };
-        Members::of((1..=count).map(member), 1)
+        ClusterMetadata::of((1..=count).map(member), 1)
     }
 
     /// A node that was started at 10 s and knows these clocks. The first one is its own.

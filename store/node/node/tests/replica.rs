@@ -2,7 +2,7 @@
 
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
-use quorate_membership::{Member as Listed, MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, Member as Listed, MemberCommand};
 use quorate_node::bugs;
 use quorate_node::{
     Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
@@ -31,7 +31,7 @@ struct Member {
 struct Cluster {
     now: Time,
     members: BTreeMap<NodeId, Member>,
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
     sent: VecDeque<(NodeId, NodeId, PeerMessage)>,
     /// Nodes without a connection to others.
     cut_off: Vec<NodeId>,
@@ -108,7 +108,7 @@ impl Cluster {
             (NodeId(id), Member { replica, protocol, engine, log: Vec::new() })
         };
         let members = NODES.into_iter().map(member).collect();
-        let mut list = Members::of(NODES.map(self::member), 1);
+        let mut list = ClusterMetadata::of(NODES.map(self::member), 1);
         list.start_replicas(&[GROUP], &NODES.map(NodeId), None);
         Cluster {
             now: Time(0),

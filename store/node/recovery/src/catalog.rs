@@ -11,7 +11,7 @@ use crate::error::OpenError;
 use crate::log::Log;
 use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::opener::{Opener, Shards};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Durability, Keyspace};
 use quorate_storage::{DataDirError, Disk, DiskError, Gaps};
 use quorate_table::Persist;
@@ -29,7 +29,7 @@ pub struct CatalogFollower {
     gaps: Option<Gaps>,
     declarations: Arc<Declarations>,
     /// The list that `declarations` come from.
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
     in_force: u64,
     /// Whether the last update still needs its last step.
     is_unfinished: bool,
@@ -52,7 +52,7 @@ impl CatalogFollower {
         opener: Opener,
         dir: Option<(Arc<dyn Disk>, PathBuf)>,
         declarations: Declarations,
-        list: Arc<Members>,
+        list: Arc<ClusterMetadata>,
     ) -> Result<CatalogFollower, OpenError> {
         let declarations = Arc::new(declarations);
         let mut follower =
@@ -72,6 +72,13 @@ impl CatalogFollower {
         self.opener.is_backed_up = is_backed_up;
     }
 
+    fn is_news(&self, list: &ClusterMetadata) -> bool {
+        // A purged keyspace leaves the catalog without a new version. That frees its database number.
+        list.catalog.version > self.declarations.version()
+            || list.catalog.version == self.declarations.version()
+                && list.catalog.keyspaces.len() < self.list.catalog.keyspaces.len()
+    }
+
     /// Begins to put the catalog of `list` in force. `default_tables` contain that list. Returns `None` if there is
     /// nothing to do. For `now` and `seed`, see [`open`](crate::open).
     ///
@@ -79,16 +86,12 @@ impl CatalogFollower {
     /// [`OpenError`], for example on a full disk. The old catalog stays in force, and the call can be repeated.
     pub fn follow(
         &mut self,
-        list: &Arc<Members>,
+        list: &Arc<ClusterMetadata>,
         default_tables: &dyn Persist,
         mut now: impl FnMut() -> Time,
         mut seed: impl FnMut() -> u64,
     ) -> Result<Option<CatalogUpdate>, OpenError> {
-        // A purged keyspace leaves the catalog without a new version. That frees its database number.
-        let is_news = list.catalog.version > self.declarations.version()
-            || list.catalog.version == self.declarations.version()
-                && list.catalog.keyspaces.len() < self.list.catalog.keyspaces.len();
-        if !is_news || !list.is_followed_by(self.opener.plan.me) {
+        if !self.is_news(list) || !list.is_followed_by(self.opener.plan.me) {
             return Ok(None);
         }
         let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);

@@ -13,7 +13,7 @@ use crate::plan::Plan;
 use crate::shard_tables;
 use quorate_consensus::raft::{Configuration, HardState, LogWrite, SnapshotMeta};
 use quorate_kv::Kv;
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations, Keyspace};
 use quorate_storage::{DataDir, DataDirError, Disk, Identity, Wal, WalError, WalOptions};
 use quorate_table::{Engine, TableError, Tables};
@@ -95,7 +95,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
         if let RestoredData::Keys(kv) = &mut data {
             if keyspace.id == DEFAULT_GROUP {
                 let (catalog, _) = Declarations::default().seed(declarations, plan.me);
-                kv.import_members(Members::of_backup(&catalog).expect("it is the first change"));
+                kv.import_members(ClusterMetadata::of_backup(&catalog).expect("it is the first change"));
                 kv.commit()?;
             }
             assert_eq!(kv.applied(), RESTORED, "the log starts at the applied index of the state");

@@ -9,7 +9,7 @@
 //! a region.
 
 use crate::even_placement::Candidate;
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use crate::usage::Usage;
 use quorate_types::{GroupId, NodeId, SharedSort};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ impl Holder<'_> {
     }
 }
 
-impl Members {
+impl ClusterMetadata {
     /// Improves `placed`, which will replace the placements in this list.
     pub(crate) fn balance(
         &self,
@@ -154,7 +154,7 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use crate::catalog_rules::tests::declare;
-    use crate::{Member, MemberCommand, Members, Usage};
+    use crate::{ClusterMetadata, Member, MemberCommand, Usage};
     use quorate_types::{GroupId, NodeId, Rng};
     use std::collections::BTreeSet;
 
@@ -163,13 +163,14 @@ mod tests {
         Member { region, ..Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:1")) }
     }
 
-    fn cluster(members: impl Iterator<Item = Member>, keyspaces: u32, shards: u16) -> Members {
-        let add = |list: Members, at| list.apply(&declare(&list, 256 * at, shards, true, Some(3))).unwrap();
-        (1..=keyspaces).fold(Members::of(members, 7), add)
+    fn cluster(members: impl Iterator<Item = Member>, keyspaces: u32, shards: u16) -> ClusterMetadata {
+        let add =
+            |list: ClusterMetadata, at| list.apply(&declare(&list, 256 * at, shards, true, Some(3))).unwrap();
+        (1..=keyspaces).fold(ClusterMetadata::of(members, 7), add)
     }
 
     /// `usage` returns MiB and thousandths.
-    fn report(list: &Members, mut usage: impl FnMut(GroupId) -> (u64, u16)) -> Members {
+    fn report(list: &ClusterMetadata, mut usage: impl FnMut(GroupId) -> (u64, u16)) -> ClusterMetadata {
         let shards = list.groups.keys().map(|group| {
             let (mib, busy_permille) = usage(*group);
             (*group, Usage { len_bytes: mib << 20, busy_permille, hot_bucket: None })
@@ -179,7 +180,7 @@ mod tests {
         reported
     }
 
-    fn settle(mut list: Members) -> Members {
+    fn settle(mut list: ClusterMetadata) -> ClusterMetadata {
         for _ in 0..8 {
             let next = list.apply(&MemberCommand::Rebalance).unwrap();
             if std::mem::replace(&mut list, next) == list {
@@ -190,7 +191,7 @@ mod tests {
     }
 
     /// The bytes of the fullest member, in percent of its fair share.
-    fn fullest(list: &Members) -> u64 {
+    fn fullest(list: &ClusterMetadata) -> u64 {
         let bytes = |id| list.shards_placed_on(id).map(|group| list.usage[&group].len_bytes).sum::<u64>();
         let weight = |id| u64::from(list.present[&id].weight.max(1));
         let alive = || list.voters().filter(|id| !list.dead.contains(id));
@@ -198,8 +199,8 @@ mod tests {
         alive().map(|id| bytes(id) * 100 / weight(id) / fair).max().unwrap()
     }
 
-    fn moves(before: &Members, after: &Members) -> usize {
-        let nodes = |list: &Members, group: &GroupId| list.placement(*group).unwrap().nodes.clone();
+    fn moves(before: &ClusterMetadata, after: &ClusterMetadata) -> usize {
+        let nodes = |list: &ClusterMetadata, group: &GroupId| list.placement(*group).unwrap().nodes.clone();
         before.groups.keys().map(|group| (&nodes(after, group) - &nodes(before, group)).len()).sum()
     }
 
@@ -221,7 +222,7 @@ mod tests {
                 assert_eq!((placement.nodes.len(), used.len() as u64), (3, regions));
                 assert!(placement.nodes.contains(&placement.leader));
             }
-            assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())), Ok(list));
+            assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())), Ok(list));
         }
         assert!(fullest_by_count > 150);
     }

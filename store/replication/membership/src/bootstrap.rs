@@ -6,7 +6,7 @@
 
 use crate::catalog::CatalogChange;
 use crate::command::MemberCommand;
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use crate::member::Member;
 use quorate_types::Time;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl Bootstrapper {
     }
 
     /// The command to propose now, if this node `leads` the default keyspace's group.
-    pub fn step(&mut self, now: Time, leads: bool, list: &Members) -> Option<MemberCommand> {
+    pub fn step(&mut self, now: Time, leads: bool, list: &ClusterMetadata) -> Option<MemberCommand> {
         if !list.present.is_empty() {
             self.command = None;
         }

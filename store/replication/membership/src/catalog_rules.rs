@@ -2,7 +2,7 @@
 
 use crate::catalog::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
 use crate::command::MemberRefusal;
-use crate::list::{InitialVoters, Members};
+use crate::list::{ClusterMetadata, InitialVoters};
 use quorate_types::{GroupId, NodeId, bug};
 
 /// Maximum length of an encoded declaration.
@@ -49,9 +49,9 @@ impl CatalogChange {
     }
 }
 
-impl Members {
+impl ClusterMetadata {
     /// The members that may still act on a catalog before `version`. A member that has never been started does not:
-    /// see [`Members::is_followed_by`].
+    /// see [`ClusterMetadata::is_followed_by`].
     pub fn unconfirmed(&self, version: u64) -> impl Iterator<Item = NodeId> + '_ {
         let started = self.present.values().filter(|member| member.has_started()).map(|member| member.id);
         started.filter(move |id| self.catalog.confirmed.get(id).copied().unwrap_or(0) < version)
@@ -114,11 +114,11 @@ impl Members {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::{CatalogChange, CatalogEntry, KeyspaceState};
-    use crate::{Member, MemberCommand, MemberRefusal, Members};
+    use crate::{ClusterMetadata, Member, MemberCommand, MemberRefusal};
     use quorate_types::{GroupId, NodeId};
 
     pub(crate) fn declare(
-        list: &Members,
+        list: &ClusterMetadata,
         id: u32,
         shards: u16,
         has_leader: bool,
@@ -141,7 +141,7 @@ pub(crate) mod tests {
         put(list, GroupId(id), entry)
     }
 
-    fn put(list: &Members, id: GroupId, entry: CatalogEntry) -> MemberCommand {
+    fn put(list: &ClusterMetadata, id: GroupId, entry: CatalogEntry) -> MemberCommand {
         let version = list.catalog.version;
         let first_candidate = NodeId(1);
         MemberCommand::from(CatalogChange {
@@ -153,8 +153,8 @@ pub(crate) mod tests {
         })
     }
 
-    fn of_two() -> Members {
-        Members::of([1, 2].map(|id| Member::new(NodeId(id), "n", &format!("host{id}:1"))), 7)
+    fn of_two() -> ClusterMetadata {
+        ClusterMetadata::of([1, 2].map(|id| Member::new(NodeId(id), "n", &format!("host{id}:1"))), 7)
     }
 
     #[test]
@@ -162,7 +162,7 @@ pub(crate) mod tests {
         let id = GroupId(256);
         for (nodes, is_measured) in (3..=9).flat_map(|nodes| [(nodes, false), (nodes, true)]) {
             let member = |id| Member::new(NodeId(id), "n", &format!("host{id}:1"));
-            let list = Members::of((1..=nodes).map(member), 7);
+            let list = ClusterMetadata::of((1..=nodes).map(member), 7);
             let mut list = list.apply(&declare(&list, id.0, 1, true, Some(3))).unwrap();
             if is_measured {
                 let usage = crate::Usage { len_bytes: 1 << 30, busy_permille: 0, hot_bucket: None };
@@ -178,7 +178,7 @@ pub(crate) mod tests {
                 list = list.apply(&put(&list, id, entry)).unwrap();
                 list = list.apply(&MemberCommand::SplitCompleted { child }).unwrap();
                 list = list.apply(&MemberCommand::Rebalance).unwrap();
-                let leader = |list: &Members, group| list.placement(group).unwrap().leader;
+                let leader = |list: &ClusterMetadata, group| list.placement(group).unwrap().leader;
                 let case = format!("{nodes} nodes, shard {at}, measured: {is_measured}");
                 assert_eq!(leader(&list, parent), leader(&before, parent), "{case}");
                 assert!(at != 128 || leader(&list, child) != leader(&list, parent), "{case}");
@@ -191,7 +191,7 @@ pub(crate) mod tests {
         let list = of_two();
         let first = declare(&list, 256, 1, true, None);
         let second = declare(&list, 512, 1, true, None);
-        assert_eq!(Members::default().apply(&first), Err(MemberRefusal::NotBootstrapped));
+        assert_eq!(ClusterMetadata::default().apply(&first), Err(MemberRefusal::NotBootstrapped));
         let list = list.apply(&first).unwrap();
         assert_eq!(list.groups[&GroupId(256)].voters, [NodeId(1), NodeId(2)]);
         assert_eq!(list.apply(&second), Err(MemberRefusal::CatalogChanged));
@@ -209,7 +209,10 @@ pub(crate) mod tests {
         let mut list = list.apply(&put(&list, id, purged)).unwrap();
         for member in [1, 2] {
             assert!(list.catalog.keyspaces.contains_key(&id) && list.replicas.is_empty());
-            assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+            assert_eq!(
+                ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(),
+                Ok(&list)
+            );
             assert_eq!(list.unconfirmed(2).next(), Some(NodeId(member)));
             list = list.apply(&MemberCommand::Confirm { id: NodeId(member), version: 2 }).unwrap();
             assert!(list.catalog.is_purged(GroupId(257)));
@@ -224,7 +227,8 @@ pub(crate) mod tests {
         let list = of_two();
         let added = list.apply(&MemberCommand::Add { member: Member::new(id, "", "host3:1") }).unwrap();
         let started = added.apply(&MemberCommand::Publish { member: Member::new(id, "n3", "") }).unwrap();
-        let check = |list: &Members| (list.is_followed_by(id), list.unconfirmed(1).any(|other| other == id));
+        let check =
+            |list: &ClusterMetadata| (list.is_followed_by(id), list.unconfirmed(1).any(|other| other == id));
         assert_eq!([&list, &added, &started].map(check), [(false, false), (false, false), (true, true)]);
     }
 }

@@ -21,7 +21,7 @@ pub enum MemberCommand {
     /// Records the initial members and keyspaces. Does nothing if there is a list already.
     Bootstrap {
         members: Vec<Member>,
-        /// The random number that identifies this cluster ([`crate::Members::bootstrap_id`]).
+        /// The random number that identifies this cluster ([`crate::ClusterMetadata::bootstrap_id`]).
         bootstrap_id: u64,
         keyspaces: Box<CatalogChange>,
     },
@@ -47,11 +47,12 @@ pub enum MemberCommand {
     /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has. They start again,
     /// empty, on other members. Then the member can be removed.
     Abandon { id: NodeId },
-    /// Sets or ends the mark of a [dead](crate::Members::dead) member. Does nothing if a third of the members would be
-    /// marked.
+    /// Sets or ends the mark of a [dead](crate::ClusterMetadata::dead) member. Does nothing if a third of the members
+    /// would be marked.
     Mark { id: NodeId, is_dead: bool },
-    /// Removes members, unless that is done, and records them as [lost](crate::Members::lost). The catalog gets a new
-    /// version, so that each member confirms when it has this on disk. `abandons`: as [`MemberCommand::Abandon`].
+    /// Removes members, unless that is done, and records them as [lost](crate::ClusterMetadata::lost). The catalog gets
+    /// a new version, so that each member confirms when it has this on disk. `abandons`: as
+    /// [`MemberCommand::Abandon`].
     Lose { ids: BTreeSet<NodeId>, abandons: bool },
     /// Changes where a member's peers reach it.
     Update { id: NodeId, peer_urls: Vec<String> },

@@ -4,11 +4,11 @@
 //! a keyspace gets more replicas. So a dead member stays in each keyspace that cannot do without it.
 
 use crate::even_placement::{Candidate, Shard};
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use quorate_types::{GroupId, NodeId, SharedSort, bug};
 use std::collections::BTreeSet;
 
-impl Members {
+impl ClusterMetadata {
     pub(crate) fn mark(&mut self, id: NodeId, is_dead: bool) {
         if !is_dead {
             self.dead.remove(&id);

@@ -5,12 +5,12 @@
 
 use crate::balance::{Movable, Role};
 use crate::even_placement::Candidate;
-use crate::list::{GroupPlacement, InitialVoters, Members};
+use crate::list::{ClusterMetadata, GroupPlacement, InitialVoters};
 use crate::member::Member;
 use quorate_types::{CollectMap, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Members {
+impl ClusterMetadata {
     /// Where a group belongs; `None` if all members hold it.
     #[must_use]
     pub fn placement(&self, group: GroupId) -> Option<&GroupPlacement> {
@@ -18,7 +18,7 @@ impl Members {
     }
 
     /// Records the first voters of new groups: `replication_factor` of the `voters` for each. If a group already has
-    /// voters, only its number of replicas changes. [`Members::place_groups`] does the rest.
+    /// voters, only its number of replicas changes. [`ClusterMetadata::place_groups`] does the rest.
     pub(crate) fn start_placed_groups(
         &mut self,
         groups: &[GroupId],
@@ -130,7 +130,7 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use crate::catalog_rules::tests::declare;
-    use crate::{Member, MemberCommand, Members};
+    use crate::{ClusterMetadata, Member, MemberCommand};
     use quorate_types::{GroupId, NodeId};
 
     fn member(id: u64) -> Member {
@@ -142,16 +142,16 @@ mod tests {
         }
     }
 
-    fn started(nodes: u64, replication_factor: u8) -> Members {
-        start(&Members::of((1..=nodes).map(member), 7), replication_factor)
+    fn started(nodes: u64, replication_factor: u8) -> ClusterMetadata {
+        start(&ClusterMetadata::of((1..=nodes).map(member), 7), replication_factor)
     }
 
-    fn start(list: &Members, replication_factor: u8) -> Members {
+    fn start(list: &ClusterMetadata, replication_factor: u8) -> ClusterMetadata {
         list.apply(&declare(list, 256, 128, true, Some(replication_factor))).expect("allowed")
     }
 
     /// How many groups each member should hold, and lead.
-    fn loads(list: &Members) -> Vec<(usize, usize)> {
+    fn loads(list: &ClusterMetadata) -> Vec<(usize, usize)> {
         let placements = || (256..512).step_by(2).filter_map(|group| list.placement(GroupId(group)));
         let load = |id: &NodeId| {
             let kept = placements().filter(|placement| placement.nodes.contains(id));
@@ -160,7 +160,7 @@ mod tests {
         list.present.keys().map(load).collect()
     }
 
-    fn assert_even(list: &Members, replication_factor: usize) {
+    fn assert_even(list: &ClusterMetadata, replication_factor: usize) {
         let nodes = list.present.len();
         let loads = loads(list);
         let is_even = |count: usize, all: usize, slack: usize| {
@@ -184,7 +184,7 @@ mod tests {
     fn the_learners_of_a_region_share_the_shards() {
         let mut list = started(6, 3);
         let voters = loads(&list);
-        let of = |list: &Members, id| {
+        let of = |list: &ClusterMetadata, id| {
             let has =
                 |group: &u32| list.configuration(GroupId(*group)).unwrap().learners().contains(&NodeId(id));
             (256..512).step_by(2).filter(has).collect::<Vec<u32>>()
@@ -199,7 +199,10 @@ mod tests {
         let first = of(&list, 7);
         assert!(of(&list, 9).iter().all(|group| !first.contains(group)), "the region has all shards");
         assert_eq!(loads(&list)[..6], voters);
-        assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+        assert_eq!(
+            ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(),
+            Ok(&list)
+        );
         for id in (7..=9).map(NodeId) {
             list = list.apply(&MemberCommand::Promote { id }).unwrap();
         }
@@ -228,7 +231,7 @@ mod tests {
             groups.values().map(|initial| initial.voters.clone()).collect::<Vec<_>>()
         };
         assert_eq!(voters(&list.groups), voters(&first), "a member that begins late needs the first voters");
-        assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())), Ok(list));
+        assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())), Ok(list));
     }
 
     #[test]

@@ -3,13 +3,13 @@
 use crate::catalog::CatalogChange;
 use crate::command::MemberRefusal;
 use crate::job::{Job, JobId, MemberStep, Progress};
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 
 /// How many ended jobs are kept, and for how many seconds.
 const ENDED_JOBS_MAX: usize = 128;
 const ENDED_JOB_KEPT_S: u64 = 7 * 24 * 3600;
 
-impl Members {
+impl ClusterMetadata {
     /// The jobs that have not ended, oldest first.
     pub fn running_jobs(&self) -> impl Iterator<Item = (JobId, &Job)> {
         self.jobs.iter().filter(|(_, job)| !job.phase.has_ended()).map(|(id, job)| (*id, job))
@@ -22,7 +22,7 @@ impl Members {
     }
 
     /// The list after a change of the catalog, of its job, and of the members that the job adds or removes.
-    pub(crate) fn changed(&self, change: &CatalogChange) -> Result<Members, MemberRefusal> {
+    pub(crate) fn changed(&self, change: &CatalogChange) -> Result<ClusterMetadata, MemberRefusal> {
         let mut list = self.clone();
         list.catalog.change(change)?;
         change.job.iter().for_each(|(id, job)| list.put_job(*id, job));

@@ -11,7 +11,7 @@
 //! Two clusters can be started with the same names. Their bootstrap ids distinguish them. Until an initial member of a
 //! new cluster knows its own id, it accepts nodes other than the initial members only as leaders.
 
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use crate::member::Member;
 use crate::removal::{ELECTIONS, RemovalEvidence, RemovalTimer};
 use quorate_types::{GroupId, NodeId, Time, bug};
@@ -35,7 +35,7 @@ pub enum AccessRefusal {
     OtherCluster,
     /// It was removed, and no group here needs it any more.
     Removed,
-    /// An operator has declared it [lost](Members::lost).
+    /// An operator has declared it [lost](ClusterMetadata::lost).
     Lost,
     /// It is not known here.
     Unknown,
@@ -57,7 +57,7 @@ pub struct GroupNeeds {
 /// One node's view of the members. Decides which nodes it accepts messages from.
 pub struct KnownMembers {
     me: NodeId,
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
     /// Whether the list is from the log.
     is_logged: bool,
     /// Whether this is the first start of an initial member.
@@ -80,7 +80,7 @@ impl KnownMembers {
     pub fn new(me: NodeId, members: Vec<Member>, is_new: bool) -> Self {
         KnownMembers {
             me,
-            list: Arc::new(Members::of(members, 0)),
+            list: Arc::new(ClusterMetadata::of(members, 0)),
             is_logged: false,
             is_new,
             needs: BTreeMap::new(),
@@ -94,12 +94,12 @@ impl KnownMembers {
 
     /// The newest list that is known here.
     #[must_use]
-    pub fn list(&self) -> &Arc<Members> {
+    pub fn list(&self) -> &Arc<ClusterMetadata> {
         &self.list
     }
 
     /// The log contains this list.
-    pub fn set_list(&mut self, list: Arc<Members>) {
+    pub fn set_list(&mut self, list: Arc<ClusterMetadata>) {
         self.list = list;
         self.is_logged = true;
     }
@@ -204,7 +204,7 @@ impl KnownMembers {
 #[cfg(test)]
 mod tests {
     use super::{Access, AccessRefusal, GroupNeeds, KnownMembers};
-    use crate::{Member, MemberCommand, Members};
+    use crate::{ClusterMetadata, Member, MemberCommand};
     use quorate_types::{GroupId, NodeId, Time};
     use std::sync::Arc;
     use std::time::Duration;
@@ -226,7 +226,7 @@ mod tests {
         };
         check(&known, [Ok(Access::Full), Err(AccessRefusal::Unknown)]);
         need(&mut known, Some(&[1, 2]));
-        let list = Members::of(members(&[1, 2]), 7).apply(&MemberCommand::Remove { id: NodeId(2) });
+        let list = ClusterMetadata::of(members(&[1, 2]), 7).apply(&MemberCommand::Remove { id: NodeId(2) });
         known.set_list(Arc::new(list.expect("there is another voter")));
         check(&known, [Ok(Access::Full), Err(AccessRefusal::Unknown)]);
         need(&mut known, None);
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn a_removed_member_is_accepted_while_a_group_is_unknown() {
         let mut known = KnownMembers::new(NodeId(1), Vec::new(), false);
-        let list = Members::of(members(&[1, 2]), 7);
+        let list = ClusterMetadata::of(members(&[1, 2]), 7);
         let list = list.apply(&crate::catalog_rules::tests::declare(&list, 256, 2, true, None)).unwrap();
         known.set_list(Arc::new(list.apply(&MemberCommand::Remove { id: NodeId(2) }).unwrap()));
         for (executor, group, expect) in [(0, 256, Ok(Access::Full)), (1, 384, Err(AccessRefusal::Removed))] {
@@ -252,11 +252,11 @@ mod tests {
     #[test]
     fn removed_members_are_reached_while_they_are_needed() {
         let mut known = KnownMembers::new(NodeId(1), members(&[1, 2, 3]), false);
-        let remove = |list: &Members, id| {
+        let remove = |list: &ClusterMetadata, id| {
             let removed = list.apply(&MemberCommand::Remove { id: NodeId(id) });
             removed.expect("there is another voter")
         };
-        known.set_list(Arc::new(remove(&remove(&Members::of(members(&[1, 2, 3]), 7), 2), 3)));
+        known.set_list(Arc::new(remove(&remove(&ClusterMetadata::of(members(&[1, 2, 3]), 7), 2), 3)));
         let mut check = |ids: Option<&[u64]>, now, expect: &[u64]| {
             need(&mut known, ids);
             assert!(!known.must_stop(Time(now), Duration::from_nanos(10)));
@@ -276,7 +276,7 @@ mod tests {
         need(&mut known, None);
         assert_eq!(known.access(NodeId(2), 5), Ok(Access::Full), "its own bootstrap id is not known yet");
         assert_eq!(known.access(NodeId(3), 0), Ok(Access::AsLeader));
-        known.set_list(Arc::new(Members::of(members(&[1, 2]), 7)));
+        known.set_list(Arc::new(ClusterMetadata::of(members(&[1, 2]), 7)));
         let refused = Err(AccessRefusal::OtherCluster);
         assert_eq!(
             [5, 7, 0].map(|id| known.access(NodeId(2), id)),

@@ -7,11 +7,11 @@
 //! **Invariant:** learners never change where the voters of a shard are.
 
 use crate::even_placement::{Candidate, keyspace};
-use crate::list::{GroupPlacement, Members};
+use crate::list::{ClusterMetadata, GroupPlacement};
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Members {
+impl ClusterMetadata {
     pub(crate) fn place_learners(&mut self) {
         let mut regions: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
         let alive = self.present.values().filter(|member| !self.dead.contains(&member.id));

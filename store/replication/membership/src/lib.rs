@@ -4,13 +4,13 @@
 //! on who they are. **Idea:** the log of the default keyspace contains one list that says which members there *should*
 //! be. All else follows from it.
 //!
-//! - [`Members`] is that list, and [`MemberCommand`] a change of it. The key-value store holds its rows.
+//! - [`ClusterMetadata`] is that list, and [`MemberCommand`] a change of it. The key-value store holds its rows.
 //! - [`ClusterVersion`] says what all members can read, so that releases can be mixed during an upgrade.
 //! - [`Bootstrapper`] records the first list.
 //! - [`Catalog`] is the part of the list that says which keyspaces there are.
 //! - [`Job`] records an operation with several steps, and a [`Gate`] what it demands of a keyspace.
-//! - [`Members::replicas`] says which members store the data of leaderless keyspaces.
-//! - [`Members::placement`] says which members hold a group, if not all do.
+//! - [`ClusterMetadata::replicas`] says which members store the data of leaderless keyspaces.
+//! - [`ClusterMetadata::placement`] says which members hold a group, if not all do.
 //! - [`Repair`] marks silent members as dead, so that others get their replicas.
 //! - [`MembershipReconciler`] changes the Raft configuration of a group until it matches the list.
 //! - [`PreferredLeader`] moves the leadership of a group to the member that should have it.
@@ -58,7 +58,7 @@ pub use gate::{Gate, Stage};
 pub use handover_turns::HandoverTurns;
 pub use job::{Job, JobId, MemberStep, Phase, Progress, RUNNING_JOBS_MAX, Task};
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
-pub use list::{GroupPlacement, InitialVoters, Members};
+pub use list::{ClusterMetadata, GroupPlacement, InitialVoters};
 pub use member::{Member, is_same_address};
 pub use preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;

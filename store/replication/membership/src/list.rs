@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The list as of some log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Members {
+pub struct ClusterMetadata {
     /// The members of the cluster; empty until a first leader has recorded the initial ones.
     pub present: BTreeMap<NodeId, Member>,
     /// Removed members as they were last: a group may still need their votes while it changes its configuration.
@@ -69,20 +69,20 @@ impl GroupPlacement {
     }
 }
 
-impl Members {
+impl ClusterMetadata {
     /// A list of initial members.
     #[must_use]
-    pub fn of(members: impl IntoIterator<Item = Member>, bootstrap_id: u64) -> Members {
+    pub fn of(members: impl IntoIterator<Item = Member>, bootstrap_id: u64) -> ClusterMetadata {
         let present = members.into_iter().map(|member| (member.id, member)).collect_map();
-        Members { present, bootstrap_id, ..Members::default() }
+        ClusterMetadata { present, bootstrap_id, ..ClusterMetadata::default() }
     }
 
     /// Whether the shards of a node need this list, if they have had `before`. The catalog concerns them only during a
     /// split.
     #[must_use]
-    pub fn concerns_shards(&self, before: &Members) -> bool {
+    pub fn concerns_shards(&self, before: &ClusterMetadata) -> bool {
         let is_splitting =
-            |list: &Members| list.catalog.keyspaces.values().any(|entry| entry.splitting.is_some());
+            |list: &ClusterMetadata| list.catalog.keyspaces.values().any(|entry| entry.splitting.is_some());
         (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
             || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
             || before.lost != self.lost

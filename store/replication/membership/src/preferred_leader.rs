@@ -5,7 +5,7 @@
 //! that has the log. If the preferred members cannot lead, the leadership stays where it is.
 
 use crate::handover_turns::HandoverTurns;
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use quorate_types::{GroupId, NodeId, Time, bug};
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ impl PreferredLeader {
     }
 
     /// The newest list, and the id of the group.
-    pub fn set_members(&mut self, list: &Members, group: GroupId) {
+    pub fn set_members(&mut self, list: &ClusterMetadata, group: GroupId) {
         let placement = list.placement(group);
         let is_there = |id: &NodeId| {
             self.region.as_ref().is_none_or(|region| list.present[id].region == *region)
@@ -117,7 +117,7 @@ impl PreferredLeader {
 #[cfg(test)]
 mod tests {
     use super::{FIRST_STAY, HandoverTurns, PreferredLeader};
-    use crate::{Member, Members};
+    use crate::{ClusterMetadata, Member};
     use quorate_types::{GroupId, NodeId, Time};
     use std::time::Duration;
 
@@ -135,7 +135,7 @@ mod tests {
             ..Member::default()
         };
         let mut preferred = PreferredLeader::new(region.map(str::to_owned), shard, turns.clone());
-        preferred.set_members(&Members::of(regions.map(member), 7), GroupId(5));
+        preferred.set_members(&ClusterMetadata::of(regions.map(member), 7), GroupId(5));
         preferred.on_new_leader(Time(0), leads);
         preferred
     }

@@ -8,7 +8,7 @@
 //! list corrects that. A list that does not contain the group yet gives it no target.
 
 use crate::coverage_points;
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use crate::member::Member;
 use quorate_consensus::raft::Configuration;
 use quorate_types::{GroupId, Time};
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// How often a step is tried while the configuration differs.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-impl Members {
+impl ClusterMetadata {
     /// The configuration that a group should have; `None` until the initial members are recorded.
     ///
     /// A new member gets its vote only after it has published its name. From then on, the others know that it has been
@@ -78,7 +78,7 @@ impl MembershipReconciler {
 #[cfg(test)]
 mod tests {
     use super::{INTERVAL, MembershipReconciler};
-    use crate::{Member, MemberCommand, Members};
+    use crate::{ClusterMetadata, Member, MemberCommand};
     use quorate_consensus::raft::Configuration;
     use quorate_types::{GroupId, NodeId, Time};
 
@@ -90,7 +90,7 @@ mod tests {
     fn a_new_member_has_no_vote_before_it_has_published_its_name() {
         let first = Member::new(NodeId(1), "a", "h:1");
         let add = MemberCommand::Add { member: Member::new(NodeId(2), "", "h:2") };
-        let list = Members::of([first], 7).apply(&add).expect("allowed");
+        let list = ClusterMetadata::of([first], 7).apply(&add).expect("allowed");
         let without_vote = Configuration::new(vec![NodeId(1)], Vec::new(), vec![NodeId(2)]);
         assert_eq!(list.configuration(GroupId(1)), Some(without_vote));
         let publish = MemberCommand::Publish { member: Member::new(NodeId(2), "b", "") };

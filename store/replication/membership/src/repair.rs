@@ -11,7 +11,7 @@
 //! Source: ADR 0047.
 
 use crate::command::MemberCommand;
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use quorate_types::{CollectMap, GroupId, NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,7 +69,13 @@ impl Repair {
 
     /// Records which members the failure detector suspects. Every node calls this regularly, so that a new leader need
     /// not wait again. Returns whether to call [`Repair::decide`].
-    pub fn observe(&mut self, now: Time, list: &Members, silent: BTreeSet<NodeId>, leads: bool) -> bool {
+    pub fn observe(
+        &mut self,
+        now: Time,
+        list: &ClusterMetadata,
+        silent: BTreeSet<NodeId>,
+        leads: bool,
+    ) -> bool {
         let since = |id: &NodeId| {
             let is_unchanged = silent.contains(id) == self.silent.contains(id);
             (*id, self.since.get(id).copied().filter(|_| is_unchanged).unwrap_or(now))
@@ -93,7 +99,7 @@ impl Repair {
     pub fn decide(
         &mut self,
         now: Time,
-        list: &Members,
+        list: &ClusterMetadata,
         capacities: &BTreeMap<NodeId, Capacity>,
     ) -> Option<MemberCommand> {
         self.decide_at = now + self.after.map_or(INTERVAL, |after| INTERVAL.min(after / 2));
@@ -121,13 +127,13 @@ impl Repair {
     }
 
     /// The members that have been silent for long enough, and have no mark or still have replicas.
-    fn overdue(&self, now: Time, list: &Members) -> Vec<NodeId> {
+    fn overdue(&self, now: Time, list: &ClusterMetadata) -> Vec<NodeId> {
         let is_due = |id: &NodeId| self.after.is_some_and(|after| self.has_lasted(now, *id, after));
         let is_open = |id: &NodeId| !list.dead.contains(id) || list.shards_placed_on(*id).next().is_some();
         self.silent.iter().copied().filter(is_due).filter(is_open).collect()
     }
 
-    fn returned(&self, now: Time, list: &Members) -> Option<NodeId> {
+    fn returned(&self, now: Time, list: &ClusterMetadata) -> Option<NodeId> {
         bug!(MARK_NEVER_ENDS, return None);
         let wait = self.after.map_or(RETURN, |after| after.min(RETURN));
         list.dead.difference(&self.silent).copied().find(|id| self.has_lasted(now, *id, wait))
@@ -140,7 +146,7 @@ impl Repair {
     fn danger(
         &self,
         id: NodeId,
-        list: &Members,
+        list: &ClusterMetadata,
         capacities: &BTreeMap<NodeId, Capacity>,
     ) -> Option<Withheld> {
         let is_outage = list.is_outage(|id| self.silent.contains(&id));
@@ -162,14 +168,14 @@ impl Repair {
     }
 
     /// Whether shards could only move from one silent member to another, as in a region that is lost.
-    fn needs_silent_member(&self, list: &Members) -> bool {
+    fn needs_silent_member(&self, list: &ClusterMetadata) -> bool {
         let planned = with_dead(list, self.silent.iter().copied());
         self.silent.iter().any(|id| gains_shards(*id, list, &planned))
     }
 }
 
 /// The list as it would be with marks for these members.
-fn with_dead(list: &Members, ids: impl IntoIterator<Item = NodeId>) -> Members {
+fn with_dead(list: &ClusterMetadata, ids: impl IntoIterator<Item = NodeId>) -> ClusterMetadata {
     let mut planned = list.clone();
     planned.dead.extend(ids);
     planned.place_replicas();
@@ -177,13 +183,13 @@ fn with_dead(list: &Members, ids: impl IntoIterator<Item = NodeId>) -> Members {
     planned
 }
 
-fn gains_shards(id: NodeId, list: &Members, planned: &Members) -> bool {
+fn gains_shards(id: NodeId, list: &ClusterMetadata, planned: &ClusterMetadata) -> bool {
     let had: BTreeSet<GroupId> = list.shards_placed_on(id).collect();
     planned.shards_placed_on(id).any(|shard| !had.contains(&shard))
 }
 
 /// Whether `id` is known to have room for all that it still has to copy, also for earlier moves.
-fn has_room(id: NodeId, list: &Members, capacities: &BTreeMap<NodeId, Capacity>) -> bool {
+fn has_room(id: NodeId, list: &ClusterMetadata, capacities: &BTreeMap<NodeId, Capacity>) -> bool {
     let Some(own) = capacities.get(&id) else { return false };
     let missing_bytes = |shard: GroupId| {
         let len_bytes = |capacity: &Capacity| capacity.shard_bytes.get(&shard).copied().unwrap_or(0);
@@ -196,17 +202,17 @@ fn has_room(id: NodeId, list: &Members, capacities: &BTreeMap<NodeId, Capacity>)
 mod tests {
     use super::{Capacity, Repair, Withheld};
     use crate::catalog_rules::tests::declare;
-    use crate::{Member, MemberCommand, Members};
+    use crate::{ClusterMetadata, Member, MemberCommand};
     use quorate_types::{GroupId, NodeId, Time};
     use std::time::Duration;
 
     /// One member for each letter, which is its region. Two keyspaces have eight shards with three replicas.
-    fn cluster(regions: &str) -> Members {
+    fn cluster(regions: &str) -> ClusterMetadata {
         let member = |(id, region): (u64, char)| Member {
             region: region.into(),
             ..Member::new(NodeId(id), "n", &format!("host{id}:1"))
         };
-        let list = Members::of((1..).zip(regions.chars()).map(member), 7);
+        let list = ClusterMetadata::of((1..).zip(regions.chars()).map(member), 7);
         let list = list.apply(&declare(&list, 256, 8, true, Some(3))).unwrap();
         list.apply(&declare(&list, 512, 8, false, Some(3))).unwrap()
     }
@@ -277,7 +283,10 @@ mod tests {
         let list = cluster("aaaa").apply(&mark(1)).unwrap();
         let dead = NodeId(1);
         assert_eq!(list.shards_placed_on(dead).count(), 0);
-        assert_eq!(Members::from_rows(list.rows_unlike(&Members::default())).as_ref(), Ok(&list));
+        assert_eq!(
+            ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(),
+            Ok(&list)
+        );
         assert_eq!(list.apply(&mark(2)).as_ref(), Ok(&list), "a second leader may not know the first mark");
         let on_all = list.apply(&declare(&list, 768, 1, false, None)).unwrap();
         assert!(on_all.replicas[&GroupId(768)].target.contains(&dead));

@@ -14,7 +14,7 @@
 //! ```
 
 use crate::codec::{attributes, put_attributes};
-use crate::list::{InitialVoters, Members};
+use crate::list::{ClusterMetadata, InitialVoters};
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::layout::some;
 use quorate_types::{Bytes, CollectMap, GroupId, NodeId};
@@ -23,28 +23,28 @@ use std::collections::BTreeMap;
 /// The key prefix of all rows of the list. No other row has it.
 pub const ROW_PREFIX: &[u8] = b"member/";
 
-/// The tag of the rows of [`Members::replicas`].
+/// The tag of the rows of [`ClusterMetadata::replicas`].
 const REPLICAS: &[u8] = b"r";
-/// The tag of the rows of [`Members::usage`].
+/// The tag of the rows of [`ClusterMetadata::usage`].
 const USAGE: &[u8] = b"u";
-/// The tags of the rows of [`Members::catalog`].
+/// The tags of the rows of [`ClusterMetadata::catalog`].
 const KEYSPACE: &[u8] = b"k";
 const CATALOG: &[u8] = b"c";
-/// The tag of the rows of [`Members::jobs`].
+/// The tag of the rows of [`ClusterMetadata::jobs`].
 const JOB: &[u8] = b"j";
-/// The tag of the row of [`Members::dead`] and [`Members::lost`].
+/// The tag of the row of [`ClusterMetadata::dead`] and [`ClusterMetadata::lost`].
 const DEAD: &[u8] = b"d";
 
-/// A row that [`Members::rows_unlike`] cannot have written.
+/// A row that [`ClusterMetadata::rows_unlike`] cannot have written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedRow {
     pub key: Bytes,
 }
 
-impl Members {
+impl ClusterMetadata {
     /// The rows that differ from those of `other`. An empty list has no rows.
     #[must_use]
-    pub fn rows_unlike(&self, other: &Members) -> BTreeMap<Bytes, Bytes> {
+    pub fn rows_unlike(&self, other: &ClusterMetadata) -> BTreeMap<Bytes, Bytes> {
         let key = |suffix: &[u8]| Bytes::from([ROW_PREFIX, suffix].concat());
         let present = unlike(&self.present, &other.present).map(|(_, member)| (member, true));
         let removed = unlike(&self.removed, &other.removed).map(|(_, member)| (member, false));
@@ -54,8 +54,8 @@ impl Members {
             put_attributes(&mut row, member);
             (key(&member.id.0.to_be_bytes()), row.into())
         });
-        let marks = |list: &Members| (list.dead.clone(), list.lost.clone());
-        let is_unlike = marks(self) != marks(other) && marks(self) != marks(&Members::default());
+        let marks = |list: &ClusterMetadata| (list.dead.clone(), list.lost.clone());
+        let is_unlike = marks(self) != marks(other) && marks(self) != marks(&ClusterMetadata::default());
         let members = members.chain(is_unlike.then(|| (key(DEAD), marks(self).encoded().into())));
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
             let mut row = initial.first_candidate.encoded();
@@ -68,8 +68,8 @@ impl Members {
         });
         let usage = unlike(&self.usage, &other.usage)
             .map(|(group, usage)| (key(&[USAGE, &group.0.to_be_bytes()].concat()), usage.encoded().into()));
-        let cluster = |list: &Members| (list.bootstrap_id, list.version);
-        let is_none = cluster(self) == cluster(&Members::default());
+        let cluster = |list: &ClusterMetadata| (list.bootstrap_id, list.version);
+        let is_none = cluster(self) == cluster(&ClusterMetadata::default());
         let cluster = (!is_none && cluster(self) != cluster(other)).then(|| {
             let mut row = self.bootstrap_id.to_be_bytes().to_vec();
             self.version.encode(&mut row);
@@ -77,9 +77,10 @@ impl Members {
         });
         let keyspaces = unlike(&self.catalog.keyspaces, &other.catalog.keyspaces)
             .map(|(id, entry)| (key(&[KEYSPACE, &id.0.to_be_bytes()].concat()), entry.encoded().into()));
-        let head =
-            |list: &Members| (list.catalog.version, list.catalog.last_id, list.catalog.confirmed.clone());
-        let is_unlike = head(self) != head(other) && head(self) != head(&Members::default());
+        let head = |list: &ClusterMetadata| {
+            (list.catalog.version, list.catalog.last_id, list.catalog.confirmed.clone())
+        };
+        let is_unlike = head(self) != head(other) && head(self) != head(&ClusterMetadata::default());
         let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
         let jobs = unlike(&self.jobs, &other.jobs)
             .map(|(id, job)| (key(&[JOB, &id.to_be_bytes()].concat()), job.encoded().into()));
@@ -98,8 +99,8 @@ impl Members {
     ///
     /// # Errors
     /// [`DamagedRow`].
-    pub fn from_rows(rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Result<Members, DamagedRow> {
-        let mut list = Members::default();
+    pub fn from_rows(rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Result<ClusterMetadata, DamagedRow> {
+        let mut list = ClusterMetadata::default();
         for (key, value) in rows {
             list.read(&key, &value).map_err(|_| DamagedRow { key })?;
         }
@@ -165,7 +166,7 @@ fn unlike<'a, K: Ord, V: PartialEq>(
 
 #[cfg(test)]
 mod tests {
-    use crate::{ClusterVersion, DamagedRow, InitialVoters, Member, MemberCommand, Members};
+    use crate::{ClusterMetadata, ClusterVersion, DamagedRow, InitialVoters, Member, MemberCommand};
     use quorate_leaderless::Placement;
     use quorate_types::{Bytes, GroupId, NodeId};
     use std::collections::BTreeMap;
@@ -173,28 +174,30 @@ mod tests {
     #[test]
     fn rows_come_back_and_damaged_ones_are_refused() {
         let member = |id| Member { id: NodeId(id), name: "n".to_owned(), ..Member::default() };
-        let mut list = Members::of([member(1), member(2)], 7);
+        let mut list = ClusterMetadata::of([member(1), member(2)], 7);
         list.removed.insert(NodeId(3), member(3));
         let voters = vec![NodeId(1), NodeId(2)];
         let initial = InitialVoters { first_candidate: NodeId(1), voters, placement: None };
         list.groups.insert(GroupId(5), initial);
         list.replicas.insert(GroupId(6), Placement::new([NodeId(1), NodeId(2)]));
         list.version = ClusterVersion(300);
-        let rows = list.rows_unlike(&Members::default());
+        let rows = list.rows_unlike(&ClusterMetadata::default());
         assert_eq!(rows.len(), 6);
-        assert_eq!(Members::from_rows(rows.clone()), Ok(list.clone()));
-        assert!(list.rows_unlike(&list).is_empty() && Members::default().rows_unlike(&list).is_empty());
+        assert_eq!(ClusterMetadata::from_rows(rows.clone()), Ok(list.clone()));
+        assert!(
+            list.rows_unlike(&list).is_empty() && ClusterMetadata::default().rows_unlike(&list).is_empty()
+        );
         let removed = list.apply(&MemberCommand::Remove { id: NodeId(2) }).expect("1 stays");
         let changed = removed.rows_unlike(&list);
         assert_eq!(changed.len(), 2, "the member, and the replicas without it");
         let after = rows.clone().into_iter().chain(changed).collect::<BTreeMap<_, _>>();
-        assert_eq!(Members::from_rows(after), Ok(removed));
+        assert_eq!(ClusterMetadata::from_rows(after), Ok(removed));
         for (key, value) in rows {
             let cut = (key.clone(), value.slice(..value.len() - 1));
-            assert_eq!(Members::from_rows([cut]), Err(DamagedRow { key }));
+            assert_eq!(ClusterMetadata::from_rows([cut]), Err(DamagedRow { key }));
         }
         let stray = Bytes::from_static(b"member/what");
         let rows = [(stray.clone(), Bytes::new())];
-        assert_eq!(Members::from_rows(rows), Err(DamagedRow { key: stray }));
+        assert_eq!(ClusterMetadata::from_rows(rows), Err(DamagedRow { key: stray }));
     }
 }

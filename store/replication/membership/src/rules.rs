@@ -8,21 +8,22 @@
 use crate::balance::Movable;
 use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
 use crate::coverage_points;
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use crate::member::Member;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
-impl Members {
+impl ClusterMetadata {
     /// The list after `command`.
     ///
     /// # Errors
     /// [`MemberRefusal`].
-    pub fn apply(&self, command: &MemberCommand) -> Result<Members, MemberRefusal> {
+    pub fn apply(&self, command: &MemberCommand) -> Result<ClusterMetadata, MemberRefusal> {
         let mut list = self.clone();
         match command {
             MemberCommand::Bootstrap { members, bootstrap_id, keyspaces } if self.present.is_empty() => {
-                list = self.bootstrapped(Members::of(members.iter().cloned(), *bootstrap_id), keyspaces)?;
+                list = self
+                    .bootstrapped(ClusterMetadata::of(members.iter().cloned(), *bootstrap_id), keyspaces)?;
             }
             MemberCommand::Bootstrap { .. } => {}
             MemberCommand::Keyspaces(_) if self.present.is_empty() => {
@@ -97,10 +98,10 @@ impl Members {
     /// The first list, with the keyspaces of a backup that this one may have.
     fn bootstrapped(
         &self,
-        members: Members,
+        members: ClusterMetadata,
         keyspaces: &crate::CatalogChange,
-    ) -> Result<Members, MemberRefusal> {
-        let mut list = Members { catalog: self.catalog.clone(), ..members };
+    ) -> Result<ClusterMetadata, MemberRefusal> {
+        let mut list = ClusterMetadata { catalog: self.catalog.clone(), ..members };
         list.catalog.change(keyspaces)?;
         list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
         let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
@@ -112,8 +113,8 @@ impl Members {
     ///
     /// # Errors
     /// [`MemberRefusal`] unless `keyspaces` is the first change of a catalog.
-    pub fn of_backup(keyspaces: &crate::CatalogChange) -> Result<Members, MemberRefusal> {
-        let mut list = Members::default();
+    pub fn of_backup(keyspaces: &crate::CatalogChange) -> Result<ClusterMetadata, MemberRefusal> {
+        let mut list = ClusterMetadata::default();
         list.catalog.change(keyspaces).map(|()| list)
     }
 
@@ -188,7 +189,7 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use crate::catalog_rules::tests::declare;
-    use crate::{ClusterVersion, Member, MemberCommand, MemberRefusal, Members};
+    use crate::{ClusterMetadata, ClusterVersion, Member, MemberCommand, MemberRefusal};
     use quorate_types::{GroupId, NodeId};
     use std::collections::BTreeMap;
 
@@ -205,29 +206,29 @@ mod tests {
         Member { is_learner: true, ..member(id) }
     }
 
-    fn change(list: &mut Members, command: &MemberCommand) -> Result<Vec<u64>, MemberRefusal> {
+    fn change(list: &mut ClusterMetadata, command: &MemberCommand) -> Result<Vec<u64>, MemberRefusal> {
         *list = list.apply(command)?;
         Ok(list.present.keys().map(|id| id.0).collect())
     }
 
-    fn add(list: &mut Members, member: Member) -> Result<Vec<u64>, MemberRefusal> {
+    fn add(list: &mut ClusterMetadata, member: Member) -> Result<Vec<u64>, MemberRefusal> {
         change(list, &MemberCommand::Add { member })
     }
 
-    fn remove(list: &mut Members, id: u64) -> Result<Vec<u64>, MemberRefusal> {
+    fn remove(list: &mut ClusterMetadata, id: u64) -> Result<Vec<u64>, MemberRefusal> {
         change(list, &MemberCommand::Remove { id: NodeId(id) })
     }
 
     /// The list of a cluster that 1, 2 and 3 started.
-    fn of_three() -> Members {
-        let mut list = Members::default();
+    fn of_three() -> ClusterMetadata {
+        let mut list = ClusterMetadata::default();
         let members = vec![member(2), member(1), member(3)];
         let command = MemberCommand::Bootstrap { members, bootstrap_id: 7, keyspaces: Box::default() };
         assert_eq!(change(&mut list, &command), Ok(vec![1, 2, 3]));
         list
     }
 
-    fn start(list: &mut Members, groups: &[GroupId], nodes: &[u64], replication_factor: Option<u8>) {
+    fn start(list: &mut ClusterMetadata, groups: &[GroupId], nodes: &[u64], replication_factor: Option<u8>) {
         let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
         list.start_replicas(groups, &nodes, replication_factor);
         list.place_replicas();
@@ -244,7 +245,7 @@ mod tests {
 
     #[test]
     fn nobody_is_added_before_the_initial_members_are_recorded() {
-        let mut list = Members::default();
+        let mut list = ClusterMetadata::default();
         for new in [member(4), learner(4)] {
             assert_eq!(add(&mut list, new), Err(MemberRefusal::NotBootstrapped));
         }
@@ -269,7 +270,8 @@ mod tests {
     #[test]
     fn a_learner_is_promoted_once_and_only_one_waits_for_its_start() {
         let mut list = of_three();
-        let promote = |list: &mut Members, id| change(list, &MemberCommand::Promote { id: NodeId(id) });
+        let promote =
+            |list: &mut ClusterMetadata, id| change(list, &MemberCommand::Promote { id: NodeId(id) });
         assert_eq!(add(&mut list, Member { name: String::new(), ..learner(4) }), Ok(vec![1, 2, 3, 4]));
         assert_eq!(add(&mut list, learner(5)), Err(MemberRefusal::TooManyLearners));
         assert_eq!(list.learners().collect::<Vec<_>>(), [NodeId(4)]);
@@ -299,7 +301,7 @@ mod tests {
         start(&mut list, &[group], &[1], None);
         start(&mut list, &[group], &[2], None);
         assert_eq!(remove(&mut list, 1), Err(MemberRefusal::LastReplica));
-        let arrived = |list: &mut Members, id| {
+        let arrived = |list: &mut ClusterMetadata, id| {
             let epoch = list.replicas[&group].replicas.epoch;
             change(list, &MemberCommand::Arrived { group, id: NodeId(id), epoch }).expect("never refused");
             list.replicas[&group].replicas.is_moving()
@@ -317,7 +319,7 @@ mod tests {
     fn a_few_members_hold_a_shard_and_their_number_can_change() {
         let mut list = of_three();
         let groups: Vec<GroupId> = (1..=32).map(GroupId).collect();
-        let kept = |list: &Members, id: u64| {
+        let kept = |list: &ClusterMetadata, id: u64| {
             let placements = list.replicas.values();
             placements.filter(|placement| placement.target.contains(&NodeId(id))).count()
         };
@@ -336,9 +338,9 @@ mod tests {
 
     #[test]
     fn shards_are_placed_evenly() {
-        let mut list = Members::of((1..=8).map(member), 7);
+        let mut list = ClusterMetadata::of((1..=8).map(member), 7);
         list = list.apply(&declare(&list, 256, 32, false, Some(3))).expect("allowed");
-        let loads = |list: &Members| {
+        let loads = |list: &ClusterMetadata| {
             let keeps =
                 |id| list.replicas.values().filter(move |placement| placement.target.contains(&NodeId(id)));
             (1..=8).map(|id| keeps(id).count()).collect::<Vec<_>>()
@@ -346,7 +348,7 @@ mod tests {
         assert_eq!(loads(&list), [12; 8]);
     }
 
-    fn holders(list: &Members, group: u32) -> Vec<u64> {
+    fn holders(list: &ClusterMetadata, group: u32) -> Vec<u64> {
         list.replicas[&GroupId(group)].target.iter().map(|id| id.0).collect()
     }
 
@@ -375,7 +377,7 @@ mod tests {
         let anew = &list.replicas[&GroupId(5)].replicas;
         assert!(!anew.is_moving() && anew.current.len() == 2 && !anew.current.contains_key(&NodeId(4)));
         assert!(remove(&mut list, 4).is_ok());
-        let mut alone = Members::of([member(1)], 7);
+        let mut alone = ClusterMetadata::of([member(1)], 7);
         start(&mut alone, &[GroupId(5)], &[1], None);
         let refused = change(&mut alone, &MemberCommand::Abandon { id: NodeId(1) });
         assert_eq!(refused, Err(MemberRefusal::LastReplica), "no other member can hold it");
@@ -385,11 +387,11 @@ mod tests {
     #[test]
     fn many_shards_move_between_heavy_members() {
         let heavy = |id| Member { weight: 100, ..member(id) };
-        let mut list = Members::of((1..=3).map(heavy), 7);
+        let mut list = ClusterMetadata::of((1..=3).map(heavy), 7);
         let groups: Vec<GroupId> = (1..=512).map(GroupId).collect();
         start(&mut list, &groups, &[1, 2, 3], Some(2));
         assert!(add(&mut list, heavy(4)).is_ok());
-        let moving = |list: &Members| {
+        let moving = |list: &ClusterMetadata| {
             let placements = list.replicas.iter().filter(|(_, placement)| placement.replicas.is_moving());
             placements.map(|(group, placement)| (*group, placement.replicas.epoch)).collect::<Vec<_>>()
         };

@@ -3,12 +3,12 @@
 //! A report moves nothing, because the other leaders may not have reported the same growth yet.
 //! [`MemberCommand::Rebalance`](crate::MemberCommand::Rebalance) follows when they have.
 
-use crate::list::Members;
+use crate::list::ClusterMetadata;
 use crate::usage::Usage;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 
-impl Members {
+impl ClusterMetadata {
     /// Whether each shard in the keyspace of `group` has been reported. Otherwise, placement only counts them.
     pub(crate) fn is_measured(&self, group: GroupId) -> bool {
         let shards = self.groups.range(group.keyspace()..);
@@ -25,7 +25,7 @@ impl Members {
     }
 
     /// Forgets the shards that were purged since `before`, and halves those that were split.
-    pub(crate) fn follow_usage(&mut self, before: &Members) {
+    pub(crate) fn follow_usage(&mut self, before: &ClusterMetadata) {
         self.usage.retain(|group, _| self.groups.contains_key(group));
         for child in self.groups.keys().filter(|group| !before.groups.contains_key(group)) {
             let parent = before.groups.range(..child).next_back().map(|(parent, _)| *parent);

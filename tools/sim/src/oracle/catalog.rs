@@ -5,7 +5,7 @@
 //! when [`awaited_members`] is empty, because the operator's command then reports success.
 
 use super::declared::Declared;
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{Declarations, Durability, Keyspace, KeyspaceState, awaited_members};
 use quorate_table::LaggingEngine;
 use quorate_types::{CollectMap, GroupId, NodeId};
@@ -26,7 +26,7 @@ struct Known {
 /// Observes the catalog. Each error is the description of a violation.
 pub struct CatalogOracle {
     keyspaces: BTreeMap<GroupId, Known>,
-    list: Members,
+    list: ClusterMetadata,
     /// The version of the first list with members. They count as having confirmed it, although they have not.
     first_version: Option<u64>,
     /// The version of the first list with each member. The changes up to it have not waited for that member.
@@ -60,7 +60,7 @@ impl CatalogOracle {
         let keyspaces = first.iter().map(|keyspace| (keyspace.id, Known::new(keyspace))).collect_map();
         CatalogOracle {
             keyspaces,
-            list: Members::default(),
+            list: ClusterMetadata::default(),
             first_version: None,
             joined_in: BTreeMap::new(),
             published: Vec::new(),
@@ -69,7 +69,7 @@ impl CatalogOracle {
 
     /// Whether `list` has members, and differs from the last one.
     #[must_use]
-    pub fn is_news(&self, list: &Members) -> bool {
+    pub fn is_news(&self, list: &ClusterMetadata) -> bool {
         !list.present.is_empty() && *list != self.list
     }
 
@@ -77,7 +77,7 @@ impl CatalogOracle {
     ///
     /// # Errors
     /// If an id is used again, or a keyspace is gone although it was not purged.
-    pub fn on_list(&mut self, list: &Members) -> Result<Vec<Keyspace>, String> {
+    pub fn on_list(&mut self, list: &ClusterMetadata) -> Result<Vec<Keyspace>, String> {
         let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| error.to_string())?;
         let version = list.catalog.version;
         let mut created = Vec::new();

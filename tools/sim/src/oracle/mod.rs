@@ -58,7 +58,7 @@ use invariants::Invariants;
 use quorate_consensus::raft::{Entry, LogWrite, Role};
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, Kv, View};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_membership::Stage;
 use quorate_node::declaration::{DATABASES_MAX, Durability, Keyspace};
 use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
@@ -237,7 +237,7 @@ impl Oracle {
 
     /// The newest member list that any node has applied.
     #[must_use]
-    pub fn members(&self) -> &Members {
+    pub fn members(&self) -> &ClusterMetadata {
         self.invariants.machines.view().members()
     }
 

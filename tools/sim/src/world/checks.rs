@@ -10,7 +10,7 @@ use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
 use quorate_consensus::raft::{Configuration, LogWrite, SnapshotMeta};
 use quorate_kv::{Kv, View};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{self, DEFAULT_GROUP};
 use quorate_node::{Effect, Input, Node, Origin, PeerMessage, RedisMessage, RedisResponse};
 use quorate_table::MemoryTables;
@@ -224,7 +224,7 @@ impl Checks {
 
     /// The newest member list that any node has applied.
     #[must_use]
-    pub fn members(&self) -> &Members {
+    pub fn members(&self) -> &ClusterMetadata {
         self.groups[&DEFAULT_GROUP].members()
     }
 

@@ -8,7 +8,7 @@ use super::noise::Topic;
 use super::{MS, World, coverage_points};
 use crate::violation::Invariant;
 use quorate_control::{CallId, Cluster, Controller, Effect, Input, Options, Outcome, Report, Survey, Work};
-use quorate_membership::{Capacity, MemberCommand, Members};
+use quorate_membership::{Capacity, ClusterMetadata, MemberCommand};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::Order;
 use quorate_node::shard_policy::{Load, Observation};
@@ -274,7 +274,7 @@ impl World {
 }
 
 /// A shard with fewer replicas than it declares, although there are enough voters.
-fn shrunk(list: &Members) -> Option<GroupId> {
+fn shrunk(list: &ClusterMetadata) -> Option<GroupId> {
     let voters = list.configuration(DEFAULT_GROUP)?.voters().len();
     let with_leader = list.groups.keys().filter_map(|group| {
         list.placement(*group)

@@ -6,7 +6,7 @@ use super::World;
 use crate::oracle::Published;
 use crate::scenario::FaultKind;
 use crate::violation::Invariant;
-use quorate_membership::{Members, Phase, Stage, Task};
+use quorate_membership::{ClusterMetadata, Phase, Stage, Task};
 use quorate_node::Replica;
 use quorate_node::declaration::{Durability, Keyspace, KeyspaceState};
 use quorate_redis_data::{Command, Dataset, UnixMs};
@@ -156,7 +156,7 @@ fn difference(
 }
 
 /// What is wrong with the jobs at the end of a run.
-pub(super) fn check_ended(list: &Members) -> Result<(), String> {
+pub(super) fn check_ended(list: &ClusterMetadata) -> Result<(), String> {
     for (id, job) in &list.jobs {
         // Faults explain other failures. A recovery in the simulator finds a copy of each shard.
         let is_wrong = job.progress.note.contains("differs") || matches!(job.task, Task::Recover { .. });

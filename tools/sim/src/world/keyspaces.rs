@@ -2,7 +2,7 @@
 
 use crate::scenario::{Keyspace, Scenario};
 use quorate_kv::Kv;
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{self, Declarations, Durability};
 use quorate_types::{CollectMap, GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ impl Keyspaces {
     pub fn restore_catalog(&self, default: &mut Kv) {
         if self.has_others() {
             let (catalog, _) = Declarations::default().seed(&self.declarations, NodeId(1));
-            default.import_members(Members::of_backup(&catalog).expect("it is the first change"));
+            default.import_members(ClusterMetadata::of_backup(&catalog).expect("it is the first change"));
             default.commit().expect("tables without faults");
         }
     }

@@ -9,7 +9,7 @@ use super::noise::Topic;
 use super::{Event, MS, World, coverage_points};
 use crate::client::member;
 use quorate_control::monitor::POLL_INTERVAL;
-use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, Members};
+use quorate_membership::{AccessRefusal, ClusterMetadata, ClusterVersion, KnownMembers, Member};
 use quorate_node::Input;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{NodeId, Time};
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Passes a new member list from the state machine of the default keyspace to the whole node.
-    pub(super) fn on_members(&mut self, id: NodeId, list: &Arc<Members>) {
+    pub(super) fn on_members(&mut self, id: NodeId, list: &Arc<ClusterMetadata>) {
         if !list.present.is_empty() {
             let is_upgraded = self.upgraded_at(id).is_some();
             let running = self.host(id).up();

@@ -16,7 +16,7 @@ use super::timeline::Timeline;
 use super::{MS, coverage_points};
 use crate::violation::Invariant;
 use quorate_control::monitor::{Advice, Monitor};
-use quorate_membership::{ClusterVersion, KnownMembers, Members};
+use quorate_membership::{ClusterMetadata, ClusterVersion, KnownMembers};
 use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard};
 use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
@@ -37,7 +37,7 @@ pub struct Running {
     /// The members that the node knows.
     pub known: KnownMembers,
     /// The last list that the shards got.
-    pub informed: Arc<Members>,
+    pub informed: Arc<ClusterMetadata>,
     pub monitor: Monitor,
     pub monitor_timer: Timer,
     pub advice: Advice,

@@ -1,7 +1,7 @@
 //! Makes the restrictions of a keyspace binding, and counts its keys.
 
 use super::worker::Context;
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_node::Quorum;
 use quorate_node::declaration::Keyspace;
 use quorate_redis_data::transfer::{Counts, TransferRequest, TransferResponse};
@@ -67,7 +67,7 @@ impl Round {
 }
 
 /// Whether some member may serve reads of the keyspace without asking a leader.
-pub(super) fn needs_all_members(metadata: &Members, keyspace: &Keyspace) -> bool {
+pub(super) fn needs_all_members(metadata: &ClusterMetadata, keyspace: &Keyspace) -> bool {
     // A member that has missed the last change may still serve a weaker level.
     let awaited = metadata.catalog.keyspaces.get(&keyspace.id).map_or(0, |entry| entry.awaited_version);
     keyspace.fence_needs_all_members() || metadata.unconfirmed(awaited).next().is_some()

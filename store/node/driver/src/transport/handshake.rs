@@ -82,7 +82,7 @@ pub struct Hello {
     pub from: NodeId,
     /// The node that it wants to reach.
     pub to: NodeId,
-    /// The cluster's [`quorate_membership::Members::bootstrap_id`]; 0 if unknown.
+    /// The cluster's [`quorate_membership::ClusterMetadata::bootstrap_id`]; 0 if unknown.
     pub bootstrap_id: u64,
     /// The active cluster version, as far as the dialer knows. It may send messages that older releases cannot decode.
     pub cluster_version: ClusterVersion,

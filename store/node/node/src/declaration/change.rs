@@ -9,7 +9,7 @@
 use super::{
     DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
 };
-use quorate_membership::{CatalogChange, CatalogEntry, Gate, JobId, KeyspaceState, Members, Stage};
+use quorate_membership::{CatalogChange, CatalogEntry, ClusterMetadata, Gate, JobId, KeyspaceState, Stage};
 use quorate_types::{GroupId, NodeId, bug};
 
 /// A change of one keyspace, or of two. Times are Unix times in seconds.
@@ -119,7 +119,11 @@ impl Change {
     ///
     /// # Errors
     /// [`ChangeRefusal`].
-    pub fn plan(&self, list: &Members, first_candidate: NodeId) -> Result<PlannedChange, ChangeRefusal> {
+    pub fn plan(
+        &self,
+        list: &ClusterMetadata,
+        first_candidate: NodeId,
+    ) -> Result<PlannedChange, ChangeRefusal> {
         let planner = Planner::new(list)?;
         let entries = match self {
             Change::Create { keyspace } => vec![planner.create(keyspace)?],
@@ -160,7 +164,7 @@ impl Change {
 
 /// The names of the members without whose confirmation the last change of keyspace `id` is not complete.
 #[must_use]
-pub fn awaited_members(list: &Members, id: GroupId) -> Vec<String> {
+pub fn awaited_members(list: &ClusterMetadata, id: GroupId) -> Vec<String> {
     let version = list.catalog.keyspaces.get(&id).map_or(0, |entry| entry.awaited_version);
     list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect()
 }
@@ -168,12 +172,12 @@ pub fn awaited_members(list: &Members, id: GroupId) -> Vec<String> {
 pub(super) type Entry = (GroupId, CatalogEntry);
 
 pub(super) struct Planner<'a> {
-    pub list: &'a Members,
+    pub list: &'a ClusterMetadata,
     pub declared: Declarations,
 }
 
 impl Planner<'_> {
-    pub fn new(list: &Members) -> Result<Planner<'_>, UnreadableCatalog> {
+    pub fn new(list: &ClusterMetadata) -> Result<Planner<'_>, UnreadableCatalog> {
         Ok(Planner { list, declared: Declarations::of_catalog(&list.catalog)? })
     }
 

@@ -2,7 +2,7 @@
 
 use super::change::{Entry, Planner};
 use super::{ChangeRefusal, Declarations, Durability, Keyspace, Level};
-use quorate_membership::{CatalogEntry, Gate, KeyspaceState, Members, Stage};
+use quorate_membership::{CatalogEntry, ClusterMetadata, Gate, KeyspaceState, Stage};
 use quorate_types::{GroupId, bug};
 
 /// One step of a job. `from` is the id of a keyspace that serves clients, and `hidden` that of a reserved one.
@@ -27,7 +27,7 @@ impl JobStep {
     ///
     /// # Errors
     /// [`ChangeRefusal`].
-    pub fn plan(&self, list: &Members) -> Result<Vec<(GroupId, CatalogEntry)>, ChangeRefusal> {
+    pub fn plan(&self, list: &ClusterMetadata) -> Result<Vec<(GroupId, CatalogEntry)>, ChangeRefusal> {
         let planner = Planner::new(list)?;
         let entries = match self {
             JobStep::Reserve { keyspace } => planner.reserve(keyspace)?,

@@ -4,11 +4,11 @@ use super::Group;
 use crate::declaration::DEFAULT_GROUP;
 use crate::input::Effect;
 use quorate_consensus::raft::{self, Configuration, Role};
-use quorate_membership::{InitialVoters, Members};
+use quorate_membership::{ClusterMetadata, InitialVoters};
 use quorate_types::Time;
 
 impl Group {
-    pub(super) fn on_members(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
+    pub(super) fn on_members(&mut self, now: Time, list: &ClusterMetadata, out: &mut Vec<Effect>) {
         self.lost.extend(&list.lost);
         self.set_non_members(now, list);
         self.follow_splits(now, list, out);

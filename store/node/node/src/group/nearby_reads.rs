@@ -10,7 +10,7 @@ use crate::forwarder::forwarded;
 use crate::input::Effect;
 use crate::proximity::Proximity;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisMessage, RedisRequest, RedisResponse};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, NodeId, RequestFailure, SharedSort, Time, bug};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub(crate) struct NearbyReads {
 }
 
 impl NearbyReads {
-    pub fn set_members(&mut self, list: &Members, group: GroupId, me: NodeId) {
+    pub fn set_members(&mut self, list: &ClusterMetadata, group: GroupId, me: NodeId) {
         let Some(placement) = list.placement(group) else { return };
         self.proximity.set_regions(list, me);
         let others = list.present.keys().filter(|id| **id != me && placement.contains(**id));

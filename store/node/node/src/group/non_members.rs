@@ -11,7 +11,7 @@ use crate::group::invalid_messages::TERM_STEP_MAX;
 use crate::input::Effect;
 use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
 use quorate_consensus::raft::{self, Configuration, Role};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_types::{CollectMap, LogIndex, NodeId, Term, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl NonMembers {
 }
 
 impl Group {
-    pub(super) fn set_non_members(&mut self, now: Time, list: &Members) {
+    pub(super) fn set_non_members(&mut self, now: Time, list: &ClusterMetadata) {
         let placement = list.placement(self.id);
         let ids = list.present.keys().filter(|_| placement.is_some());
         let last_contact = |id: &NodeId| (*id, self.non_members.nodes.get(id).copied().flatten());

@@ -13,7 +13,7 @@ use crate::coverage_points;
 use crate::input::Effect;
 use crate::redis_messages::ToMachine;
 use quorate_consensus::raft::{self, Body, Message, Role, SnapshotMeta};
-use quorate_membership::{CatalogEntry, MemberCommand, Members};
+use quorate_membership::{CatalogEntry, ClusterMetadata, MemberCommand};
 use quorate_types::{BUCKETS, GroupId, LogIndex, NodeId, ShardSet, Time, bug};
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Group {
         self.splits.is_child && self.raft.last_index() == LogIndex(0)
     }
 
-    pub(super) fn follow_splits(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
+    pub(super) fn follow_splits(&mut self, now: Time, list: &ClusterMetadata, out: &mut Vec<Effect>) {
         let has_split = |entry: &&CatalogEntry| !entry.splits.is_empty();
         let Some(entry) = list.catalog.keyspaces.get(&self.id.keyspace()).filter(has_split) else { return };
         let splitting = entry.splitting.map(usize::from);

@@ -7,7 +7,7 @@ use crate::redis_messages::{RedisResponse, ToMachine};
 use quorate_consensus::raft::Entry;
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_kv::{Outcome, Refusal, View};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_redis_data::UnixMs;
 use quorate_redis_data::pubsub::Message;
 use quorate_types::codec::DecodeError;
@@ -122,7 +122,7 @@ pub enum MachineEffect {
     /// Pass this input to the node.
     ToNode(Input),
     /// The cluster has other members, or members have other addresses.
-    Members { list: Arc<Members> },
+    Members { list: Arc<ClusterMetadata> },
     /// Send a message to a watch stream.
     Watch { stream: StreamId, message: WatchMessage },
     /// The response to a request of a Redis client of this node.

@@ -10,12 +10,12 @@ use super::responses::Responses;
 use crate::coverage_points;
 use crate::input::Effect;
 use quorate_leaderless::{self as leaderless, Durability, Epoch, Leaderless, Placement, Recovered, Replicas};
-use quorate_membership::Members;
+use quorate_membership::ClusterMetadata;
 use quorate_types::{NodeId, SharedSort, Time, bug};
 
 impl Replica {
     /// The member list says which nodes store the data.
-    pub(super) fn on_members(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
+    pub(super) fn on_members(&mut self, now: Time, list: &ClusterMetadata, out: &mut Vec<Effect>) {
         let Some(placement) = list.replicas.get(&self.id) else { return };
         let me = self.core.replica().node;
         if placement.replication_factor.is_some() {
@@ -97,7 +97,7 @@ impl Replica {
 
 /// The other nodes that have the data, those of the same region first. Each node starts with another one. Nodes that
 /// will keep the data are preferred.
-fn others(placement: &Placement, list: &Members, me: NodeId) -> Vec<NodeId> {
+fn others(placement: &Placement, list: &ClusterMetadata, me: NodeId) -> Vec<NodeId> {
     let replicas = &placement.replicas;
     let has_data = replicas.current.keys().copied();
     let has_data = has_data.filter(|node| *node != me && !replicas.removed.contains(node));

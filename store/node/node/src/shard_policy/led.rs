@@ -1,7 +1,7 @@
 //! The usage of one shard over time.
 
 use crate::{RedisStatus, ShardStatus};
-use quorate_membership::{Members, Usage};
+use quorate_membership::{ClusterMetadata, Usage};
 use quorate_types::{GroupId, Time};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,7 +38,12 @@ pub struct Observation {
 impl Observation {
     /// `None` unless this node leads the shard.
     #[must_use]
-    pub fn of(status: &ShardStatus, data: &RedisStatus, load: Load, list: &Members) -> Option<Observation> {
+    pub fn of(
+        status: &ShardStatus,
+        data: &RedisStatus,
+        load: Load,
+        list: &ClusterMetadata,
+    ) -> Option<Observation> {
         let group = status.group;
         let is_placed =
             list.configuration(group).is_some_and(|target| target.voters() == status.members.voters());

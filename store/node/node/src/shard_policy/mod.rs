@@ -17,7 +17,7 @@ mod tests;
 use crate::declaration::{Declarations, Keyspace};
 use led::Led;
 pub use led::{Load, Observation};
-use quorate_membership::{MemberCommand, Members, Usage};
+use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
 use quorate_types::{CollectMap, GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const MOVE_DELAY_MAX: Duration = Duration::from_secs(60);
 /// What a node knows about the cluster.
 pub struct Surroundings<'a> {
     pub me: NodeId,
-    pub list: &'a Arc<Members>,
+    pub list: &'a Arc<ClusterMetadata>,
     pub declarations: &'a Declarations,
     pub leads_list: bool,
     /// The members that do not respond.
@@ -59,7 +59,7 @@ pub struct ShardPolicy {
     led: BTreeMap<GroupId, Led>,
     next_report_at: Time,
     /// The last list that this node has seen as its leader.
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
     /// The first and the last change of the list since it was known to be balanced.
     changed_at: Option<(Time, Time)>,
 }

@@ -2,7 +2,7 @@
 
 use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
 use crate::declaration::{Change, Data, Declarations, Keyspace};
-use quorate_membership::{Member, MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_types::{GroupId, NodeId, Rng, ShardSet, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const ID: GroupId = GroupId(256);
 #[derive(Default)]
 struct World {
     now: Time,
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
     policies: BTreeMap<NodeId, ShardPolicy>,
     /// For each bucket: its MiB, and its ms of work per second.
     buckets: Vec<(u64, u64)>,
@@ -28,7 +28,7 @@ fn member(id: u64) -> Member {
 
 impl World {
     fn new(nodes: u64, bucket: (u64, u64)) -> World {
-        let list = Arc::new(Members::of((1..=nodes).map(member), 1));
+        let list = Arc::new(ClusterMetadata::of((1..=nodes).map(member), 1));
         let mut world = World { list, buckets: vec![bucket; 256], ..World::default() };
         let keyspace = Keyspace { replicas: Some(3), ..Keyspace::plain("data", Data::Redis) };
         world.change(&Change::Create { keyspace });

@@ -1,7 +1,7 @@
 //! The simulated cluster with its faults and checks.
 
 use super::member::{GROUP, Member};
-use quorate_membership::{ClusterVersion, Member as Listed, MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, ClusterVersion, Member as Listed, MemberCommand};
 use quorate_node::{Effect, Input, Origin, PeerMessage, Quorum, RedisRequest};
 use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
@@ -33,7 +33,7 @@ pub struct World {
     now: Time,
     members: BTreeMap<NodeId, Member>,
     /// The list of members. Nodes receive changes with a delay.
-    list: Arc<Members>,
+    list: Arc<ClusterMetadata>,
     /// Whether nodes join and leave.
     changes_members: bool,
     /// Whether disks are replaced by old copies.
@@ -63,7 +63,7 @@ impl World {
         let count = rng.between(2, 4);
         let nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let listed = nodes.iter().map(|node| listed(*node));
-        let mut list = Members::of(listed, 1);
+        let mut list = ClusterMetadata::of(listed, 1);
         list.start_replicas(&[GROUP], &nodes, replication_factor);
         let members = nodes
             .iter()

@@ -3,7 +3,7 @@
 use super::{MEMBERS, Machinery, NOW, SPACE, plan};
 use quorate_consensus::raft::{Entry, HardState, LogWrite, Payload, SnapshotMeta};
 use quorate_kv::{Command, Envelope};
-use quorate_membership::{Member, MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_node::declaration::{Change, DEFAULT_GROUP, Declarations, Keyspace};
 use quorate_node::{Machine, MachineInput};
 use quorate_recovery::{CatalogUpdate, OpenError, Opened, Plan};
@@ -20,7 +20,7 @@ fn keyspace(settings: &str) -> Keyspace {
         .remove(0)
 }
 
-fn list(opened: &Opened) -> Arc<Members> {
+fn list(opened: &Opened) -> Arc<ClusterMetadata> {
     let Machine::Keys(machine) = &opened.groups[0].machine else { panic!("it holds keys") };
     machine.view().members().clone()
 }

@@ -2,11 +2,11 @@ use super::{Change, awaited_members};
 use crate::declaration::{ChangeRefusal, JobStep};
 use crate::declaration::{Data, Declarations, Keyspace};
 use quorate_membership::CatalogChange;
-use quorate_membership::{Member, MemberCommand, Members};
+use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_types::{GroupId, NodeId};
 
 /// A cluster of two, in which `n2` confirms only when it is told to.
-struct Cluster(Members);
+struct Cluster(ClusterMetadata);
 
 impl Cluster {
     fn new() -> Cluster {
@@ -15,7 +15,7 @@ impl Cluster {
         let file = Declarations::default().with_redis().unwrap();
         let (keyspaces, _) = Declarations::default().seed(&file, NodeId(1));
         Cluster(
-            Members::default()
+            ClusterMetadata::default()
                 .apply(&MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::new(keyspaces) })
                 .unwrap(),
         )
