@@ -11,6 +11,7 @@ use quorate_management::{JobInfo, JobKind, JobList, JobPhase};
 use quorate_serve::serving::StopSignals;
 use serde_json::json;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::sync::Mutex;
 
 /// How long each request waits for the end of a job, before the progress is shown again.
 const POLL_MS: u64 = 250;
@@ -158,6 +159,28 @@ pub(crate) fn result(job: &JobInfo) -> String {
     format!("copied and compared {}{pause}", progress(job))
 }
 
+/// Waits for the response to a request that can start a job.
+///
+/// # Errors
+/// Those of the request. [`Failure::OutcomeUnknown`] if the user interrupts it.
+pub(crate) async fn start<T>(request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let text = "interrupted. If its job has started, it continues in the cluster: `quorate job list` shows it, and `quorate \
+                job cancel` undoes it";
+    tokio::select! {
+        biased;
+        stopped = interrupted() => stopped.and(Err(Failure::OutcomeUnknown(text.to_owned()))),
+        response = request => response,
+    }
+}
+
+/// Returns at a signal to stop. All calls share one listener, so a signal between two of them is not lost.
+async fn interrupted() -> Result<(), Failure> {
+    static SIGNALS: Mutex<Option<StopSignals>> = Mutex::const_new(None);
+    let mut signals = SIGNALS.lock().await;
+    let listener = signals.take().map_or_else(StopSignals::listen, Ok)?;
+    signals.insert(listener).wait(&[]).await
+}
+
 /// Shows the progress of a job until it is done, but no longer than `wait`.
 ///
 /// # Errors
@@ -174,13 +197,12 @@ pub(crate) async fn follow(api: &Api, job: JobInfo, wait: Option<Duration>) -> R
             "{why}. Job {id} continues in the cluster: `quorate job show {id} --follow` shows it{cancel}"
         ))
     };
-    let mut signals = StopSignals::listen()?;
     if !job.phase.has_ended() {
         eprintln!("job {id}: {}", job.summary);
     }
     let job = tokio::select! {
         job = until_end(api, job, wait) => job.map_err(|why| continues(&why))?,
-        _ = signals.wait(&[]) => return Err(continues("interrupted")),
+        stopped = interrupted() => return stopped.and(Err(continues("interrupted"))),
     };
     match job.phase {
         JobPhase::Done => Ok(job),

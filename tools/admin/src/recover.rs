@@ -84,7 +84,9 @@ impl Args {
     async fn request(&self, api: &Api, execute: bool) -> Result<RecoveryPlan, Failure> {
         let request =
             RecoveryRequest { lost: self.lost.clone(), allow_empty: execute && self.allow_empty, execute };
-        api.send("/v1/recovery", Some(&json!(request))).await
+        let body = json!(request);
+        let response = api.send("/v1/recovery", Some(&body));
+        if execute { job::start(response).await } else { response.await }
     }
 
     fn print(&self, plan: &RecoveryPlan) {

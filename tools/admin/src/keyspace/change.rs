@@ -40,7 +40,8 @@ impl Create {
         let Settings(mut declaration) = self.settings.0.clone();
         declaration.insert("name".to_owned(), json!(self.name));
         let created =
-            api.post(if self.keep_rights { "?keep_rights" } else { "" }, &declaration.into()).await?;
+            job::start(api.post(if self.keep_rights { "?keep_rights" } else { "" }, &declaration.into()))
+                .await?;
         let start = if existed { "already exists:" } else { "created" };
         report(&format!("{start} keyspace {}", created.declaration.line()), &created, json)
     }
@@ -133,7 +134,7 @@ impl Alter {
         }
         self.confirm(was, &plan)?;
         request.dry_run = false;
-        let started: Conversion = api.send(&path, Some(&json!(request))).await?;
+        let started: Conversion = job::start(api.send(&path, Some(&json!(request)))).await?;
         let started = started.job.ok_or_else(|| refused(ChangeRefusal::Overtaken))?;
         let done = job::follow(api, started, self.wait.limit()).await?;
         let list = repeated(async || api.list().await).await?;

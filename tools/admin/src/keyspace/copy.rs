@@ -47,7 +47,9 @@ impl Args {
             keep_rights: self.keep_rights,
         };
         let id = api.list().await?.named(from).map_err(refused)?.id;
-        let started = api.send(&format!("/v1/keyspaces/{from}/copy?id={id}"), Some(&json!(request))).await?;
+        let started =
+            job::start(api.send(&format!("/v1/keyspaces/{from}/copy?id={id}"), Some(&json!(request))))
+                .await?;
         let done = job::follow(api, started, self.wait.limit()).await?;
         if json {
             return Ok(print_json(&json!(done))?);

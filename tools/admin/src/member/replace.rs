@@ -55,7 +55,7 @@ impl Args {
         // Fails early with the usual message if no node responds.
         client.member_list().await?;
         let started: JobInfo =
-            repeated(async || api.send("/v1/members/replace", Some(&request)).await).await?;
+            job::start(repeated(async || api.send("/v1/members/replace", Some(&request)).await)).await?;
         let was_done = started.phase.has_ended();
         let new_id = started.new_member.clone().unwrap_or_default();
         let members = client.member_list().await?.members;
