@@ -50,6 +50,7 @@ jobs:
           - redis-partition
           - scaling
           - growth
+          - jobs
           - split-speed
           - saga-timers
           - soak --minutes 45

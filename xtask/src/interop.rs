@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 29] = [
+pub const INTEROP_TESTS: [Trial; 30] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -49,6 +49,10 @@ pub const INTEROP_TESTS: [Trial; 29] = [
     Trial {
         name: "health",
         about: "cause faults on real clusters, and check their findings; `--quiet-for 10m` expects none under load and in a rolling restart",
+    },
+    Trial {
+        name: "jobs",
+        about: "interrupt each kind of job in each phase, convert a million keys under load, and alter the home of Patroni; `--only` runs one part",
     },
     Trial {
         name: "kafka",

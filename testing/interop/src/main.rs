@@ -19,6 +19,7 @@ mod etcd_suite;
 mod faults;
 mod gateway_speed;
 mod health;
+mod jobs;
 mod kafka;
 mod launcher;
 mod libraries;
@@ -44,7 +45,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 29] = [
+const COMMANDS: [(&str, Run); 30] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -54,6 +55,7 @@ const COMMANDS: [(&str, Run); 29] = [
     ("etcd-suite", etcd_suite::run),
     ("gateway-speed", gateway_speed::run),
     ("health", health::run),
+    ("jobs", jobs::run),
     ("kafka", kafka::run),
     ("openapi", openapi::run),
     ("performance", performance::run),

@@ -48,6 +48,9 @@ class Node:
     def kill(self):
         self.request("kill")
 
+    def send_signal(self, number):
+        os.kill(self.request("pid"), number)
+
     def has_exited(self):
         return self.request("has_exited")
 

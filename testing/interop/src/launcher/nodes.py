@@ -64,9 +64,9 @@ class Cluster(contextlib.ExitStack):
         self.quorate, self.flags, self.name, self.nodes = quorate, flags, name, []
         self.push(lambda error, *_: None if error else shutil.rmtree(name))
 
-    def start(self, settings):
+    def start(self, settings, nodes=3):
         config = f'[[keyspace]]\nname = "data"\nlevel = "linearizable"\ndata = "redis"\n{settings}'
-        self.launched = launcher.Cluster(self.quorate, self.name, flags=self.flags, config=config)
+        self.launched = launcher.Cluster(self.quorate, self.name, nodes, flags=self.flags, config=config)
         self.callback(self.launched.close)
         self.launched.start_all()
         # A trial removes the nodes that it has killed from this copy.

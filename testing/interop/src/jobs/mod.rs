@@ -1,0 +1,25 @@
+//! `cargo xtask jobs`: jobs on real processes, under checked load. The scripts start them.
+
+use crate::cluster::empty_dir;
+use crate::launcher;
+use crate::libraries::Libraries;
+use std::path::{Path, PathBuf};
+use xtask::{binary, packages, steps};
+
+const PYTHON: [&str; 3] = ["redis==8.2.1", "patroni[etcd3]==4.1.6", "psycopg2-binary==2.9.13"];
+
+/// # Errors
+/// What has failed, or an invalid argument. A long pause is no error.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let (quorate, options) = match arguments {
+        [flag, file, options @ ..] if flag == "--binary" => (PathBuf::from(file), options),
+        options => (binary::build_optimized(root, "release")?, options),
+    };
+    packages::need(&["postgresql"])?;
+    let dir = root.join("target/jobs");
+    empty_dir(&dir.join("run"))?;
+    let mut python = launcher::python(root, Libraries::install(&dir, &PYTHON, &[])?.python());
+    python.arg(root.join("testing/interop/src/jobs/trial.py"));
+    python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
+    steps::run(python.args(options).current_dir(dir.join("run")))
+}
