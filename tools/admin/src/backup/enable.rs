@@ -6,6 +6,7 @@ use super::status;
 use crate::api::repeated;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
+use quorate_health::NodeStatus;
 use quorate_management::{BackupInfo, BackupRequest};
 use quorate_types::GroupId;
 use serde_json::json;
@@ -71,7 +72,7 @@ impl Args {
                 });
             if started.elapsed() < REPORT_TIME {
                 continue;
-            } else if let Some(problem) = context.problems().iter().find(|problem| problem.contains(": ")) {
+            } else if let Some(problem) = reported_failure(context) {
                 return Err(Failure::new(format!(
                     "{problem} The backup is enabled, and the nodes keep trying"
                 )));
@@ -81,6 +82,13 @@ impl Args {
         }
         status::print(context, &archive, &[])
     }
+}
+
+/// Why a node cannot store its part of the backup. A node that is merely behind reports nothing.
+fn reported_failure(context: &Context) -> Option<String> {
+    let statuses: Vec<NodeStatus> = context.runtime.block_on(context.api.get("/v1/statuses")).ok()?;
+    let (node, error) = statuses.into_iter().find_map(|status| Some((status.name, status.backup?.error?)))?;
+    Some(format!("The backup fails on {node}: {error}."))
 }
 
 pub(super) fn disable(context: &Context) -> Result<(), Failure> {
