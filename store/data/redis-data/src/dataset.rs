@@ -187,7 +187,8 @@ impl Dataset {
         }
         let applied = self.state.apply(effect);
         let after = key.and_then(|key| self.get(effect.database, key)).map(|held| held.value);
-        if !applied.changed || export.note(effect, after, self.state.position()) {
+        let position = self.state.is_recorded().then(|| self.state.position());
+        if !applied.changed || export.note(effect, after, position) {
             self.export = Some(export);
         }
         applied

@@ -34,7 +34,10 @@ pub(crate) enum Changed {
     },
     /// These encoded changes, in order, and perhaps its expiry. They are for a list, a stream or a string, whose
     /// elements have no names.
-    Edits(Vec<Bytes>),
+    Edits {
+        edits: Vec<Bytes>,
+        len_bytes: usize,
+    },
 }
 
 impl Changed {
@@ -42,7 +45,7 @@ impl Changed {
         let of_names = match self {
             Changed::Whole => 0,
             Changed::Elements { names, .. } => names.iter().map(|name| NAME_BYTES + name.len()).sum(),
-            Changed::Edits(edits) => edits.iter().map(|edit| NAME_BYTES + edit.len()).sum(),
+            Changed::Edits { edits, len_bytes } => edits.len() * NAME_BYTES + len_bytes,
         };
         NAME_BYTES + key.1.len() + of_names
     }
@@ -125,9 +128,14 @@ impl Export {
         }
     }
 
-    /// Notes an effect that has changed something, and has led to this value of its key and to this state. Returns
-    /// whether the export can continue.
-    pub(crate) fn note(&mut self, effect: &Effect, value: Option<Value<'_>>, state: Position) -> bool {
+    /// Notes an effect that has changed something, and has led to this value of its key and to this state, if that can
+    /// be undone. Returns whether the export can continue.
+    pub(crate) fn note(
+        &mut self,
+        effect: &Effect,
+        value: Option<Value<'_>>,
+        state: Option<Position>,
+    ) -> bool {
         let database = effect.database;
         match &effect.change {
             Change::Flush => {
@@ -185,7 +193,7 @@ impl Export {
     }
 
     /// Keeps an edit, as long as repeating the edits of its key costs less than sending the value.
-    fn note_edit(&mut self, effect: &Effect, name: &[u8], value: Option<Value<'_>>, state: Position) {
+    fn note_edit(&mut self, effect: &Effect, name: &[u8], value: Option<Value<'_>>, state: Option<Position>) {
         let key = (effect.database, Bytes::copy_from_slice(name));
         let len = match value {
             Some(Value::String(text)) => text.bytes().len() / STRING_EDIT_BYTES,
@@ -195,7 +203,9 @@ impl Export {
         };
         let has_few_edits = match self.changed.get(&key) {
             None | Some(Changed::Elements { kind: None, .. }) => true,
-            Some(Changed::Edits(edits)) => edits.len() < len,
+            Some(Changed::Edits { edits, len_bytes }) => {
+                edits.len() < len && *len_bytes < value.map_or(0, Value::memory_bytes)
+            }
             Some(Changed::Whole | Changed::Elements { .. }) => false,
         };
         // A keyspace without a leader has none of these changes.
@@ -204,13 +214,14 @@ impl Export {
             return self.note_whole(effect.database, name);
         }
         let edit = Bytes::from(effect.change.encoded());
-        if let Some(Changed::Edits(edits)) = self.changed.get_mut(&key) {
+        if let Some(Changed::Edits { edits, len_bytes }) = self.changed.get_mut(&key) {
+            *len_bytes += edit.len();
             self.changed_bytes += NAME_BYTES + edit.len();
             edits.push(edit);
         } else {
-            self.set_changed(key.clone(), Changed::Edits(vec![edit]));
+            self.set_changed(key.clone(), Changed::Edits { len_bytes: edit.len(), edits: vec![edit] });
         }
-        self.edited_at.insert(key, state);
+        self.edited_at.extend(state.map(|state| (key, state)));
     }
 
     fn set_changed(&mut self, key: Key, changed: Changed) {
@@ -232,7 +243,7 @@ impl Export {
             Changed::Elements { kind: None, names: BTreeSet::new(), has_new_expiry: false }
         });
         assert!(
-            new_kind.is_none() || !matches!(changed, Changed::Edits(_)),
+            new_kind.is_none() || !matches!(changed, Changed::Edits { .. }),
             "a value is sent whole once it was deleted or emptied"
         );
         let Changed::Elements { kind, names, has_new_expiry } = changed else { return };

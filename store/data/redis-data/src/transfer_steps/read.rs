@@ -124,7 +124,7 @@ impl Export {
         }
         let names = held.filter(|_| !was_misfit).and_then(|held| self.only_elements(held, changed));
         let mut changes = Vec::new();
-        if let Changed::Edits(edits) = changed
+        if let Changed::Edits { edits, .. } = changed
             && names.is_some()
         {
             let decoded =
@@ -154,7 +154,7 @@ impl Export {
         static NONE: BTreeSet<Bytes> = BTreeSet::new();
         let (kind, names, has_new_expiry) = match changed {
             Changed::Whole => return None,
-            Changed::Edits(_) => return Some(&NONE),
+            Changed::Edits { .. } => return Some(&NONE),
             Changed::Elements { kind, names, has_new_expiry } => (kind, names, has_new_expiry),
         };
         // A hidden keyspace without a leader cannot stop its expiry, so it may have lost the value.

@@ -241,6 +241,33 @@ fn a_small_change_of_a_large_value_sends_little() {
 }
 
 #[test]
+fn a_value_is_sent_whole_once_its_edits_are_larger() {
+    let line = format!("SETRANGE text 0 {}", "x".repeat(1000));
+    let mut pair = Pair::new(LEADER, &[&line]);
+    pair.pass(Pass::Copy, |_| {});
+    for number in 0..100 {
+        run(&mut pair.source, SOURCE_NOW, &format!("{line}{number}"));
+    }
+    assert!(pair.pass(Pass::Final, |_| {})[0].values.len_bytes() < 2000);
+    pair.assert_same("GET text");
+}
+
+/// Followers and replicas without a leader apply effects that cannot be undone.
+#[test]
+fn an_export_follows_effects_that_are_not_recorded() {
+    let mut pair = Pair::new(LEADER, &["RPUSH list 1 2 3 4 5"]);
+    let mut leader = Pair::new(LEADER, &["RPUSH list 1 2 3 4 5"]).source;
+    pair.source.stop_recording();
+    pair.pass(Pass::Copy, |_| {});
+    let command = Command::parse(vec!["LPOP".into(), "list".into()], 0).unwrap();
+    for effect in leader.evaluate(SOURCE_NOW, 1, &command).effects {
+        pair.source.apply(&effect);
+    }
+    pair.pass(Pass::Final, |_| {});
+    assert_eq!(run(&mut pair.destination, NOW, "LLEN list"), Reply::Integer(4));
+}
+
+#[test]
 fn edits_arrive_once_and_in_order_unless_they_are_undone() {
     let others = [
         "DEL list",
