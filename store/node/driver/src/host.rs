@@ -27,6 +27,10 @@ use quorate_router::Routing;
 use quorate_types::{CollectMap, GroupId, Lock, Rng, Time};
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+/// While the thread waits for others, it looks for their failure this often.
+const FAILURE_POLL: Duration = Duration::from_millis(100);
 
 /// The state of the thread.
 pub struct Host {
@@ -66,8 +70,12 @@ impl Host {
                 node.shared
                     .fail(NodeFailure::Machine { keyspace: "all".into(), detail: error.to_string().into() });
             }
-            // This ends when all threads have dropped their senders.
-            let _ = done.recv();
+            // All threads drop their senders, except one that has panicked. That counts as a failure of the log.
+            while done.recv_timeout(FAILURE_POLL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                if node.shared.has_log_failed() {
+                    break;
+                }
+            }
         }
         if follower.is_unfinished() && !node.shared.has_log_failed() {
             follower.finish()?;
