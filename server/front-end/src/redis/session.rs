@@ -281,7 +281,7 @@ impl RedisSession {
         if !may_wait {
             self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
         }
-        let RoutedResponse { mut body, seen, failures } = response.map_err(explain)?;
+        let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
         self.seen.note_position(keyspace_index, seen);
         if let Response::Replies(replies) = &mut body {
             failures.into_iter().for_each(|(position, failure)| replies[position] = explain(failure).reply());

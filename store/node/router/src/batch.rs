@@ -9,6 +9,7 @@
 use crate::context::{Context, Rerouted, unexpected};
 use crate::coverage_points;
 use crate::fan_out::{FanOut, Outcome, Scope, ShardCommands};
+use crate::remainder::Remainder;
 use crate::shard_map::ShardMap;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
@@ -59,6 +60,11 @@ impl Batch {
             shards: context.shards(),
             continued: None,
         }
+    }
+
+    /// At the end: what a fence has left of the commands at these positions.
+    pub fn take_remainders(&mut self) -> Vec<(usize, Remainder)> {
+        std::mem::take(&mut self.fan_out.remainders)
     }
 
     /// Returns the outcome of each command.

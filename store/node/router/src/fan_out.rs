@@ -6,6 +6,7 @@
 //! **Invariant:** each shard gets its commands in the order in which they arrived.
 
 use crate::context::Context;
+use crate::remainder::Remainder;
 use crate::shard_map::ShardMap;
 use quorate_redis_data::{CURSOR_BUCKET_SHIFT, Command, SESSION_LOST, scan_cursor};
 use quorate_resp::{Reply, parse_integer};
@@ -143,13 +144,17 @@ enum Source {
         shards: Vec<usize>,
         merge: Merge,
         is_read: bool,
+        command: Box<Command>,
     },
 }
 
 /// Merges the outcomes of the shards into those of the original commands.
 pub(crate) struct FanOut {
     sources: Vec<Source>,
+    shards: ShardMap,
     rng: Rng,
+    /// After the merge: what a fence has left of the commands at these positions.
+    pub remainders: Vec<(usize, Remainder)>,
 }
 
 impl FanOut {
@@ -200,11 +205,11 @@ impl FanOut {
                 Source::Known,
                 |(merge, commands): (Merge, Vec<(usize, Command)>)| {
                     let shards = commands.into_iter().map(|(shard, command)| add(shard, command)).collect();
-                    Source::Several { shards, merge, is_read: is_harmless }
+                    Source::Several { shards, merge, is_read: is_harmless, command: Box::new(command) }
                 },
             ));
         }
-        (FanOut { sources, rng: Rng::new(context.random()) }, split)
+        (FanOut { sources, shards, rng: Rng::new(context.random()), remainders: Vec::new() }, split)
     }
 
     /// The outcome of each original command. `outcomes` has those of each shard's commands, in order.
@@ -218,15 +223,21 @@ impl FanOut {
             outcomes.get_mut(&shard).and_then(Iterator::next).expect("each one has an outcome")
         };
 
-        let merge_one = |source| match source {
+        let merge_one = |(position, source)| match source {
             Source::Known(reply) => Ok(reply),
             Source::One(shard) => next(shard),
-            Source::Several { shards, merge, is_read } => {
-                all_replies(shards.into_iter().map(&mut next).collect(), is_read)
-                    .map(|all| merge.apply(all, &mut self.rng))
+            Source::Several { shards, merge, is_read, command } => {
+                let parts: Vec<Outcome> = shards.iter().copied().map(&mut next).collect();
+                if !is_read && treats_keys_alone(&command) && Remainder::is_left(&parts) {
+                    let command = refused_keys(&command, self.shards, &shards, &parts);
+                    let partial = merge.apply(parts.into_iter().flatten().collect(), &mut self.rng);
+                    self.remainders.push((position, Remainder { command, partial }));
+                    return Err(RequestFailure::TimedOut);
+                }
+                all_replies(parts, is_read).map(|all| merge.apply(all, &mut self.rng))
             }
         };
-        self.sources.drain(..).map(merge_one).collect()
+        self.sources.drain(..).enumerate().map(merge_one).collect()
     }
 }
 
@@ -252,20 +263,39 @@ pub(crate) fn all_replies(outcomes: Vec<Outcome>, is_read: bool) -> Result<Vec<R
     }
 }
 
+/// Each key of a command that [treats them alone](treats_keys_alone), with its value if it has one.
+fn key_groups(command: &Command) -> impl Iterator<Item = &[Bytes]> {
+    let name = command.spec().name;
+    let parts = (name == "msetex").then(|| msetex_parts(command)).flatten();
+    let groups = parts.map_or(&command.arguments()[1..], |(groups, _)| groups);
+    groups.chunks(if name.starts_with("mset") { 2 } else { 1 })
+}
+
+/// The same command for some of its [`key_groups`].
+fn with_groups(command: &Command, groups: &[&[Bytes]]) -> Command {
+    let parts = (command.spec().name == "msetex").then(|| msetex_parts(command)).flatten();
+    let count = parts.map(|_| Bytes::from(groups.len().to_string()));
+    let options = parts.map(|(_, options)| options).unwrap_or_default();
+    let start = command.arguments()[..1].iter().chain(&count);
+    let arguments = start.chain(groups.iter().copied().flatten()).chain(options).cloned().collect();
+    Command::new(command.spec(), arguments, command.database()).expect("it has at least one key")
+}
+
+/// The same command for the keys of those `asked` shards whose outcome is a failure.
+fn refused_keys(command: &Command, shards: ShardMap, asked: &[usize], outcomes: &[Outcome]) -> Command {
+    let failed = asked.iter().zip(outcomes).filter(|(_, outcome)| outcome.is_err());
+    let failed: ShardSet = failed.map(|(shard, _)| *shard).collect();
+    let groups = key_groups(command).filter(|group| failed.contains(shards.of(&group[0])));
+    with_groups(command, &groups.collect::<Vec<_>>())
+}
+
 /// A command for each shard that has some of the keys.
 fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>) {
     let name = command.spec().name;
-    let arguments = command.arguments();
-    let parts = (name == "msetex").then(|| msetex_parts(command)).flatten();
-    let (groups, options) = parts.unwrap_or((&arguments[1..], &[]));
-    let groups = groups.chunks(if name.starts_with("mset") { 2 } else { 1 }).enumerate();
+    let groups = key_groups(command).enumerate();
     let own = |(shard, groups): (usize, Vec<(usize, &[Bytes])>)| {
-        let count = parts.map(|_| Bytes::from(groups.len().to_string()));
-        let own = arguments[..1].iter().chain(&count);
-        let own = own.chain(groups.iter().flat_map(|(_, group)| *group)).chain(options);
-        let own = Command::new(command.spec(), own.cloned().collect(), command.database());
-        let positions: Vec<usize> = groups.iter().map(|(position, _)| *position).collect();
-        ((shard, own.expect("it has at least one key")), positions)
+        let (positions, groups): (Vec<usize>, Vec<&[Bytes]>) = groups.into_iter().unzip();
+        ((shard, with_groups(command, &groups)), positions)
     };
     let (commands, positions) = shards.group(groups, |(_, group)| &group[0]).into_iter().map(own).unzip();
     let merge = match name {

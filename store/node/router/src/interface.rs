@@ -1,6 +1,7 @@
 //! The inputs and effects of a router, and what it knows about its keyspace and its client.
 
 use crate::rank_histogram::RankHistograms;
+use crate::remainder::Remainder;
 use crate::reply_budget::ReplyBudget;
 use crate::shard_map::{KnownShards, ShardMap};
 use crate::shard_positions::ShardPositions;
@@ -181,6 +182,16 @@ pub struct RoutedResponse {
     pub seen: LogIndex,
     /// The commands of a pipeline that have failed while others have not, by position. Their replies are errors.
     pub failures: Vec<(usize, RequestFailure)>,
+    /// Those of them that are done in part, and can be completed after a fence. Until then, their outcome is unknown.
+    pub remainders: Vec<(usize, Remainder)>,
+}
+
+impl RoutedResponse {
+    /// A response without failures, and without a position in a log.
+    #[must_use]
+    pub fn new(body: Response) -> RoutedResponse {
+        RoutedResponse { body, seen: LogIndex(0), failures: Vec::new(), remainders: Vec::new() }
+    }
 }
 
 /// Something that operators should know.

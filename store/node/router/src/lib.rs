@@ -46,6 +46,7 @@ mod optimistic;
 mod pipeline;
 mod plan;
 mod rank_histogram;
+mod remainder;
 mod reply_budget;
 mod retry;
 mod router;
@@ -62,6 +63,7 @@ pub use interface::{
     BackupFailure, BackupStep, CallId, Effect, Input, RoutedResponse, Routing, SeenUpdates, Session,
     ShardCall, Warning,
 };
+pub use remainder::Remainder;
 pub use reply_budget::ReplyBudget;
 pub use retry::Retry;
 pub use router::Router;

@@ -12,6 +12,7 @@ use crate::fan_out::Outcome;
 use crate::leaderboard::Leaderboard;
 use crate::leaderboard_commands::may_continue;
 use crate::plan;
+use crate::remainder::Remainder;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Spread};
 use quorate_resp::Reply;
@@ -23,6 +24,8 @@ pub(crate) struct Pipeline {
     /// The commands that have not begun.
     left: VecDeque<Command>,
     outcomes: Vec<Outcome>,
+    /// What a fence has left of the commands at these positions.
+    pub remainders: Vec<(usize, Remainder)>,
     has_failed: bool,
     /// Whether the shards of a leaderboard have failed a command. The next one may depend on it.
     has_leaderboard_failed: bool,
@@ -49,6 +52,7 @@ impl Pipeline {
         Pipeline {
             left: commands.into(),
             outcomes: Vec::new(),
+            remainders: Vec::new(),
             has_failed: false,
             has_leaderboard_failed: false,
             leaderboards: VecDeque::new(),
@@ -60,12 +64,17 @@ impl Pipeline {
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Vec<Outcome>> {
         let done = self.outcomes.len();
         match &mut self.running {
-            Some(Running::Batch(batch)) => self.outcomes.append(&mut ready!(batch.advance(context))),
+            Some(Running::Batch(batch)) => {
+                self.outcomes.append(&mut ready!(batch.advance(context)));
+                let left = batch.take_remainders().into_iter();
+                self.remainders.extend(left.map(|(at, remainder)| (done + at, remainder)));
+            }
             Some(Running::Alone(transaction)) => self.outcomes.push(ready!(transaction.advance(context))),
             Some(Running::Leaderboard(position, leaderboard)) => {
                 let outcome = ready!(leaderboard.advance(context));
                 self.has_leaderboard_failed |= outcome.is_err();
                 self.outcomes[*position] = outcome;
+                self.remainders.extend(leaderboard.remainder.take().map(|remainder| (*position, remainder)));
             }
             None => {}
         }

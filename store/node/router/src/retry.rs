@@ -7,8 +7,10 @@
 //! keyspace until the switch, and then to the new one. So the client only waits.
 //!
 //! **Invariant:** a command is sent again only if nothing was done for it, and no earlier one has an unknown outcome.
+//! If a part of it is done, its [`Remainder`] takes its place.
 
 use crate::interface::RoutedResponse;
+use crate::remainder::{Remainder, whole_reply};
 use quorate_redis_data::{Request, Response};
 use quorate_resp::Reply;
 use quorate_types::{LogIndex, RequestFailure, bug};
@@ -19,6 +21,8 @@ pub struct Retry {
     request: Request,
     /// For each command of a pipeline, once some of them are done.
     replies: Vec<Option<Reply>>,
+    /// The replies to the parts of commands that are done, with their positions. The oldest is first.
+    partials: Vec<(usize, Reply)>,
     seen: LogIndex,
 }
 
@@ -30,7 +34,7 @@ impl Retry {
 
     #[must_use]
     pub fn new(request: Request) -> Retry {
-        Retry { request, replies: Vec::new(), seen: LogIndex(0) }
+        Retry { request, replies: Vec::new(), partials: Vec::new(), seen: LogIndex(0) }
     }
 
     /// The request for the next attempt.
@@ -55,7 +59,7 @@ impl Retry {
         let is_watching =
             matches!(&self.request, Request::Transaction { watched, .. } if !watched.is_empty());
         let body = Response::Replies(vec![Reply::NullArray]);
-        is_watching.then(|| RoutedResponse { body, seen: LogIndex(0), failures: Vec::new() })
+        is_watching.then(|| RoutedResponse::new(body))
     }
 
     /// Takes the outcome of an attempt. Returns the one for the client, or `None` if another attempt must follow.
@@ -65,7 +69,11 @@ impl Retry {
             Err(failure) => return Some(self.end_with(failure)),
             Ok(response) => response,
         };
-        let failures = || response.failures.iter().map(|(_, failure)| *failure);
+        let has_remainder = |position: usize| response.remainders.iter().any(|(at, _)| *at == position);
+        let cause = |(at, failure): &(usize, RequestFailure)| {
+            if has_remainder(*at) { RequestFailure::Fenced } else { *failure }
+        };
+        let failures = || response.failures.iter().map(cause);
         let is_repeated = failures().any(|failure| failure == RequestFailure::Fenced)
             && failures()
                 .all(|failure| matches!(failure, RequestFailure::Fenced | RequestFailure::NotApplied));
@@ -73,7 +81,7 @@ impl Retry {
             return Some(Ok(response));
         }
         bug!(PIPELINE_REPEATED_WHOLE, return None);
-        let RoutedResponse { body: Response::Replies(replies), seen, failures } = response else {
+        let RoutedResponse { body: Response::Replies(replies), seen, failures, remainders } = response else {
             unreachable!("only commands are done in part")
         };
         self.seen = self.seen.max(seen);
@@ -87,6 +95,11 @@ impl Retry {
             return Some(Ok(self.response(failures, RequestFailure::NotApplied)));
         }
         failures.iter().for_each(|(at, _)| self.replies[sent[*at]] = None);
+        for (at, Remainder { command, partial }) in remainders {
+            let Request::Commands(commands) = &mut self.request else { unreachable!("it was a pipeline") };
+            commands[sent[at]] = command;
+            self.partials.push((sent[at], partial));
+        }
         // A shard can also leave commands after a long reply.
         let is_complete = self.open().next().is_none();
         is_complete.then(|| Ok(self.response(Vec::new(), RequestFailure::NotApplied)))
@@ -106,9 +119,18 @@ impl Retry {
         of_others: RequestFailure,
     ) -> RoutedResponse {
         failures.extend(self.open().map(|position| (position, of_others)));
+        for (position, partial) in self.partials.drain(..).rev() {
+            match failures.iter_mut().find(|(at, _)| *at == position) {
+                Some((_, failure)) => *failure = RequestFailure::TimedOut,
+                None => {
+                    self.replies[position] =
+                        self.replies[position].take().map(|rest| whole_reply(partial, rest));
+                }
+            }
+        }
         let reply = |reply: Option<Reply>| reply.unwrap_or_else(|| Reply::error(format!("ERR {of_others}")));
         let replies = self.replies.drain(..).map(reply).collect();
-        RoutedResponse { body: Response::Replies(replies), seen: self.seen, failures }
+        RoutedResponse { body: Response::Replies(replies), seen: self.seen, failures, remainders: Vec::new() }
     }
 }
 
@@ -130,7 +152,7 @@ mod tests {
         };
         let failures = outcomes.iter().enumerate().filter_map(|(at, outcome)| Some((at, outcome.err()?)));
         let body = Response::Replies(outcomes.iter().map(reply).collect());
-        RoutedResponse { body, seen: LogIndex(0), failures: failures.collect() }
+        RoutedResponse { failures: failures.collect(), ..RoutedResponse::new(body) }
     }
 
     #[test]

@@ -172,6 +172,7 @@ impl Job {
     fn advance(&mut self, context: &mut Context<'_>) -> Poll<Effect> {
         let one = |reply| Response::Replies(vec![reply]);
         let mut failures = Vec::new();
+        let mut remainders = Vec::new();
         let body = match self {
             Job::Single { is_multi } => match context.take_outcome() {
                 Ok(ShardResponse::Replies(replies)) => Ok(Response::Replies(replies)),
@@ -206,7 +207,14 @@ impl Job {
                 let outcomes = context.take_calls().into_iter().try_for_each(|call| call.outcome.map(drop));
                 outcomes.map(|()| Response::Replies(Vec::new()))
             }
-            Job::Pipeline(pipeline) => replies(ready!(pipeline.advance(context)), &mut failures),
+            Job::Pipeline(pipeline) => {
+                let outcomes = ready!(pipeline.advance(context));
+                remainders = std::mem::take(&mut pipeline.remainders);
+                match common_failure(&outcomes) {
+                    Some(failure) if remainders.is_empty() => Err(failure),
+                    _ => Ok(replies(outcomes, &mut failures)),
+                }
+            }
             Job::Transaction(transaction) => ready!(transaction.advance(context)).map(one),
             Job::Strict(strict) => ready!(strict.advance(context)).map(one),
             Job::Blocking(blocking) => ready!(blocking.advance(context)).map(one),
@@ -217,25 +225,23 @@ impl Job {
             Job::Backup(backup) => return backup.advance(context).map(Effect::Backup),
         };
         let seen = if context.shards().is_sharded { LogIndex(0) } else { context.session.seen };
-        Poll::Ready(Effect::Respond(body.map(|body| RoutedResponse { body, seen, failures })))
+        Poll::Ready(Effect::Respond(body.map(|body| RoutedResponse { body, seen, failures, remainders })))
     }
 }
 
-/// The replies of a pipeline. Adds its failures to `failures`, unless all commands have the same one.
-fn replies(
-    outcomes: Vec<Outcome>,
-    failures: &mut Vec<(usize, RequestFailure)>,
-) -> Result<Response, RequestFailure> {
-    if let Some(Err(failure)) = outcomes.first()
-        && outcomes.iter().all(|outcome| outcome.as_ref().err() == Some(failure))
-    {
-        return Err(*failure);
-    }
+/// The failure of all commands of a pipeline, if it is the same one.
+fn common_failure(outcomes: &[Outcome]) -> Option<RequestFailure> {
+    let failure = outcomes.first()?.as_ref().err()?;
+    outcomes.iter().all(|outcome| outcome.as_ref().err() == Some(failure)).then_some(*failure)
+}
+
+/// The replies of a pipeline. Adds its failures to `failures`.
+fn replies(outcomes: Vec<Outcome>, failures: &mut Vec<(usize, RequestFailure)>) -> Response {
     let reply = |(position, outcome): (usize, Outcome)| {
         outcome.unwrap_or_else(|failure| {
             failures.push((position, failure));
             Reply::error(format!("ERR {failure}"))
         })
     };
-    Ok(Response::Replies(outcomes.into_iter().enumerate().map(reply).collect()))
+    Response::Replies(outcomes.into_iter().enumerate().map(reply).collect())
 }

@@ -1,8 +1,8 @@
 //! Runs a router against scripted responses, and checks what it sends in each round.
 
 use crate::{
-    BackupFailure, BackupStep, CallId, Effect, Input, RoutedResponse, Router, Routing, Session, ShardCall,
-    ShardMap, Warning,
+    BackupFailure, BackupStep, CallId, Effect, Input, Retry, RoutedResponse, Router, Routing, Session,
+    ShardCall, ShardMap, Warning,
 };
 use quorate_redis_data::{
     Command, Dataset, DryRun, Refusal, Request, Response, ShardRequest, ShardResponse, Step, UnixMs, Watched,
@@ -666,4 +666,55 @@ fn a_strict_transaction_that_has_committed_can_lose_a_long_reply() {
         [Ok(ShardResponse::Committed(committed))],
     )
     .ends_with([Reply::Array(vec![dropped, Reply::OK])]);
+}
+
+/// Passes the response of a router that a fence has interrupted to a new [`Retry`], and checks what that sends.
+#[track_caller]
+fn retry_after(test: &mut Test, lines: &str, expect: &str) -> Retry {
+    let mut retry = Retry::new(Request::Commands(commands(lines)));
+    assert_eq!(retry.on_outcome(test.response()), None);
+    assert_eq!(words(retry.request().commands()), expect);
+    retry
+}
+
+fn response_with(reply: Reply) -> RoutedResponse {
+    RoutedResponse::new(Response::Replies(vec![reply]))
+}
+
+#[test]
+fn only_the_keys_that_a_fence_has_refused_are_written_again() {
+    let one = || replies([Reply::Integer(1)]);
+    let mut first = Test::pipeline(LEADERLESS, "del a b foo");
+    let fenced = || Err(RequestFailure::Fenced);
+    first.round(&["0 del b", "2 del foo", "3 del a"], [one(), fenced(), fenced()]);
+    let mut retry = retry_after(&mut first, "del a b foo", "del a foo");
+    let mut second = Test::pipeline(LEADERLESS, "del a foo");
+    second.round(&["2 del foo", "3 del a"], [fenced(), one()]);
+    assert_eq!(retry.on_outcome(second.response()), None);
+    assert_eq!(words(retry.request().commands()), "del foo");
+    let outcome = retry.on_outcome(Ok(response_with(Reply::Integer(1))));
+    assert_eq!(outcome, Some(Ok(response_with(Reply::Integer(3)))));
+}
+
+#[test]
+fn a_write_whose_remainder_fails_has_an_unknown_outcome() {
+    let mut test = Test::pipeline(LEADERLESS, "mset a 1 b 2");
+    test.round(&["0 mset b 2", "3 mset a 1"], [replies([Reply::OK]), Err(RequestFailure::Fenced)]);
+    let mut retry = retry_after(&mut test, "mset a 1 b 2", "mset a 1");
+    assert_eq!(retry.end_with(RequestFailure::Fenced).unwrap().failures, [(0, RequestFailure::TimedOut)]);
+}
+
+#[test]
+fn only_the_players_that_a_fence_has_refused_are_added_again() {
+    let scores = |scores: &[f64]| Reply::Array(scores.iter().copied().map(Reply::Double).collect());
+    let line = "lb.add a once id 2 y 1 x 3 z";
+    let mut test = Test::pipeline(ShardMap { numbers: ShardSet([u64::MAX; 4]), ..SHARDED }, line);
+    test.round(&[&format!("3 {line}")], [replies([redirect(2)])]);
+    test.round(
+        &["0 lb.add a@{14} once id 2 y 3 z", "0 lb.add a@{171} once id 1 x"],
+        [Err(RequestFailure::Fenced), replies([scores(&[1.0])])],
+    );
+    let mut retry = retry_after(&mut test, line, "lb.add a once id 2 y 3 z");
+    let outcome = retry.on_outcome(Ok(response_with(scores(&[2.0, 3.0]))));
+    assert_eq!(outcome, Some(Ok(response_with(scores(&[2.0, 1.0, 3.0])))));
 }

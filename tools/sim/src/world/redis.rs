@@ -272,8 +272,7 @@ impl<'a> RedisFrontEnd<'a> {
                             .filter(|_| end == Ok(BackupStep::Done))
                             .ok_or(RequestFailure::NotApplied);
                         let body = backup.map(|backup| Replies::Replies(vec![backup.reply()]));
-                        let response =
-                            body.map(|body| RoutedResponse { body, seen: LogIndex(0), failures: Vec::new() });
+                        let response = body.map(RoutedResponse::new);
                         self.respond(request, &mut routed, response);
                     }
                 }

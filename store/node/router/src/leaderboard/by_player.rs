@@ -1,17 +1,21 @@
 //! Splits `LB.ADD`, `LB.REM` and `ZMSCORE` among the shards of their players.
 
 use super::shard_of;
-use crate::fan_out::items;
+use crate::fan_out::{Outcome, items};
 use crate::rank_histogram::count;
+use crate::remainder::Remainder;
 use quorate_redis_data::{Command, Spread};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How the replies of the shards become one.
 pub(crate) struct PlayerSplit {
     /// For each command for a shard, the positions of its players in the original one.
     positions: Vec<Vec<usize>>,
+    /// The number of arguments before the players, and for each player.
+    start: usize,
+    width: usize,
     returns_scores: bool,
 }
 
@@ -39,10 +43,22 @@ pub(crate) fn split_by_player(command: &Command, spread: &Spread) -> Option<(Pla
         |arguments| Command::new(command.spec(), arguments, command.database()).expect("it has a player");
     let (positions, commands) =
         by_shard.into_values().map(|(positions, arguments)| (positions, part(arguments))).unzip();
-    Some((PlayerSplit { positions, returns_scores }, commands))
+    Some((PlayerSplit { positions, start: 2 + options.len(), width, returns_scores }, commands))
 }
 
 impl PlayerSplit {
+    /// The command for the players whose shards have failed.
+    pub(super) fn remainder(self, command: &Command, outcomes: Vec<Outcome>) -> Remainder {
+        let failed = self.positions.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err());
+        let left: BTreeSet<usize> = failed.flat_map(|(positions, _)| positions).copied().collect();
+        let (start, players) = command.arguments().split_at(self.start);
+        let left = left.into_iter().flat_map(|position| &players[position * self.width..][..self.width]);
+        let arguments = start.iter().chain(left).cloned().collect();
+        let command = Command::new(command.spec(), arguments, command.database()).expect("it has a player");
+        let mut replies = outcomes.into_iter().map(|outcome| outcome.unwrap_or(Reply::Null));
+        Remainder { command, partial: self.merge(&mut replies) }
+    }
+
     /// The reply of a leaderboard without shards. It takes one of `replies` for each shard.
     pub fn merge(self, replies: &mut dyn Iterator<Item = Reply>) -> Reply {
         let replies: Vec<Reply> = replies.take(self.positions.len()).collect();

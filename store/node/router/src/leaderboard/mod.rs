@@ -19,11 +19,12 @@ use crate::context::Context;
 use crate::coverage_points;
 use crate::fan_out::{Outcome, all_replies, items};
 use crate::rank_histogram::{LeaderboardId, RankHistogram, count};
+use crate::remainder::Remainder;
 pub(crate) use by_player::{PlayerSplit, split_by_player};
 use page::Page;
 use quorate_redis_data::{Command, Group, Spread};
 use quorate_resp::{Double, Reply, double_text, parse_double, parse_integer};
-use quorate_types::{Bytes, bug};
+use quorate_types::{Bytes, RequestFailure, bug};
 use sorted_set::SetQuery;
 use std::task::{Poll, ready};
 
@@ -42,6 +43,8 @@ pub(crate) struct Leaderboard {
     is_new: bool,
     around_tries: usize,
     pending: Option<(Query, Batch)>,
+    /// At the end: what a fence has left of the command.
+    pub remainder: Option<Remainder>,
 }
 
 /// What the commands for the shards are for.
@@ -85,7 +88,7 @@ enum Next {
 
 impl Leaderboard {
     pub fn new(command: Command, spread: Spread, is_new: bool) -> Leaderboard {
-        Leaderboard { command, spread, is_new, around_tries: 0, pending: None }
+        Leaderboard { command, spread, is_new, around_tries: 0, pending: None, remainder: None }
     }
 
     /// Returns the reply for the client.
@@ -93,8 +96,14 @@ impl Leaderboard {
         let next = match &mut self.pending {
             None => self.begin(context),
             Some((_, batch)) => {
-                let mut replies = all_replies(ready!(batch.advance(context)), self.command.spec().is_read())?;
+                let outcomes = ready!(batch.advance(context));
                 let (query, _) = self.pending.take().expect("it was pending");
+                let is_read = self.command.spec().is_read();
+                if !is_read && Remainder::is_left(&outcomes) {
+                    self.remainder = Some(self.remainder_of(query, outcomes));
+                    return Poll::Ready(Err(RequestFailure::TimedOut));
+                }
+                let mut replies = all_replies(outcomes, is_read)?;
                 match replies.iter().position(Reply::is_error) {
                     Some(error) => Err(replies.swap_remove(error)),
                     None => self.on_replies(context, query, replies),
@@ -107,6 +116,17 @@ impl Leaderboard {
                 Poll::Pending
             }
             Ok(Next::Done(reply)) | Err(reply) => Poll::Ready(Ok(reply)),
+        }
+    }
+
+    fn remainder_of(&self, query: Query, outcomes: Vec<Outcome>) -> Remainder {
+        match query {
+            Query::ByPlayer(split) => split.remainder(&self.command, outcomes),
+            // These complete what an earlier command has begun.
+            Query::Unused | Query::Create | Query::DropShards => {
+                Remainder { command: self.command.clone(), partial: Reply::OK }
+            }
+            _ => unreachable!("no other write goes to several shards"),
         }
     }
 
