@@ -72,7 +72,7 @@ pub struct Conversion {
     /// The commands that work now, and that the new declaration refuses.
     pub limits: Vec<String>,
     /// How many keys the new declaration cannot hold, and the first ones. Only a dry run searches them.
-    pub misfits: u64,
+    pub misfits: Option<u64>,
     pub examples: Vec<MisfitInfo>,
     pub job: Option<JobInfo>,
 }
@@ -129,7 +129,7 @@ pub(super) async fn convert(
     let declaration = now.converting(was).map_err(|error| refused(&error.into()))?;
     let limits = if moves_keys { limits(was, &declaration) } else { Vec::new() };
     let mut conversion =
-        Conversion { moves_keys, declaration, limits, misfits: 0, examples: Vec::new(), job: None };
+        Conversion { moves_keys, declaration, limits, misfits: None, examples: Vec::new(), job: None };
     if moves_keys && request.dry_run {
         find_misfits(server, was, &mut conversion).await?;
     } else if moves_keys {
@@ -145,6 +145,7 @@ pub(super) async fn convert(
 async fn find_misfits(server: &Server, was: &Keyspace, conversion: &mut Conversion) -> Result<(), Response> {
     let target = conversion.declaration.target();
     if was.data == Data::Keys || was.target() == target {
+        conversion.misfits = Some(0);
         return Ok(());
     }
     let keyspace = server.handle.hosted_keyspace(was.id).ok_or_else(|| refused(&ChangeRefusal::Overtaken))?;
@@ -152,7 +153,7 @@ async fn find_misfits(server: &Server, was: &Keyspace, conversion: &mut Conversi
     let too_long =
         |_| json_error(ErrorCode::Overloaded, "the keys could not be searched in time; nothing was changed");
     let found = search.map_err(too_long)?.map_err(unavailable)?;
-    conversion.misfits = found.count;
+    conversion.misfits = Some(found.count);
     for misfit in found.examples {
         let key = audit_name(&misfit.key);
         conversion.examples.push(MisfitInfo {

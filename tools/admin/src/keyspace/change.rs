@@ -60,7 +60,7 @@ For a stronger guarantee, the command waits until all members have confirmed it,
 
 With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply to blocking commands, SORT, scripts and leaderboards.
 
-Some changes move all keys to new shards: another number of --shards, adding or removing --replicas, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). The command first lists the keys and commands that the new declaration cannot serve, and asks. The cluster then runs a job: see `quorate job`. Clients keep working, and their requests wait for a moment at the end. The nodes need room for both copies, and keep the old one for a day.
+Some changes move all keys to new shards: another number of --shards, removing --replicas, adding it to a keyspace that is not linearizable, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). The command first lists the keys and commands that the new declaration cannot serve, and asks. The cluster then runs a job: see `quorate job`. Clients keep working, and their requests wait for a moment at the end. The nodes need room for both copies, and keep the old one for a day.
 
 --data and --select cannot change.")]
 pub(crate) struct Alter {
@@ -154,11 +154,11 @@ impl Alter {
 
     fn confirm(&self, was: &KeyspaceInfo, plan: &Conversion) -> Result<(), Failure> {
         eprintln!("{}", describe(was, plan));
-        if plan.misfits > 0 && !self.changes.leave_keys {
+        if plan.misfits > Some(0) && !self.changes.leave_keys {
             return Err(Failure::new(
                 "nothing was changed: remove these keys, or continue without them with --leave-keys",
             ));
-        } else if self.yes || plan.limits.is_empty() && plan.misfits == 0 {
+        } else if self.yes || plan.limits.is_empty() && plan.misfits == Some(0) {
             return Ok(());
         }
         confirm("Convert the keyspace? [y/N] ", &["y", "Y", "yes"])
@@ -186,8 +186,8 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
         text += "\nAfterward, the keyspace refuses or limits:";
         text.extend(plan.limits.iter().map(|limit| format!("\n  - {limit}")));
     }
-    if plan.misfits > 0 {
-        text += &format!("\nIt cannot hold {}:", counted(plan.misfits as usize, "key", "keys"));
+    if let Some(misfits @ 1..) = plan.misfits {
+        text += &format!("\nIt cannot hold {}:", counted(misfits as usize, "key", "keys"));
         let named = |misfit: &MisfitInfo| {
             // Functions are in no database that a client can select.
             let place =
@@ -195,7 +195,7 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
             format!("\n  - {}{}: {}", misfit.key, place.unwrap_or_default(), misfit.reason)
         };
         text.extend(plan.examples.iter().map(named));
-        let more = plan.misfits - plan.examples.len() as u64;
+        let more = misfits - plan.examples.len() as u64;
         text.extend((more > 0).then(|| format!("\n  - and {more} more")));
     }
     text
@@ -229,7 +229,12 @@ impl Drop {
         let name = &self.name;
         let mut named = list.iter().filter(|keyspace| keyspace.name == *name);
         let was = named.find(|keyspace| self.id.is_none_or(|id| id == keyspace.id));
-        let was = was.ok_or_else(|| refused(ChangeRefusal::NotFound { name: name.clone() }))?;
+        let was = was.ok_or_else(|| match self.id {
+            Some(id) => Failure::new(format!(
+                "no keyspace {name} has the id {id}: `quorate keyspace list` shows the ids"
+            )),
+            None => refused(ChangeRefusal::NotFound { name: name.clone() }),
+        })?;
         let keep_s = self.keep.as_secs() + u64::from(self.keep.subsec_nanos() > 0);
         let is_repeated =
             was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Dropped && keep_s > 0;
@@ -247,7 +252,7 @@ impl Drop {
         }
         let now = api.post(&format!("/{name}/drop?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
         let done = if is_repeated {
-            format!("keyspace {name} was already dropped")
+            format!("keyspace {name} was already dropped, so nothing has changed")
         } else if self.id.is_some() && was.state == KeyspacePhase::Dropped {
             format!("purged the dropped keyspace {name} with the id {}", was.id)
         } else {
@@ -256,21 +261,22 @@ impl Drop {
         let data = if keep_s == 0 || now.state == KeyspacePhase::Purged {
             "the nodes delete its data".to_owned()
         } else {
+            let id = self.id.map(|id| format!(" --id {id}")).unwrap_or_default();
             format!(
-                "its data is deleted in {}. To get it back: quorate keyspace undrop {name}",
+                "its data is deleted in {}. To get it back: quorate keyspace undrop {name}{id}",
                 time_left(&now)
             )
         };
-        let is_older = |other: &&KeyspaceInfo| {
+        let is_other = |other: &&KeyspaceInfo| {
             other.name == *name && other.id != was.id && other.state == KeyspacePhase::Dropped
         };
-        let older = list.iter().filter(is_older).filter(|_| keep_s == 0).map(|other| {
+        let others = list.iter().filter(is_other).filter(|_| keep_s == 0).map(|other| {
             format!(
-                "\nOlder data stays. To delete it, too: quorate keyspace drop {name} --id {} --keep 0s",
+                "\nOther dropped data with this name stays. To delete it, too: quorate keyspace drop {name} --id {} --keep 0s",
                 other.id
             )
         });
-        report(&format!("{done}; {data}{}", older.collect::<String>()), &now, json)
+        report(&format!("{done}; {data}{}", others.collect::<String>()), &now, json)
     }
 }
 

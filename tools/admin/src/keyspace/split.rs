@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
   quorate keyspace split players --shard 128
   quorate keyspace split players --to 8
 
-The keyspace must be linearizable, and have Redis data and --replicas. Its shards also split by themselves when they are large or busy. Shards never merge, and each one costs CPU time. With --to, you can interrupt and repeat the command.")]
+The keyspace must be linearizable, and have Redis data and --shards or --replicas. With --replicas, its shards also split by themselves when they are large or busy. Shards never merge, and each one costs CPU time. With --to, you can interrupt and repeat the command.")]
 pub(crate) struct Args {
     /// Name of the keyspace
     #[arg(value_parser = name)]

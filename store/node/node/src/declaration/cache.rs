@@ -60,7 +60,9 @@ impl<'de> Deserialize<'de> for MemorySize {
             Err(_) => None,
         };
         let bytes = bytes.filter(|bytes| *bytes > 0);
-        bytes.map(MemorySize).ok_or_else(|| de::Error::custom("this must be a size, such as \"500mb\""))
+        bytes
+            .map(MemorySize)
+            .ok_or_else(|| de::Error::custom("this must be a size with a whole number, such as \"1500mb\""))
     }
 }
 

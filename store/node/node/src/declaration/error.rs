@@ -21,7 +21,8 @@ pub enum DeclarationError {
     #[error("keyspace {name:?}: `{setting}` cannot be changed: create another keyspace")]
     Fixed { name: String, setting: &'static str },
     #[error(
-        "keyspace {name:?}: this change of `{setting}` moves all keys to new shards: make it with `quorate keyspace alter`"
+        "keyspace {name:?}: this change of `{setting}` moves all keys to new shards: make it with `quorate keyspace \
+         alter`, or with POST /v1/keyspaces/{name}/convert"
     )]
     NeedsConversion { name: String, setting: &'static str },
     #[error(
@@ -52,7 +53,8 @@ pub enum DeclarationError {
     )]
     TooFewReplicas { name: String, replicas: u8, quorum: u8 },
     #[error(
-        "keyspace {name:?}: `shards` works only together with `replicas`, because otherwise all nodes have all data"
+        "keyspace {name:?}: `shards` works only together with `replicas`, because otherwise all nodes have all \
+         data: set `replicas`, or unset `shards`"
     )]
     ShardsWithoutReplicas { name: String },
     #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_LEADERLESS_SHARDS}")]
