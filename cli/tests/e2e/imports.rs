@@ -44,7 +44,7 @@ fn redis_is_imported_while_it_changes() {
         send_request(&mut source, line);
     }
     import.signal("INT");
-    import.wait_for("the destination has every change");
+    import.wait_for("done: applied");
     assert!(import.wait().success());
     let digest = send_request(&mut source, "DEBUG DIGEST");
 
@@ -53,6 +53,38 @@ fn redis_is_imported_while_it_changes() {
     assert!(saved.status.success());
     let (_copy, mut copied) = redis(dir.path(), "copy.rdb").unwrap();
     assert_eq!(send_request(&mut copied, "DEBUG DIGEST"), digest);
+}
+
+#[test]
+fn changes_from_a_replica_reach_the_database_that_its_primary_had_selected() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let Some((primary, mut writer)) = redis(dir.path(), "primary.rdb") else { return };
+    let (replica, mut reader) = redis(dir.path(), "replica.rdb").unwrap();
+    for connection in [&mut writer, &mut reader] {
+        send_request(connection, "CONFIG SET repl-diskless-sync-delay 0");
+        send_request(connection, "SELECT 3");
+    }
+    send_request(&mut reader, &format!("REPLICAOF {}", primary.address()).replace(':', " "));
+    let mut add = || {
+        send_request(&mut writer, "INCRBY balance 50");
+        wait_until("the replica has it", || send_request(&mut writer, "WAIT 1 100") == Reply::Integer(1));
+    };
+    // The first one can be in the dump file. The second one selects the database in the stream.
+    add();
+    add();
+    let cluster = Cluster::start(&launcher().nodes(1));
+    let to = &cluster[0].addresses.redis;
+    let url = format!("redis://{}", replica.address());
+    let mut import = start(&["import", &url, "--to", to, "--follow"], &dir.path().join("import.log"));
+    import.wait_for("caught up");
+    add();
+    import.signal("INT");
+    assert!(import.wait().success());
+    let mut copy = Connection::open(to.parse().unwrap(), Protocol::Resp2);
+    assert_eq!(send_request(&mut copy, "DBSIZE"), Reply::Integer(0));
+    send_request(&mut copy, "SELECT 3");
+    assert_eq!(send_request(&mut copy, "GET balance"), Reply::text("150"));
 }
 
 /// Two primaries: the first has the slots of `{b}` and `{c}`, and the second those of `{a}` and `{d}`.
@@ -106,7 +138,7 @@ fn a_cluster_is_imported_into_shards() {
     }
     send_request(&mut first, "RPOPLPUSH {b}list {b}other");
     import.signal("INT");
-    import.wait_for("the destination has every change");
+    import.wait_for("done: applied");
     assert!(import.wait().success());
     for line in ["LRANGE {b}list 0 -1", "LRANGE {b}other 0 -1", "GET {c}count"] {
         assert_eq!(send_request(&mut ours, line), send_request(&mut first, line), "{line}");
@@ -164,7 +196,7 @@ fn current_servers_are_imported_into_shards() {
         ];
         changes.iter().chain(own).for_each(|line| drop(send_request(&mut source, line)));
         import.signal("INT");
-        import.wait_for("the destination has every change");
+        import.wait_for("done: applied");
         assert!(import.wait().success());
         let names: Vec<String> = (0..1_200).map(|number| format!("f{number}")).collect();
         for line in [

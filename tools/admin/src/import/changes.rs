@@ -45,13 +45,13 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Starts at this offset.
-    pub(super) fn new(offset: u64) -> Changes {
+    /// Starts at this offset, with this database selected.
+    pub(super) fn new(offset: u64, database: u64) -> Changes {
         Changes {
             parser: RequestParser::new(RequestLimits::default()),
             fed: offset,
             offset,
-            database: 0,
+            database,
             is_in_transaction: false,
             transactions: Vec::new(),
             count: 0,
@@ -166,7 +166,7 @@ mod tests {
         let bytes = sent(&[
             "SELECT 0", "SET a 1", "PING", "SET b 2", "SELECT 3", "MULTI", "INCR a", "INCR a", "EXEC",
         ]);
-        let mut changes = Changes::new(100);
+        let mut changes = Changes::new(100, 0);
         changes.feed(&bytes);
         assert_eq!(all(&mut changes), ["0: SET a 1; SET b 2", "3: INCR a, INCR a"]);
         assert_eq!(changes.taken(), 100 + bytes.len() as u64);
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_transaction_waits_until_it_is_complete() {
-        let mut changes = Changes::new(0);
+        let mut changes = Changes::new(0, 0);
         let begin = sent(&["SELECT 0", "SET x y", "MULTI", "INCR a"]);
         changes.feed(&begin);
         assert_eq!(changes.next(), Ok(None));
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn many_commands_are_several_batches() {
-        let mut changes = Changes::new(0);
+        let mut changes = Changes::new(0, 0);
         changes.feed(&sent(&vec!["INCR a"; COMMANDS_MAX + 1]));
         let counts = std::iter::from_fn(|| changes.next().unwrap()).map(|batch| batch.transactions.len());
         assert_eq!(counts.collect::<Vec<_>>(), [COMMANDS_MAX, 1]);
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_transaction_that_does_not_end_is_an_error() {
-        let mut changes = Changes::new(0);
+        let mut changes = Changes::new(0, 0);
         changes.feed(&sent(&["MULTI"]));
         let some = sent(&vec!["DEL a"; TRANSACTION_COMMANDS_MAX / 10]);
         let outcomes = (0..11).map(|_| {
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn flushall_is_a_batch_of_its_own() {
-        let mut changes = Changes::new(0);
+        let mut changes = Changes::new(0, 0);
         changes.feed(&sent(&["SET a 1", "FLUSHALL", "SET b 1"]));
         assert_eq!(all(&mut changes), ["0: SET a 1", "0: FLUSHALL", "0: SET b 1"]);
     }

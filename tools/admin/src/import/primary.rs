@@ -6,6 +6,7 @@ use super::destination::Destination;
 use super::source::Source;
 use super::spool::Spool;
 use super::translate::Translator;
+use crate::snapshot::redis_file;
 use quorate_command::failure::Failure;
 use quorate_redis_client::{JoinError, RedisLink, RedisReplica, ReplicationOffset, SyncKind};
 use quorate_resp::Reply;
@@ -72,6 +73,8 @@ pub(super) struct Primary<'a> {
     spool: Spool,
     /// The offset of the dump file.
     start: Cell<u64>,
+    /// The database of the first change. A replica passes on the stream of its primary, without a `SELECT` of its own.
+    database: Cell<u64>,
     /// The position behind everything in the spool.
     received: RefCell<ReplicationOffset>,
     /// Where to end.
@@ -91,6 +94,7 @@ impl<'a> Primary<'a> {
             cluster,
             spool: Spool::new()?,
             start: Cell::new(0),
+            database: Cell::new(0),
             received: RefCell::new(ReplicationOffset { history: String::new(), offset: 0 }),
             end: Cell::new(None),
             has_end: Notify::new(),
@@ -142,6 +146,7 @@ impl<'a> Primary<'a> {
             file.write_all(bytes)
         });
         received.await.map_err(|error| self.failure(&error))?;
+        self.database.set(redis_file::stream_database(file.path())?);
         Ok((replica, file))
     }
 
@@ -211,7 +216,7 @@ impl<'a> Primary<'a> {
         destination: &Mutex<Destination>,
         on_caught_up: impl FnOnce(),
     ) -> Result<u64, Failure> {
-        let mut changes = Changes::new(self.start.get());
+        let mut changes = Changes::new(self.start.get(), self.database.get());
         let mut count = 0;
         let mut on_caught_up = Some(on_caught_up);
         let stop = |why: String| self.failure(&format!("{why}. Later changes are missing. {BEGIN_AGAIN}"));

@@ -161,7 +161,7 @@ impl Import<'_> {
             println!("skipped {} changes of types that Quorate does not have", grouped(skipped));
         }
         println!(
-            "done: applied {} commands; the destination has every change of the source",
+            "done: applied {} commands; the destination was not compared with the source",
             grouped(applied)
         );
         Ok(())

@@ -28,6 +28,13 @@ pub(super) fn open(path: &Path) -> Result<Reader<BufReader<File>>, Failure> {
     Reader::new(BufReader::with_capacity(BUFFER_LEN_BYTES, file)).map_err(|error| unreadable(path, &error))
 }
 
+/// See [`Reader::stream_database`].
+pub(crate) fn stream_database(path: &Path) -> Result<u64, Failure> {
+    let mut reader = open(path)?;
+    reader.next().map_err(|error| unreadable(path, &error))?;
+    Ok(reader.stream_database())
+}
+
 pub(super) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError) -> Failure {
     Failure::new(format!("{}: {error}", path.display()))
 }

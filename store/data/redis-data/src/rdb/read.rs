@@ -9,6 +9,7 @@ use crate::rdb::layout::{record, value};
 use crate::rdb::packed::{integers, listpack, ziplist};
 use crate::rdb::{skip, stream};
 use bytes::Bytes;
+use quorate_resp::parse_integer;
 use std::collections::VecDeque;
 use std::io::Read;
 
@@ -24,6 +25,7 @@ pub struct Reader<R> {
     input: Input<R>,
     format: Format,
     database: u64,
+    stream_database: u64,
     /// The encoding of the current value, and the number of its remaining parts or packs.
     packing: u8,
     left: u64,
@@ -111,6 +113,7 @@ impl<R: Read> Reader<R> {
             input,
             format,
             database: 0,
+            stream_database: 0,
             packing: 0,
             left: 0,
             key: Bytes::new(),
@@ -144,12 +147,30 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
+    /// The database that is selected at the start of the replication stream after this file. It is known after the
+    /// first call of [`Reader::next`].
+    pub fn stream_database(&self) -> u64 {
+        self.stream_database
+    }
+
+    fn read_property(&mut self) -> Result<(), ReadError> {
+        let name = self.input.string()?;
+        let value = self.input.string()?;
+        if name == "repl-stream-db" {
+            let number =
+                parse_integer(&value).ok_or_else(|| self.input.damaged("the number of a database"))?;
+            // A negative number means that the stream begins with `SELECT`.
+            self.stream_database = number.max(0).unsigned_abs();
+        }
+        Ok(())
+    }
+
     /// Reads up to the next key or library of functions; `None` at the end.
     fn next_record(&mut self) -> Result<Option<Item>, ReadError> {
         let mut expires_at_ms = None;
         loop {
             match self.input.u8()? {
-                record::AUX => drop((self.input.string()?, self.input.string()?)),
+                record::AUX => self.read_property()?,
                 record::SELECT => self.database = self.input.length()?,
                 record::SIZES => self.input.pass_lengths(2)?,
                 record::FUNCTION => {
