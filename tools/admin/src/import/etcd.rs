@@ -35,7 +35,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
     let mut config = Config::new(args.source.addresses.iter().cloned());
     config.user.clone_from(&args.source.user);
-    config.tls = args.source.tls(args.source_cacert.as_ref())?;
+    config.tls = args.source.tls(&args.source_tls)?;
     let source = Client::connect(config)?;
     let endpoints = args.destination(|| args.connection.endpoints())?;
     let destination = args.connection.connect_with(&endpoints, |config| {

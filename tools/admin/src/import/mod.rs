@@ -16,8 +16,7 @@ use crate::snapshot::load::LoadOptions;
 use quorate_command::args::tcp_address;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
-use source::{Kind, Source};
-use std::path::PathBuf;
+use source::{Kind, Source, SourceTls};
 
 /// Import the data of a running Redis, Valkey or etcd, and follow its changes
 #[derive(clap::Args, Debug)]
@@ -30,8 +29,8 @@ To move without a pause: start the command with --follow and wait for \"caught u
 
 If the source is a node of a Redis Cluster, the command imports from all primaries. The source is never changed. In it, the command looks like a replica, or like a client with a watch. Clients of the destination see keys appear one after the other.")]
 pub struct Args {
-    /// redis://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed; rediss:// and etcds:// use
-    /// TLS
+    /// redis://HOST:PORT, valkey://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed;
+    /// rediss://, valkeys:// and etcds:// use TLS
     source: Source,
     /// Addresses of nodes that get the data, comma-separated [default: 127.0.0.1:6379 for Redis, --endpoints for etcd]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
@@ -41,9 +40,8 @@ pub struct Args {
     follow: bool,
     #[command(flatten)]
     options: LoadOptions,
-    /// CA bundle to verify the source with [default: the system's]
-    #[arg(long, value_name = "FILE")]
-    source_cacert: Option<PathBuf>,
+    #[command(flatten)]
+    source_tls: SourceTls,
     #[command(flatten)]
     connection: ConnectionArgs,
 }

@@ -22,7 +22,7 @@ const USUAL_ADDRESS: &str = "127.0.0.1:6379";
 /// # Errors
 /// A [`Failure`] that says what the destination has.
 pub(super) async fn import(args: &Args) -> Result<(), Failure> {
-    let servers = Servers { source: &args.source, tls: args.source.tls(args.source_cacert.as_ref())? };
+    let servers = Servers { source: &args.source, tls: args.source.tls(&args.source_tls)? };
     let addresses = args.destination(|| vec![USUAL_ADDRESS.to_owned()])?;
     let cluster = find_cluster(&servers).await?;
     let primaries = match &cluster {

@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use quorate_client::User;
 use quorate_command::failure::Failure;
-use quorate_tls::TlsOptions;
+use quorate_tls::{Identity, TlsOptions};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -25,9 +25,11 @@ pub(super) struct Source {
 }
 
 /// The URL schemes, what they mean, and the usual port.
-const SCHEMES: [(&str, Kind, bool, u16); 4] = [
+const SCHEMES: [(&str, Kind, bool, u16); 6] = [
     ("redis", Kind::Redis, false, 6379),
     ("rediss", Kind::Redis, true, 6379),
+    ("valkey", Kind::Redis, false, 6379),
+    ("valkeys", Kind::Redis, true, 6379),
     ("etcd", Kind::Etcd, false, 2379),
     ("etcds", Kind::Etcd, true, 2379),
 ];
@@ -64,14 +66,31 @@ fn user_of(text: &str) -> Result<User, String> {
     Ok(User { name: decoded(name)?, password: decoded(password)? })
 }
 
+#[derive(clap::Args, Debug)]
+pub(super) struct SourceTls {
+    /// CA bundle to verify the source with [default: the system's]
+    #[arg(long = "source-cacert", value_name = "FILE")]
+    trusted_ca: Option<PathBuf>,
+    /// Client certificate for the source
+    #[arg(long, value_name = "FILE", requires = "source_key")]
+    source_cert: Option<PathBuf>,
+    /// Key of that certificate
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    source_key: Option<PathBuf>,
+}
+
 impl Source {
     /// The TLS options, if the URL demands TLS.
-    pub(super) fn tls(&self, trusted_ca: Option<&PathBuf>) -> Result<Option<TlsOptions>, Failure> {
-        if !self.is_encrypted && trusted_ca.is_some() {
-            let what = "--source-cacert needs a source with TLS: rediss:// or etcds://";
+    pub(super) fn tls(&self, files: &SourceTls) -> Result<Option<TlsOptions>, Failure> {
+        let trusted_ca = files.trusted_ca.clone();
+        let pair = files.source_cert.clone().zip(files.source_key.clone());
+        let identity = pair.map(|(cert, key)| Identity { cert, key });
+        if !self.is_encrypted && (trusted_ca.is_some() || identity.is_some()) {
+            let what =
+                "--source-cacert and --source-cert need a source with TLS: rediss://, valkeys:// or etcds://";
             return Err(Failure::Usage(what.to_owned()));
         }
-        Ok(self.is_encrypted.then(|| TlsOptions { trusted_ca: trusted_ca.cloned(), ..TlsOptions::default() }))
+        Ok(self.is_encrypted.then(|| TlsOptions { identity, trusted_ca, ..TlsOptions::default() }))
     }
 }
 
@@ -94,6 +113,7 @@ mod tests {
             (etcd.kind, etcd.addresses, etcd.is_encrypted),
             (Kind::Etcd, vec!["a:1".into(), "b:2379".into()], true)
         );
+        assert_eq!(source("valkey://a").unwrap().kind, Kind::Redis);
         for wrong in ["127.0.0.1:6379", "http://a", "redis://", "redis://a/b/c", "redis://ann@a"] {
             assert!(source(wrong).is_err(), "{wrong}");
         }
