@@ -256,11 +256,21 @@ fn etcd_is_imported_while_it_changes() {
     kv(&from, &["put", "key/1", "second"]);
     kv(&from, &["del", "key/2"]);
     import.signal("TERM");
-    import.wait_for("the destination has every change");
+    import.wait_for("4 equal, 0 different");
     assert!(import.wait().success());
     for key in ["key/0", "key/1", "key/2"] {
         assert_eq!(kv(&to, &["get", key]), kv(&from, &["get", key]), "{key}");
     }
     let again = run(&["import", &url, "--to", &to]);
     assert!(!again.status.success() && String::from_utf8_lossy(&again.stderr).contains("--replace"));
+
+    let import = ["import", &url, "--to", &to, "--follow", "--replace"];
+    let mut import = start(&import, &dir.path().join("disturbed.log"));
+    import.wait_for("caught up");
+    kv(&to, &["del", "key/1"]);
+    kv(&to, &["put", "key/2", "own"]);
+    kv(&to, &["put", "key/4", "wrong"]);
+    import.signal("TERM");
+    import.wait_for("2 equal, 2 different, 0 expired, 1 kept");
+    assert!(!import.wait().success());
 }

@@ -2,15 +2,19 @@
 //!
 //! The keys get new revisions. Their leases get the same ids. While this command runs, it keeps each lease alive for as
 //! long as the source does, so that clients can renew it after they have moved.
+//!
+//! **Invariant:** the command succeeds only after it has compared all keys. It requests no progress notifications,
+//! because etcd 3.4 and early releases of 3.5 send them ahead of their events.
 
 use super::Args;
+use super::comparison::Comparison;
 use bytes::Bytes;
-use quorate_client::{Client, Config, Keys, Op, Txn, WatchOptions, Watcher, pb};
+use quorate_client::{Client, Config, Keys, Op, Txn, WatchOptions, pb};
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, progress_line};
 use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
 use quorate_serve::serving::StopSignals;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,6 +28,8 @@ const TOGETHER_LEN_MAX_BYTES: usize = 512 << 10;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often leases are checked, and how far the watch is.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A revision can lack events, for example after a restore. So a watch that is silent for this long counts as complete.
+const SILENCE: Duration = Duration::from_secs(10);
 /// Number of renewals within a lease's time to live.
 const RENEWALS_PER_LIFETIME: u32 = 3;
 
@@ -53,26 +59,65 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
         }
     }
     let mut import = Import { source, destination, leases: BTreeMap::new(), pending: Vec::new(), changes: 0 };
-    let revision = tokio::select! {
+    let mut revision = tokio::select! {
         revision = import.copy() => revision?,
         stopped = signals.wait(&[]) => {
             stopped?;
             return Err(Failure::new("stopped: some keys are missing"));
         }
     };
-    if !args.follow {
-        return Ok(());
+    if args.follow {
+        revision = import.follow(revision, &mut signals).await?;
     }
-    // Newer versions of etcd report no progress to a watch that starts in the future.
-    let options = WatchOptions { start_revision: revision, ..WatchOptions::default() };
-    let watcher = import.source.watch(Keys::all(), options);
-    import.follow(watcher, revision, &mut signals).await
+    let comparison = tokio::select! {
+        comparison = import.compare(revision, args.options.replace) => comparison,
+        stopped = signals.wait(&[]) => stopped.and(Err(Failure::new("stopped"))),
+    };
+    let comparison = comparison
+        .map_err(|failure| Failure::new(format!("the keys were imported, but not compared: {failure}")))?;
+    println!("done: {}. Users and roles were not imported", comparison.report(revision)?);
+    Ok(())
 }
 
 /// All keys from `first` on, at this revision.
 fn all_from(first: Bytes, revision: i64) -> pb::RangeRequest {
     let Keys { key, range_end } = Keys::from(first);
     pb::RangeRequest { key, range_end, revision, ..Default::default() }
+}
+
+/// Reads all keys in order, at one revision.
+struct Scan {
+    /// 0 selects the newest one, until the first page is read.
+    revision: i64,
+    page: VecDeque<KeyValue>,
+    /// The start of the next page, if there is one.
+    from: Option<Bytes>,
+}
+
+impl Scan {
+    fn new(revision: i64) -> Scan {
+        Scan { revision, page: VecDeque::new(), from: Some(Bytes::new()) }
+    }
+
+    /// The next key, which stays the next one.
+    async fn peek(&mut self, client: &Client) -> Result<Option<Bytes>, Failure> {
+        if let Some(from) = self.from.take_if(|_| self.page.is_empty()) {
+            let page =
+                client.range(pb::RangeRequest { limit: PAGE_KEYS, ..all_from(from, self.revision) }).await?;
+            if self.revision == 0 {
+                self.revision = page.header.as_ref().map_or(0, |header| header.revision);
+            }
+            self.from =
+                page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+            self.page = page.kvs.into();
+        }
+        Ok(self.page.front().map(|kv| kv.key.clone()))
+    }
+
+    /// Takes this key, if it is the next one.
+    fn take(&mut self, key: &Bytes) -> Option<KeyValue> {
+        if self.page.front()?.key == key { self.page.pop_front() } else { None }
+    }
 }
 
 /// A lease that exists on both sides.
@@ -93,26 +138,16 @@ struct Import {
 impl Import {
     /// Copies all keys. Returns their revision.
     async fn copy(&mut self) -> Result<i64, Failure> {
-        let mut first = Bytes::new();
-        let mut revision = 0;
+        let mut scan = Scan::new(0);
         let progress = progress_line("{human_pos} keys");
-        loop {
-            let page = pb::RangeRequest { limit: PAGE_KEYS, ..all_from(first, revision) };
-            let page = self.source.range(page).await?;
-            if revision == 0 {
-                revision = page.header.as_ref().map_or(0, |header| header.revision);
-            }
-            let last = page.kvs.last().map(|kv| kv.key.clone());
-            for kv in page.kvs {
+        while scan.peek(&self.source).await?.is_some() {
+            for kv in scan.page.drain(..) {
                 self.add(Event { r#type: EventType::Put.into(), kv: Some(kv), ..Default::default() }).await?;
             }
             self.renew_leases().await?;
             progress.set_position(self.changes);
-            match last.filter(|_| page.more) {
-                Some(last) => first = [&last[..], &[0]].concat().into(),
-                None => break,
-            }
         }
+        let revision = scan.revision;
         self.write().await?;
         drop(progress);
         println!("copied {} keys as of revision {revision}", grouped(self.changes));
@@ -161,12 +196,13 @@ impl Import {
             return Ok(true);
         }
         let found = self.source.lease_ttl(id, false).await?;
-        if found.ttl <= 0 {
+        // In its last second, a lease has a time to live of 0, and can still be renewed.
+        if found.ttl < 0 {
             return Ok(false);
         }
         let ttl_s = found.granted_ttl;
         // It exists already if this is not the first import.
-        if self.destination.lease_ttl(id, false).await?.ttl <= 0 {
+        if self.destination.lease_ttl(id, false).await?.ttl < 0 {
             self.destination.lease_grant(ttl_s, id).await?;
         }
         self.leases.insert(id, Lease { ttl_s, renew_at: Instant::now() });
@@ -179,7 +215,7 @@ impl Import {
         let due: BTreeSet<i64> =
             self.leases.iter().filter(|(_, lease)| lease.renew_at <= now).map(|(id, _)| *id).collect();
         for id in due {
-            if self.source.lease_ttl(id, false).await?.ttl <= 0 {
+            if self.source.lease_ttl(id, false).await?.ttl < 0 {
                 // The watch delivers the deletion of its keys.
                 self.leases.remove(&id);
                 continue;
@@ -193,52 +229,82 @@ impl Import {
         Ok(())
     }
 
+    async fn source_revision(&self) -> Result<i64, Failure> {
+        let one_key = pb::RangeRequest { key: Bytes::from_static(&[0]), ..Default::default() };
+        Ok(self.source.range(one_key).await?.header.map_or(0, |header| header.revision))
+    }
+
     /// Applies changes after revision `copied` until a signal, and then those that the source has at that moment.
-    async fn follow(
-        mut self,
-        mut watcher: Watcher,
-        copied: i64,
-        signals: &mut StopSignals,
-    ) -> Result<(), Failure> {
+    /// Returns the revision of the source that the destination should equal.
+    async fn follow(&mut self, copied: i64, signals: &mut StopSignals) -> Result<i64, Failure> {
+        let options = WatchOptions { start_revision: copied + 1, ..WatchOptions::default() };
+        let mut watcher = self.source.watch(Keys::all(), options);
         let mut ticks = tokio::time::interval(INTERVAL);
-        let mut has_caught_up: bool = false;
+        let mut applied = copied;
+        let mut silent_since = Instant::now();
+        // The revision that the source had at the last tick, until the import has caught up.
+        let mut recent = Some(self.source_revision().await?);
         let mut end: Option<i64> = None;
         loop {
             tokio::select! {
                 update = watcher.next() => {
-                    let update = update?;
-                    let is_current = update.events.is_empty();
-                    let is_new = |event: &Event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision > copied);
-                    for event in update.events.into_iter().filter(is_new) {
+                    for event in update?.events {
+                        applied = event.kv.as_ref().map_or(applied, |kv| kv.mod_revision);
                         self.add(event).await?;
                     }
                     self.write().await?;
-                    if is_current && !has_caught_up {
-                        has_caught_up = true;
-                        println!("caught up at revision {}; following changes until Ctrl-C", update.revision);
-                    }
+                    silent_since = Instant::now();
                 }
                 _ = ticks.tick() => {
                     self.renew_leases().await?;
-                    watcher.request_progress().await?;
+                    if recent.is_some() {
+                        recent = Some(self.source_revision().await?);
+                    }
                 }
                 stopped = signals.wait(&[]) => {
                     stopped?;
                     if end.is_some() {
                         return Err(Failure::new("stopped: the last changes of the source are missing"));
                     }
-                    let header = self.source.range(pb::RangeRequest { limit: 1, ..all_from(Bytes::new(), 0) }).await?.header;
-                    end = header.map(|header| header.revision);
+                    end = Some(self.source_revision().await?);
+                    silent_since = Instant::now();
                     eprintln!("applying the last changes; press Ctrl-C again to stop at once");
-                    watcher.request_progress().await?;
                 }
             }
-            if let Some(end) = end.filter(|end| watcher.next_revision() > *end) {
-                println!(
-                    "done: applied {} changes; the destination has every change of the source (revision {end})",
-                    grouped(self.changes)
-                );
-                return Ok(());
+            let is_reached = |revision: i64| applied >= revision || silent_since.elapsed() > SILENCE;
+            if recent.take_if(|recent| is_reached(*recent)).is_some() {
+                println!("caught up at revision {applied}; following changes until Ctrl-C");
+            }
+            if let Some(end) = end.filter(|end| is_reached(*end)) {
+                println!("applied {} changes", grouped(self.changes));
+                return Ok(end.max(applied));
+            }
+        }
+    }
+
+    /// Compares the destination with the source at this revision.
+    async fn compare(&mut self, revision: i64, allows_others: bool) -> Result<Comparison, Failure> {
+        let mut source = Scan::new(revision);
+        let mut destination = Scan::new(0);
+        let mut comparison = Comparison::new(allows_others);
+        let progress = progress_line("compared {human_pos} keys");
+        let mut renewed_at = Instant::now();
+        loop {
+            let in_source = source.peek(&self.source).await?;
+            let in_destination = destination.peek(&self.destination).await?;
+            let Some(key) = in_source.into_iter().chain(in_destination).min() else { return Ok(comparison) };
+            let wanted = source.take(&key);
+            let found = destination.take(&key);
+            let lease = wanted.as_ref().map_or(0, |kv| kv.lease);
+            if found.is_none() && lease != 0 && self.source.lease_ttl(lease, false).await?.ttl < 0 {
+                comparison.expired += 1;
+            } else {
+                comparison.add(wanted, found);
+            }
+            progress.set_position(comparison.equal);
+            if renewed_at.elapsed() > INTERVAL {
+                self.renew_leases().await?;
+                renewed_at = Instant::now();
             }
         }
     }

@@ -2,7 +2,7 @@
 
 mod changes;
 mod cluster;
-
+mod comparison;
 mod destination;
 mod etcd;
 mod primary;
