@@ -32,6 +32,8 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     carts.until("WAIT 2 0", "Integer(2)");
     check(&cluster, "root", "backup status", false, "no continuous backup");
     root(&cluster, &format!("backup enable {base}/bucket --key-file {base}/key --keep 30d"));
+    let shorter = format!("backup enable {base}/bucket --key-file {base}/key --keep 6m");
+    check(&cluster, "root", &shorter, false, "shortens the retention from 30 days");
     check(
         &cluster,
         "root",

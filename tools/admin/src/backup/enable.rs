@@ -4,9 +4,11 @@ use super::archive::{Archive, POLL_INTERVAL};
 use super::options::{Access, Context};
 use super::status;
 use crate::api::repeated;
+use crate::keyspace::confirm;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_health::NodeStatus;
+use quorate_health::text::time;
 use quorate_management::{BackupInfo, BackupRequest};
 use quorate_types::GroupId;
 use serde_json::json;
@@ -40,6 +42,9 @@ pub(crate) struct Args {
     /// Do not wait for the first snapshots
     #[arg(long)]
     no_wait: bool,
+    /// Do not ask before shortening --keep
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     access: Access,
 }
@@ -53,6 +58,12 @@ impl Args {
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         let keep_s = self.keep.map_or(keep_s, seconds);
         let interval_s = self.interval.map_or(interval_s, seconds);
+        if begun.url.is_some() && keep_s < begun.keep_s && !self.yes {
+            let [was, now] = [begun.keep_s, keep_s].map(|seconds| time(u64::from(seconds) * 1000));
+            let effect =
+                format!("This shortens the retention from {was} to {now}. The nodes delete older moments.");
+            confirm(&format!("{effect}\nContinue? [y/N] "), &["y", "Y", "yes"])?;
+        }
         let request =
             json!(BackupRequest { destination: self.access.destination(&self.url)?, keep_s, interval_s });
         runtime
