@@ -56,8 +56,11 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     assert_eq!(json(&cluster, &format!("backup restore jobs --at {at} --as again"))["keys"], 5);
     root(&cluster, "backup verify");
     damage(&cluster, &dir.path().join("bucket"), &at);
+    let shop = json(&cluster, "keyspace show shop-before")["id"].clone();
     cluster.kill_all();
     restore_cluster(base, &at);
+    fs::remove_dir_all(format!("{base}/bucket/shards/{shop}")).unwrap();
+    restore_without_shop(base, &at);
 }
 
 /// Returns the time of the flush.
@@ -134,6 +137,24 @@ fn damage(cluster: &Cluster, bucket: &Path, at: &str) {
     check(cluster, "root", "backup verify before", false, "can be restored");
     assert!(!root(cluster, "keyspace list").contains("damaged"));
     segments.iter().for_each(|(content, file)| fs::write(file, content).unwrap());
+}
+
+/// The objects of the keyspace that was `shop` at this moment are lost.
+fn restore_without_shop(base: &str, at: &str) {
+    let restore = |options: &str| {
+        let node = format!("--cluster-token third --name rest --data {base}/rest");
+        let line =
+            format!("backup restore-cluster {base}/bucket --at {at} --key-file {base}/key {node} {options}");
+        run(&line.split_whitespace().collect::<Vec<_>>())
+    };
+    assert!(!restore("").status.success());
+    let output = restore("--allow-incomplete");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    assert!(
+        text.contains("keyspace \"shop\" starts empty") && text.contains("read keyspace \"jobs\""),
+        "{text}"
+    );
 }
 
 fn restore_cluster(base: &str, at: &str) {

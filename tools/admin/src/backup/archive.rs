@@ -247,17 +247,34 @@ impl<'a> Archive<'a> {
         let declaration = &keyspace.declaration;
         let text = format!("keyspace {}: {error}", declaration.name);
         let Some(reader) = self.reader(declaration).ok().filter(|_| error.is_damage()) else { return text };
-        let (mut before, after) = reader.moments_around(error);
-        while let Some(at_ms) = before.and_then(|at_ms| keyspace.last_moment(at_ms)) {
-            match self.read_at(declaration, at_ms) {
-                Ok(_) => return format!("{text}. {}", alternatives(Some(at_ms), after)),
+        let (before, after) = reader.moments_around(error);
+        match before.map_or(Ok(None), |at_ms| self.last_intact(keyspace, at_ms)) {
+            Ok(intact) => format!("{text}. {}", alternatives(intact.map(|(at_ms, _)| at_ms), after)),
+            Err(_) => text,
+        }
+    }
+
+    /// The last moment up to this one that no gap or lost object affects, and the keyspace then.
+    ///
+    /// # Errors
+    /// Only those that are no damage, such as an unreachable bucket.
+    pub fn last_intact(
+        &self,
+        keyspace: &ArchivedKeyspace,
+        at_ms: i64,
+    ) -> Result<Option<(i64, Content)>, ReadError> {
+        let mut latest = Some(at_ms);
+        while let Some(at_ms) = latest.and_then(|at_ms| keyspace.last_moment(at_ms)) {
+            match self.read_at(&keyspace.declaration, at_ms) {
+                Ok(content) => return Ok(Some((at_ms, content))),
                 Err(error) if error.is_damage() => {
-                    before = reader.moments_around(&error).0.map(|other| other.min(at_ms - 1));
+                    let (before, _) = self.reader(&keyspace.declaration)?.moments_around(&error);
+                    latest = before.map(|before_ms| before_ms.min(at_ms - 1));
                 }
-                Err(_) => return text,
+                Err(error) => return Err(error),
             }
         }
-        format!("{text}. {}", alternatives(None, after))
+        Ok(None)
     }
 
     /// Writes a file as `quorate snapshot save` does. It appears only when it is complete.

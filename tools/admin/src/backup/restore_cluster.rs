@@ -5,10 +5,11 @@ use super::moment::{self, show};
 use super::options::{Access, Context, failed};
 use crate::snapshot::restore::NewNode;
 use crate::snapshot::{KEYSPACES_FILE, file_name};
+use quorate_archive::ArchivedKeyspace;
 use quorate_backup::ShardsExport;
 use quorate_command::failure::Failure;
 use quorate_kv::Kv;
-use quorate_node::declaration::{Data, Keyspace};
+use quorate_node::declaration::{DEFAULT_GROUP, Data, Keyspace};
 use quorate_redis_data::UnixMs;
 use quorate_table::MemoryTables;
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ pub(crate) struct Args {
     /// The moment, in local time unless it has an offset [default: the newest one of each keyspace]
     #[arg(long, value_name = "TIME", value_parser = moment::parse)]
     at: Option<i64>,
-    /// Continue although manifests are lost. A keyspace without any moment starts empty
+    /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or starts empty
     #[arg(long)]
     allow_incomplete: bool,
     #[command(flatten)]
@@ -73,6 +74,23 @@ impl Args {
         Ok(())
     }
 
+    /// A keyspace at a moment. With `--allow-incomplete`, it can be an earlier moment, or none.
+    fn read_at(
+        &self,
+        archive: &Archive<'_>,
+        keyspace: &ArchivedKeyspace,
+        at_ms: i64,
+    ) -> Result<Option<(i64, Content)>, Failure> {
+        let failure = match archive.restore(keyspace, at_ms) {
+            Ok(restored) => return Ok(Some(restored)),
+            // Without it, the cluster would have no users and no access control.
+            Err(failure) if keyspace.declaration.id == DEFAULT_GROUP => return Err(failure),
+            Err(failure) => failure,
+        };
+        self.accept(&failure.to_string())?;
+        archive.last_intact(keyspace, at_ms).map_err(failed)
+    }
+
     fn read(
         &self,
         archive: &Archive<'_>,
@@ -81,11 +99,14 @@ impl Args {
         if let Some(archived) = archive.manifest.keyspace(*id)
             && let Some(newest_ms) = archived.last_moment(i64::MAX)
         {
-            let (at_ms, content) = archive.restore(&archived, self.at.unwrap_or(newest_ms))?;
-            archive.progress.suspend(|| println!("read keyspace {name:?} as of {}", show(at_ms)));
-            return Ok(content);
+            if let Some((at_ms, content)) = self.read_at(archive, &archived, self.at.unwrap_or(newest_ms))? {
+                archive.progress.suspend(|| println!("read keyspace {name:?} as of {}", show(at_ms)));
+                return Ok(content);
+            }
+        } else {
+            self.accept(&unlisted(name))?;
         }
-        self.accept(&unlisted(name))?;
+        archive.progress.suspend(|| println!("keyspace {name:?} starts empty"));
         Ok(match data {
             Data::Keys => Content::Keys(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?),
             Data::Redis => Content::Redis(
