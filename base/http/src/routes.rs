@@ -9,7 +9,7 @@ use crate::problem::{ErrorCode, json_error};
 use crate::query::Query;
 use crate::response::Response;
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, MethodRouter};
@@ -166,14 +166,15 @@ impl<A: Copy + Debug + Send + Sync> Routes<A> {
     /// The route of a request, for tests that call a handler without a server. It builds a router each time.
     ///
     /// # Errors
-    /// The head of the refusal, if the API lacks the path, the method or a query parameter.
-    pub async fn resolve(&self, method: &Method, uri: &Uri) -> Result<Route<A>, http::response::Parts> {
+    /// The refusal, if the API lacks the path, the method or a query parameter.
+    pub async fn resolve(&self, method: &Method, uri: &Uri) -> Result<Route<A>, http::Response<Bytes>> {
         let mut request = Request::new(Body::empty());
         *request.method_mut() = method.clone();
         *request.uri_mut() = uri.clone();
         let Ok(response) = router(self.paths(async |route, _| axum::Extension(route))).call(request).await;
-        let (mut head, _) = response.into_parts();
-        head.extensions.remove().ok_or(head)
+        let (mut head, body) = response.into_parts();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+        head.extensions.remove().ok_or_else(|| http::Response::from_parts(head, body))
     }
 
     #[must_use]
@@ -221,8 +222,8 @@ mod tests {
             let found =
                 ROUTES.resolve(&method, &uri).await.map(|route| (route.action, route.arguments.text("x")));
             let found = found.as_ref().map(|(action, text)| (*action, &**text)).map_err(|refusal| {
-                let allowed = refusal.headers.get("allow").map(|allowed| allowed.to_str().expect("text"));
-                (refusal.status.as_u16(), allowed.unwrap_or_default())
+                let allowed = refusal.headers().get("allow").map(|allowed| allowed.to_str().expect("text"));
+                (refusal.status().as_u16(), allowed.unwrap_or_default())
             });
             assert_eq!(found, expect, "{method} {url}");
         };

@@ -298,6 +298,6 @@ async fn a_deleted_definition_stays_for_the_sagas_that_use_it() {
 async fn call_api(sagas: &Sagas, request: &Request<Bytes>) -> Response<Bytes> {
     match api::ROUTES.resolve(request.method(), request.uri()).await {
         Ok(route) => api::respond(sagas, &route, request).await,
-        Err(refusal) => Response::from_parts(refusal, Bytes::new()),
+        Err(refusal) => refusal,
     }
 }

@@ -157,11 +157,12 @@ mod tests {
     async fn args(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
         let uri = format!("/v1/leaderboards/{path}?{query}").parse().expect("a URL");
         let found = ROUTES.resolve(&method.parse().expect("a method"), &uri).await;
-        let super::Route { action, arguments } = found.map_err(|refusal| match refusal.status.as_u16() {
-            404 => "path",
-            405 => "method",
-            _ => "request",
-        })?;
+        let super::Route { action, arguments } =
+            found.map_err(|refusal| match refusal.status().as_u16() {
+                404 => "path",
+                405 => "method",
+                _ => "request",
+            })?;
         let command = command_of(action, &arguments, None, body.as_bytes()).map_err(|_| "request")?;
         Ok(command.args.iter().map(|arg| String::from_utf8_lossy(arg)).collect::<Vec<_>>().join(" "))
     }
