@@ -33,6 +33,7 @@ impl Group {
             coverage_points::ACKNOWLEDGED_FROM_MEMORY.reach();
             std::mem::swap(&mut then, &mut sent);
         }
+        self.votes.on_written(now, write, log.hard_state.is_some());
         out.push(Effect::Append { group, write, log, then });
         out.extend(sent.into_iter().map(|(to, message)| Effect::Send { to, group, message }));
     }
@@ -73,6 +74,7 @@ impl Group {
 
     /// The log is on disk up to and including `write`.
     pub(crate) fn on_synced(&mut self, now: Time, write: WriteId, out: &mut Vec<Effect>) {
+        self.votes.on_synced(now, write, self.raft.config().election_timeout_min);
         if let Some(unsynced) = &mut self.unsynced {
             unsynced.on_synced(write);
         }

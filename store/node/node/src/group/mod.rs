@@ -18,6 +18,7 @@ mod redis;
 pub(crate) mod restore;
 mod split;
 mod unsynced;
+mod vote_timer;
 
 use crate::coverage_points;
 use crate::group::checkpoint::Checkpoints;
@@ -67,6 +68,7 @@ pub struct Group {
     sweep_at: Option<Time>,
     reconciler: MembershipReconciler,
     preferred_leader: Option<PreferredLeader>,
+    votes: vote_timer::VoteTimer,
     turns: HandoverTurns,
     /// Present if entries are acknowledged before they are on disk.
     unsynced: Option<Unsynced>,
@@ -104,6 +106,7 @@ impl Group {
             sweep_at: None,
             reconciler: MembershipReconciler::default(),
             preferred_leader: None,
+            votes: vote_timer::VoteTimer::default(),
             turns: HandoverTurns::default(),
             unsynced: None,
             forwarding: None,

@@ -10,6 +10,10 @@ impl Group {
     pub(super) fn move_leadership(&mut self, now: Time, out: &mut Vec<Effect>) {
         let leads = self.raft.role() == Role::Leader;
         let Some(preferred) = self.preferred_leader.as_mut().filter(|_| leads) else { return };
+        // A declared region is more important than a steady leader.
+        if preferred.region().is_none() && self.votes.is_slow(now) {
+            return;
+        }
         // The new replicas of a move have no vote until all of them have caught up.
         let can_lead = |member| {
             bug!(HANDOVER_TO_LEARNER, return self.raft.has_caught_up(member));
