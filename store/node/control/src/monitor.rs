@@ -31,6 +31,8 @@ pub struct Options {
     pub seed: u64,
     pub phi_threshold: Option<PhiThreshold>,
     pub protocols: Protocols,
+    /// How long the transport needs to connect after a start. A probe before that is lost, and its member is suspected.
+    pub connect_time: Duration,
 }
 
 /// The protocols that run. Some simulations leave one out, which shows that no guarantee needs it.
@@ -111,7 +113,7 @@ impl Monitor {
     /// Knows no members yet.
     #[must_use]
     pub fn new(me: NodeId, now: Time, options: Options) -> Monitor {
-        let mut detector = Detector::new(me, now, options.seed);
+        let mut detector = Detector::new(me, now + options.connect_time, options.seed);
         if let Some(threshold) = options.phi_threshold {
             let mut effects = Vec::new();
             detector.step(now, failure_detector::Input::SetPhiThreshold { threshold }, &mut effects);
@@ -362,7 +364,11 @@ mod tests {
     }
 
     fn monitor(id: u64, phi_threshold: Option<PhiThreshold>) -> Monitor {
-        Monitor::new(NodeId(id), Time(0), Options { seed: id, phi_threshold, protocols: Protocols::ALL })
+        Monitor::new(
+            NodeId(id),
+            Time(0),
+            Options { seed: id, phi_threshold, protocols: Protocols::ALL, connect_time: Duration::ZERO },
+        )
     }
 
     #[test]

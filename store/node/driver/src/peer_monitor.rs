@@ -10,6 +10,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+/// The longest pause between two attempts to connect.
+const CONNECT_TIME: Duration = Duration::from_secs(1);
+
 pub struct PeerMonitor {
     monitor: Mutex<Monitor>,
     /// A copy of what the monitor knows, because each write reads it.
@@ -21,7 +24,8 @@ pub struct PeerMonitor {
 impl PeerMonitor {
     /// `seed` must differ after each start.
     pub fn new(me: NodeId, now: Time, seed: u64, phi_threshold: Option<PhiThreshold>) -> PeerMonitor {
-        let monitor = Monitor::new(me, now, Options { seed, phi_threshold, protocols: Protocols::ALL });
+        let options = Options { seed, phi_threshold, protocols: Protocols::ALL, connect_time: CONNECT_TIME };
+        let monitor = Monitor::new(me, now, options);
         PeerMonitor {
             monitor: Mutex::new(monitor),
             is_disk_low: AtomicBool::new(false),

@@ -7,6 +7,7 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Input, PeerMessage};
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Time};
+use std::time::Duration;
 
 impl World {
     pub(super) fn new_monitor(&mut self, id: NodeId) -> Monitor {
@@ -18,7 +19,11 @@ impl World {
         };
         let seed = self.env.timeline.decide(Topic::Detector, id).next_u64();
         let local = self.hosts[&id].clock.local(self.env.now());
-        Monitor::new(id, local, Options { seed, phi_threshold: None, protocols })
+        Monitor::new(
+            id,
+            local,
+            Options { seed, phi_threshold: None, protocols, connect_time: Duration::ZERO },
+        )
     }
 
     pub(super) fn poll_monitor(&mut self, id: NodeId) {
