@@ -1,7 +1,7 @@
 //! One member's side of the protocol: direct probes, indirect probes, and Lifeguard's local health.
 
 use crate::failure_detector::arrivals::Arrivals;
-use crate::failure_detector::members::ClusterMetadata;
+use crate::failure_detector::members::Members;
 use crate::failure_detector::message::{Kind, MemberState, Message, Update};
 use crate::failure_detector::phi_suspects::{PhiSuspects, PhiThreshold};
 use crate::failure_detector::round::Round;
@@ -53,7 +53,7 @@ pub enum Effect {
 pub struct Detector {
     id: NodeId,
     rng: Rng,
-    members: ClusterMetadata,
+    members: Members,
     arrivals: Arrivals,
     phi_threshold: Option<PhiThreshold>,
     phi_suspects: PhiSuspects,
@@ -99,7 +99,7 @@ impl Detector {
             // Responses to probes from before a restart must not match.
             last_number: rng.next_u64() as u32,
             rng,
-            members: ClusterMetadata::default(),
+            members: Members::default(),
             arrivals: Arrivals::default(),
             phi_threshold: None,
             phi_suspects: PhiSuspects::default(),

@@ -18,7 +18,7 @@ const MAX_CONFIRMATIONS: usize = SUSPICION_THOUSANDTHS.len() - 1;
 /// **Invariants:** `unsent` holds exactly the ids of the records with `sends_left > 0`; `suspicions` those of the
 /// suspects.
 #[derive(Default)]
-pub struct ClusterMetadata {
+pub struct Members {
     /// All members in ascending order, this one included.
     ids: Arc<[NodeId]>,
     /// A member without a record is alive and has never refuted.
@@ -39,7 +39,7 @@ struct Suspicion {
     by: Vec<NodeId>,
 }
 
-impl ClusterMetadata {
+impl Members {
     pub fn set(&mut self, ids: Arc<[NodeId]>) {
         assert!(ids.is_sorted_by(|a, b| a < b), "the list of members is in ascending order");
         self.ids = ids;
@@ -165,15 +165,15 @@ fn log10_thousandths(n: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterMetadata, log10_thousandths};
+    use super::{Members, log10_thousandths};
     use crate::failure_detector::message::{MAX_UPDATES, MemberState, Update};
     use quorate_types::{NodeId, Time};
     use std::time::Duration;
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn members(count: u64) -> ClusterMetadata {
-        let mut members = ClusterMetadata::default();
+    fn members(count: u64) -> Members {
+        let mut members = Members::default();
         members.set((1..=count).map(NodeId).collect());
         members
     }
