@@ -280,9 +280,11 @@ impl Forwarding {
         let unknown_upto = outcomes.unknown_upto.max(self.last_in_snapshot);
         for number in earlier.map(|(number, _)| *number).collect::<Vec<u64>>() {
             let Sent { term, request, .. } = &self.forwarder.sent()[&number];
-            let is_lost = number > unknown_upto && *term >= since || request.body.can_repeat();
+            let has_all_entries = number > unknown_upto && *term >= since;
+            let is_lost = has_all_entries || request.body.can_repeat();
             match outcomes.responses.remove(&number) {
-                Some(Some(body)) => {
+                // An entry that this node has missed may have put the element back.
+                Some(Some(body)) if has_all_entries || request.body.requeue(&body).is_none() => {
                     coverage_points::RESPONSE_FROM_LOG.reach();
                     self.on_response(context, number, Ok(RedisResponse { body, seen }), out);
                 }
