@@ -55,9 +55,10 @@ impl CatalogFollower {
         list: Arc<ClusterMetadata>,
     ) -> Result<CatalogFollower, OpenError> {
         let declarations = Arc::new(declarations);
+        let in_force = opener.gaps.catalog_version;
         let mut follower =
-            CatalogFollower { opener, dir, gaps: None, declarations, list, in_force: 0, is_unfinished: true };
-        follower.finish()?;
+            CatalogFollower { opener, dir, gaps: None, declarations, list, in_force, is_unfinished: true };
+        follower.try_finish()?;
         Ok(follower)
     }
 
@@ -157,6 +158,11 @@ impl CatalogFollower {
     /// # Errors
     /// [`OpenError`]. The version is not in force yet, and the call can be repeated.
     pub fn finish(&mut self) -> Result<(), OpenError> {
+        self.try_finish()?.map_or(Ok(()), |full| Err(DataDirError::from(full).into()))
+    }
+
+    /// Returns the error of a full disk if the node can run, but must not confirm the version yet.
+    fn try_finish(&mut self) -> Result<Option<DiskError>, OpenError> {
         let catalog = &self.list.catalog;
         let in_memory = in_memory(&self.declarations).collect::<Vec<_>>();
         self.opener.logs.retain(|group, gap| {
@@ -170,10 +176,14 @@ impl CatalogFollower {
         };
         let failed = |source| OpenError::Tables { keyspace: "that was purged".to_owned(), source };
         self.opener.engine.remove(&is_purged).map_err(failed)?;
-        self.record(false, &self.declarations.clone())?;
+        let unwritten = self.record(false, &self.declarations.clone())?;
+        // Only this record shows that a node which has lost its tables had confirmed a later version.
+        if unwritten.is_some() && self.declarations.version() > self.in_force.max(1) {
+            return Ok(unwritten);
+        }
         self.in_force = self.declarations.version();
         self.is_unfinished = false;
-        Ok(())
+        Ok(None)
     }
 
     /// Whether an update waits for [`CatalogFollower::finish`].
@@ -193,10 +203,11 @@ impl CatalogFollower {
     /// # Errors
     /// [`OpenError::DataDir`]; the next run may assume that this one has crashed.
     pub fn end(mut self) -> Result<(), OpenError> {
-        self.record(true, &self.declarations.clone())
+        self.record(true, &self.declarations.clone()).map(drop)
     }
 
-    fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<(), OpenError> {
+    /// Returns the error of a full disk if the node can run without the record.
+    fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<Option<DiskError>, OpenError> {
         // A node that replays its log finds no catalog before the first one.
         let mut catalog_version = if declarations.version() > 1 { declarations.version() } else { 0 };
         bug!(CATALOG_VERSION_UNRECORDED, catalog_version = 0);
@@ -210,11 +221,14 @@ impl CatalogFollower {
             match gaps.write(disk.as_ref(), dir) {
                 Ok(()) => self.gaps = Some(gaps),
                 // The version alone must not delay a catalog, which may be a purge that frees the disk.
-                Err(DiskError::Full { .. }) if !is_needed || same_logs.is_some() => self.gaps = same_logs,
+                Err(full @ DiskError::Full { .. }) if !is_needed || same_logs.is_some() => {
+                    self.gaps = same_logs;
+                    return Ok(Some(full));
+                }
                 Err(error) => return Err(DataDirError::from(error).into()),
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 

@@ -100,6 +100,9 @@ impl World {
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });
         self.check_in_force(id);
+        if self.host(id).up().catalog.is_unfinished() {
+            self.wake_catalog(id, u64::MAX);
+        }
         self.add_shards(id, groups, replicas);
         if self.env.records_members() {
             let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
