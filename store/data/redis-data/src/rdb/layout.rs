@@ -49,6 +49,7 @@ pub mod value {
     pub const SORTED_SET: u8 = 5;
     pub const MODULE_EARLY: u8 = 6;
     pub const MODULE: u8 = 7;
+    pub const HASH_ZIPMAP: u8 = 9;
     pub const LIST_ZIPLIST: u8 = 10;
     pub const SET_INTEGERS: u8 = 11;
     pub const SORTED_SET_ZIPLIST: u8 = 12;

@@ -4,6 +4,7 @@
 //! integers   width u32 | count u32 | integers, each of that width
 //! listpack   length u32 | count u16 | entry … | 0xff        entry   form and content | its length, to be read backwards
 //! ziplist    length u32 | offset u32 | count u16 | entry … | 0xff        entry   length of the one before | form and content
+//! zipmap     count u8 | pair … | 0xff        pair    length | field | length | unused u8 | value | that many unused bytes
 //! ```
 
 use crate::rdb::input::digits;
@@ -28,6 +29,25 @@ pub fn integers(mut packed: Bytes) -> Option<Vec<Bytes>> {
         return None;
     }
     Some((0..count).map(|_| digits(packed.get_int_le(width))).collect())
+}
+
+/// The fields and values of a small hash, as Redis stored it before 2.6.
+pub fn zipmap(mut packed: Bytes) -> Option<Vec<Bytes>> {
+    packed.try_get_u8().ok()?;
+    let mut elements = Vec::new();
+    while elements.len() <= ELEMENTS_MAX {
+        let len = match packed.try_get_u8().ok()? {
+            END => return packed.is_empty().then_some(elements),
+            LONG_BEFORE => packed.try_get_u32_le().ok()? as usize,
+            short => short.into(),
+        };
+        let is_value = elements.len() % 2 == 1;
+        let unused: usize = if is_value { packed.try_get_u8().ok()?.into() } else { 0 };
+        packed.get(..len.checked_add(unused)?)?;
+        elements.push(packed.split_to(len));
+        packed.advance(unused);
+    }
+    None
 }
 
 /// The elements of a listpack.

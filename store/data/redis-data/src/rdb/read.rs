@@ -6,7 +6,7 @@ use crate::rdb::format::Format;
 use crate::rdb::input::{Input, SUM};
 use crate::rdb::item::{Double, Item, Key, Kind, ModuleType, Part};
 use crate::rdb::layout::{record, value};
-use crate::rdb::packed::{integers, listpack, ziplist};
+use crate::rdb::packed::{integers, listpack, ziplist, zipmap};
 use crate::rdb::{skip, stream};
 use bytes::Bytes;
 use quorate_resp::parse_integer;
@@ -247,7 +247,7 @@ impl<R: Read> Reader<R> {
             value::SET => (Kind::Set, true),
             value::SET_INTEGERS | value::SET_LISTPACK => (Kind::Set, false),
             value::HASH => (Kind::Hash, true),
-            value::HASH_ZIPLIST | value::HASH_LISTPACK => (Kind::Hash, false),
+            value::HASH_ZIPMAP | value::HASH_ZIPLIST | value::HASH_LISTPACK => (Kind::Hash, false),
             value::SORTED_SET | value::SORTED_SET_IN_DIGITS => (Kind::SortedSet, true),
             value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK => (Kind::SortedSet, false),
             value::STREAM | value::STREAM_2 | value::STREAM_3 | value::STREAM_4 | value::STREAM_5 => {
@@ -335,10 +335,11 @@ impl<R: Read> Reader<R> {
             value::LIST_ZIPLIST | value::LIST_ZIPLISTS | value::HASH_ZIPLIST | value::SORTED_SET_ZIPLIST => {
                 ziplist(pack)
             }
+            value::HASH_ZIPMAP => zipmap(pack),
             _ => listpack(pack),
         };
         let elements = elements.ok_or_else(|| self.input.damaged("a packed value"))?;
-        let is_hash = matches!(self.packing, value::HASH_ZIPLIST | value::HASH_LISTPACK);
+        let is_hash = matches!(self.packing, value::HASH_ZIPMAP | value::HASH_ZIPLIST | value::HASH_LISTPACK);
         let is_sorted = matches!(self.packing, value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK);
         if !is_hash && !is_sorted {
             self.parts.extend(elements.into_iter().map(|element| Item::Part(Part::Element(element))));

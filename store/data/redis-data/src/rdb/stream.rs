@@ -42,6 +42,11 @@ fn shown((ms, number): (u64, u64)) -> Bytes {
     format!("{ms}-{number}").into()
 }
 
+/// Redis counts beyond the numbers that its commands accept.
+fn counter(stored: u64) -> i64 {
+    i64::try_from(stored).unwrap_or(i64::MAX)
+}
+
 fn length_pair<R: Read>(input: &mut Input<R>) -> Result<(u64, u64), ReadError> {
     Ok((input.length()?, input.length()?))
 }
@@ -87,6 +92,13 @@ fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<
     Some(commands)
 }
 
+/// The last id of a stream, and how many entries it has ever had.
+#[derive(Clone, Copy, PartialEq)]
+struct Progress {
+    last: (u64, u64),
+    added: i64,
+}
+
 /// Reads what follows the entries, as commands.
 pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<Vec<Args>, ReadError> {
     let len = input.length()?;
@@ -105,12 +117,21 @@ pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<V
             [&[arg("XADD"), key.clone(), arg("MAXLEN"), arg("0"), id], &[arg("x"), arg("y")][..]].concat(),
         );
     }
-    let added = ["ENTRIESADDED".into(), added.to_string().into()];
-    let deleted = [arg("MAXDELETEDID"), shown(last_deleted)];
-    commands.push([&[arg("XSETID"), key.clone(), shown(last)], &added[..], &deleted[..]].concat());
+    let set_counters = |Progress { last, added }| {
+        let counters =
+            [arg("ENTRIESADDED"), added.to_string().into(), arg("MAXDELETEDID"), shown(last_deleted)];
+        [&[arg("XSETID"), key.clone(), shown(last)], &counters[..]].concat()
+    };
+    let mut groups = Vec::new();
+    let own = Progress { last, added: counter(added) };
+    let mut highest = own;
     for _ in 0..input.length()? {
-        group(input, packing, key, &mut commands)?;
+        group(input, packing, key, &mut highest, &mut groups)?;
     }
+    // A group can be ahead of its stream, but cannot be created so.
+    commands.push(set_counters(highest));
+    commands.append(&mut groups);
+    commands.extend((highest != own).then(|| set_counters(own)));
     if packing >= value::STREAM_4 {
         skip_producers(input)?;
     }
@@ -141,10 +162,12 @@ pub fn release(key: &Bytes, group: &Bytes, ids: &[Bytes], deliveries: Option<Byt
     args
 }
 
+/// Raises `highest` to what the group has read.
 fn group<R: Read>(
     input: &mut Input<R>,
     packing: u8,
     key: &Bytes,
+    highest: &mut Progress,
     commands: &mut Vec<Args>,
 ) -> Result<(), ReadError> {
     let name = input.string()?;
@@ -152,20 +175,24 @@ fn group<R: Read>(
     let mut create = vec![arg("XGROUP"), arg("CREATE"), key.clone(), name.clone(), shown(last)];
     if packing >= value::STREAM_2 {
         // -1 if it is not known.
-        create.extend([arg("ENTRIESREAD"), (input.length()? as i64).to_string().into()]);
+        let read = (input.length()? as i64).max(-1);
+        highest.added = highest.added.max(read);
+        create.extend([arg("ENTRIESREAD"), read.to_string().into()]);
     }
     commands.push(create);
     let mut pending = BTreeMap::new();
     for _ in 0..input.length()? {
         let id: [u8; 16] = input.array()?;
-        pending.insert(id, (i64::from_le_bytes(input.array()?), input.length()?));
+        pending.insert(id, (i64::from_le_bytes(input.array()?), counter(input.length()?)));
     }
     let mut next_pending = |input: &mut Input<R>| {
         let id = input.array()?;
         let (at_ms, deliveries) =
             pending.remove(&id).ok_or_else(|| input.damaged("a pending entry of a stream"))?;
         let id = u128::from_be_bytes(id);
-        Ok((shown(((id >> 64) as u64, id as u64)), at_ms, deliveries))
+        let id = ((id >> 64) as u64, id as u64);
+        highest.last = highest.last.max(id);
+        Ok((shown(id), at_ms, deliveries))
     };
     for _ in 0..input.length()? {
         let consumer = input.string()?;

@@ -31,6 +31,7 @@ pub(crate) use parts::{Parts, PutRow};
 pub use set::Set;
 pub use sorted_set::SortedSet;
 pub(crate) use sorted_set::{LexBound, RankQuery};
+pub(crate) use stream::counted_on;
 pub use stream::{
     GroupChange, GroupPosition, PendingEntry, Receipt, Stream, StreamChange, StreamConsumer, StreamCounters,
     StreamEntry, StreamGroup, StreamId,

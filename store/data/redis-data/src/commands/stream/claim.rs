@@ -8,7 +8,7 @@ use crate::context::Edit;
 use crate::failure::Failure;
 use crate::request_budget::RequestBudget;
 use crate::spec::CommandResult;
-use crate::value::{GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId};
+use crate::value::{GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId, counted_on};
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
 
@@ -183,7 +183,7 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
             None => continue,
         };
         let more = u64::from(!options.only_ids);
-        let deliveries = options.deliveries.unwrap_or(deliveries + more);
+        let deliveries = options.deliveries.unwrap_or(counted_on(deliveries, more));
         let delivered_ms = options.delivered_ms.unwrap_or(now_ms);
         claimed.insert(id, (delivered_ms, deliveries));
         claims.claim(id, delivered_ms, deliveries)?;
@@ -225,7 +225,7 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
         if stream.get(*id).is_none() {
             claims.gone.push(*id);
         } else if least_ms == 0 || now_ms.saturating_sub(*delivered_ms) >= least_ms {
-            claims.claim(*id, now_ms, deliveries + u64::from(!only_ids))?;
+            claims.claim(*id, now_ms, counted_on(*deliveries, u64::from(!only_ids)))?;
         }
     }
     let next = pending.next().map_or(StreamId::MIN, |entry| entry.id);

@@ -8,7 +8,7 @@ use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::spec::{BlockingResult, CommandResult};
-use crate::value::{GroupChange, Stream, StreamGroup, StreamId};
+use crate::value::{GroupChange, Stream, StreamGroup, StreamId, counted_on};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -196,7 +196,7 @@ fn read_pending(
     for entry in pending.filter(|entry| entry.consumer == *consumer).take(count.unwrap_or(usize::MAX)) {
         charge_delivery(view.budget(), consumer)?;
         if let Some(there) = stream.get(entry.id) {
-            entries.push((entry.id, now_ms, entry.deliveries + 1));
+            entries.push((entry.id, now_ms, counted_on(entry.deliveries, 1)));
             replies.push(shown(view.budget(), there)?);
         } else {
             replies.push(Reply::Array(vec![shown_id(entry.id), Reply::NullArray]));

@@ -211,7 +211,7 @@ impl Stream {
         }
         let Totals { counters, len, len_bytes, digest } = &mut self.totals;
         counters.last = id;
-        counters.added += 1;
+        counters.added = counted_on(counters.added, 1);
         *len += 1;
         *len_bytes += pairs.iter().map(Bytes::len).sum::<usize>();
         *digest = digest.wrapping_add(entries::digest(id, pairs));
@@ -344,4 +344,10 @@ impl Stream {
     fn sum(&self) -> u64 {
         self.entries.iter().flat_map(Entries::iter).map(|entry| entry.digest()).fold(0, u64::wrapping_add)
     }
+}
+
+/// Counts on, up to the highest number that commands and replies have. So `XSETID` and `XCLAIM` can restore any
+/// counter.
+pub(crate) fn counted_on(count: u64, more: u64) -> u64 {
+    count.saturating_add(more).min(i64::MAX.unsigned_abs())
 }

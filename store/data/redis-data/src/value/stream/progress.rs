@@ -45,7 +45,9 @@ impl Stream {
         ids.into_iter().filter(|id| *id > from.last).fold(from, |position, id| {
             let read = match position.read {
                 // Trimming may have removed entries that the group has not read.
-                Some(read) if position.last >= first && !self.has_gap_from(position.last) => Some(read + 1),
+                Some(read) if position.last >= first && !self.has_gap_from(position.last) => {
+                    Some(super::counted_on(read, 1))
+                }
                 _ if self.counters().added > 0 => self.count_up_to(first, id),
                 read => read,
             };
