@@ -182,10 +182,16 @@ impl Dataset {
     fn apply_and_export(&mut self, effect: &Effect) -> Applied {
         let mut export = self.export.take().expect("the caller has checked it");
         let key = effect.change.key();
-        if let Some(before) = key.and_then(|key| self.get(effect.database, key)) {
+        let before = key.and_then(|key| self.get(effect.database, key));
+        let new_key = key.filter(|_| before.is_none());
+        if let Some(before) = before {
             export.note_removed(effect, before.value);
         }
         let applied = self.state.apply(effect);
+        if let Some(key) = new_key.filter(|_| applied.changed) {
+            // The destination can have a restored value under this name.
+            export.note_whole(effect.database, key);
+        }
         let after = key.and_then(|key| self.get(effect.database, key)).map(|held| held.value);
         let position = self.state.is_recorded().then(|| self.state.position());
         if !applied.changed || export.note(effect, after, position) {

@@ -76,7 +76,8 @@ impl ServiceTotals {
 
 /// Whether a key holds the state of a service. A flush or an eviction would make the service repeat its work, or reset
 /// a limit. So both skip the key.
-pub(crate) fn is_service_key(name: &[u8]) -> bool {
+#[must_use]
+pub fn is_service_key(name: &[u8]) -> bool {
     name.starts_with(SERVICE_KEY_PREFIX.as_bytes())
 }
 

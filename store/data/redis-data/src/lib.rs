@@ -100,7 +100,7 @@ pub use evaluate::{Evaluated, Outcome, Transaction};
 pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
 pub use failure::known as errors;
 pub use inspect::{DatabaseSize, Held};
-pub use keys::CURSOR_BUCKET_SHIFT;
+pub use keys::{CURSOR_BUCKET_SHIFT, is_service_key};
 pub use locks::TransactionId;
 pub use number::{add_decimals, parse_score};
 pub use pages::TABLES as PAGE_TABLES;
@@ -119,7 +119,7 @@ pub use shard_request::{
 pub use slot::{SLOTS, bucket, has_tag, slot, slots_of};
 pub use spec::{Group, Spec};
 pub use table::{commands, find};
-pub use transfer_steps::as_commands;
+pub use transfer_steps::{ExportLost, LocalExport, as_commands};
 pub use undo::Savepoint;
 pub use usage::Lookups;
 pub use wait::{Served, Waiting};

@@ -187,7 +187,7 @@ impl Export {
         self.changed_bytes <= CHANGED_MAX_BYTES
     }
 
-    fn note_whole(&mut self, database: u16, name: &[u8]) {
+    pub(crate) fn note_whole(&mut self, database: u16, name: &[u8]) {
         // A copy, because the name may keep a whole request in memory.
         self.set_changed((database, Bytes::copy_from_slice(name)), Changed::Whole);
     }

@@ -33,6 +33,10 @@ pub enum TransferRequest {
     Read(Read),
     /// Adds values to a hidden keyspace, and compares: `Loaded`, `Different` or `Refused`.
     Load(Values),
+    /// Reads the checks of some keys, with absolute times: `Summarized`.
+    Summarize(Cursor),
+    /// Looks these keys up: `Matched`.
+    Match(Vec<Check>),
 }
 
 /// The response to a [`TransferRequest`].
@@ -45,6 +49,13 @@ pub enum TransferResponse {
         next: Option<Cursor>,
     },
     Page(Box<Page>),
+    Summarized {
+        checks: Vec<Check>,
+        /// `None` at the end.
+        next: Option<Cursor>,
+    },
+    /// The keys that exist, each with its database, and whether it passes its check.
+    Matched(Vec<((u16, Bytes), bool)>),
     /// All effects were applied, and all checks have passed.
     Loaded,
     /// The destination has another value under this key than the source.
@@ -100,9 +111,10 @@ pub struct Page {
 /// Changes for a destination, and what it must have afterward.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Values {
-    /// Their times are milliseconds from now.
     pub effects: Vec<Effect>,
     pub checks: Vec<Check>,
+    /// Whether times are milliseconds since 1970, by the wall clock. Otherwise, they count from now.
+    pub is_absolute: bool,
 }
 
 /// What the source has under a key.
@@ -155,6 +167,8 @@ layout! {
         3 = Inspect { target, from },
         4 = Read(read),
         5 = Load(values),
+        6 = Summarize(from),
+        7 = Match(checks),
     }
     enum TransferResponse: "response to a job" {
         1 = Counts(counts),
@@ -165,6 +179,8 @@ layout! {
         6 = Refused(reason),
         7 = Lost,
         8 = NotYet,
+        9 = Summarized { checks, next },
+        10 = Matched(keys),
     }
     enum Pass: "pass" {
         1 = Copy,
@@ -174,7 +190,7 @@ layout! {
     }
     struct Read { to, target, pass, page, token }
     struct Page { token, values, misfits, keys, counts }
-    struct Values { effects, checks }
+    struct Values { effects, checks, is_absolute }
     struct Check { database, key, summary }
     struct Summary { len, digest, left_ms }
     struct Misfit { database, key, obstacle }
@@ -191,6 +207,10 @@ pub(crate) fn effect_len_bytes(effect: &Effect) -> usize {
     ITEM_LEN_BYTES + content_len_bytes + ELEMENT_LEN_BYTES * elements
 }
 
+fn checks_len_bytes(checks: &[Check]) -> usize {
+    checks.iter().map(|check| ITEM_LEN_BYTES + check.key.len()).sum()
+}
+
 impl Values {
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -201,8 +221,13 @@ impl Values {
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         let effects: usize = self.effects.iter().map(effect_len_bytes).sum();
-        let checks: usize = self.checks.iter().map(|check| ITEM_LEN_BYTES + check.key.len()).sum();
-        effects + checks
+        effects + checks_len_bytes(&self.checks)
+    }
+
+    /// Keeps the effects and checks of the databases and keys that `is_kept` accepts.
+    pub fn retain(&mut self, is_kept: impl Fn(u16, &[u8]) -> bool) {
+        self.effects.retain(|effect| effect.change.key().is_some_and(|key| is_kept(effect.database, key)));
+        self.checks.retain(|check| is_kept(check.database, &check.key));
     }
 }
 
@@ -214,7 +239,11 @@ impl TransferRequest {
     }
 
     pub(crate) fn len_bytes(&self) -> usize {
-        if let TransferRequest::Load(values) = self { values.len_bytes() } else { 0 }
+        match self {
+            TransferRequest::Load(values) => values.len_bytes(),
+            TransferRequest::Match(checks) => checks_len_bytes(checks),
+            _ => 0,
+        }
     }
 }
 
@@ -225,6 +254,10 @@ impl TransferResponse {
             TransferResponse::Page(page) => page.values.len_bytes() + of_misfits(&page.misfits),
             TransferResponse::Inspected { obstacles, .. } => of_misfits(obstacles),
             TransferResponse::Different(key) => key.len(),
+            TransferResponse::Summarized { checks, .. } => checks_len_bytes(checks),
+            TransferResponse::Matched(keys) => {
+                keys.iter().map(|((_, key), _)| ITEM_LEN_BYTES + key.len()).sum()
+            }
             _ => 0,
         }
     }

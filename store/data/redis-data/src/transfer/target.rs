@@ -10,7 +10,7 @@ pub struct Target {
 }
 
 /// Why a [`Target`] cannot hold a value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub enum Obstacle {
     #[error("a list needs a leader")]
     List,

@@ -5,12 +5,15 @@ use crate::command::{Command, ResourceLimit};
 use crate::dataset::Dataset;
 use crate::effect::{Change, Effect, Expiry};
 use crate::entry::UnixMs;
+use crate::inspect::Held;
 use crate::transfer::{Check, TransferResponse, Values};
 use bytes::Bytes;
 use quorate_resp::double_text;
 
 /// Without a leader, a key with less time to live may expire before it is compared.
 const EXPIRES_SOON_MS: i64 = 60_000;
+/// Deadlines that differ by this much count as equal: each leader converts them with its own reading of the wall clock.
+const SAME_DEADLINE_MS: u64 = 2_000;
 
 /// The kind of value that a change needs, if it changes a part of one.
 fn needed_kind(change: &Change) -> Option<&'static str> {
@@ -45,19 +48,53 @@ impl Dataset {
         if !has_room && !values.effects.is_empty() {
             return TransferResponse::Refused(ResourceLimit::Memory.reason().to_owned());
         }
+        let shift_ms = if values.is_absolute { self.ahead_ms().saturating_neg() } else { now.0 };
         for effect in &values.effects {
             let key = effect.change.key().cloned().unwrap_or_default();
             if !self.can_apply(effect, &key) {
                 return TransferResponse::Different(key);
             }
             let mut effect = effect.clone();
-            pieces::shift(&mut effect.change, now.0);
+            pieces::shift(&mut effect.change, shift_ms);
             if self.apply(&effect).changed {
                 self.note_logged(&effect);
                 applied.push(effect);
             }
         }
-        self.compare(&values.checks, false)
+        let moved = values.checks.iter().find(|check| values.is_absolute && !self.has_deadline(check));
+        moved.map_or_else(
+            || self.compare(&values.checks, None),
+            |check| TransferResponse::Different(check.key.clone()),
+        )
+    }
+
+    fn checked(&self, check: &Check) -> Option<Held<'_>> {
+        let database = Some(check.database).filter(|database| *database <= self.script_database())?;
+        self.get(database, &check.key)
+    }
+
+    /// False if both sides have a deadline, and these differ. That of `check` is absolute.
+    fn has_deadline(&self, check: &Check) -> bool {
+        let Some(wanted_ms) = check.summary.and_then(|summary| summary.left_ms) else { return true };
+        let found = self.checked(check).and_then(|held| held.expires_at_ms);
+        found
+            .is_none_or(|at_ms| at_ms.abs_diff(wanted_ms.saturating_sub(self.ahead_ms())) <= SAME_DEADLINE_MS)
+    }
+
+    /// Whether a key passes a check with an absolute time.
+    #[must_use]
+    pub fn passes(&self, check: &Check) -> bool {
+        self.has_deadline(check)
+            && self.compare(std::slice::from_ref(check), None) == TransferResponse::Loaded
+    }
+
+    /// Executes [`TransferRequest::Match`](crate::transfer::TransferRequest::Match).
+    #[must_use]
+    pub fn match_checks(&self, checks: &[Check]) -> TransferResponse {
+        let found = checks.iter().filter(|check| self.checked(check).is_some());
+        TransferResponse::Matched(
+            found.map(|check| ((check.database, check.key.clone()), self.passes(check))).collect(),
+        )
     }
 
     fn can_apply(&self, effect: &Effect, key: &[u8]) -> bool {
@@ -68,24 +105,20 @@ impl Dataset {
         needed_kind(&effect.change).zip(found).is_none_or(|(needed, found)| needed == found)
     }
 
-    /// `Loaded`, or `Different` with the first key that fails its check. `has_expiry` says whether keys may have
-    /// expired since they were loaded.
+    /// `Loaded`, or `Different` with the first key that fails its check. If keys may have expired
+    /// since they were loaded, `now_ms` is the present in the times of the checks.
     #[must_use]
-    pub fn compare(&self, checks: &[Check], has_expiry: bool) -> TransferResponse {
-        let passes = |check: &&Check| {
-            let held = Some(check.database).filter(|database| *database <= self.script_database());
-            let held = held.and_then(|database| self.get(database, &check.key));
-            match (check.summary, held) {
-                (None, held) => held.is_none(),
-                (Some(wanted), None) => {
-                    has_expiry && wanted.left_ms.is_some_and(|left_ms| left_ms < EXPIRES_SOON_MS)
-                }
-                (Some(wanted), Some(held)) => {
-                    let found = pieces::summary(held, UnixMs(0), wanted.digest.is_some());
-                    found.len == wanted.len
-                        && found.digest == wanted.digest
-                        && found.left_ms.is_some() == wanted.left_ms.is_some()
-                }
+    pub fn compare(&self, checks: &[Check], now_ms: Option<i64>) -> TransferResponse {
+        let passes = |check: &&Check| match (check.summary, self.checked(check)) {
+            (None, held) => held.is_none(),
+            (Some(wanted), None) => {
+                now_ms.zip(wanted.left_ms).is_some_and(|(now_ms, at_ms)| at_ms < now_ms + EXPIRES_SOON_MS)
+            }
+            (Some(wanted), Some(held)) => {
+                let found = pieces::summary(held, UnixMs(0), wanted.digest.is_some());
+                found.len == wanted.len
+                    && found.digest == wanted.digest
+                    && found.left_ms.is_some() == wanted.left_ms.is_some()
             }
         };
         match checks.iter().find(|check| !passes(check)) {
@@ -99,20 +132,29 @@ impl Dataset {
 ///
 /// # Errors
 /// The key of an effect that such a keyspace does not have.
-pub fn as_commands(effects: &[Effect]) -> Result<Vec<Command>, Bytes> {
-    effects.iter().map(|effect| as_command(effect).ok_or_else(|| key_of(effect))).collect()
+pub fn as_commands(values: &Values) -> Result<Vec<Command>, Bytes> {
+    values
+        .effects
+        .iter()
+        .map(|effect| as_command(effect, values.is_absolute).ok_or_else(|| key_of(effect)))
+        .collect()
 }
 
 fn key_of(effect: &Effect) -> Bytes {
     effect.change.key().cloned().unwrap_or_default()
 }
 
-fn as_command(effect: &Effect) -> Option<Command> {
+fn as_command(effect: &Effect, is_absolute: bool) -> Option<Command> {
     // A time to live must be positive, and its end must fit in 63 bits on any clock.
     let time_to_live = |left_ms: i64| Bytes::from(left_ms.clamp(1, i64::MAX / 2).to_string());
+    let deadline = |at_ms: i64| Bytes::from(at_ms.max(1).to_string());
     let (name, rest): (&'static str, Vec<Bytes>) = match &effect.change {
         Change::Delete { .. } => ("DEL", Vec::new()),
         Change::Persist { .. } => ("PERSIST", Vec::new()),
+        Change::ExpireAt { at_ms, .. } if is_absolute => ("PEXPIREAT", vec![deadline(*at_ms)]),
+        Change::PutString { value, expiry: Expiry::At(at_ms), .. } if is_absolute => {
+            ("SET", vec![value.clone(), "PXAT".into(), deadline(*at_ms)])
+        }
         Change::ExpireAt { at_ms, .. } => ("PEXPIRE", vec![time_to_live(*at_ms)]),
         Change::PutString { value, expiry: Expiry::At(at_ms), .. } => {
             ("PSETEX", vec![time_to_live(*at_ms), value.clone()])

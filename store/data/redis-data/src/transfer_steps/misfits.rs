@@ -36,7 +36,9 @@ impl Target {
 }
 
 impl Dataset {
-    pub(super) fn obstacle(&self, target: Target, database: u16, held: Held<'_>) -> Option<Obstacle> {
+    /// Why `target` cannot hold a value of this database.
+    #[must_use]
+    pub fn obstacle(&self, target: Target, database: u16, held: Held<'_>) -> Option<Obstacle> {
         if database == self.library_database() && !target.has_leader {
             return Some(Obstacle::Functions);
         }

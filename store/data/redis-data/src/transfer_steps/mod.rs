@@ -1,6 +1,7 @@
 //! How a dataset executes the [requests of jobs](crate::transfer).
 
 mod load;
+mod local;
 mod misfits;
 mod pieces;
 mod read;
@@ -8,3 +9,4 @@ mod read;
 mod tests;
 
 pub use load::as_commands;
+pub use local::{ExportLost, LocalExport};

@@ -211,6 +211,27 @@ impl Dataset {
         response
     }
 
+    /// Executes [`TransferRequest::Summarize`](crate::transfer::TransferRequest::Summarize).
+    #[must_use]
+    pub fn summarize(&self, from: Cursor) -> TransferResponse {
+        let epoch = UnixMs(self.ahead_ms().saturating_neg());
+        let mut checks = Vec::new();
+        let mut spent_bytes = 0;
+        let mut next = Some(from);
+        while let Some(from) = next.filter(|_| spent_bytes < PAGE_LEN_BYTES) {
+            next = self.walk_all(from, SCAN_STEP, |database, held| {
+                let summary = pieces::summary(held, epoch, true);
+                spent_bytes += ITEM_LEN_BYTES + held.key.len() + summary.len as usize / DIGEST_LEN_BYTES;
+                checks.push(Check {
+                    database,
+                    key: Bytes::copy_from_slice(held.key),
+                    summary: Some(summary),
+                });
+            });
+        }
+        TransferResponse::Summarized { checks, next }
+    }
+
     /// Ends the export, unless it is for the keyspace with this id.
     pub fn keep_export_to(&mut self, to: Option<GroupId>) {
         let export = self.take_export().filter(|export| Some(export.to) == to);
