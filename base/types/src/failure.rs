@@ -76,7 +76,7 @@ impl fmt::Display for RequestFailure {
             RequestFailure::Corrupt => {
                 "the data of this replica differs from the leader's, so it does not serve requests"
             }
-            RequestFailure::NoKeyspace => "the keyspace was dropped or swapped; nothing was done",
+            RequestFailure::NoKeyspace => "the keyspace was dropped; nothing was done",
             RequestFailure::ReadOnly => "the keyspace is read-only; nothing was done",
             RequestFailure::Fenced => "a job is switching the keyspace to other shards; nothing was done",
             RequestFailure::Stopped => "the node is shutting down",

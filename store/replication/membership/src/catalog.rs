@@ -38,8 +38,6 @@ pub struct CatalogEntry {
     pub splits: ShardSet,
     /// The one of them whose split is not complete: it may not exist yet, or lack a quorum.
     pub splitting: Option<u8>,
-    /// How often it has taken the name of another keyspace.
-    pub swaps: u32,
     pub has_leader: bool,
     /// The number of replicas of each shard. `None`: all members.
     pub replication_factor: Option<u8>,
@@ -70,6 +68,8 @@ pub struct CatalogChange {
     pub keyspaces: BTreeMap<GroupId, CatalogEntry>,
     /// The voter that campaigns at once in new groups ([`crate::InitialVoters::first_candidate`]).
     pub first_candidate: NodeId,
+    /// The members that do not respond. New shards avoid them if there are enough others.
+    pub silent: Vec<NodeId>,
     pub job: Option<(JobId, Job)>,
     pub members: Option<MemberStep>,
 }

@@ -67,8 +67,14 @@ impl ClusterMetadata {
     }
 
     /// Records the first voters or replicas of these keyspaces, changes their number, or forgets them.
-    pub(crate) fn start_keyspaces(&mut self, ids: impl Iterator<Item = GroupId>, first_candidate: NodeId) {
+    pub(crate) fn start_keyspaces(
+        &mut self,
+        ids: impl Iterator<Item = GroupId>,
+        first_candidate: NodeId,
+        silent: &[NodeId],
+    ) {
         let voters = self.configuration(GroupId(0)).unwrap_or_default().voters().to_vec();
+        let responding: Vec<NodeId> = voters.iter().copied().filter(|id| !silent.contains(id)).collect();
         // The default keyspace, which has the first ids, starts with the members themselves.
         for id in ids.filter(|id| id.0 >= GroupId::PER_KEYSPACE) {
             let entry = &self.catalog.keyspaces[&id];
@@ -85,7 +91,9 @@ impl ClusterMetadata {
             } else if !has_leader {
                 self.start_replicas(&groups, &voters, factor);
             } else if let Some(factor) = factor {
-                self.start_placed_groups(&groups, &voters, factor);
+                let is_new = !self.groups.contains_key(&id);
+                let nodes = if is_new && responding.len() >= factor.into() { &responding } else { &voters };
+                self.start_placed_groups(&groups, nodes, factor);
             } else {
                 let initial = InitialVoters { first_candidate, voters: voters.clone(), placement: None };
                 for group in groups {
@@ -132,7 +140,6 @@ pub(crate) mod tests {
             shards,
             splits: Default::default(),
             splitting: None,
-            swaps: 0,
             has_leader,
             replication_factor,
             awaited_version: 0,
@@ -145,6 +152,7 @@ pub(crate) mod tests {
         let version = list.catalog.version;
         let first_candidate = NodeId(1);
         MemberCommand::from(CatalogChange {
+            silent: Vec::new(),
             version,
             keyspaces: [(id, entry)].into(),
             first_candidate,

@@ -32,11 +32,12 @@ layout! {
         71 = Abandon { id },
         72 = JobProgress { id, epoch, progress, advanced_s },
         73 = Lose { ids, abandons },
+        74 = Backup(change),
     }
     struct ClusterVersion(number)
     struct Usage { len_bytes, busy_permille, hot_bucket }
-    struct CatalogChange { version, first_candidate, keyspaces, job, members }
-    struct CatalogEntry { declaration, state, shards, splits, splitting, swaps, has_leader, replication_factor, awaited_version, gate }
+    struct CatalogChange { version, first_candidate, keyspaces, job, members, silent }
+    struct CatalogEntry { declaration, state, shards, splits, splitting, has_leader, replication_factor, awaited_version, gate }
     enum KeyspaceState: "keyspace state" {
         1 = Creating,
         2 = Serving,
@@ -48,7 +49,7 @@ layout! {
 
 impl MemberCommand {
     /// The range of the first byte of encoded commands.
-    pub const KINDS: RangeInclusive<u8> = 58..=73;
+    pub const KINDS: RangeInclusive<u8> = 58..=74;
 }
 
 impl Codec for Member {
@@ -112,7 +113,6 @@ mod tests {
         let entry = CatalogEntry {
             splits: quorate_types::ShardSet::default(),
             splitting: None,
-            swaps: 0,
             gate: crate::Gate::default(),
             declaration: "d".to_owned(),
             state: KeyspaceState::Dropped { until_s: 9 },
@@ -122,15 +122,16 @@ mod tests {
             awaited_version: 2,
         };
         let keyspaces = CatalogChange {
+            silent: vec![NodeId(2)],
             version: 1,
             keyspaces: [(GroupId(256), entry)].into(),
             first_candidate: id,
             job: None,
             members: None,
         };
-        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 0, 1, 1, 3, 2];
-        // An open gate, and neither a job nor a change of members.
-        let change = [&change[..], &[1, 0, 0, 0, 0, 0]].concat();
+        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 1, 3, 2];
+        // An open gate, neither a job nor a change of members, and one silent member.
+        let change = [&change[..], &[1, 0, 0, 0, 0, 0, 0, 1, 2]].concat();
         check(&MemberCommand::from(keyspaces.clone()), &[&[67], &change]);
         let bootstrap = MemberCommand::Bootstrap {
             members: vec![member.clone()],

@@ -1,5 +1,6 @@
 //! Changes of the list, and why one is refused.
 
+use crate::backup_writers::WriterChange;
 use crate::catalog::CatalogChange;
 use crate::job::{JobId, MemberStep, Progress};
 use crate::member::Member;
@@ -29,6 +30,8 @@ pub enum MemberCommand {
     Keyspaces(Box<CatalogChange>),
     /// Records what the worker of a job reports. A report about another attempt changes nothing.
     JobProgress { id: JobId, epoch: u32, progress: Progress, advanced_s: u64 },
+    /// A report of a node that writes the continuous backup.
+    Backup(WriterChange),
     /// A member has put this version of the catalog in force. A late report changes nothing.
     Confirm { id: NodeId, version: u64 },
     /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
@@ -156,6 +159,7 @@ impl MemberCommand {
             }
             MemberCommand::Confirm { .. }
             | MemberCommand::JobProgress { .. }
+            | MemberCommand::Backup(_)
             | MemberCommand::Report { .. }
             | MemberCommand::Rebalance
             | MemberCommand::Arrived { .. }

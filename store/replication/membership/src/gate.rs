@@ -23,6 +23,8 @@ pub struct Gate {
     pub is_loaded: bool,
     /// The first keyspace of those that conversions have replaced by this one.
     pub origin: Option<GroupId>,
+    /// How often it has returned after a drop. A restored copy may have served in its place meanwhile.
+    pub returns: u32,
 }
 
 /// The role of a keyspace in a job.
@@ -39,7 +41,7 @@ pub enum Stage {
 }
 
 layout! {
-    struct Gate { stage, version, is_loaded, origin }
+    struct Gate { stage, version, is_loaded, origin, returns }
     enum Stage: "stage" {
         1 = Open,
         2 = Loading,

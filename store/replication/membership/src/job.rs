@@ -3,6 +3,7 @@
 //! **Invariant:** a job and the keyspaces that it changes are updated in one [`CatalogChange`](crate::CatalogChange).
 //! So whoever reads the record knows what is left to do or to undo.
 
+use crate::load::{KeyChanges, Load};
 use crate::member::Member;
 use quorate_types::{GroupId, NodeId, layout};
 use std::collections::BTreeSet;
@@ -60,6 +61,8 @@ pub enum Task {
     },
     /// Gives up members, and continues the shards that have lost their majority with them.
     Recover { lost: BTreeSet<NodeId>, allows_empty: bool },
+    /// Creates or changes a keyspace, with data that a command sends.
+    Load(Box<Load>),
 }
 
 /// How far a job is.
@@ -89,6 +92,12 @@ pub struct Progress {
     pub compared: u64,
     /// The keys that were left out.
     pub skipped: u64,
+    /// What a load changes in a serving keyspace.
+    pub changes: KeyChanges,
+    /// When that keyspace last had none of them: for Redis data in milliseconds since 1970, for etcd keys as a
+    /// revision.
+    pub unchanged_ms: Option<i64>,
+    pub unchanged_revision: Option<i64>,
     /// For how long requests had to wait, in milliseconds.
     pub pause_ms: u64,
     /// What the job waits for, why it began again, or why it has failed. Empty if there is nothing to say.
@@ -116,7 +125,7 @@ pub enum MemberStep {
 
 layout! {
     struct Job { task, keyspaces, user, phase, epoch, worker, hidden, progress, started_s, advanced_s }
-    struct Progress { keys, loaded, compared, skipped, pause_ms, note, needs_operator }
+    struct Progress { keys, loaded, compared, skipped, changes, unchanged_ms, unchanged_revision, pause_ms, note, needs_operator }
     enum MemberStep: "change of the members" {
         1 = Add { member },
         2 = Remove { id, abandons },
@@ -128,6 +137,7 @@ layout! {
         3 = Convert { from, declaration, leaves_keys },
         4 = Replace { old, new, peer_urls, accepts_loss, is_forced },
         5 = Recover { lost, allows_empty },
+        6 = Load(load),
     }
     enum Phase: "phase" {
         1 = Checking,

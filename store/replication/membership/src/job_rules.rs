@@ -29,7 +29,7 @@ impl ClusterMetadata {
         for command in change.members.iter().flat_map(MemberStep::commands) {
             list = list.apply(&command)?;
         }
-        list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate);
+        list.start_keyspaces(change.keyspaces.keys().copied(), change.first_candidate, &change.silent);
         list.follow_usage(self);
         Ok(list)
     }

@@ -20,6 +20,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup_writers;
 mod balance;
 mod bootstrap;
 pub mod bugs;
@@ -39,6 +40,7 @@ mod job_rules;
 mod known_members;
 mod learner_placement;
 mod list;
+mod load;
 mod member;
 mod preferred_leader;
 mod reconciler;
@@ -50,6 +52,7 @@ mod usage;
 mod usage_rules;
 mod version;
 
+pub use backup_writers::{BackupWriters, Tokens, WriterChange};
 pub use bootstrap::Bootstrapper;
 pub use catalog::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
 pub use command::{LEARNERS_MAX, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, MemberCommand, MemberRefusal};
@@ -59,6 +62,7 @@ pub use handover_turns::HandoverTurns;
 pub use job::{Job, JobId, MemberStep, Phase, Progress, RUNNING_JOBS_MAX, Task};
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{ClusterMetadata, GroupPlacement, InitialVoters};
+pub use load::{KeyChanges, Load, Merge, MergeMode, Sealed, Selection};
 pub use member::{Member, is_same_address};
 pub use preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;

@@ -1,5 +1,6 @@
 //! The list of members.
 
+use crate::backup_writers::BackupWriters;
 use crate::catalog::Catalog;
 use crate::even_placement::{Candidate, Shard, keyspace, place_evenly};
 use crate::job::{Job, JobId};
@@ -33,6 +34,7 @@ pub struct ClusterMetadata {
     pub catalog: Catalog,
     /// The running jobs, and the last ones that have ended.
     pub jobs: BTreeMap<JobId, Job>,
+    pub backup: BackupWriters,
     /// The version in force: all members support it.
     pub version: ClusterVersion,
 }
@@ -86,6 +88,7 @@ impl ClusterMetadata {
         (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
             || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
             || before.lost != self.lost
+            || before.backup.cut_off != self.backup.cut_off
             || self
                 .catalog
                 .keyspaces

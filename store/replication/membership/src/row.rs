@@ -10,6 +10,7 @@
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
 //! "member/j" | id u64 BE     job, see `job`
 //! "member/d"                 count, dead member* | count, lost member*; absent if there is none
+//! "member/b"                 see `backup_writers`; absent before the first backup
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
 
@@ -34,6 +35,8 @@ const CATALOG: &[u8] = b"c";
 const JOB: &[u8] = b"j";
 /// The tag of the row of [`ClusterMetadata::dead`] and [`ClusterMetadata::lost`].
 const DEAD: &[u8] = b"d";
+/// The tag of the row of [`ClusterMetadata::backup`].
+const BACKUP: &[u8] = b"b";
 
 /// A row that [`ClusterMetadata::rows_unlike`] cannot have written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -84,8 +87,11 @@ impl ClusterMetadata {
         let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
         let jobs = unlike(&self.jobs, &other.jobs)
             .map(|(id, job)| (key(&[JOB, &id.to_be_bytes()].concat()), job.encoded().into()));
+        let is_unlike = self.backup != other.backup && self.backup != ClusterMetadata::default().backup;
+        let backup = is_unlike.then(|| (key(BACKUP), self.backup.encoded().into()));
         members
             .chain(jobs)
+            .chain(backup)
             .chain(groups)
             .chain(replicas)
             .chain(usage)
@@ -122,6 +128,10 @@ impl ClusterMetadata {
             let voters = reader.read()?;
             let placement = if reader.remaining() == 0 { None } else { some::decode(&mut reader)? };
             self.groups.insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
+            return reader.finish();
+        }
+        if suffix == BACKUP {
+            self.backup = reader.read()?;
             return reader.finish();
         }
         if suffix == DEAD {

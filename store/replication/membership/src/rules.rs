@@ -53,6 +53,11 @@ impl ClusterMetadata {
                 list.record_progress(*id, *epoch, progress, *advanced_s);
                 return Ok(list);
             }
+            MemberCommand::Backup(change) => {
+                list.backup.apply(*change);
+                list.backup.cut_off.retain(|id| self.present.contains_key(id));
+                return Ok(list);
+            }
             MemberCommand::SplitCompleted { child } => list.complete_split(*child),
             MemberCommand::Report { shards } => {
                 list.record_usage(shards);
@@ -80,11 +85,16 @@ impl ClusterMetadata {
             MemberCommand::Promote { id } => list.promote(*id)?,
             MemberCommand::Publish { member } => list.member(member.id)?.publish(member),
         }
-        list.raise_version();
-        list.clean_catalog();
-        list.place_replicas();
-        list.place_groups();
+        list.settle();
         Ok(list)
+    }
+
+    /// Derives the version and the placement from the members and keyspaces.
+    fn settle(&mut self) {
+        self.raise_version();
+        self.clean_catalog();
+        self.place_replicas();
+        self.place_groups();
     }
 
     fn promote(&mut self, id: NodeId) -> Result<(), MemberRefusal> {
@@ -105,7 +115,7 @@ impl ClusterMetadata {
         list.catalog.change(keyspaces)?;
         list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
         let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
-        list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate);
+        list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate, &[]);
         Ok(list)
     }
 
