@@ -63,6 +63,7 @@ fn writes(command: &Command) -> bool {
             | Command::Delete(_)
             | Command::Txn(_)
             | Command::Copy(_)
+            | Command::Merge { .. }
             | Command::Compact { .. }
             | Command::LeaseGrant { .. }
             | Command::LeaseRevoke { .. }

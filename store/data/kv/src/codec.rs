@@ -5,9 +5,9 @@ use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 use crate::auth::{Access, AuthCommand, Permission, Role, User};
 
 use crate::request::{
-    Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue, Operation,
-    OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, SortOrder, SortTarget, TxnRequest,
-    TxnResponse,
+    Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue, MergeStep,
+    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, SortOrder, SortTarget,
+    TxnRequest, TxnResponse,
 };
 use crate::validate::LEVELS_MAX;
 use quorate_types::codec::{Codec, DecodeError, Reader};
@@ -29,11 +29,12 @@ layout! {
         11 = Copy(copied),
         12 = BackupSettings(settings),
         13 = Fence { version },
+        14 = Merge { job, step },
         40 = SessionOpen,
         41 = SessionClose { id },
         45 = Auth(change),
         in 30..=32 = Alarm,
-        in 58..=73 = Members,
+        in 58..=74 = Members,
     }
     enum Operation: "operation" {
         1 = Put(request),
@@ -41,7 +42,13 @@ layout! {
         3 = Txn(request),
         10 = Range(request),
     }
-    struct Copied { revision, leases, pairs, deleted }
+    enum MergeStep: "step of a merge" {
+        1 = Begin(merge),
+        2 = Write(changes),
+        3 = Copy(copied),
+        4 = End,
+    }
+    struct Copied { revision, leases, pairs, deleted, revoked }
     struct DeleteRequest { range, prev_kv }
     struct KeyRange { key, end }
 

@@ -1,4 +1,4 @@
-//! Stores pairs of another keyspace, so that this one can replace it.
+//! Stores pairs of another keyspace or another cluster.
 //!
 //! **Problem:** clients compare revisions, use them as fencing tokens, and order the waiters of a lock by them. A copy
 //! with ordinary puts would change all of these.
@@ -10,6 +10,7 @@
 //! their revision is compacted, and read again.
 
 use crate::lease::{self, LeaseIndex};
+use crate::meter::{Cost, Meter};
 use crate::request::{Copied, KeyValue, Outcome, Refusal};
 use crate::row::Position;
 use crate::state::ReadError;
@@ -17,8 +18,6 @@ use crate::store::Store;
 use crate::validate::{KEY_LEN_MAX_BYTES, LEASE_TTL_MAX_S};
 use quorate_types::Revision;
 
-/// A copied lease lasts this much longer, because its client renews the original until the keyspaces are swapped.
-const LEASE_GRACE_S: i64 = 60;
 /// Leaves room for all later writes.
 const REVISION_MAX: Revision = Revision(i64::MAX / 2);
 
@@ -51,7 +50,7 @@ impl Copied {
             }
         }
         for (id, ttl_s) in &self.leases {
-            leases.replace(store, *id, *ttl_s, ttl_s + LEASE_GRACE_S)?;
+            leases.replace(store, *id, *ttl_s, LEASE_TTL_MAX_S)?;
         }
         // A watcher of this keyspace waits for the next revision, so that one must be compacted, too.
         let revision = store.meta.revision.max(self.revision).next().next();
@@ -61,6 +60,13 @@ impl Copied {
         for (key, pair) in puts.chain(self.deleted.iter().map(|key| (key, None))) {
             let previous = store.read(revision, |state| state.get(key))?;
             store.import(Position::start_of(Revision(0)), key, pair, previous.as_ref())?;
+        }
+        for id in &self.revoked {
+            match leases.revoke(store, *id, &Meter::of_entry(Cost::ANY)) {
+                // A refusal must leave the store unchanged. If a lease has too many keys, the comparison finds them.
+                Ok(_) | Err(ReadError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(Outcome::Done)
     }

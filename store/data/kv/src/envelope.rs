@@ -62,7 +62,7 @@ pub struct Envelope {
     pub session: Option<SessionWrite>,
     /// The budget that the proposing node has reserved for the command. A command that needs more is rejected.
     pub budget: Option<Cost>,
-    /// When it was proposed, in milliseconds since 1970. Only continuous backups need it.
+    /// When it was proposed, in milliseconds since 1970. Only continuous backups and restored stores need it.
     pub unix_ms: Option<i64>,
     /// The last version of the catalog that has restricted the keyspace, as the proposing node knows it. See
     /// [`Command::Fence`].

@@ -55,6 +55,7 @@ impl Command {
             | Command::Tick
             | Command::BackupSettings(_)
             | Command::Fence { .. }
+            | Command::Merge { .. }
             | Command::SessionOpen
             | Command::SessionClose { .. }
             | Command::Alarm(_)

@@ -12,6 +12,7 @@ use crate::envelope::Envelope;
 use crate::event::Event;
 use crate::fence::Fence;
 use crate::lease::LeaseIndex;
+use crate::merge::MergeState;
 use crate::meta::BACKUP_KEY;
 use crate::meta::{self, FORMAT, MetaError};
 use crate::meter::{Cost, Meter};
@@ -24,7 +25,7 @@ use crate::store::Store;
 use crate::txn_apply::Execution;
 use crate::validate::validate;
 use crate::view::{Indexes, View};
-use crate::{members, row};
+use crate::{members, revision_floor, row};
 use quorate_table::{Persist, Read, TableError, Tables};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, StateHash, Term, bug};
 use std::fmt;
@@ -89,6 +90,7 @@ pub struct Kv {
     indexes: Indexes,
     sessions: SessionIndex,
     fence: Fence,
+    merge: MergeState,
     configuration: Bytes,
     view: Arc<View>,
 }
@@ -118,15 +120,17 @@ impl Kv {
         let leases = LeaseIndex::open(rows)?;
         let sessions = SessionIndex::open(rows)?;
         let fence = Fence::open(rows)?;
+        let merge = MergeState::open(rows)?;
+        let awaits_floor = revision_floor::is_awaited(rows)?;
         let alarms = Alarms::open(rows)?;
         let members = members::open(rows)?;
         let auth = Auth::open(rows)?;
         let revision_times = RevisionTimes::open(rows)?;
         let count_cache = CountCache::default();
-        let indexes = Indexes { leases, alarms, members, auth, revision_times, count_cache };
+        let indexes = Indexes { leases, alarms, members, auth, revision_times, count_cache, awaits_floor };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
-        Ok(Kv { store, options, indexes, sessions, fence, configuration, view })
+        Ok(Kv { store, options, indexes, sessions, fence, merge, configuration, view })
     }
 
     /// Applies the log entry at `index`. Later entries see its changes at once, readers after [`Kv::commit`]. Without
@@ -179,6 +183,10 @@ impl Kv {
         {
             self.store.rows.put_unhashed(row::META, Bytes::from_static(REVISION_TIMES_KEY), revision_times);
         }
+        if let Some(unix_ms) = envelope.unix_ms.filter(|_| self.indexes.awaits_floor) {
+            self.indexes.awaits_floor = false;
+            revision_floor::set(&mut self.store, unix_ms);
+        }
         match self.apply_envelope(envelope, is_awaited) {
             Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
             Err(ReadError::Refused(refusal)) => {
@@ -217,11 +225,19 @@ impl Kv {
         user: &str,
         execution: &Execution,
     ) -> Result<Outcome, ReadError> {
-        let Kv { store, options, sessions, fence, indexes: Indexes { leases, alarms, members, .. }, .. } =
-            self;
+        let Kv {
+            store,
+            options,
+            sessions,
+            fence,
+            merge,
+            indexes: Indexes { leases, alarms, members, .. },
+            ..
+        } = self;
         let command = &envelope.command;
         validate(command)?;
         fence.admit(envelope)?;
+        merge.admit(store, command)?;
         alarms.admit(command)?;
         match command {
             Command::Put(request) => store.apply_put(request, execution),
@@ -236,6 +252,7 @@ impl Kv {
             Command::LeaseExpire { leases: due, term } => leases.expire(store, due, *term),
             Command::Copy(copied) => copied.apply(store, leases),
             Command::Fence { version } => Ok(fence.raise(&mut store.rows, *version)),
+            Command::Merge { job, step } => merge.apply(store, leases, *job, step),
             Command::Tick => Ok(Outcome::Done),
             Command::BackupSettings(settings) => {
                 store.rows.put_unhashed(row::META, Bytes::from_static(BACKUP_KEY), settings.clone());
@@ -256,6 +273,13 @@ impl Kv {
     /// Sets the list of a store that is restored from a backup. The next [`Kv::commit`] stores it.
     pub fn import_members(&mut self, list: quorate_membership::ClusterMetadata) {
         members::replace(&mut self.indexes.members, &mut self.store.rows, list);
+    }
+
+    /// Marks a restored store: its first write raises its revision to the wall clock. The next [`Kv::commit`] stores
+    /// that.
+    pub fn await_revision_floor(&mut self) {
+        self.indexes.awaits_floor = true;
+        revision_floor::mark(&mut self.store);
     }
 
     pub(crate) fn import_lease(&mut self, id: LeaseId, granted_ttl_s: i64, remaining_ttl_s: i64) {

@@ -45,12 +45,14 @@ mod lease;
 mod lease_apply;
 mod measure;
 mod members;
+mod merge;
 mod meta;
 mod meter;
 mod old_revisions;
 mod quota;
 mod range;
 mod request;
+mod revision_floor;
 mod revision_times;
 mod rights;
 mod row;
@@ -77,12 +79,13 @@ pub use event::{Event, EventKind, History, HistoryError};
 pub use hash::HistoryHash;
 pub use import::{Import, ImportError, ImportedLease, Record};
 pub use kv::{Applied, Committed, Kv, KvOptions, OpenError};
+pub use merge::MergeState;
 pub use meter::{Cost, ENTRY_LEN_MAX_BYTES, PAIR_LEN_BYTES, REPEATED_LEN_MAX_BYTES, REPEATED_STEPS_MAX};
 pub use quota::{Quota, deleted_len_bytes, growth_len_bytes};
 pub use request::{
     Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue, LeaseStatus,
-    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, Refusal, SortOrder,
-    SortTarget, TxnRequest, TxnResponse,
+    MergeStep, Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, Refusal,
+    SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 pub use rights::{KeySpan, Need, needs, txn_needs};
 pub use session::{KEPT_LEN_MAX_BYTES, WINDOW as SESSION_WINDOW};

@@ -4,7 +4,7 @@ use crate::alarm::{Alarm, AlarmCommand};
 use crate::auth::AuthCommand;
 
 pub use crate::keys::KeyRange;
-use quorate_membership::{ClusterMetadata, MemberCommand, MemberRefusal};
+use quorate_membership::{ClusterMetadata, MemberCommand, MemberRefusal, Merge};
 use quorate_types::{Bytes, LeaseId, Revision, SessionId};
 use std::sync::Arc;
 
@@ -207,6 +207,8 @@ pub enum Command {
     /// From here on, a command that [changes data](Command::changes_data) is refused if its node had an older catalog.
     /// A late or repeated fence changes nothing.
     Fence { version: u64 },
+    /// A step of the job with this id, which writes loaded keys into this keyspace. It can be repeated.
+    Merge { job: u64, step: Box<MergeStep> },
     /// Raises or ends an alarm.
     Alarm(AlarmCommand),
     /// Changes the list of members.
@@ -288,6 +290,8 @@ pub enum Refusal {
     NeedsLargerBudget,
     /// The keyspace has become read-only, and the proposing node did not know that.
     Fenced,
+    /// A job is changing these keys. The request can be repeated when that has ended.
+    Held,
     /// The session was never opened, was closed, or was replaced because it was idle for the longest time.
     SessionNotFound,
     /// The client has already acknowledged this number, or the number is too far ahead.
@@ -343,9 +347,23 @@ pub struct LeaseStatus {
 pub struct Copied {
     /// The revision of the source.
     pub revision: Revision,
-    /// Leases with their granted times to live in seconds. They are created or renewed.
+    /// Leases with their granted times to live in seconds. They do not expire until a merge ends.
     pub leases: Vec<(LeaseId, i64)>,
     pub pairs: Vec<KeyValue>,
     /// Keys that the source does not have.
     pub deleted: Vec<Bytes>,
+    /// Leases that have ended in the source. Their keys are deleted, too.
+    pub revoked: Vec<LeaseId>,
+}
+
+/// What [`Command::Merge`] does. Before `Begin` and after `End`, the other steps do nothing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum MergeStep {
+    /// An import does not begin if the keyspace has keys or leases.
+    Begin(Merge),
+    /// Gives these keys, which are in order, these values in one revision. `None` deletes a key.
+    Write(Vec<(Bytes, Option<Bytes>)>),
+    /// Adds the pairs of an import.
+    Copy(Copied),
+    End,
 }

@@ -47,6 +47,7 @@ pub fn validate(command: &Command) -> Result<(), Refusal> {
         | Command::SessionClose { .. }
         | Command::Alarm(_) => Ok(()),
         Command::Copy(copied) => copied.validate(),
+        Command::Merge { step, .. } => step.validate(),
         Command::Members(command) => command.validate().map_err(Refusal::Members),
         // A name is the key of a row.
         Command::Auth(AuthCommand::UserAdd { name, .. } | AuthCommand::RoleAdd { name })

@@ -46,6 +46,7 @@ pub(crate) struct Indexes {
     pub(crate) revision_times: RevisionTimes,
     /// Not replicated, and not in rows.
     pub(crate) count_cache: CountCache,
+    pub(crate) awaits_floor: bool,
 }
 
 impl fmt::Debug for View {

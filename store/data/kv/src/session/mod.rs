@@ -182,6 +182,7 @@ fn is_for_sessions(command: &Command) -> bool {
         | Command::Copy(_)
         | Command::BackupSettings(_)
         | Command::Fence { .. }
+        | Command::Merge { .. }
         | Command::SessionOpen
         | Command::SessionClose { .. } => false,
     }

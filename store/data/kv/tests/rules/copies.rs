@@ -10,6 +10,7 @@ fn copied() -> Copied {
     let pair =
         KeyValue { key: bytes("a"), create_revision, mod_revision, version: 5, value: bytes("x"), lease };
     Copied {
+        revoked: Vec::new(),
         revision: Revision(100),
         leases: vec![(LeaseId(7), 10)],
         pairs: vec![pair],

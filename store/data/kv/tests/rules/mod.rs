@@ -9,6 +9,7 @@ mod copies;
 mod fences;
 mod leases;
 mod members;
+mod merges;
 mod reads;
 mod sessions;
 mod transactions;

@@ -115,7 +115,11 @@ impl Model {
             }
             Command::Members(_) => unreachable!("members have their own tests"),
             Command::Alarm(command) => Ok(Outcome::Alarms { alarms: self.alarm(*command) }),
-            Command::Auth(_) | Command::Copy(_) | Command::BackupSettings(_) | Command::Fence { .. } => {
+            Command::Auth(_)
+            | Command::Copy(_)
+            | Command::BackupSettings(_)
+            | Command::Fence { .. }
+            | Command::Merge { .. } => {
                 panic!("the model has no users")
             }
         }
