@@ -1,19 +1,22 @@
-//! Writes a view to a file.
+//! Writes a view in etcd's format, from the start of the file to its end.
 //!
-//! Pairs from before the compacted revision are found by key, but must be written by revision. So they are sorted, on
-//! disk if necessary. All later changes come from the history, in order.
+//! **Problem:** the first pages of the file describe the last ones, and a node has no room for a copy of its store.
+//! **Idea:** a view never changes, so it is written twice. The first pass keeps only those pages and the length.
+//!
+//! Pairs from before the compacted revision are found by key, but must be written by revision. So their keys are
+//! sorted, on disk if necessary. All later changes come from the history, in order.
 
 use crate::auth;
 use crate::bolt::{WriteError, Writer};
 use crate::layout::{self, Lease};
 use crate::sort::Sorter;
 use prost::Message;
-use quorate_kv::{Event, EventKind, History, HistoryError, ReadError, Record, View};
+use quorate_kv::{Event, EventKind, History, HistoryError, KeyRange, RangeRequest, ReadError, Record, View};
 use quorate_table::TableError;
 use quorate_types::Revision;
 use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::{self, BufWriter, Seek, Write};
+use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::path::Path;
 
 const BUFFER_LEN_BYTES: usize = 1 << 20;
@@ -23,13 +26,13 @@ const EVENTS_REVISIONS: usize = 1000;
 /// How many records are written before checking whether the caller still wants the file.
 const RECORDS_PER_CHECK: u64 = 1024;
 
-/// Why a view could not be exported. The file is deleted.
+/// Why a view could not be exported.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     #[error(transparent)]
     Tables(#[from] TableError),
-    #[error("cannot write the snapshot to a temporary file: {0}")]
-    Scratch(#[from] io::Error),
+    #[error("cannot write the snapshot: {0}")]
+    Io(#[from] io::Error),
     /// The view contains something that the format does not support.
     #[error(transparent)]
     File(WriteError),
@@ -41,7 +44,7 @@ pub enum ExportError {
 impl From<WriteError> for ExportError {
     fn from(error: WriteError) -> Self {
         match error {
-            WriteError::Io(error) => ExportError::Scratch(error),
+            WriteError::Io(error) => ExportError::Io(error),
             other => ExportError::File(other),
         }
     }
@@ -56,78 +59,109 @@ impl From<HistoryError> for ExportError {
     }
 }
 
-/// An unnamed file with a complete backup. It is deleted when this is dropped.
-#[derive(Debug)]
-pub struct Exported {
-    /// Positioned at its start.
-    pub file: File,
-    /// Its length, a multiple of 4096.
-    pub len_bytes: u64,
-}
-
-impl Exported {
-    /// Appends the checksum that a saved file in etcd's format ends with.
-    ///
-    /// # Errors
-    /// [`ExportError::Scratch`].
-    pub fn with_sum(mut self) -> Result<Exported, ExportError> {
-        let mut sum = Sha256::new();
-        io::copy(&mut self.file, &mut sum)?;
-        self.file.write_all(&sum.finalize())?;
-        let len_bytes = self.file.stream_position()?;
-        self.file.rewind()?;
-        Ok(Exported { len_bytes, ..self })
-    }
-}
-
-/// Writes `view` to a file in the directory `scratch`. `keyspace` is the name of the keyspace, unless it is the default
-/// one. Leases get their remaining time at `now_ns` of the group's clock. This takes time in proportion to the store,
-/// so run it on a separate thread. It stops early if `is_wanted` returns false.
-///
-/// # Errors
+/// A view, and what its file needs besides. Its methods take time in proportion to the store, and fail with an
 /// [`ExportError`].
-pub fn export(
-    view: &View,
-    keyspace: Option<&str>,
-    now_ns: u64,
-    scratch: &Path,
-    is_wanted: &dyn Fn() -> bool,
-) -> Result<Exported, ExportError> {
-    let file = tempfile::tempfile_in(scratch)?;
-    let writer = Writer::new(BufWriter::with_capacity(BUFFER_LEN_BYTES, file))?;
-    let mut export = Export { view, writer, last: (Revision(0), 0), written: 0, is_wanted };
-    for name in layout::EMPTY_FIRST {
-        export.writer.begin_bucket(name)?;
-    }
-    auth::put(view.auth(), &mut export.writer)?;
-    export.writer.begin_bucket(layout::CLUSTER)?;
-    export.writer.put(layout::CLUSTER_VERSION, layout::LAYOUT_VERSION)?;
-    export.writer.begin_bucket(layout::KEY)?;
-    export.put_old(scratch)?;
-    export.put_history()?;
-    export.writer.begin_bucket(layout::LEASE)?;
-    export.put_leases(now_ns)?;
-    for name in layout::EMPTY_LATER {
-        export.writer.begin_bucket(name)?;
-    }
-    export.writer.begin_bucket(layout::META)?;
-    export.put_meta(keyspace)?;
-    let (out, len_bytes) = export.writer.finish()?;
-    let mut file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.rewind()?;
-    Ok(Exported { file, len_bytes })
+pub struct Export<'a> {
+    pub view: &'a View,
+    /// The name of the keyspace, unless it is the default one.
+    pub keyspace: Option<&'a str>,
+    /// Leases get their remaining time at this time of the group's clock.
+    pub now_ns: u64,
+    /// The directory in which keys are sorted, if they are too many for the memory.
+    pub scratch: &'a Path,
+    /// It stops early if this returns false.
+    pub is_wanted: &'a dyn Fn() -> bool,
 }
 
-struct Export<'a> {
+impl Export<'_> {
+    /// Writes the file without its checksum. `open` gets its length, a multiple of 4096, and returns its sink.
+    pub fn write<W: Write>(&self, open: impl FnOnce(u64) -> W) -> Result<W, ExportError> {
+        let (head, len_bytes) = self.pass(&[], &mut io::sink())?;
+        let mut out = open(len_bytes);
+        let (same_head, _) = self.pass(&head, &mut out)?;
+        assert!(head == same_head, "both passes write the same file");
+        Ok(out)
+    }
+
+    /// Writes an empty file, and appends the checksum that a saved one ends with.
+    pub fn save(&self, mut file: &File) -> Result<(), ExportError> {
+        self.write(|_| BufWriter::with_capacity(BUFFER_LEN_BYTES, file))?;
+        let mut sum = Sha256::new();
+        file.rewind()?;
+        io::copy(&mut file, &mut sum)?;
+        Ok(file.write_all(&sum.finalize())?)
+    }
+
+    /// Writes the file with `head` as its first bytes. Returns what these must be, and its length.
+    fn pass(&self, head: &[u8], out: &mut dyn Write) -> Result<(Vec<u8>, u64), ExportError> {
+        let Export { view, is_wanted, .. } = *self;
+        let writer = Writer::new(Forward { out, head, rewritten: None })?;
+        let mut pass = Pass { view, writer, last: (Revision(0), 0), written: 0, is_wanted };
+        for name in layout::EMPTY_FIRST {
+            pass.writer.begin_bucket(name)?;
+        }
+        auth::put(view.auth(), &mut pass.writer)?;
+        pass.writer.begin_bucket(layout::CLUSTER)?;
+        pass.writer.put(layout::CLUSTER_VERSION, layout::LAYOUT_VERSION)?;
+        pass.writer.begin_bucket(layout::KEY)?;
+        pass.put_old(self.scratch)?;
+        pass.put_history()?;
+        pass.writer.begin_bucket(layout::LEASE)?;
+        pass.put_leases(self.now_ns)?;
+        for name in layout::EMPTY_LATER {
+            pass.writer.begin_bucket(name)?;
+        }
+        pass.writer.begin_bucket(layout::META)?;
+        pass.put_meta(self.keyspace)?;
+        let (forward, len_bytes) = pass.writer.finish()?;
+        Ok((forward.rewritten.unwrap_or_default(), len_bytes))
+    }
+}
+
+/// A sink that only moves forward, for a writer that returns to the start once.
+struct Forward<'a> {
+    out: &'a mut dyn Write,
+    /// Replaces the next bytes.
+    head: &'a [u8],
+    /// What was written after the return.
+    rewritten: Option<Vec<u8>>,
+}
+
+impl Write for Forward<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(rewritten) = &mut self.rewritten {
+            return rewritten.write(bytes);
+        }
+        let (replacement, rest) = self.head.split_at(self.head.len().min(bytes.len()));
+        self.head = rest;
+        self.out.write_all(replacement)?;
+        self.out.write_all(&bytes[replacement.len()..])?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+impl Seek for Forward<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        assert_eq!(to, SeekFrom::Start(0), "only the first pages are written again");
+        self.rewritten = Some(Vec::new());
+        Ok(0)
+    }
+}
+
+struct Pass<'a> {
     view: &'a View,
-    writer: Writer<BufWriter<File>>,
+    writer: Writer<Forward<'a>>,
     /// The newest revision so far, and the number of its changes.
     last: (Revision, u64),
     written: u64,
     is_wanted: &'a dyn Fn() -> bool,
 }
 
-impl Export<'_> {
+impl Pass<'_> {
     /// The change's number in its revision.
     fn next_sub(&mut self, revision: Revision) -> Result<u64, ExportError> {
         if self.written.is_multiple_of(RECORDS_PER_CHECK) && !(self.is_wanted)() {
@@ -148,25 +182,27 @@ impl Export<'_> {
         if compacted.0 == 0 {
             return Ok(());
         }
-        let pairs = self.view.pairs_at(compacted).map_err(|error| match error {
+        let unread = |error| match error {
             ReadError::Tables(error) => ExportError::Tables(error),
             ReadError::Refused(refusal) => unreachable!("the compacted revision can be read: {refusal:?}"),
-        })?;
+        };
         let mut sorter = Sorter::new(scratch.to_path_buf());
-        for pair in pairs {
+        for pair in self.view.pairs_at(compacted).map_err(unread)? {
             let pair = pair?;
             if pair.mod_revision < compacted {
                 let mut position = (pair.mod_revision.0 as u64).to_be_bytes().to_vec();
                 position.extend_from_slice(&pair.key);
-                sorter.push(position, layout::encode(&Record::Put(pair), 0).1)?;
+                sorter.push(position, Vec::new())?;
             }
         }
         for pair in sorter.finish()? {
-            let (position, value) = pair?;
-            let main = u64::from_be_bytes(*position.first_chunk().expect("it begins with a revision"));
-            let revision = Revision(main as i64);
-            let sub = self.next_sub(revision)?;
-            self.writer.put(&layout::revision_key(revision, sub), &value)?;
+            let (mut position, _) = pair?;
+            let range = KeyRange::one(position.split_off(size_of::<u64>()));
+            let request = RangeRequest { range, revision: compacted.0, ..RangeRequest::default() };
+            let pair = self.view.range(&request).map_err(unread)?.kvs.pop().expect("the view has listed it");
+            let sub = self.next_sub(pair.mod_revision)?;
+            let (key, value) = layout::encode(&Record::Put(pair), sub);
+            self.writer.put(&key, &value)?;
         }
         Ok(())
     }
@@ -192,7 +228,8 @@ impl Export<'_> {
         for id in ids {
             let Some(lease) = self.view.lease(id, false, now_ns)? else { continue };
             // An expired lease that was not revoked yet will expire in the restored store.
-            let remaining_ttl_s = lease.remaining_ttl_s.max(1);
+            // The leases of a running import have no end yet.
+            let remaining_ttl_s = lease.remaining_ttl_s.min(lease.granted_ttl_s).max(1);
             let lease = Lease { id: id.0, granted_ttl_s: lease.granted_ttl_s, remaining_ttl_s };
             self.writer.put(&layout::lease_key(id), &lease.encode_to_vec())?;
         }

@@ -4,7 +4,7 @@
 
 use quorate_backup::bolt::{Database, Entry, Value, Writer};
 use quorate_backup::{
-    Backup, BackupError, BackupStatus, ExportError, FillError, Filled, LEASE_OF_UNKNOWN_TTL_S, Origin, export,
+    Backup, BackupError, BackupStatus, Export, ExportError, FillError, Filled, LEASE_OF_UNKNOWN_TTL_S, Origin,
 };
 use quorate_kv::{
     Access, AuthCommand, Command, DeleteRequest, Envelope, Event, History, KeyRange, KeyValue, Kv, Operation,
@@ -14,7 +14,7 @@ use quorate_table::MemoryTables;
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, Rng, Term};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Cursor, Read};
+use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
 const LAST: (LogIndex, Term) = (LogIndex(1), Term(1));
@@ -42,10 +42,14 @@ fn events(view: &View) -> Vec<Event> {
 
 /// Exports a view into a file that has a name.
 fn saved(view: &View, now_ns: u64, dir: &Path) -> Backup {
-    let mut exported = export(view, Some("orders"), now_ns, dir, &|| true).unwrap();
-    let mut bytes = Vec::new();
-    exported.file.read_to_end(&mut bytes).unwrap();
-    assert_eq!(bytes.len() as u64, exported.len_bytes);
+    let export = Export { view, keyspace: Some("orders"), now_ns, scratch: dir, is_wanted: &|| true };
+    let mut announced = 0;
+    let bytes = export.write(|len_bytes| {
+        announced = len_bytes;
+        Vec::new()
+    });
+    let bytes = bytes.unwrap();
+    assert_eq!(bytes.len() as u64, announced);
     let path = dir.join("db");
     fs::write(&path, bytes).unwrap();
     Backup::open(&path, true).unwrap()
@@ -262,7 +266,14 @@ fn keys_whose_lease_ended_later_get_one_again() {
 #[test]
 fn an_export_that_nobody_wants_stops() {
     let view = store(9, 100, true).view();
-    let stopped = export(&view, None, 0, &std::env::temp_dir(), &|| false).unwrap_err();
+    let export = Export {
+        view: &view,
+        keyspace: None,
+        now_ns: 0,
+        scratch: &std::env::temp_dir(),
+        is_wanted: &|| false,
+    };
+    let stopped = export.write(|_| Vec::new()).unwrap_err();
     assert!(matches!(stopped, ExportError::Unwanted));
 }
 

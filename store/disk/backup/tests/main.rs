@@ -2,3 +2,4 @@
 
 mod backups;
 mod bolt_files;
+mod redis_data;

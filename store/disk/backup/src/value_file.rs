@@ -1,0 +1,199 @@
+//! Redis data on its way to the loader, in temporary files.
+//!
+//! **Problem:** a backup or a dump can be larger than the memory of the command. Its size must be known before the
+//! first key is sent, and an attempt can begin again.
+//!
+//! **Idea:** each *part* of the source is read into a dataset, and exported twice: as values, and as checks of them.
+//!
+//! **Invariant:** a destination that passes all checks, and has the keys of [`ValueFile::counts`], equals the source.
+
+use quorate_redis_data::transfer::{Counts, Obstacle, Pass, Target, TransferResponse, Values};
+use quorate_redis_data::{Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, UnixMs};
+use quorate_types::Bytes;
+use quorate_types::codec::{Codec, decode_whole};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+/// At this time, no key has expired.
+pub(crate) const BEFORE_ALL: UnixMs = UnixMs(i64::MIN);
+/// Together, they refuse all that any keyspace refuses.
+const STRICT_TARGETS: [Target; 2] =
+    [Target { has_leader: false, is_sharded: false }, Target { has_leader: true, is_sharded: true }];
+
+pub struct ValueFile {
+    file: File,
+    len_bytes: u64,
+    parts: Vec<Part>,
+    pub counts: Counts,
+    /// About how much memory each database needs.
+    pub memory_bytes: [u64; DATABASES_DEFAULT as usize],
+    /// The keys that were left out, because they have expired or are not wanted.
+    pub expired: u64,
+    pub unwanted: u64,
+    /// The code of the libraries of functions, wanted or not.
+    pub libraries: BTreeSet<Bytes>,
+    /// By database, what some keyspaces cannot hold: the number of such keys, and the first one.
+    pub misfits: BTreeMap<(u16, Obstacle), (u64, Bytes)>,
+}
+
+/// Where the pages of a part are in the file.
+struct Part {
+    values: Vec<Range<u64>>,
+    checks: Vec<Range<u64>>,
+    counts: Counts,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ValueFileError {
+    #[error("cannot use a temporary file (TMPDIR says where): {0}")]
+    Io(#[from] io::Error),
+    #[error("key \"{}\" differs from the source after it was loaded", .0.escape_ascii())]
+    Different(Bytes),
+    #[error("the data cannot be loaded: {0}")]
+    Refused(String),
+}
+
+/// A dataset for a command, which has no other clients to protect.
+pub(crate) fn empty_dataset() -> Dataset {
+    let mut dataset = Dataset::new(DATABASES_DEFAULT);
+    dataset.set_request_limit(RequestLimit { memory_bytes: usize::MAX / 4, steps: u64::MAX / 4 });
+    dataset
+}
+
+pub(crate) fn load(dataset: &mut Dataset, values: &Values) -> Result<(), ValueFileError> {
+    dataset.begin_entry();
+    match dataset.load_values(UnixMs(0), values, &mut Vec::new()) {
+        TransferResponse::Different(key) => Err(ValueFileError::Different(key)),
+        TransferResponse::Refused(reason) => Err(ValueFileError::Refused(reason)),
+        _ => Ok(()),
+    }
+}
+
+/// All methods fail with a [`ValueFileError`].
+impl ValueFile {
+    pub fn new() -> Result<ValueFile, ValueFileError> {
+        Ok(ValueFile {
+            file: tempfile::tempfile()?,
+            len_bytes: 0,
+            parts: Vec::new(),
+            counts: empty_dataset().counts(),
+            memory_bytes: Default::default(),
+            expired: 0,
+            unwanted: 0,
+            libraries: BTreeSet::new(),
+            misfits: BTreeMap::new(),
+        })
+    }
+
+    /// Adds the keys and functions of a part that are wanted, unless they have expired at `cutoff` of its own clock. No
+    /// other part may have one of these keys. Cached scripts are left out.
+    pub fn add(
+        &mut self,
+        mut part: Dataset,
+        cutoff: UnixMs,
+        is_wanted: &dyn Fn(u16, &[u8]) -> bool,
+    ) -> Result<(), ValueFileError> {
+        self.libraries.extend(part.library_codes());
+        self.prune(&mut part, cutoff, is_wanted);
+        self.survey(&part);
+        let mut export = LocalExport::begin(&mut part);
+        let values = self.write(&mut export, &mut part, Pass::Copy)?;
+        let checks = self.write(&mut export, &mut part, Pass::Compare)?;
+        self.counts.add(&part.counts());
+        self.parts.push(Part { values, checks, counts: part.counts() });
+        Ok(())
+    }
+
+    fn prune(&mut self, part: &mut Dataset, cutoff: UnixMs, is_wanted: &dyn Fn(u16, &[u8]) -> bool) {
+        for database in 0..=part.library_database() {
+            let mut removed = Vec::new();
+            for held in part.entries(database, BEFORE_ALL) {
+                if !is_wanted(database, held.key) {
+                    self.unwanted += u64::from(database < part.databases());
+                } else if held.expires_at_ms.is_some_and(|at_ms| at_ms < cutoff.0) {
+                    self.expired += 1;
+                } else {
+                    continue;
+                }
+                removed.push(Bytes::copy_from_slice(held.key));
+            }
+            for key in removed {
+                part.apply(&Effect { database, change: Change::Delete { key } });
+            }
+        }
+    }
+
+    fn survey(&mut self, part: &Dataset) {
+        let mut weights = vec![0; usize::from(part.library_database()) + 1];
+        for (database, weight) in (0..).zip(&mut weights) {
+            for held in part.entries(database, BEFORE_ALL) {
+                *weight += (1 + held.key.len() + held.value.memory_bytes()) as u128;
+                for obstacle in
+                    STRICT_TARGETS.iter().filter_map(|target| part.obstacle(*target, database, held))
+                {
+                    self.misfits
+                        .entry((database, obstacle))
+                        .or_insert_with(|| (0, Bytes::copy_from_slice(held.key)))
+                        .0 += 1;
+                }
+            }
+        }
+        let total = weights.iter().sum::<u128>().max(1);
+        for (memory_bytes, weight) in self.memory_bytes.iter_mut().zip(weights) {
+            *memory_bytes += (u128::from(part.memory_bytes()) * weight / total) as u64;
+        }
+    }
+
+    fn write(
+        &mut self,
+        export: &mut LocalExport,
+        part: &mut Dataset,
+        pass: Pass,
+    ) -> io::Result<Vec<Range<u64>>> {
+        let mut pages = Vec::new();
+        while let Some(mut values) = export.read(part, pass).expect("the part does not change") {
+            values.retain(|database, _| database <= DATABASES_DEFAULT);
+            let encoded = values.encoded();
+            self.file.write_all(&encoded)?;
+            let start = self.len_bytes;
+            self.len_bytes += encoded.len() as u64;
+            pages.push(start..self.len_bytes);
+        }
+        Ok(pages)
+    }
+
+    fn read(&self, page: &Range<u64>) -> Result<Values, ValueFileError> {
+        let mut encoded = vec![0; (page.end - page.start) as usize];
+        self.file.read_exact_at(&mut encoded, page.start)?;
+        Ok(decode_whole(encoded.into()).map_err(io::Error::other)?)
+    }
+
+    /// The pages with effects. A large value has several ones, which must be loaded in order.
+    pub fn values(&self) -> impl Iterator<Item = Result<Values, ValueFileError>> {
+        self.parts.iter().flat_map(|part| &part.values).map(|page| self.read(page))
+    }
+
+    /// The pages with checks.
+    pub fn checks(&self) -> impl Iterator<Item = Result<Values, ValueFileError>> {
+        self.parts.iter().flat_map(|part| &part.checks).map(|page| self.read(page))
+    }
+
+    /// Loads each part as a shard does, and compares it.
+    pub fn datasets(&self) -> impl Iterator<Item = Result<Dataset, ValueFileError>> {
+        self.parts.iter().map(|part| self.load_part(part))
+    }
+
+    fn load_part(&self, part: &Part) -> Result<Dataset, ValueFileError> {
+        let mut dataset = empty_dataset();
+        for page in part.values.iter().chain(&part.checks) {
+            load(&mut dataset, &self.read(page)?)?;
+        }
+        if dataset.counts() != part.counts {
+            return Err(ValueFileError::Refused("the number of its keys differs afterward".to_owned()));
+        }
+        Ok(dataset)
+    }
+}
