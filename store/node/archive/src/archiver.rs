@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** entries leave the log, and objects are deleted, only after a stored manifest no longer needs them.
 
+use crate::branch::ABANDONED_S;
 use crate::history::{self, History, Span};
 use crate::interface::{Confirmed, Effect, Input, Job, JobId, Outcome, Policy, Round};
 use crate::manifest::Manifest;
@@ -13,7 +14,7 @@ use quorate_membership::{CatalogEntry, ClusterMetadata, KeyspaceState};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
 use quorate_types::{GroupId, Rng, SharedSort, Term};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How many shards store a segment at the same time. This limits the memory.
@@ -23,7 +24,18 @@ const REFRESH_ROUNDS: u64 = 16;
 /// Snapshots are given up after this many rounds without progress, because they keep old rows on the disk.
 const STALLED_ROUNDS: u64 = 32;
 
+/// The tombstone of a shard is kept until all older manifests are gone.
+const TOMBSTONE_KEPT_MS: i64 = 3 * ABANDONED_S * 1000;
+
 pub struct Archiver {
+    /// As [`History::run_ms`].
+    run_ms: i64,
+    /// The purged shards whose objects have expired. The next manifest has their tombstones.
+    ended: BTreeSet<GroupId>,
+    /// Why nothing is deleted: another branch may need the objects.
+    fork: Option<String>,
+    /// The round since which this node has failed to store a manifest.
+    failing_since: Option<u64>,
     /// What the bucket is known to list.
     published: Manifest,
     /// The catalog and the time just before the last read of the bucket. Other nodes may have stored more since.
@@ -67,6 +79,10 @@ impl Archiver {
     #[must_use]
     pub fn new(mut rng: Rng) -> Archiver {
         Archiver {
+            run_ms: 0,
+            ended: BTreeSet::new(),
+            fork: None,
+            failing_since: None,
             published: Manifest::default(),
             last_read: None,
             writers: BTreeMap::new(),
@@ -99,6 +115,21 @@ impl Archiver {
         current.map(|(_, text)| text.as_str())
     }
 
+    /// Says that a copy of the cluster writes to the bucket, if one does.
+    #[must_use]
+    pub fn fork(&self) -> Option<&str> {
+        self.fork.as_deref()
+    }
+
+    /// Whether the bucket has failed for more than a round. `None` until this node has tried it.
+    #[must_use]
+    pub fn is_cut_off(&self) -> Option<bool> {
+        match self.failing_since {
+            Some(round) => (self.round > round).then_some(true),
+            None => self.last_read.as_ref().map(|_| false),
+        }
+    }
+
     /// Processes one input, and appends the effects to `out`. It can read a part of a snapshot from the tables.
     pub fn step(&mut self, now_ms: i64, input: Input, out: &mut Vec<Effect>) {
         match input {
@@ -110,7 +141,9 @@ impl Archiver {
             }
         }
         self.writers.values_mut().for_each(|writer| writer.finish_snapshot(now_ms));
-        if !self.is_blocked {
+        if self.is_blocked {
+            self.failing_since.get_or_insert(self.round);
+        } else {
             self.store_logs(out);
             self.store_snapshot(out);
             self.write_manifest(out);
@@ -137,11 +170,13 @@ impl Archiver {
     fn on_round(
         &mut self,
         now_ms: i64,
-        Round { policy, members, led, confirmed }: Round,
+        Round { policy, elapsed_ms, members, led, confirmed }: Round,
         out: &mut Vec<Effect>,
     ) {
         self.policy = policy;
         self.round += 1;
+        self.run_ms += elapsed_ms;
+        self.forget_tombstones();
         self.writers.retain(|group, writer| led.get(group) == Some(&writer.term()));
         if self.round > self.progress_round + STALLED_ROUNDS {
             self.writers.values_mut().for_each(|writer| *writer.upload() = None);
@@ -152,13 +187,13 @@ impl Archiver {
         let is_over = |history: &&History| {
             let Some((members, read_ms)) = &self.last_read else { return false };
             members.catalog.is_purged(history.group)
+                && !history.is_tombstone()
+                && history.run_ms <= self.run_ms - policy.keep_ms
                 && history.spans.iter().all(|span| span.until_ms < now_ms.min(*read_ms) - policy.keep_ms)
         };
         // Only a node that reaches a majority knows the time.
-        let over =
-            self.published.shards.values().find(is_over).filter(|_| !known.is_empty() && !self.is_blocked);
-        if let Some(group) = over.map(|history| history.group) {
-            self.delete(group, u64::MAX, out);
+        if !known.is_empty() && !self.is_blocked {
+            self.ended.extend(self.published.shards.values().filter(is_over).map(|history| history.group));
         }
         known.into_iter().for_each(|shard| self.on_confirmed(shard, out));
         self.check_one(out);
@@ -170,11 +205,21 @@ impl Archiver {
         };
         let must_read = members.catalog.keyspaces.iter().any(lacks_moment)
             || !new.is_empty()
+// Each member must know whether it can take over.
+|| members.backup.cut_off.iter().any(|id| members.present.contains_key(id))
+
             || self.is_blocked
             || self.round % REFRESH_ROUNDS == 1;
         if must_read && self.running(|purpose| matches!(purpose, Purpose::ReadManifests(..))) == 0 {
             self.run(Purpose::ReadManifests(new, (members, now_ms)), Job::ReadManifests, out);
         }
+    }
+
+    fn forget_tombstones(&mut self) {
+        self.published
+            .shards
+            .retain(|_, history| !history.is_tombstone() || self.run_ms - history.run_ms < TOMBSTONE_KEPT_MS);
+        self.deleted.retain(|group, _| self.published.shards.contains_key(group));
     }
 
     fn check_one(&mut self, out: &mut Vec<Effect>) {
@@ -192,7 +237,7 @@ impl Archiver {
         let history = || self.published.shards.get(&confirmed.group).cloned().unwrap_or_default();
         let new = || ShardWriter::new(history(), confirmed.clone(), self.rng.fork());
         let writer = self.writers.entry(confirmed.group).or_insert_with(new);
-        let done = writer.on_confirmed(confirmed, &self.policy, &self.published, out);
+        let done = writer.on_confirmed(confirmed, self.run_ms, &self.policy, &self.published, out);
         self.note(done);
     }
 
@@ -201,7 +246,11 @@ impl Archiver {
             (Purpose::ReadManifests(new, began), Some(Outcome::Manifest(read))) => {
                 self.is_blocked = false;
                 self.last_read = Some(began);
-                self.published.merge(read);
+                self.fork = read.fork();
+                self.published.merge(read.manifest);
+                self.run_ms =
+                    self.published.shards.values().map(|history| history.run_ms).fold(self.run_ms, i64::max);
+                self.forget_tombstones();
                 for one in new {
                     if self.published.shards.get(&one.group).is_none_or(|known| known.version.0 <= one.term) {
                         self.on_confirmed(one, out);
@@ -214,6 +263,7 @@ impl Archiver {
                     "entries leave the log only for the manifest that was just stored"
                 );
                 self.slot ^= 1;
+                self.failing_since = None;
                 for (group, history) in &written.shards {
                     let archived = |span: &Span| Effect::Archived { group: *group, upto: span.last.index };
                     out.extend(history.spans.last().map(archived));
@@ -240,10 +290,6 @@ impl Archiver {
                 self.writers.entry(group).and_modify(|writer| writer.on_lost(number, name));
             }
             (Purpose::Check(..), _) => {}
-            (Purpose::Delete(group, u64::MAX), Some(_)) => {
-                self.published.shards.remove(&group);
-                self.deleted.remove(&group);
-            }
             (Purpose::Delete(group, below), Some(_)) => _ = self.deleted.insert(group, below),
             (Purpose::Delete(..), None) => self.undeleted_round = self.round,
         }
@@ -292,17 +338,22 @@ impl Archiver {
             self.running(|purpose| matches!(purpose, Purpose::Log(..) | Purpose::ReadManifests(..))) > 0;
         let round = self.round - u64::from(is_busy);
         let is_writing = self.running(|purpose| matches!(purpose, Purpose::WriteManifest(_))) > 0;
-        if round <= self.manifest_round || is_writing || self.writers.is_empty() {
+        // Only a write shows that the bucket works again.
+        let is_needed = !self.writers.is_empty() || self.failing_since.is_some();
+        if round <= self.manifest_round || is_writing || !is_needed {
             return;
         }
         self.manifest_round = round;
-        let own = Manifest {
+        let mut own = Manifest {
             shards: self
                 .writers
                 .iter_mut()
                 .map(|(group, writer)| (*group, writer.publish(self.slot)))
                 .collect(),
         };
+        for group in std::mem::take(&mut self.ended) {
+            own.shards.insert(group, History::tombstone(group, self.slot, self.run_ms));
+        }
         let mut all = self.published.clone();
         all.merge(own.clone());
         let job = Job::WriteManifest { slot: self.slot, content: all.encoded().into() };
@@ -310,10 +361,13 @@ impl Archiver {
     }
 
     fn delete_expired(&mut self, out: &mut Vec<Effect>) {
+        let is_own = |history: &&History| history.is_tombstone() || self.writers.contains_key(&history.group);
         let mut firsts = self
-            .writers
-            .keys()
-            .filter_map(|group| Some((*group, self.published.shards.get(group)?.first_number())));
+            .published
+            .shards
+            .values()
+            .filter(is_own)
+            .map(|history| (history.group, history.first_number()));
         if let Some((group, first)) =
             firsts.find(|(group, first)| self.deleted.get(group).unwrap_or(&0) < first)
         {
@@ -322,13 +376,13 @@ impl Archiver {
     }
 
     fn delete(&mut self, group: GroupId, below: u64, out: &mut Vec<Effect>) {
-        let is_purged = self.last_read.as_ref().is_some_and(|(members, _)| members.catalog.is_purged(group));
         let first_needed = self.published.shards.get(&group).map_or(0, History::first_number);
         assert!(
-            is_purged || below <= first_needed,
+            below <= first_needed,
             "objects are deleted only after a stored manifest no longer needs them"
         );
         if self.undeleted_round < self.round
+            && self.fork.is_none()
             && self.running(|purpose| matches!(purpose, Purpose::Delete(..))) == 0
         {
             self.run(

@@ -5,7 +5,9 @@
 
 use quorate_node::{Causes, Split};
 use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+const TOMBSTONE: (Term, u64) = (Term(u64::MAX), 0);
 
 /// The objects of a shard, or of a whole keyspace without a leader.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -15,8 +17,6 @@ pub struct History {
     pub(crate) version: (Term, u64),
     /// The newest declaration of the keyspace. Only the first shard has it.
     pub(crate) declaration: String,
-    /// All names that the keyspace has had.
-    pub(crate) names: BTreeSet<String>,
     /// The split that has created the shard, if one has, and its own. By child.
     pub(crate) splits: BTreeMap<usize, Split>,
     /// Oldest first. There are gaps between them.
@@ -25,6 +25,8 @@ pub struct History {
     pub(crate) writers: BTreeMap<u64, u64>,
     /// The slot of the manifest that has first listed this version.
     pub(crate) slot: u64,
+    /// For how long the backup had run when this was written, by the steady clocks of its nodes.
+    pub(crate) run_ms: i64,
     /// The numbers and names of listed objects that were found to be missing.
     pub lost: BTreeMap<u64, String>,
 }
@@ -57,6 +59,8 @@ pub(crate) struct Snapshot {
     pub len_bytes: u64,
     /// It has nothing that was written after this time.
     pub at_ms: i64,
+    /// [`History::run_ms`] when it began.
+    pub run_ms: i64,
     /// If the shard was idle after it: it has everything that was acknowledged before this time. Otherwise 0.
     pub complete_ms: i64,
     pub index: LogIndex,
@@ -81,9 +85,9 @@ pub struct Window {
 }
 
 layout! {
-    struct History { group, version, declaration, names, splits, spans, writers, slot, lost }
+    struct History { group, version, declaration, splits, spans, writers, slot, run_ms, lost }
     struct Span { snapshots, end, last, causes, hash, until_ms, logged_bytes }
-    struct Snapshot { number, id, parts, len_bytes, at_ms, complete_ms, index, revision, causes, logged_bytes }
+    struct Snapshot { number, id, parts, len_bytes, at_ms, run_ms, complete_ms, index, revision, causes, logged_bytes }
     struct Position { index, term }
 }
 
@@ -121,6 +125,15 @@ impl History {
         self.spans.iter().filter_map(Span::window).collect()
     }
 
+    /// Replaces all other versions when the objects of a purged shard have expired.
+    pub(crate) fn tombstone(group: GroupId, slot: u64, run_ms: i64) -> History {
+        History { group, version: TOMBSTONE, slot, run_ms, ..History::default() }
+    }
+
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.version == TOMBSTONE
+    }
+
     pub(crate) fn span_at(&self, at_ms: i64) -> Option<&Span> {
         self.spans.iter().rfind(|span| span.window().is_some_and(|window| window.contains(at_ms)))
     }
@@ -151,7 +164,8 @@ impl History {
     }
 
     /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still be applied.
-    pub(crate) fn expire(&mut self, horizon_ms: i64, needed: Option<LogIndex>) {
+    /// They must also be `age_ms` old by the time that the backup has run, so a wrong wall clock deletes nothing.
+    pub(crate) fn expire(&mut self, horizon_ms: i64, age_ms: i64, needed: Option<LogIndex>) {
         let base_of = |span: &Span| {
             bug!(
                 BACKUP_EXPIRED_EARLY,
@@ -159,6 +173,7 @@ impl History {
             );
             span.snapshots.iter().rposition(|snapshot| {
                 snapshot.at_ms <= horizon_ms.min(span.until_ms)
+                    && snapshot.run_ms <= self.run_ms - age_ms
                     && needed.is_none_or(|index| snapshot.index < index)
             })
         };
@@ -175,7 +190,11 @@ impl History {
 
     /// Nothing needs the objects with lower numbers.
     pub(crate) fn first_number(&self) -> u64 {
-        self.snapshots().next().map_or(0, |snapshot| snapshot.number)
+        if self.is_tombstone() {
+            u64::MAX
+        } else {
+            self.snapshots().next().map_or(0, |snapshot| snapshot.number)
+        }
     }
 
     pub(crate) fn segment_name(&self, number: u64) -> String {

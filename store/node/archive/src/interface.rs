@@ -1,7 +1,7 @@
 //! The inputs and effects of an [`Archiver`](crate::Archiver).
 
+use crate::branch::Branch;
 use crate::history::Position;
-use crate::manifest::Manifest;
 use crate::segment::Part;
 use quorate_consensus::raft::Entry;
 use quorate_kv::View;
@@ -23,6 +23,8 @@ pub enum Input {
 #[derive(Debug)]
 pub struct Round {
     pub policy: Policy,
+    /// The time since the last round, by a steady clock.
+    pub elapsed_ms: i64,
     pub members: Arc<ClusterMetadata>,
     /// The shards that this node believes to lead, with their terms. The leader of the default keyspace also lists the
     /// first shard of each keyspace without a leader.
@@ -132,7 +134,7 @@ pub enum Job {
 pub enum Outcome {
     Done,
     Missing,
-    Manifest(Manifest),
+    Manifest(Branch),
     Log(LogRead),
     Rows(Part),
 }

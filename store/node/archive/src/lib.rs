@@ -21,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod archiver;
+mod branch;
 pub mod bugs;
 mod cut;
 pub mod driver;
@@ -38,6 +39,7 @@ mod upload;
 mod writer;
 
 pub use archiver::Archiver;
+pub use branch::{Branch, Header, Listing};
 pub use history::{History, Position, Window};
 pub use interface::{Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round, ShardState};
 pub use key_log::KeyChange;

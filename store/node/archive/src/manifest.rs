@@ -23,8 +23,6 @@ pub struct ArchivedKeyspace {
     /// The newest one.
     pub declaration: Keyspace,
 
-    /// All names that it has had.
-    pub names: BTreeSet<String>,
     /// The moments that all its shards have, oldest first.
     pub windows: Vec<Window>,
     /// Each of its shards has a snapshot from this time or later.
@@ -130,7 +128,6 @@ impl Manifest {
         let shards: Vec<_> = groups.keys().map(|group| self.shards.get(group)).collect();
         Some(ArchivedKeyspace {
             declaration,
-            names: first.names.clone(),
 
             snapshot_ms: shards
                 .iter()

@@ -2,8 +2,8 @@
 
 use crate::driver::{Bucket, BucketError, Destination};
 use crate::{
-    Archiver, Confirmed, Effect, Input, Job, LogRead, Manifest, ObjectError, Outcome, Policy, ReadError,
-    Reader, Restored, Round, ShardState, Source,
+    Archiver, Branch, Confirmed, Effect, Header, Input, Job, LogRead, Manifest, ObjectError, Outcome, Policy,
+    ReadError, Reader, Restored, Round, ShardState, Source,
 };
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Command, Envelope, Kv, PutRequest};
@@ -27,6 +27,7 @@ struct World {
     objects: BTreeMap<String, Bytes>,
     is_bucket_gone: bool,
     reported_gaps: usize,
+    foreign: Vec<String>,
 }
 
 impl Source for World {
@@ -53,6 +54,7 @@ impl World {
             objects: BTreeMap::new(),
             is_bucket_gone: false,
             reported_gaps: 0,
+            foreign: Vec::new(),
         };
         world.run(rounds);
         world
@@ -85,8 +87,13 @@ impl World {
                 ended_ms: self.now_ms,
                 state,
             }];
-            let round =
-                Round { policy: POLICY, members: Arc::default(), led: [(group, term)].into(), confirmed };
+            let round = Round {
+                policy: POLICY,
+                elapsed_ms: ROUND_MS,
+                members: Arc::default(),
+                led: [(group, term)].into(),
+                confirmed,
+            };
             let mut effects = Vec::new();
             self.archiver.step(self.now_ms, Input::Round(round), &mut effects);
             while let Some(effect) = effects.pop() {
@@ -106,7 +113,13 @@ impl World {
                 return Ok(Outcome::Log(LogRead::Entries(entries.cloned().collect())));
             }
             _ if self.is_bucket_gone => return Err("gone".to_owned()),
-            Job::ReadManifests => return Ok(Outcome::Manifest(self.manifest())),
+            Job::ReadManifests => {
+                return Ok(Outcome::Manifest(Branch {
+                    manifest: self.manifest(),
+                    foreign: self.foreign.clone(),
+                    ..Branch::default()
+                }));
+            }
             Job::WriteManifest { content, .. } => _ = self.objects.insert("manifest".to_owned(), content),
             Job::Put { name, content } => assert_eq!(self.objects.insert(name, content), None),
             Job::Delete { before } => self.objects.retain(|name, _| name == "manifest" || *name >= before),
@@ -248,15 +261,20 @@ async fn a_missing_manifest_or_claim_is_named() {
     let bucket = Bucket::new(&to, Bucket::claim(&to, "one").await.unwrap()).unwrap();
     let slot = world.manifest().shards[&world.keyspace.id].slot;
     for (node, slot) in [(1, slot), (2, 7)] {
-        bucket.write_manifest(NodeId(node), slot, world.objects["manifest"].clone()).await.unwrap();
+        bucket
+            .write_manifest(NodeId(node), slot, &Header::default(), &world.objects["manifest"], Vec::new())
+            .await
+            .unwrap();
     }
     std::fs::write(dir.path().join("manifests/notes.txt"), "").unwrap();
-    assert_eq!(bucket.read_manifests().await, Ok((world.manifest(), Vec::new())));
+    let read = async |bucket: Bucket| bucket.read_manifests().await.unwrap().branch(&Default::default());
+    let intact = Branch { manifest: world.manifest(), ..Branch::default() };
+    assert_eq!(read(bucket).await, intact);
     for name in ["cluster", &format!("manifests/1-{slot:016x}")] {
         std::fs::remove_file(dir.path().join(name)).unwrap();
     }
     let lost = vec!["cluster".to_owned(), format!("manifests/*-{slot:016x}")];
-    assert_eq!(Bucket::open(&to).await.unwrap().read_manifests().await, Ok((world.manifest(), lost)));
+    assert_eq!(read(Bucket::open(&to).await.unwrap()).await, Branch { damaged: lost, ..intact });
 }
 
 #[test]
@@ -302,4 +320,28 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
         assert_eq!(bucket.get(name).await.is_ok(), is_kept, "{name}");
     }
     assert_eq!(bucket.get("../new/cluster").await, Err(ObjectError::Missing));
+}
+
+#[test]
+fn a_wall_clock_that_jumps_deletes_no_moment() {
+    const START_MS: i64 = 1_700_000_000_000;
+    for jump_ms in [3_000_000_000, -3_000_000_000] {
+        let mut world = World::after(0);
+        world.now_ms = START_MS;
+        world.run(20);
+        for step_ms in [jump_ms, -jump_ms] {
+            world.now_ms += step_ms;
+            world.run(5);
+        }
+        assert_eq!(world.keys_at(START_MS + 2_000).unwrap(), 2, "{jump_ms}");
+    }
+}
+
+#[test]
+fn nothing_is_deleted_while_a_copy_of_the_cluster_writes() {
+    let mut world = World::after(3);
+    let before: Vec<String> = world.objects.keys().cloned().collect();
+    world.foreign.push("manifests/other".to_owned());
+    world.run(100);
+    assert!(world.archiver.fork().is_some() && before.iter().all(|name| world.objects.contains_key(name)));
 }

@@ -99,16 +99,17 @@ impl ShardWriter {
     pub fn on_confirmed(
         &mut self,
         target: Confirmed,
+        run_ms: i64,
         policy: &Policy,
         published: &Manifest,
         out: &mut Vec<Effect>,
     ) -> Result<(), TableError> {
         if target.group == target.keyspace.id {
             self.history.declaration = serde_json::json!(*target.keyspace).to_string();
-            self.history.names.insert(target.keyspace.name.clone());
         }
         out.extend(self.gap_since_ms.take().map(|since_ms| Effect::Gap { group: target.group, since_ms }));
         self.target = target;
+        self.history.run_ms = run_ms;
         let now_ms = self.target.ended_ms;
         self.expire(policy, published);
         let Some(state) = self.target.state.clone() else {
@@ -118,8 +119,12 @@ impl ShardWriter {
             };
             if self.upload.is_none() && !self.history.snapshots().next_back().is_some_and(is_recent) {
                 self.history.begin_span(Span::default());
-                let snapshot =
-                    Snapshot { number: self.span().end, id: self.rng.next_u64(), ..Snapshot::default() };
+                let snapshot = Snapshot {
+                    number: self.span().end,
+                    id: self.rng.next_u64(),
+                    run_ms: self.history.run_ms,
+                    ..Snapshot::default()
+                };
                 self.upload = Some(Upload::new(snapshot, None));
             }
             return Ok(());
@@ -127,9 +132,7 @@ impl ShardWriter {
         self.note_splits(&state)?;
         if matches!(self.log, LogState::Ready | LogState::Paused) {
             self.log = LogState::Ready;
-            let continues =
-                |span: &Span| span.last.index <= state.applied && span.until_ms <= now_ms + CLOCK_STEP_MAX_MS;
-            if !self.history.spans.last().is_some_and(continues) {
+            if !self.can_continue(&state, now_ms) {
                 return self.begin_span(&state, out);
             }
         }
@@ -140,6 +143,16 @@ impl ShardWriter {
             self.begin_snapshot(&state)?;
         }
         Ok(())
+    }
+
+    /// Whether the last span can grow up to this state and time.
+    fn can_continue(&self, state: &ShardState, now_ms: i64) -> bool {
+        let Some((last, earlier)) = self.history.spans.split_last() else { return false };
+        // A clock that was set back has been corrected. The span would claim the moments of an earlier one.
+        let skipped_ms = last.until_ms + CLOCK_STEP_MAX_MS..=now_ms + CLOCK_STEP_MAX_MS;
+        let has_jumped = last.until_ms != 0 && now_ms > *skipped_ms.start();
+        let would_cover = has_jumped && earlier.iter().any(|span| skipped_ms.contains(&span.until_ms));
+        last.last.index <= state.applied && last.until_ms <= now_ms + CLOCK_STEP_MAX_MS && !would_cover
     }
 
     /// A child is restored from this history until its first own snapshot. So the way to its split is kept until those
@@ -155,7 +168,7 @@ impl ShardWriter {
                 && child.is_none_or(|child| child.snapshots().any(|snapshot| snapshot.parts == 0))
         };
         let needed = self.history.splits.values().filter(is_needed).map(|split| split.index).min();
-        self.history.expire(horizon_ms, needed);
+        self.history.expire(horizon_ms, policy.keep_ms, needed);
     }
 
     /// The history of a new shard begins at its split, so that no moment is missing until its first snapshot.
@@ -166,8 +179,12 @@ impl ShardWriter {
         if let Some(&origin) = self.history.splits.get(&self.history.group.number())
             && self.history.spans.is_empty()
         {
-            let snapshots =
-                vec![Snapshot { at_ms: origin.at_ms, index: origin.index, ..Snapshot::default() }];
+            let snapshots = vec![Snapshot {
+                at_ms: origin.at_ms,
+                run_ms: self.history.run_ms,
+                index: origin.index,
+                ..Snapshot::default()
+            }];
             let last = Position { index: origin.index, term: origin.term };
             self.history.begin_span(Span { snapshots, last, ..Span::default() });
             self.is_checked = true;
@@ -206,6 +223,7 @@ impl ShardWriter {
         let snapshot = Snapshot {
             number: self.span().end,
             id: self.rng.next_u64(),
+            run_ms: self.history.run_ms,
             at_ms: self.target.ended_ms,
             index: state.stored.at.index,
             revision: state.revision,

@@ -5,26 +5,22 @@
 use super::s3;
 use super::seal::{self, Seal};
 use super::settings::Destination;
-use crate::manifest::Manifest;
+use crate::branch::{Header, Listing, MANIFESTS, slot_of};
 use crate::source::ObjectError;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
 use quorate_types::codec::{Codec, decode_whole};
-use quorate_types::{BoxFuture, Bytes, Lock, NodeId, layout};
+use quorate_types::{BoxFuture, Bytes, NodeId, layout};
 use std::os::unix::fs::DirBuilderExt;
-use std::sync::Mutex;
 use std::time::Duration;
 
 const CLAIM: &str = "cluster";
 /// Nothing can be read without the claim, so there are two copies.
 const CLAIMS: [&str; 2] = [CLAIM, "cluster-copy"];
-const MANIFESTS: &str = "manifests";
 /// The time limit of any call, also on a network file system that hangs.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// A manifest is abandoned if it is this much older than the newest one.
-const ABANDONED_S: i64 = 3600;
 const CONCURRENT_READS: usize = 8;
 /// Shorter keys could be guessed.
 const KEY_LEN_MIN: usize = 32;
@@ -36,8 +32,6 @@ pub struct Bucket {
     store: Box<dyn ObjectStore>,
     root: Path,
     seal: Seal,
-    /// Manifests that were read, and that their nodes no longer write.
-    abandoned: Mutex<Vec<String>>,
 }
 
 /// The content of the object `cluster`.
@@ -109,13 +103,7 @@ impl Bucket {
                 _ => return Err(invalid(&"use s3://BUCKET/PATH, or the absolute path of a directory")),
             };
         let root = Path::parse(path).map_err(|error| invalid(&error))?;
-        Ok(Bucket {
-            url: url.to_owned(),
-            store,
-            root,
-            seal: Seal { id, secret: destination.key.clone() },
-            abandoned: Mutex::default(),
-        })
+        Ok(Bucket { url: url.to_owned(), store, root, seal: Seal { id, secret: destination.key.clone() } })
     }
 
     /// An existing backup of any cluster, for reading.
@@ -269,16 +257,18 @@ impl Bucket {
         self.call(self.store.put(&self.path(name), object.into())).await.map(drop)
     }
 
-    /// `content` must include the last result of [`Bucket::read_manifests`], because it replaces abandoned manifests.
+    /// `content` must include the `abandoned` manifests, because these are deleted.
     pub fn write_manifest(
         &self,
         node: NodeId,
         slot: u64,
-        content: Bytes,
+        header: &Header,
+        content: &[u8],
+        abandoned: Vec<String>,
     ) -> BoxFuture<'_, Result<(), BucketError>> {
+        let content = [&header.encoded(), content].concat().into();
         Box::pin(async move {
             let name = format!("{MANIFESTS}/{node}-{slot:016x}");
-            let abandoned = std::mem::take(&mut *self.abandoned.hold());
             self.check_claim().await?;
             self.put(&name, content).await?;
             for other in abandoned.iter().filter(|other| **other != name) {
@@ -300,10 +290,10 @@ impl Bucket {
         self.call(listed.try_filter(|(name, _)| future::ready(slot_of(name).is_some())).try_collect()).await
     }
 
-    /// The merged manifests of all nodes, and the names of manifests and claims that are damaged or missing.
-    pub fn read_manifests(&self) -> BoxFuture<'_, Result<(Manifest, Vec<String>), BucketError>> {
+    /// The manifests of all nodes.
+    pub fn read_manifests(&self) -> BoxFuture<'_, Result<Listing, BucketError>> {
         Box::pin(async move {
-            let mut merged = Manifest::default();
+            let mut manifests = Vec::new();
             let mut damaged = Vec::new();
             let names = self.manifest_names().await?;
             let read = |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
@@ -311,7 +301,7 @@ impl Bucket {
             while let Some((object, name)) = objects.next().await {
                 let Some(object) = object? else { continue };
                 match self.seal.open(&name, object.into()).and_then(|content| decode_whole(content).ok()) {
-                    Some(manifest) => merged.merge(manifest),
+                    Some((header, manifest)) => manifests.push((name, header, manifest)),
                     None => damaged.push(name),
                 }
             }
@@ -322,13 +312,7 @@ impl Bucket {
                 );
                 damaged.extend(is_lost.then(|| name.to_owned()));
             }
-            let mut missing = merged.recent_slots(ABANDONED_S * 1000 / 2);
-            missing.retain(|slot| names.iter().all(|(name, _)| slot_of(name) != Some(*slot)));
-            damaged.extend(missing.iter().map(|slot| format!("{MANIFESTS}/*-{slot:016x}")));
-            let newest_s = names.iter().map(|(_, at_s)| *at_s).max().unwrap_or_default();
-            let abandoned = names.into_iter().filter(|(_, at_s)| *at_s < newest_s - ABANDONED_S);
-            *self.abandoned.hold() = abandoned.map(|(name, _)| name).collect();
-            Ok((merged, damaged))
+            Ok(Listing { manifests, names, damaged })
         })
     }
 
@@ -346,10 +330,4 @@ impl Bucket {
             self.call(deleted.try_for_each(|_| future::ok(()))).await
         })
     }
-}
-
-/// `None` if the object is no manifest.
-fn slot_of(name: &str) -> Option<u64> {
-    let (_, slot) = name.split_once('-').filter(|(_, slot)| slot.len() == 16)?;
-    u64::from_str_radix(slot, 16).ok()
 }

@@ -67,7 +67,9 @@ impl Seal {
         };
         let (len, block) =
             lz4_flex::block::uncompressed_size(block).ok().filter(|(len, _)| *len <= LEN_MAX_BYTES)?;
-        lz4_flex::decompress(block, len).ok().map(Bytes::from)
+        // `decompress` would zero its buffer byte by byte, because this crate is optimized for size.
+        let mut content = vec![0; len];
+        (lz4_flex::decompress_into(block, &mut content).ok()? == len).then(|| content.into())
     }
 }
 
