@@ -6,21 +6,20 @@ use crate::declaration::{DATABASES_MAX, Keyspace};
 use crate::machine::redis::restored_rows;
 use crate::replica::{RESTORED_DOT, write_restored};
 use quorate_crdt::MergedData;
-use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
+use quorate_redis_data::transfer::{Counts, TransferResponse, Values};
+use quorate_redis_data::{Dataset, UnixMs, as_commands};
 use quorate_resp::Reply;
 use quorate_router::ShardMap;
 use quorate_table::{TableError, Tables};
 use quorate_types::{Bytes, Dot, LogIndex, RowHash, StateHash, Term};
 
-/// Rows are written after commands of this size.
+/// Rows are written after values of this size.
 const UNWRITTEN_LEN_BYTES: usize = 1 << 20;
 
 /// The data of a keyspace that no node has served yet.
 pub struct RestoredRedis {
     map: ShardMap,
     shards: Vec<Shard>,
-    /// The first error. Nothing is executed after it.
-    failure: Option<RestoredRedisError>,
 }
 
 struct Shard {
@@ -38,8 +37,12 @@ enum Data {
 /// Why the data is incomplete.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoredRedisError {
-    #[error("{command} was rejected: {reason}")]
-    Rejected { command: String, reason: String },
+    #[error("key \"{}\" differs from the source after it was loaded", .0.escape_ascii())]
+    Different(Bytes),
+    #[error("it has {found} keys instead of {expected} after it was loaded")]
+    Miscounted { found: u64, expected: u64 },
+    #[error("the keyspace has refused the data: {0}")]
+    Refused(String),
     #[error(transparent)]
     Tables(#[from] TableError),
 }
@@ -53,43 +56,38 @@ impl RestoredRedis {
             false => Data::WithoutLeader(MergedData::new(DATABASES_MAX, keyspace.level.name()), RESTORED_DOT),
         };
         let shards = tables.into_iter().map(|tables| Shard { tables, data: data(), unwritten_len_bytes: 0 });
-        RestoredRedis { map: keyspace.shard_map(), shards: shards.collect(), failure: None }
+        RestoredRedis { map: keyspace.shard_map(), shards: shards.collect() }
     }
 
-    /// Executes a command with at most one key, unless an earlier one has failed. Nodes that execute the same commands
-    /// get equal data. No key expires before a node serves it.
-    pub fn execute(&mut self, database: u64, args: Vec<Bytes>) {
-        if self.failure.is_none() {
-            self.failure = self.try_execute(database, args).err();
+    /// Loads and compares a page with absolute times. Nodes that load the same pages get equal data. No key expires
+    /// before a node serves it.
+    ///
+    /// # Errors
+    /// [`RestoredRedisError`].
+    pub fn load(&mut self, values: Values) -> Result<(), RestoredRedisError> {
+        assert!(values.is_absolute, "there is no clock here");
+        for (number, part) in self.map.distribute(values, true) {
+            let position = self.map.numbers.iter().position(|shard| shard == number);
+            self.shards[position.expect("it is one of the shards")].load(&part)?;
         }
-    }
-
-    fn try_execute(&mut self, database: u64, args: Vec<Bytes>) -> Result<(), RestoredRedisError> {
-        let name = args.first().cloned().unwrap_or_default();
-        let rejected = |reason: &[u8]| RestoredRedisError::Rejected {
-            command: String::from_utf8_lossy(&name).into_owned(),
-            reason: String::from_utf8_lossy(reason).into_owned(),
-        };
-        let check = |reply| if let Reply::Error(reason) = reply { Err(rejected(&reason)) } else { Ok(()) };
-        let database = u16::try_from(database).ok().filter(|number| *number < DATABASES_MAX);
-        let database = database.ok_or_else(|| rejected(b"its database number is too high"))?;
-        let command = match Command::parse(args, database) {
-            Ok(command) => command,
-            Err(reply) => return check(reply),
-        };
-        // All shards have the functions.
-        let shard = command.keys().next().map(|key| self.map.of(key));
-        let shard = shard.and_then(|owner| self.map.numbers.iter().position(|shard| shard == owner));
-        let shards = shard.map_or(0..self.shards.len(), |shard| shard..shard + 1);
-        self.shards[shards].iter_mut().try_for_each(|shard| shard.execute(&command)?.map_or(Ok(()), check))
+        Ok(())
     }
 
     /// Makes the data durable, as the state after the entry with this index and term, and returns its hash.
     ///
     /// # Errors
     /// [`RestoredRedisError`] if the data is incomplete.
-    pub fn finish(self, index: LogIndex, term: Term) -> Result<StateHash, RestoredRedisError> {
-        self.failure.map_or(Ok(()), Err)?;
+    pub fn finish(
+        self,
+        expected: &Counts,
+        index: LogIndex,
+        term: Term,
+    ) -> Result<StateHash, RestoredRedisError> {
+        let mut found = Counts::default();
+        self.shards.iter().for_each(|shard| found.add(&shard.dataset().counts()));
+        if found != *expected {
+            return Err(RestoredRedisError::Miscounted { found: found.total(), expected: expected.total() });
+        }
         let mut hash = StateHash::default();
         for mut shard in self.shards {
             shard.write(index, term)?;
@@ -105,22 +103,40 @@ impl RestoredRedis {
 }
 
 impl Shard {
-    fn execute(&mut self, command: &Command) -> Result<Option<Reply>, TableError> {
-        let reply = match &mut self.data {
-            Data::WithLeader(dataset) => match dataset.evaluate(UnixMs(0), 0, command).outcome {
-                Outcome::Reply(reply) => Some(reply),
-                _ => None,
-            },
+    fn dataset(&self) -> &Dataset {
+        match &self.data {
+            Data::WithLeader(dataset) => dataset,
+            Data::WithoutLeader(data, _) => data.dataset(),
+        }
+    }
+
+    fn load(&mut self, values: &Values) -> Result<(), RestoredRedisError> {
+        let response = match &mut self.data {
+            Data::WithLeader(dataset) => {
+                dataset.begin_entry();
+                dataset.load_values(UnixMs(0), values, &mut Vec::new())
+            }
             Data::WithoutLeader(data, dot) => {
-                dot.sequence += 1;
-                data.evaluate(&*self.tables, *dot, 0, 0, std::slice::from_ref(command))?.replies.pop()
+                for command in as_commands(values).map_err(RestoredRedisError::Different)? {
+                    dot.sequence += 1;
+                    if let Some(Reply::Error(reason)) =
+                        data.evaluate(&*self.tables, *dot, 0, 0, &[command])?.replies.pop()
+                    {
+                        return Err(RestoredRedisError::Refused(
+                            String::from_utf8_lossy(&reason).into_owned(),
+                        ));
+                    }
+                }
+                data.dataset().compare(&values.checks, None)
             }
         };
-        self.unwritten_len_bytes += command.len_bytes();
-        if self.unwritten_len_bytes >= UNWRITTEN_LEN_BYTES {
-            self.write(LogIndex(0), Term(0))?;
+        self.unwritten_len_bytes += values.len_bytes();
+        match response {
+            TransferResponse::Different(key) => Err(RestoredRedisError::Different(key)),
+            TransferResponse::Refused(reason) => Err(RestoredRedisError::Refused(reason)),
+            _ if self.unwritten_len_bytes >= UNWRITTEN_LEN_BYTES => Ok(self.write(LogIndex(0), Term(0))?),
+            _ => Ok(()),
         }
-        Ok(reply)
     }
 
     fn write(&mut self, index: LogIndex, term: Term) -> Result<(), TableError> {

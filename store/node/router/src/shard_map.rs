@@ -1,5 +1,6 @@
 //! Which shard has a key. A shard owns a range of the hash slots of Redis Cluster.
 
+use quorate_redis_data::transfer::Values;
 use quorate_redis_data::{bucket, slot};
 use quorate_types::{BUCKETS, Bytes, ShardSet};
 use std::collections::BTreeMap;
@@ -20,6 +21,36 @@ pub struct ShardMap {
 }
 
 impl ShardMap {
+    /// The part of loaded values that each shard gets. All get the functions, if they are wanted.
+    ///
+    /// # Panics
+    /// If an effect is a flush.
+    #[must_use]
+    pub fn distribute(&self, values: Values, with_functions: bool) -> BTreeMap<usize, Values> {
+        /// After those of clients, a shard has a database for its functions.
+        const FUNCTIONS: u16 = quorate_redis_data::DATABASES_DEFAULT;
+        let empty = || Values { is_absolute: values.is_absolute, ..Values::default() };
+        let receivers = |database: u16, key: &[u8]| match database {
+            ..FUNCTIONS => vec![self.of(key)],
+            FUNCTIONS if with_functions => self.numbers.iter().collect(),
+            FUNCTIONS => Vec::new(),
+            // A script. Routers find it in any shard.
+            _ => vec![0],
+        };
+        let mut parts = BTreeMap::new();
+        for effect in values.effects {
+            for to in receivers(effect.database, effect.change.key().expect("an export has no flush")) {
+                parts.entry(to).or_insert_with(empty).effects.push(effect.clone());
+            }
+        }
+        for check in values.checks {
+            for to in receivers(check.database, &check.key) {
+                parts.entry(to).or_insert_with(empty).checks.push(check.clone());
+            }
+        }
+        parts
+    }
+
     /// The shard of a key.
     #[must_use]
     pub fn of(self, key: &[u8]) -> usize {

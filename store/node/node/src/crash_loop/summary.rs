@@ -67,6 +67,7 @@ impl EntrySummary {
             Command::LeaseExpire { .. } => "the expiry of leases".to_owned(),
             Command::Copy(copied) => with_keys("a copy", copied.pairs.iter().map(|pair| &pair.key[..])),
             Command::Tick => "the log time".to_owned(),
+            Command::Merge { job, .. } => format!("a step of job {job}"),
             Command::Fence { .. } => "a fence".to_owned(),
             Command::BackupSettings(_) => "the settings of the backup".to_owned(),
             Command::SessionOpen | Command::SessionClose { .. } => "a change of a session".to_owned(),

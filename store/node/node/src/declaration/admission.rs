@@ -93,7 +93,13 @@ impl Admission {
     /// Whether the catalog of this node is recent enough for the request of a job, and agrees with it.
     pub fn allows(&self, request: &TransferRequest) -> bool {
         match (request, self.gate.stage) {
-            (TransferRequest::Count | TransferRequest::Inspect { .. }, _) => true,
+            (
+                TransferRequest::Count
+                | TransferRequest::Inspect { .. }
+                | TransferRequest::Summarize(_)
+                | TransferRequest::Match(_),
+                _,
+            ) => true,
             (TransferRequest::Fence { version }, _) => self.gate.version >= *version,
             (TransferRequest::Read(read), Stage::Copying { to }) => to == read.to && read.pass != Pass::Final,
             (TransferRequest::Read(read), Stage::Fenced { to }) => to == read.to,

@@ -43,7 +43,6 @@ impl Keyspace {
             shards: self.first_shard_count(),
             splits: self.splits,
             splitting: self.splitting,
-            swaps: self.swaps,
             has_leader: self.level.has_leader(),
             replication_factor: self.replicas,
             awaited_version,
@@ -61,14 +60,11 @@ impl Declarations {
     pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
         let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
         declared.last_id = declared.last_id.max(catalog.last_id);
-        for (id, CatalogEntry { declaration, state, splits, splitting, swaps, gate, .. }) in
-            &catalog.keyspaces
-        {
+        for (id, CatalogEntry { declaration, state, splits, splitting, gate, .. }) in &catalog.keyspaces {
             let keyspace = Keyspace {
                 id: *id,
                 splits: *splits,
                 splitting: *splitting,
-                swaps: *swaps,
                 gate: *gate,
                 ..Keyspace::decode(declaration)?
             };
@@ -130,7 +126,7 @@ impl Declarations {
         let keyspaces: BTreeMap<_, _> =
             all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect_map();
         (
-            CatalogChange { version: self.version, keyspaces, first_candidate, job: None, members: None },
+            CatalogChange { version: self.version, keyspaces, first_candidate, ..CatalogChange::default() },
             ignored,
         )
     }

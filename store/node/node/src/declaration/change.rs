@@ -12,7 +12,7 @@ use super::{
 use quorate_membership::{CatalogChange, CatalogEntry, ClusterMetadata, Gate, JobId, KeyspaceState, Stage};
 use quorate_types::{GroupId, NodeId, bug};
 
-/// A change of one keyspace, or of two. Times are Unix times in seconds.
+/// A change of one keyspace. Times are Unix times in seconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
     /// Adds a keyspace. One that takes a database number from [another](Declarations::holders_of) needs a job.
@@ -29,9 +29,6 @@ pub enum Change {
     Undrop { name: String, id: Option<GroupId> },
     /// Deletes the data of a dropped keyspace.
     Purge { id: GroupId },
-    /// Exchanges the names and the database numbers of two keyspaces. `name` must be read-only on all members. Both
-    /// are read-only afterwards, so no write is lost while the members learn of it.
-    Swap { name: String, other: String },
 }
 
 /// A change that is allowed in one version of the catalog.
@@ -75,9 +72,7 @@ pub enum ChangeRefusal {
         "keyspace {other:?} is a conversion of the same data, and the two cannot serve at once: drop it first"
     )]
     SameLineage { other: String },
-    #[error(
-        "keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be dropped or swapped"
-    )]
+    #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be dropped")]
     Default,
     #[error(
         "the keyspace was changed by someone else meanwhile: look at `quorate keyspace list`, and try again"
@@ -93,15 +88,6 @@ pub enum ChangeRefusal {
         /// The names of the members that have not confirmed an earlier change.
         members: Vec<String>,
     },
-    #[error("keyspace {name:?} accepts writes: make it read-only before it is swapped")]
-    Writable { name: String },
-    #[error("keyspaces {name:?} and {other:?} cannot be swapped: they must have the same kind of data")]
-    Unlike { name: String, other: String },
-    #[error(
-        "keyspace {other:?} has database numbers of its own, and its keys are stored under them: swap with a keyspace \
-         that was created without `select`"
-    )]
-    Numbered { other: String },
     #[error("keyspace {name:?} cannot split: only linearizable keyspaces with Redis data can")]
     NotSplittable { name: String },
     #[error(
@@ -137,7 +123,6 @@ impl Change {
             }
             Change::Undrop { name, id } => vec![planner.undrop(name, *id)?],
             Change::Purge { id } => vec![planner.purge(*id)?],
-            Change::Swap { name, other } => planner.swap(name, other)?.into(),
         };
         for (id, entry) in &entries {
             planner.assert_transition(*id, entry);
@@ -154,8 +139,7 @@ impl Change {
                 version,
                 keyspaces,
                 first_candidate,
-                job: None,
-                members: None,
+                ..CatalogChange::default()
             }),
             id,
         })
@@ -289,10 +273,6 @@ impl Planner<'_> {
         bug!(STRICT_QUORUM_UNAWAITED, is_stricter = false);
         is_stronger |= is_stricter;
         bug!(STRONGER_UNAWAITED, is_stronger = false);
-        if was.read_only && !now.read_only {
-            // After a swap, a member may still read the other keyspace.
-            self.check_confirmed(was)?;
-        }
         let awaited_version = if is_stronger { self.next_version() } else { self.awaited_version(was.id) };
         Ok(now.entry(KeyspaceState::Serving, awaited_version))
     }
@@ -336,34 +316,20 @@ impl Planner<'_> {
         self.declared.check_conflicts(keyspace)?;
         self.check_free(keyspace)?;
         // A conversion has left it fenced.
-        let keyspace = Keyspace { gate: Gate { stage: Stage::Open, ..keyspace.gate }, ..keyspace.clone() };
+        let keyspace = Keyspace {
+            gate: Gate {
+                stage: Stage::Open,
+                returns: keyspace.gate.returns.wrapping_add(1),
+                ..keyspace.gate
+            },
+            ..keyspace.clone()
+        };
         Ok(keyspace.entry(KeyspaceState::Serving, self.awaited_version(keyspace.id)))
     }
 
     pub fn purge(&self, id: GroupId) -> Result<Entry, ChangeRefusal> {
         let (keyspace, _) = self.hidden(id).ok_or(ChangeRefusal::Overtaken)?;
         Ok(keyspace.entry(KeyspaceState::Purged, self.awaited_version(id)))
-    }
-
-    fn swap(&self, name: &str, other: &str) -> Result<[Entry; 2], ChangeRefusal> {
-        let old = self.removable(name)?;
-        let new = self.removable(other)?;
-        if old.data != new.data || old.id == new.id {
-            return Err(ChangeRefusal::Unlike { name: name.to_owned(), other: other.to_owned() });
-        } else if new.has_numbers() {
-            return Err(ChangeRefusal::Numbered { other: other.to_owned() });
-        } else if !old.read_only {
-            return Err(ChangeRefusal::Writable { name: name.to_owned() });
-        }
-        self.check_confirmed(old)?;
-        let renamed = |keyspace: &Keyspace, like: &Keyspace| {
-            let Keyspace { name, select, other_databases, .. } = like.clone();
-            let swaps = keyspace.swaps.wrapping_add(1);
-            let renamed =
-                Keyspace { name, select, other_databases, swaps, read_only: true, ..keyspace.clone() };
-            renamed.entry(KeyspaceState::Serving, self.next_version())
-        };
-        Ok([renamed(new, old), renamed(old, new)])
     }
 }
 

@@ -39,7 +39,6 @@ impl Keyspace {
             id: was.id,
             splits: was.splits,
             splitting: was.splitting,
-            swaps: was.swaps,
             gate: was.gate,
             lost_databases: was.lost_databases,
             other_databases,

@@ -12,6 +12,10 @@ pub enum JobStep {
     Reserve { keyspace: Keyspace },
     /// Adds a hidden keyspace that will be declared like `keyspace`, and lets `from` export its keys to it.
     Stage { from: GroupId, keyspace: Keyspace },
+    /// Adds a hidden keyspace that a command fills. Unless it `replaces` one, it reserves its name and database number.
+    Receive { keyspace: Keyspace, replaces: Option<GroupId> },
+    /// Lets `from` export its keys to a hidden keyspace that exists.
+    Export { from: GroupId, hidden: GroupId },
     /// The source stops serving.
     Fence { from: GroupId },
     /// The hidden keyspace begins to serve as `keyspace`. The source serves again.
@@ -32,6 +36,8 @@ impl JobStep {
         let entries = match self {
             JobStep::Reserve { keyspace } => planner.reserve(keyspace)?,
             JobStep::Stage { from, keyspace } => planner.stage(*from, keyspace)?,
+            JobStep::Receive { keyspace, replaces } => planner.receive(keyspace, *replaces)?,
+            JobStep::Export { from, hidden } => vec![planner.export(*from, *hidden)?],
             JobStep::Fence { from } => vec![planner.fence(*from)?],
             JobStep::Publish { hidden, keyspace } => {
                 let published = planner.published(*hidden, keyspace)?;
@@ -61,6 +67,16 @@ impl Keyspace {
         self.level != Level::Linearizable
     }
 
+    /// The declaration of a keyspace that gets its data: it starts with as many shards as this one has now.
+    #[must_use]
+    pub fn for_new_shards(&self) -> Keyspace {
+        let has_split = self.shard_count() != self.first_shard_count();
+        let mut keyspace =
+            Keyspace { shards: has_split.then(|| self.shard_count()).or(self.shards), ..self.clone() };
+        keyspace.forget_history();
+        keyspace
+    }
+
     /// The declaration while a job fills it: it loses no key, and acknowledges only what is on disk.
     fn while_hidden(&self) -> Keyspace {
         Keyspace {
@@ -88,29 +104,44 @@ impl Planner<'_> {
 
     fn reserve(&self, keyspace: &Keyspace) -> Result<Vec<Entry>, ChangeRefusal> {
         let mut entries = vec![self.added(keyspace)?.entry(KeyspaceState::Creating, 0)];
-        for holder in self.declared.holders_of(keyspace) {
-            entries.push(self.with_gate(holder, Gate { version: self.next_version(), ..holder.gate }));
+        entries.extend(self.restricted_holders(keyspace));
+        Ok(entries)
+    }
+
+    /// The entries of the keyspaces that lose a database to this one.
+    fn restricted_holders(&self, keyspace: &Keyspace) -> Vec<Entry> {
+        let restricted =
+            |holder: &Keyspace| self.with_gate(holder, Gate { version: self.next_version(), ..holder.gate });
+        self.declared.holders_of(keyspace).map(restricted).collect()
+    }
+
+    fn stage(&self, from: GroupId, wanted: &Keyspace) -> Result<Vec<Entry>, ChangeRefusal> {
+        let is_conversion = wanted.name == self.with_id(from)?.name;
+        let mut entries = self.receive(wanted, is_conversion.then_some(from))?;
+        entries.push(self.export(from, entries[0].0)?);
+        Ok(entries)
+    }
+
+    fn receive(&self, wanted: &Keyspace, replaces: Option<GroupId>) -> Result<Vec<Entry>, ChangeRefusal> {
+        let replaced = replaces.map(|id| self.with_id(id)).transpose()?;
+        let added = replaced.map_or_else(|| self.added(wanted), |source| self.beside(source, wanted))?;
+        let origin = replaced.map(Keyspace::lineage);
+        let gate =
+            Gate { stage: Stage::Loading, version: self.next_version(), is_loaded: true, origin, returns: 0 };
+        let mut entries = vec![Keyspace { gate, ..added.while_hidden() }.entry(KeyspaceState::Creating, 0)];
+        if replaces.is_none() {
+            entries.extend(self.restricted_holders(wanted));
         }
         Ok(entries)
     }
 
-    fn stage(&self, from: GroupId, wanted: &Keyspace) -> Result<Vec<Entry>, ChangeRefusal> {
+    fn export(&self, from: GroupId, to: GroupId) -> Result<Entry, ChangeRefusal> {
         let source = self.with_id(from)?;
         assert_eq!(source.gate.stage, Stage::Open, "a keyspace has at most one job");
         if source.splitting.is_some() {
             return Err(ChangeRefusal::Splitting { name: source.name.clone() });
         }
-        let is_conversion = wanted.name == source.name;
-        let added = if is_conversion { self.beside(source, wanted)? } else { self.added(wanted)? };
-        let gate = Gate {
-            stage: Stage::Loading,
-            version: self.next_version(),
-            is_loaded: true,
-            origin: is_conversion.then(|| source.lineage()),
-        };
-        let hidden = Keyspace { gate, ..added.while_hidden() };
-        let copying = Gate { stage: Stage::Copying { to: hidden.id }, ..source.gate };
-        Ok(vec![hidden.entry(KeyspaceState::Creating, 0), self.with_gate(source, copying)])
+        Ok(self.with_gate(source, Gate { stage: Stage::Copying { to }, ..source.gate }))
     }
 
     /// `wanted` with a new id, although `source` has its name and its databases.

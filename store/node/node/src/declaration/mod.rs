@@ -163,9 +163,6 @@ pub struct Keyspace {
     /// The one of them whose split is not complete.
     #[serde(skip)]
     pub splitting: Option<u8>,
-    /// How often it was swapped. Clients have used another keyspace in its place since it had a lower number.
-    #[serde(skip)]
-    pub swaps: u32,
     /// What jobs and fences demand of it. The catalog sets it.
     #[serde(skip)]
     pub gate: Gate,
@@ -222,7 +219,6 @@ impl Keyspace {
             shards: None,
             splits: ShardSet::default(),
             splitting: None,
-            swaps: 0,
             gate: Gate::default(),
             lost_databases: 0,
             split_bytes: None,
@@ -241,7 +237,6 @@ impl Keyspace {
     fn forget_history(&mut self) {
         self.splits = ShardSet::default();
         self.splitting = None;
-        self.swaps = 0;
         self.gate = Gate::default();
         self.lost_databases = 0;
     }

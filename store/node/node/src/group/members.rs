@@ -10,6 +10,7 @@ use quorate_types::Time;
 impl Group {
     pub(super) fn on_members(&mut self, now: Time, list: &ClusterMetadata, out: &mut Vec<Effect>) {
         self.lost.extend(&list.lost);
+        self.backup_reach.set(now, &list.backup.cut_off);
         self.set_non_members(now, list);
         self.follow_splits(now, list, out);
         self.forwarding

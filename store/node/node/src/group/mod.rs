@@ -1,5 +1,6 @@
 //! The replication side of a group: its Raft core, and the requests of this node's clients.
 
+mod backup_reach;
 pub(crate) mod checkpoint;
 mod clock;
 mod cut_off;
@@ -68,6 +69,7 @@ pub struct Group {
     sweep_at: Option<Time>,
     reconciler: MembershipReconciler,
     preferred_leader: Option<PreferredLeader>,
+    backup_reach: backup_reach::BackupReach,
     votes: vote_timer::VoteTimer,
     turns: HandoverTurns,
     /// Present if entries are acknowledged before they are on disk.
@@ -106,6 +108,7 @@ impl Group {
             sweep_at: None,
             reconciler: MembershipReconciler::default(),
             preferred_leader: None,
+            backup_reach: Default::default(),
             votes: vote_timer::VoteTimer::default(),
             turns: HandoverTurns::default(),
             unsynced: None,
@@ -247,7 +250,9 @@ impl Group {
         reads: Vec<ReadRequest>,
         out: &mut Vec<Effect>,
     ) {
-        writes.iter_mut().for_each(|write| write.envelope.unix_ms = self.unix_ms(now));
+        writes
+            .iter_mut()
+            .for_each(|write| write.envelope.unix_ms = self.unix_ms(now).or(write.envelope.unix_ms));
         let refusal = |this: &Self, require_leader: bool| {
             if this.checkpoints.has_diverged() {
                 Some(RequestFailure::Corrupt)

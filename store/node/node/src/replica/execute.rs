@@ -208,6 +208,8 @@ impl Replica {
                 TransferResponse::Counts(dataset.counts())
             }
             TransferRequest::Inspect { target, from } => dataset.inspect(*target, *from),
+            TransferRequest::Summarize(from) => dataset.summarize(*from),
+            TransferRequest::Match(checks) => dataset.match_checks(checks),
             TransferRequest::Read(read) => {
                 self.data.export(self.wall_clock.unix_ms(now), self.seeds.next_u64(), read)
             }
@@ -222,7 +224,8 @@ impl Replica {
         values: &Values,
         batch: &mut Batch,
     ) -> Result<(TransferResponse, Option<u64>), TableError> {
-        let commands = match as_commands(&values.effects) {
+        let now_ms = if values.is_absolute { self.wall_clock.unix_ms(now) } else { 0 };
+        let commands = match as_commands(values) {
             Ok(commands) => commands,
             Err(key) => return Ok((TransferResponse::Different(key), None)),
         };
@@ -232,7 +235,7 @@ impl Replica {
         };
         let response = match replies.iter().find(|reply| reply.is_error()) {
             Some(Reply::Error(text)) => TransferResponse::Refused(String::from_utf8_lossy(text).into_owned()),
-            _ => self.data.dataset().compare(&values.checks, true),
+            _ => self.data.dataset().compare(&values.checks, Some(now_ms)),
         };
         Ok((response, written))
     }

@@ -146,22 +146,3 @@ fn a_dropped_name_is_free_when_no_member_serves_it() {
     cluster.confirm(2);
     assert!(cluster.change(&team()).unwrap() > first);
 }
-
-#[test]
-fn a_swap_accepts_no_write_until_all_members_know_it() {
-    let mut cluster = Cluster::new();
-    let [_, new] =
-        ["old", "new"].map(|name| cluster.change(&create(Keyspace::plain(name, Data::Keys))).unwrap());
-    let alter =
-        |read_only| Change::Alter { keyspace: Keyspace { read_only, ..Keyspace::plain("old", Data::Keys) } };
-    let swap = |name: &str| Change::Swap { name: name.to_owned(), other: "new".to_owned() };
-    cluster.refuses(&swap("redis"), "the same kind of data");
-    cluster.refuses(&swap("old"), "accepts writes");
-    cluster.change(&alter(true)).unwrap();
-    cluster.refuses(&swap("old"), "n2 may still");
-    cluster.confirm(2);
-    assert_eq!(cluster.change(&swap("old")), Ok(new));
-    cluster.refuses(&alter(false), "n2 may still");
-    cluster.confirm(2);
-    assert_eq!(cluster.change(&alter(false)), Ok(new));
-}

@@ -106,6 +106,8 @@ impl SpeculativeReplica {
             }
             TransferRequest::Count => TransferResponse::Counts(self.dataset.counts()),
             TransferRequest::Inspect { target, from } => self.dataset.inspect(*target, *from),
+            TransferRequest::Summarize(from) => self.dataset.summarize(*from),
+            TransferRequest::Match(checks) => self.dataset.match_checks(checks),
             TransferRequest::Read(read) => self.dataset.export(batch.at, self.rng.next_u64(), read),
             TransferRequest::Load(values) => self.dataset.load_values(batch.at, values, &mut batch.effects),
         }
