@@ -2,7 +2,7 @@
 
 use crate::interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Survey, Work};
 use crate::jobs::Jobs;
-use crate::purge::purge;
+use crate::purge::Purges;
 use quorate_membership::{Member, MemberCommand, Repair, Withheld};
 use quorate_node::declaration::Change;
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 /// How often a controller looks for work, and repeats a proposal that has had no effect.
 const INTERVAL: Duration = Duration::from_millis(500);
+const CONFIRMATION_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How often a purge that waits for the backup asks the members.
 const BACKUP_INTERVAL: Duration = Duration::from_secs(30);
 /// A survey counts as lost after this time.
@@ -38,10 +39,18 @@ pub struct Controller {
     upkeep_at: Time,
     observe_at: Time,
     check_backup_at: Time,
-    /// The version of the catalog that this node has last proposed to confirm.
-    confirmed: u64,
+    confirmation: Confirmation,
+    purges: Purges,
     /// This node, until the metadata lists it like that.
     unannounced: Option<Box<Member>>,
+}
+
+/// The last proposal to confirm a version of the catalog, and the time until it is repeated.
+#[derive(Default)]
+struct Confirmation {
+    version: u64,
+    at: Time,
+    pause: Duration,
 }
 
 impl Controller {
@@ -55,7 +64,8 @@ impl Controller {
             upkeep_at: now,
             check_backup_at: now,
             observe_at: now + ShardPolicy::INTERVAL,
-            confirmed: 0,
+            confirmation: Confirmation::default(),
+            purges: Purges::default(),
             unannounced: None,
         }
     }
@@ -91,19 +101,21 @@ impl Controller {
                 Some(_) => {
                     if let Ok(Outcome::Survey(survey)) = outcome {
                         self.mark(now, cluster, &survey, out);
-                        purge(cluster, &survey, out);
+                        if !self.purges.step(now, cluster, &survey, out) {
+                            // The backup is not behind, so the next purge need not wait.
+                            self.check_backup_at = now;
+                        }
                     }
                 }
                 None => self.jobs.on_done(now, call, outcome),
             },
         }
-        let is_due = now >= self.upkeep_at;
-        self.confirm(cluster, is_due, out);
-        if is_due {
+        self.confirm(now, cluster, out);
+        if now >= self.upkeep_at {
             self.upkeep_at = now + INTERVAL;
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
-            if purge(cluster, &Survey::new(), out) && now >= self.check_backup_at {
+            if self.purges.step(now, cluster, &Survey::new(), out) && now >= self.check_backup_at {
                 self.check_backup_at = now + BACKUP_INTERVAL;
                 self.begin_survey(now, out);
             }
@@ -115,17 +127,22 @@ impl Controller {
         self.jobs.advance(now, cluster, out);
     }
 
-    /// Records in the metadata which catalog this node has in force: at once, and then until it is there.
-    fn confirm(&mut self, cluster: &Cluster<'_>, is_due: bool, out: &mut Vec<Effect>) {
+    /// Records in the metadata which catalog this node has in force, until it is there.
+    fn confirm(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
+        let lacks = |version| cluster.metadata.unconfirmed(version).any(|id| id == cluster.me);
+        let last = &self.confirmation;
+        // A node that is behind sees its proposals late. More of them would lengthen the log that it has to get.
+        let is_pending = lacks(last.version);
         let version = cluster.in_force;
-        let is_missing = cluster.metadata.unconfirmed(version).any(|id| id == cluster.me);
-        if is_missing && (is_due || version > self.confirmed) {
-            self.confirmed = version;
-            out.push(Effect::Propose {
-                command: MemberCommand::Confirm { id: cluster.me, version },
-                notice: None,
-            });
+        if !lacks(version) || is_pending && now.since(last.at) < last.pause {
+            return;
         }
+        let pause = if is_pending { (2 * last.pause).min(CONFIRMATION_PAUSE_MAX) } else { INTERVAL };
+        self.confirmation = Confirmation { version, at: now, pause };
+        out.push(Effect::Propose {
+            command: MemberCommand::Confirm { id: cluster.me, version },
+            notice: None,
+        });
     }
 
     /// Updates the entry of this node. After that, an operator can change it for the next start.

@@ -6,4 +6,5 @@ quorate_types::coverage_points! {
     JOB_CANCELED, "job: an operator canceled one that had a hidden keyspace";
     KEYSPACE_CONVERTED, "job: a conversion proposed its switch";
     KEYSPACE_COPIED, "job: a copy proposed to serve";
+    KEYSPACE_RESTORED, "job: keys were restored in place";
 }

@@ -2,10 +2,10 @@
 
 use crate::liveness::Liveness;
 use quorate_consensus::raft::Configuration;
-use quorate_kv::{Copied, View};
+use quorate_kv::{Command, View};
 use quorate_membership::{Capacity, ClusterMetadata, JobId, Member, MemberCommand, Phase, Usage};
 use quorate_node::Quorum;
-use quorate_node::declaration::Declarations;
+use quorate_node::declaration::{ChangeRefusal, Declarations, Keyspace};
 use quorate_node::forced_recovery::{GroupReport, Order};
 use quorate_node::shard_policy::Observation;
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
@@ -24,8 +24,8 @@ pub struct Cluster<'a> {
     /// Whether this node leads the default keyspace.
     pub leads: bool,
     pub liveness: Liveness,
-    /// The time on which most members agree, in Unix seconds.
-    pub unix_s: u64,
+    /// The time on which most members agree, in milliseconds since 1970.
+    pub unix_ms: i64,
     /// Whether the disk of any member is almost full.
     pub is_disk_low: bool,
     /// Whether a continuous backup is enabled.
@@ -76,7 +76,7 @@ pub enum Work {
     /// Make a linearizable read of a keyspace with etcd keys.
     View { keyspace: GroupId },
     /// Write to such a keyspace.
-    Write { keyspace: GroupId, pairs: Copied },
+    Write { keyspace: GroupId, command: Box<Command> },
 }
 
 /// The result of each kind of [`Work`].
@@ -85,7 +85,7 @@ pub enum Outcome {
     Survey(Survey),
     Transfer(TransferResponse),
     View(Arc<View>),
-    /// With the reason if the keyspace has refused the pairs.
+    /// With the reason if the keyspace has refused the command.
     Written(Result<(), String>),
 }
 
@@ -110,12 +110,23 @@ pub enum Notice {
 }
 
 impl Cluster<'_> {
+    #[must_use]
+    pub fn unix_s(&self) -> u64 {
+        self.unix_ms.max(0).unsigned_abs() / 1000
+    }
+
     /// The voter that campaigns at once in new groups. Those that respond take turns.
     #[must_use]
     pub fn first_candidate(&self) -> NodeId {
         let voters: Vec<NodeId> = self.metadata.voters().filter(|id| self.liveness.responds(*id)).collect();
         let turn = self.metadata.catalog.keyspaces.len().checked_rem(voters.len());
         turn.map_or(self.me, |turn| voters[turn])
+    }
+
+    /// The keyspace with this id, if it serves clients according to the metadata.
+    pub(crate) fn serving(&self, id: GroupId) -> Result<Keyspace, ChangeRefusal> {
+        let declared = Declarations::of_catalog(&self.metadata.catalog)?;
+        declared.iter().find(|keyspace| keyspace.id == id).cloned().ok_or(ChangeRefusal::Overtaken)
     }
 
     pub(crate) fn name_of(&self, id: NodeId) -> String {

@@ -1,31 +1,67 @@
 //! Deletes the data of keyspaces that have been dropped for long enough.
 //!
 //! **Invariant:** in a cluster with a continuous backup, the data from before a conversion stays until the backup has
-//! all new shards.
+//! all new shards. A wall clock that jumps ahead purges nothing: the time must also pass on the steady clock of the
+//! node.
 
 use crate::interface::{Cluster, Effect, Survey};
 use quorate_node::declaration::{Change, Declarations, Hidden, KeyspaceState};
-use quorate_types::GroupId;
+use quorate_types::{GroupId, Time};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// Proposes the next purge. An undrop that comes first wins. Returns whether one waits for reports that `survey` lacks.
-pub(crate) fn purge(cluster: &Cluster<'_>, survey: &Survey, out: &mut Vec<Effect>) -> bool {
-    let catalog = &cluster.metadata.catalog;
-    let is_due = |state| matches!(state, KeyspaceState::Dropped { until_s } if until_s <= cluster.unix_s);
-    if !cluster.leads || !catalog.keyspaces.values().any(|entry| is_due(entry.state)) {
-        return false;
+/// A keyspace that is overdue by more than this when a node first sees it waits for `DOUBT`. The node has been down, or
+/// it has started with a wrong clock.
+const OVERDUE_S: u64 = 60;
+const DOUBT: Duration = Duration::from_secs(3600);
+/// A later time makes no difference, and fits in a [`Time`].
+const KEPT_MAX_S: u64 = u32::MAX as u64;
+
+#[derive(Default)]
+pub(crate) struct Purges {
+    /// When each drop is due by the steady clock. A drop is named by its keyspace and its time on the wall clock.
+    due_at: BTreeMap<(GroupId, u64), Time>,
+}
+
+impl Purges {
+    /// Notes new drops, and returns the keyspaces that are due by both clocks.
+    fn due(&mut self, now: Time, cluster: &Cluster<'_>) -> Vec<GroupId> {
+        let known = std::mem::take(&mut self.due_at);
+        for (id, entry) in &cluster.metadata.catalog.keyspaces {
+            let KeyspaceState::Dropped { until_s } = entry.state else { continue };
+            let left = match cluster.unix_s().saturating_sub(until_s) {
+                ..=OVERDUE_S => {
+                    Duration::from_secs(until_s.saturating_sub(cluster.unix_s() + 1).min(KEPT_MAX_S))
+                }
+                _ => DOUBT,
+            };
+            self.due_at.insert((*id, until_s), known.get(&(*id, until_s)).copied().unwrap_or(now + left));
+        }
+        let due = self.due_at.iter().filter(|((_, until_s), at)| *until_s <= cluster.unix_s() && **at <= now);
+        due.map(|((id, _), _)| *id).collect()
     }
-    let Ok(declared) = Declarations::of_catalog(catalog) else { return false };
-    let is_archived = |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
-    for dropped in declared.hidden().iter().filter(|hidden| is_due(hidden.state)) {
-        if !cluster.has_backup || successors(&declared, dropped).iter().all(is_archived) {
-            let planned = Change::Purge { id: dropped.keyspace.id }.plan(&cluster.metadata, cluster.me);
-            // A job can hold its name.
-            let Some(change) = planned.ok().and_then(|planned| planned.change) else { continue };
-            out.push(Effect::Propose { command: change.into(), notice: None });
+
+    /// Proposes the next purge. An undrop that comes first wins. Returns whether one waits for reports that `survey`
+    /// lacks.
+    pub fn step(&mut self, now: Time, cluster: &Cluster<'_>, survey: &Survey, out: &mut Vec<Effect>) -> bool {
+        let catalog = &cluster.metadata.catalog;
+        let due = self.due(now, cluster);
+        if !cluster.leads || due.is_empty() {
             return false;
         }
+        let Ok(declared) = Declarations::of_catalog(catalog) else { return false };
+        let is_archived = |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
+        for dropped in declared.hidden().iter().filter(|hidden| due.contains(&hidden.keyspace.id)) {
+            if !cluster.has_backup || successors(&declared, dropped).iter().all(is_archived) {
+                let planned = Change::Purge { id: dropped.keyspace.id }.plan(&cluster.metadata, cluster.me);
+                // A job can hold its name.
+                let Some(change) = planned.ok().and_then(|planned| planned.change) else { continue };
+                out.push(Effect::Propose { command: change.into(), notice: None });
+                return false;
+            }
+        }
+        cluster.has_backup
     }
-    cluster.has_backup
 }
 
 /// The shards that have replaced a keyspace, as a backup names them.
@@ -73,9 +109,10 @@ mod tests {
     }
 
     #[test]
-    fn replaced_data_stays_until_the_backup_has_all_new_shards() {
+    fn replaced_data_stays_until_both_clocks_agree_and_the_backup_has_all_new_shards() {
         let (metadata, shards) = converted();
-        let check = |unix_s, has_backup, archived: &[GroupId], expect: &str| {
+        let mut purges = Purges::default();
+        let mut check = |(ran_s, unix_s): (u64, i64), has_backup, archived: &[GroupId], expect: &str| {
             let cluster = Cluster {
                 me: ME,
                 metadata: metadata.clone().into(),
@@ -83,19 +120,22 @@ mod tests {
                 in_force: 0,
                 leads: true,
                 liveness: Liveness::new(ME, &[].into(), &[].into()),
-                unix_s,
+                unix_ms: 1000 * unix_s,
                 is_disk_low: false,
                 has_backup,
                 configuration: &|_| Default::default(),
             };
             let report = Report { archived: archived.iter().copied().collect(), ..Report::default() };
             let mut out = Vec::new();
-            let waits = purge(&cluster, &[(ME, report)].into(), &mut out);
+            let waits =
+                purges.step(Time::from_millis(1000 * ran_s), &cluster, &[(ME, report)].into(), &mut out);
             assert_eq!((out.len() == 1, waits), (expect == "purges", expect == "waits"), "{expect}");
         };
-        check(99, true, &shards, "keeps");
-        check(100, false, &[], "purges");
-        check(100, true, &shards[..1], "waits");
-        check(100, true, &shards, "purges");
+        check((0, 0), true, &shards, "keeps");
+        check((1, 1_000_000), true, &shards, "keeps");
+        check((100, 99), true, &shards, "keeps");
+        check((100, 100), false, &[], "purges");
+        check((100, 100), true, &shards[..1], "waits");
+        check((100, 100), true, &shards, "purges");
     }
 }

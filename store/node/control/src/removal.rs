@@ -202,7 +202,7 @@ mod tests {
             in_force: 0,
             leads: true,
             liveness: Liveness::new(NodeId(7), &connected, &[].into()),
-            unix_s: 0,
+            unix_ms: 0,
             is_disk_low: false,
             has_backup: false,
             configuration: &|_| Configuration::of_voters(ids(known)),

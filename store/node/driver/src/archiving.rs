@@ -7,18 +7,21 @@ use crate::handle::Handle;
 use crate::inbox::Event;
 use crate::keyspace::{Keyspace, RequestOptions};
 use crate::log_thread::{LogJob, LogSender};
+use crate::notifications_file::saved_notifications;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use quorate_archive::driver::{Bucket, Settings};
 use quorate_archive::{
-    Archiver, Confirmed, Effect, History, Input, Job, LogRead, Outcome, Part, Round, ShardState, Window,
+    Archiver, Branch, Confirmed, Effect, Header, History, Input, Job, Listing, LogRead, Outcome, Part, Round,
+    ShardState, Window,
 };
+use quorate_membership::{MemberCommand, Tokens, WriterChange};
 use quorate_node::declaration::Data;
 use quorate_router::{BackupFailure, BackupStep};
 use quorate_storage::WalReader;
-use quorate_types::{GroupId, Lock, LogIndex, Revision, Rng, Term};
-use std::cell::RefCell;
+use quorate_types::{GroupId, Lock, LogIndex, RequestFailure, Revision, Rng, Term};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -48,6 +51,31 @@ impl Handle {
         self.inner.shared.backup.hold().clone()
     }
 
+    /// The part of a bucket that this cluster has written.
+    ///
+    /// # Errors
+    /// [`RequestFailure`] if it has unknown tokens, and no majority responds.
+    pub async fn own_branch(&self, listing: &Listing) -> Result<Branch, RequestFailure> {
+        let branch = listing.branch(&self.metadata().backup.tokens);
+        if branch.foreign.is_empty() {
+            Ok(branch)
+        } else {
+            Ok(listing.branch(&self.sync_catalog().await?.backup.tokens))
+        }
+    }
+
+    /// Records in the metadata whether this node reaches the bucket, if that has changed.
+    async fn mark_cut_off(&self, is_cut_off: bool) {
+        let id = self.node_id();
+        if self.metadata().backup.cut_off.contains(&id) != is_cut_off {
+            // The next round tries again.
+            let _ = self
+                .default_keyspace()
+                .execute_own(MemberCommand::Backup(WriterChange::Mark { id, is_cut_off }))
+                .await;
+        }
+    }
+
     /// Passes the progress of the backup to one group, or to all.
     fn set_archived(&self, only: Option<GroupId>, upto: Option<LogIndex>) {
         let registry = self.inner.registry.load();
@@ -68,9 +96,20 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
         if let Some(settings) = node.backup_settings() {
             match Bucket::new(&settings.destination, settings.id) {
                 Ok(bucket) => {
-                    Session { node, log, reader: &reader, bucket, settings, rows: RefCell::default() }
-                        .run()
-                        .await;
+                    Session {
+                        node,
+                        log,
+                        reader: &reader,
+                        bucket,
+                        settings,
+                        rows: RefCell::default(),
+                        tokens: RefCell::default(),
+                        abandoned: Cell::default(),
+                        has_seen_fork: Cell::default(),
+                        round_at: Cell::new(Instant::now()),
+                    }
+                    .run()
+                    .await;
                 }
                 Err(error) => {
                     let progress =
@@ -85,6 +124,7 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
         node.set_archived(None, None);
         reader.borrow_mut().clear();
         while node.backup_settings().is_none() {
+            node.mark_cut_off(false).await;
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -99,6 +139,13 @@ struct Session<'a> {
     settings: Settings,
     /// The rows of a keyspace without a leader that are being stored.
     rows: RefCell<Option<Rows>>,
+    /// `None` until this session has committed a token.
+    tokens: RefCell<Option<Tokens>>,
+    /// The manifests that the next one replaces.
+    abandoned: Cell<Vec<String>>,
+    has_seen_fork: Cell<bool>,
+    /// When the last round began.
+    round_at: Cell<Instant>,
 }
 
 impl Session<'_> {
@@ -107,7 +154,7 @@ impl Session<'_> {
         let mut archiver = Archiver::new(Rng::new(seed));
         let mut jobs = FuturesUnordered::new();
         let mut effects = Vec::new();
-        let mut round = Box::pin(self.round(Instant::now(), BTreeMap::new()));
+        let mut round = Box::pin(self.round(Instant::now(), BTreeMap::new(), None));
         let mut rounds = 0;
         let mut led_since_ms = BTreeMap::new();
         loop {
@@ -117,7 +164,7 @@ impl Session<'_> {
                     let Some((began_at, has_new, next)) = next else { return };
                     rounds = if has_new { 1 } else { FIRST_ROUNDS.min(rounds + 1) };
                     let interval = if rounds < FIRST_ROUNDS { POLL_INTERVAL } else { ROUND_INTERVAL };
-                    round.set(self.round(began_at + interval, next.led.clone()));
+                    round.set(self.round(began_at + interval, next.led.clone(), archiver.is_cut_off()));
                     Input::Round(next)
                 }
             };
@@ -167,7 +214,11 @@ impl Session<'_> {
         &self,
         due_at: Instant,
         before: BTreeMap<GroupId, Term>,
+        is_cut_off: Option<bool>,
     ) -> Option<(Instant, bool, Round)> {
+        if let Some(is_cut_off) = is_cut_off {
+            self.node.mark_cut_off(is_cut_off).await;
+        }
         let is_new = |(shard, term): &(Keyspace, Term)| before.get(&shard.shard().group.id) != Some(term);
         while Instant::now() < due_at && !self.led().iter().any(is_new) {
             sleep_until(due_at.min(Instant::now() + POLL_INTERVAL)).await;
@@ -181,6 +232,7 @@ impl Session<'_> {
         self.node.backup_settings().filter(|now| *now == self.settings)?;
         let round = Round {
             policy: self.settings.policy(),
+            elapsed_ms: (began_at - self.round_at.replace(began_at)).as_millis() as i64,
             members: self.node.default_keyspace().local_view().members().clone(),
             led: led.iter().map(|(shard, term)| (shard.shard().group.id, *term)).collect(),
             confirmed: confirmed.into_iter().flatten().collect(),
@@ -224,18 +276,14 @@ impl Session<'_> {
                 return Ok(Outcome::Log(self.read_log(group, first, last, max_bytes).await));
             }
             Job::ReadRows { keyspace, is_first } => return self.read_rows(keyspace, is_first).await,
-            Job::ReadManifests => {
-                let read = async {
-                    bucket.check_claim().await?;
-                    bucket.read_manifests().await
-                };
-                return read
-                    .await
-                    .map(|(manifest, _)| Outcome::Manifest(manifest))
-                    .map_err(|error| error.to_string());
-            }
+            Job::ReadManifests => return self.read_manifests().await.map(Outcome::Manifest),
             Job::WriteManifest { slot, content } => {
-                bucket.write_manifest(self.node.node_id(), slot, content).await
+                let abandoned = self.abandoned.take();
+                let header = Header {
+                    tokens: self.tokens().await?,
+                    notifications: saved_notifications(self.node.data_dir()),
+                };
+                bucket.write_manifest(self.node.node_id(), slot, &header, &content, abandoned).await
             }
             Job::Put { name, content } => bucket.put(&name, content).await,
             Job::Check { name } => match bucket.exists(&name).await {
@@ -245,6 +293,39 @@ impl Session<'_> {
             Job::Delete { before } => bucket.delete(&before).await,
         };
         done.map(|()| Outcome::Done).map_err(|error| error.to_string())
+    }
+
+    async fn read_manifests(&self) -> Result<Branch, String> {
+        self.bucket.check_claim().await.map_err(|error| error.to_string())?;
+        let listing = self.bucket.read_manifests().await.map_err(|error| error.to_string())?;
+        let branch = self.node.own_branch(&listing).await.map_err(|failure| failure.to_string())?;
+        let is_forked = !branch.foreign.is_empty();
+        self.abandoned.set(if is_forked { Vec::new() } else { listing.abandoned() });
+        if !self.has_seen_fork.replace(is_forked) && is_forked {
+            // The copy knows the old token. With a new one, it sees the fork, too.
+            self.tokens.take();
+        }
+        Ok(branch)
+    }
+
+    /// The tokens of the cluster, after it has committed one for this session.
+    async fn tokens(&self) -> Result<Tokens, String> {
+        if let Some(tokens) = self.tokens.borrow().clone() {
+            return Ok(tokens);
+        }
+        let token = getrandom::u64().map_err(|error| error.to_string())?;
+        let register = WriterChange::Register {
+            token,
+            keep_s: self.settings.keep_s,
+            interval_s: self.settings.interval_s,
+        };
+        let unregistered =
+            |failure: RequestFailure| format!("this node cannot register as a writer: {failure}");
+        let registered = self.node.default_keyspace().execute_own(MemberCommand::Backup(register)).await;
+        registered.map_err(unregistered)?.map_err(|_| unregistered(RequestFailure::NotApplied))?;
+        let tokens = self.node.sync_catalog().await.map_err(unregistered)?.backup.tokens.clone();
+        self.tokens.replace(Some(tokens.clone()));
+        Ok(tokens)
     }
 
     async fn read_log(&self, group: GroupId, first: LogIndex, last: LogIndex, max_bytes: usize) -> LogRead {
@@ -275,8 +356,11 @@ impl Session<'_> {
     fn report(&self, archiver: &Archiver, led_since_ms: &mut BTreeMap<GroupId, i64>) {
         let now_ms = self.node.unix_ms();
         let before = std::mem::take(led_since_ms);
-        let mut progress =
-            BackupProgress { error: archiver.error().map(str::to_owned), ..BackupProgress::default() };
+        let mut progress = BackupProgress {
+            error: archiver.error().map(str::to_owned),
+            fork: archiver.fork().map(str::to_owned),
+            ..BackupProgress::default()
+        };
         for (shard, _) in self.led().into_iter().filter(|(shard, _)| !shard.is_retired()) {
             let group = shard.shard().group.id;
             let since_ms =

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct BackupProgress {
     /// What fails at the moment.
     pub error: Option<String>,
+    /// Says that a copy of the cluster writes to the bucket, if one does.
+    pub fork: Option<String>,
     /// The keyspaces that this node backs up shards of, by name.
     pub keyspaces: BTreeMap<String, KeyspaceProgress>,
     /// Those of these shards of which a moment can be restored.

@@ -159,7 +159,7 @@ impl Handle {
     }
 
     /// The names of the members that have not confirmed a change of keyspace `id` that needs all of them: a stronger
-    /// guarantee, a drop or a swap. They may still act as before it.
+    /// guarantee or a drop. They may still act as before it.
     #[must_use]
     pub fn awaited_members_of(&self, id: GroupId) -> Vec<String> {
         awaited_members(self.default_keyspace().local_view().members(), id)

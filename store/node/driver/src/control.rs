@@ -3,7 +3,7 @@
 use crate::handle::Handle;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use quorate_control::{Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work};
-use quorate_kv::{Command, Copied, Envelope};
+use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterMetadata, ClusterVersion, Member, MemberCommand, Withheld};
 use quorate_node::forced_recovery::INDEX_GAP;
 use quorate_node::shard_policy::Observation;
@@ -40,7 +40,7 @@ impl Handle {
             in_force,
             leads,
             liveness: self.liveness(),
-            unix_s: self.unix_s(),
+            unix_ms: self.unix_ms(),
             is_disk_low: self.disk_is_low(),
             has_backup: self.backup_settings().is_some(),
             configuration: &configuration,
@@ -87,15 +87,15 @@ impl Handle {
                 let keyspace = self.for_job(keyspace)?;
                 Outcome::View(keyspace.fresh_view(Freshness::Linearizable, RequestOptions::default()).await?)
             }
-            Work::Write { keyspace, pairs } => {
-                Outcome::Written(write(&self.for_job(keyspace)?, pairs).await?)
+            Work::Write { keyspace, command } => {
+                Outcome::Written(write(&self.for_job(keyspace)?, *command).await?)
             }
         })
     }
 }
 
-async fn write(keyspace: &Keyspace, pairs: Copied) -> Result<Result<(), String>, RequestFailure> {
-    let envelope = Envelope::by_node(Command::Copy(pairs));
+async fn write(keyspace: &Keyspace, command: Command) -> Result<Result<(), String>, RequestFailure> {
+    let envelope = Envelope::by_node(command);
     let result = keyspace.execute_traced(envelope, RequestOptions::default()).await?;
     Ok(result.outcome.map(drop).map_err(|refusal| format!("{refusal:?}")))
 }

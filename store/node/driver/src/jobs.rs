@@ -3,7 +3,10 @@
 use crate::catalog::ChangeError;
 use crate::handle::Handle;
 use crate::keyspace::{Keyspace, RequestOptions};
-use quorate_control::{Outcome, Work, jobs};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use quorate_control::jobs::{Delivery, FeedPlan, FeedRequest, Stop};
+use quorate_control::{Effect, Outcome, Work, jobs};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{Job, JobId, Task};
 use quorate_node::Quorum;
@@ -46,6 +49,46 @@ impl Handle {
     pub async fn cancel_job(&self, id: JobId) -> Result<(), ChangeError> {
         let ((), version) = self.propose(|cluster| Ok(((), jobs::cancel(cluster, id)?))).await?;
         self.await_members(version).await;
+        Ok(())
+    }
+
+    /// Carries out a request of the command that sends the data of a load. Returns why its attempt must end, if so.
+    ///
+    /// # Errors
+    /// [`ChangeError`], only for requests that can be repeated.
+    pub async fn feed_job(&self, id: JobId, request: FeedRequest) -> Result<Option<Stop>, ChangeError> {
+        if request.feed.changes_record() {
+            let proposed = self.propose(|cluster| match jobs::plan_feed(cluster, id, request.clone()) {
+                Ok(FeedPlan::Change(change)) => Ok((None, Some(change))),
+                other => Ok((other.err(), None)),
+            });
+            return Ok(proposed.await?.0);
+        }
+        Ok(match self.with_cluster(self.metadata(), |cluster| jobs::plan_feed(cluster, id, request)) {
+            Ok(FeedPlan::Deliver(delivery)) => self.deliver(delivery).await.err(),
+            Ok(FeedPlan::Report(command)) => {
+                self.default_keyspace().execute_own(command).await.map(|_| None)?
+            }
+            other => other.err(),
+        })
+    }
+
+    async fn deliver(&self, mut delivery: Delivery) -> Result<(), Stop> {
+        let clock = &self.inner.clock;
+        let mut calls = FuturesUnordered::new();
+        let mut effects = Vec::new();
+        while !delivery.advance(clock.now(), &mut effects)? {
+            for effect in effects.drain(..) {
+                let Effect::Call { call, work } = effect else { unreachable!("a delivery only calls") };
+                calls.push(async move { (call, self.work(work).await) });
+            }
+            let pause =
+                delivery.next_deadline().map_or(self.timing().request_timeout(), |at| clock.until(at));
+            tokio::select! {
+                Some((call, outcome)) = calls.next() => delivery.on_done(clock.now(), call, outcome),
+                () = sleep(pause) => {}
+            }
+        }
         Ok(())
     }
 

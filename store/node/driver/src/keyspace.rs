@@ -20,11 +20,13 @@ use tokio::sync::watch;
 
 /// A request fails here this long after its deadline, if the node has not completed it.
 const GRACE: Duration = Duration::from_millis(500);
+/// The pause before a write that a job holds is proposed again.
+const HELD_PAUSE: Duration = Duration::from_millis(100);
 
 /// A keyspace on a running node. Functions that concern a single shard, such as the status, use the first one or the
 /// one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
 ///
-/// It follows changes of its declaration. After a drop, a swap or a conversion, it is [retired](Keyspace::is_retired).
+/// It follows changes of its declaration. After a drop, an undo or a conversion, it is [retired](Keyspace::is_retired).
 #[derive(Clone)]
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
@@ -263,9 +265,29 @@ impl Keyspace {
         mut envelope: Envelope,
         options: RequestOptions,
     ) -> Result<WriteResult, RequestFailure> {
+        let deadline = self.deadline(options);
+        if self.local_view().awaits_revision_floor() {
+            envelope.unix_ms = Some(self.node.clock.unix().0);
+        }
+        // Only during a job can a write be held, so only then is it copied.
+        while self.shard().group.declaration.load().gate.stage.destination().is_some() {
+            let response = self.propose_once(envelope.clone(), options, deadline).await?;
+            if response.outcome != Err(Refusal::Held) || self.node.clock.until(deadline) < 4 * HELD_PAUSE {
+                return Ok(response);
+            }
+            tokio::time::sleep(HELD_PAUSE).await;
+        }
+        self.propose_once(envelope, options, deadline).await
+    }
+
+    async fn propose_once(
+        &self,
+        mut envelope: Envelope,
+        options: RequestOptions,
+        deadline: Time,
+    ) -> Result<WriteResult, RequestFailure> {
         self.check_serving()?;
         self.shard().group.declaration.load().admit(&mut envelope)?;
-        let deadline = self.deadline(options);
         let (waiting, completion) = self.node.shared.waiters.register();
         envelope.id = ProposalId { origin: self.node.me, sequence: waiting.sequence };
         let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };

@@ -115,6 +115,7 @@ pub use jobs::Misfits;
 pub use keyspace::{Freshness, Keyspace, RequestOptions};
 pub use meters::{Meters, PeerTraffic, SlowRequest, Traffic};
 pub use monitoring::StatusSource;
+pub use notifications_file::restore_notifications;
 pub use open::restore;
 pub use peer_auth::{PeerSecret, SecretError};
 pub use peers::is_exposed;

@@ -3,8 +3,8 @@
 //! It contains the version of the setting and its bits, as two decimal numbers.
 
 use quorate_redis_data::pubsub::{Notifications, Setting};
-use quorate_storage::Disk;
 use quorate_storage::disk::{read_file, replace_file};
+use quorate_storage::{Disk, RealDisk};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -45,6 +45,21 @@ impl NotificationsFile {
             tracing::warn!(%error, "cannot save notify-keyspace-events: it may be lost if all nodes stop");
         }
     }
+}
+
+/// The version and the bits of the setting in a data directory.
+pub(crate) fn saved_notifications(dir: Option<&Path>) -> (u64, u64) {
+    let setting = NotificationsFile::open(Arc::new(RealDisk), dir).saved;
+    (setting.version, setting.value.bits().into())
+}
+
+/// Gives the data directory of a restored node the setting of its backup.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn restore_notifications(dir: &Path, (version, bits): (u64, u64)) -> std::io::Result<()> {
+    replace_file(&RealDisk, &dir.join(FILE), format!("{version} {bits}\n").as_bytes())
+        .map_err(std::io::Error::other)
 }
 
 fn parse(content: &[u8]) -> Option<Setting<Notifications>> {

@@ -38,7 +38,7 @@ impl Work {
         match self {
             Work::Survey | Work::View { .. } => true,
             Work::Transfer { request, .. } => request.is_read(),
-            Work::Write { .. } => false,
+            Work::Write { command, .. } => matches!(**command, quorate_kv::Command::Merge { .. }),
         }
     }
 

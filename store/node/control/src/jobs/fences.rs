@@ -1,7 +1,8 @@
 //! Makes the restrictions of a keyspace binding, and counts its keys.
 
 use super::worker::Context;
-use quorate_membership::ClusterMetadata;
+use crate::interface::Cluster;
+use quorate_membership::{ClusterMetadata, Load};
 use quorate_node::Quorum;
 use quorate_node::declaration::Keyspace;
 use quorate_redis_data::transfer::{Counts, TransferRequest, TransferResponse};
@@ -10,6 +11,17 @@ use quorate_types::bug;
 /// In a keyspace without a leader, only all replicas together know every write.
 pub(super) const ALL: Quorum = Quorum { reads: Some(u8::MAX), writes: Some(u8::MAX) };
 pub(super) const ONE: Quorum = Quorum { reads: Some(1), writes: None };
+
+/// The replicas that get and count the keys of a load. A new keyspace does not wait for silent members. They catch up
+/// as after any write that they have missed, and no client has seen newer data there.
+pub(super) fn load_quorum(cluster: &Cluster<'_>, load: &Load, wanted: &Keyspace) -> Quorum {
+    if load.into.is_some() || cluster.liveness.silent(&cluster.metadata).next().is_none() {
+        return ALL;
+    }
+    let members = u8::try_from(cluster.metadata.present.len()).unwrap_or(u8::MAX);
+    let majority = Some(wanted.replicas.unwrap_or(members).min(members) / 2 + 1);
+    Quorum { reads: majority, writes: majority }
+}
 
 /// One request to each shard of a keyspace, and the sum of their keys.
 #[derive(Default)]
@@ -43,6 +55,16 @@ impl Round {
     /// Counts the keys. Without a leader, recent writes can be missing.
     pub fn count(&mut self, context: &mut Context<'_>, keyspace: &Keyspace) -> Option<Counts> {
         self.advance(context, keyspace, &TransferRequest::Count, ONE)
+    }
+
+    /// Counts the keys, with all writes that such a quorum has acknowledged.
+    pub fn count_all(
+        &mut self,
+        context: &mut Context<'_>,
+        keyspace: &Keyspace,
+        quorum: Quorum,
+    ) -> Option<Counts> {
+        self.advance(context, keyspace, &TransferRequest::Count, quorum)
     }
 
     /// Returns the keys once no shard executes anything that the catalog forbids. With `needs_all`, it first waits

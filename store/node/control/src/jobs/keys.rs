@@ -2,11 +2,11 @@
 //!
 //! The keys keep their revisions. Those with a lease are left out: a lock must not get a holder in two keyspaces.
 
-use super::loader::differs;
+use super::loader::{differs, refused};
 use super::stop::Stop;
 use super::worker::Context;
 use crate::interface::{Outcome, Work};
-use quorate_kv::{Copied, Cost, KeyRange, KeyValue, RangeRequest, ReadError, Refusal, View};
+use quorate_kv::{Command, Copied, Cost, KeyRange, KeyValue, RangeRequest, ReadError, Refusal, View};
 use quorate_types::{Bytes, GroupId};
 use std::sync::Arc;
 
@@ -28,6 +28,34 @@ impl From<ReadError> for Stop {
     fn from(error: ReadError) -> Stop {
         Stop::Again(format!("this node cannot read the keys: {error:?}"))
     }
+}
+
+/// Some pairs from `first` on, and where the next page begins if there is one.
+pub(super) fn read_page(view: &View, first: &Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>), ReadError> {
+    let range = KeyRange { key: first.clone().max(KeyRange::all().key), ..KeyRange::all() };
+    let mut request = RangeRequest { range, limit: PAGE_KEYS, ..RangeRequest::default() };
+    let budget = Cost { response_len_bytes: PAGE_LEN_MAX_BYTES, ..Cost::ANY };
+    let page = loop {
+        match view.range_within(&request, if request.limit > 1 { budget } else { Cost::ANY }) {
+            Err(ReadError::Refused(Refusal::NeedsLargerBudget)) if request.limit > 1 => {
+                request.limit /= 8;
+            }
+            page => break page?,
+        }
+    };
+    let next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+    Ok((page.kvs, next))
+}
+
+/// Checks that a hidden keyspace has these pairs, with their revisions and leases.
+pub(super) fn check_pairs(view: &View, pairs: &[KeyValue]) -> Result<(), Stop> {
+    for pair in pairs {
+        let request = RangeRequest { range: KeyRange::one(pair.key.clone()), ..RangeRequest::default() };
+        if view.range(&request)?.kvs.first() != Some(pair) {
+            return Err(differs(&pair.key));
+        }
+    }
+    Ok(())
 }
 
 impl KeysLoader {
@@ -58,7 +86,7 @@ impl KeysLoader {
             }
             Some(Outcome::Written(Ok(()))) => self.write(context)?,
             Some(Outcome::Written(Err(reason))) => {
-                return Err(Stop::Fail(format!("the new keyspace has refused the data: {reason}")));
+                return Err(refused(&reason));
             }
             Some(Outcome::Survey(_) | Outcome::Transfer(_)) => {
                 unreachable!("keyspace {} has keys", self.from)
@@ -70,19 +98,9 @@ impl KeysLoader {
     /// The next page of the source, without the keys that have a lease. Also returns how many these are.
     fn next_page(&mut self, first: &Bytes) -> Result<(Vec<KeyValue>, u64), ReadError> {
         let source = self.source.as_ref().expect("it was read first");
-        let range = KeyRange { key: first.clone().max(KeyRange::all().key), ..KeyRange::all() };
-        let mut request = RangeRequest { range, limit: PAGE_KEYS, ..RangeRequest::default() };
-        let budget = Cost { response_len_bytes: PAGE_LEN_MAX_BYTES, ..Cost::ANY };
-        let page = loop {
-            match source.range_within(&request, if request.limit > 1 { budget } else { Cost::ANY }) {
-                Err(ReadError::Refused(Refusal::NeedsLargerBudget)) if request.limit > 1 => {
-                    request.limit /= 8;
-                }
-                page => break page?,
-            }
-        };
-        self.next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
-        let (leased, pairs): (Vec<_>, Vec<_>) = page.kvs.into_iter().partition(|pair| pair.lease.is_some());
+        let (page, next) = read_page(source, first)?;
+        self.next = next;
+        let (leased, pairs): (Vec<_>, Vec<_>) = page.into_iter().partition(|pair| pair.lease.is_some());
         Ok((pairs, leased.len() as u64))
     }
 
@@ -97,10 +115,8 @@ impl KeysLoader {
         context.attempt.progress.loaded += pairs.len() as u64 + leased;
         context.attempt.progress.skipped += leased;
         let revision = self.source.as_ref().expect("it was read first").revision();
-        context.call(
-            0,
-            Work::Write { keyspace: self.to, pairs: Copied { revision, pairs, ..Copied::default() } },
-        );
+        let command = Box::new(Command::Copy(Copied { revision, pairs, ..Copied::default() }));
+        context.call(0, Work::Write { keyspace: self.to, command });
         Ok(())
     }
 
@@ -110,12 +126,7 @@ impl KeysLoader {
         let (pairs, leased) = self.next_page(&first)?;
         let progress = &mut context.attempt.progress;
         progress.compared += pairs.len() as u64 + leased;
-        for pair in pairs {
-            let request = RangeRequest { range: KeyRange::one(pair.key.clone()), ..RangeRequest::default() };
-            if destination.range(&request)?.kvs.first() != Some(&pair) {
-                return Err(differs(&pair.key));
-            }
-        }
+        check_pairs(destination, &pairs)?;
         if self.next.is_some() {
             context.call(0, Work::View { keyspace: self.to });
         } else if destination.key_count() == progress.compared - progress.skipped {

@@ -4,11 +4,12 @@
 //! So the changes of a key arrive in order, and little is in memory.
 
 use super::fences::{ALL, ONE};
+use super::replaced::Replaced;
 use super::stop::Stop;
 use super::worker::Context;
-use quorate_node::declaration::{DATABASES_MAX, Keyspace};
+use quorate_node::declaration::Keyspace;
 use quorate_redis_data::transfer::{
-    Counts, Misfit, Page, Pass, Read, Target, TransferRequest, TransferResponse, Values,
+    Counts, Misfit, Page, Pass, Read, Target, TransferRequest, TransferResponse,
 };
 use quorate_router::ShardMap;
 use quorate_types::{GroupId, bug};
@@ -17,8 +18,6 @@ use std::collections::BTreeMap;
 /// How many source shards are read at once during a scan, and while changes are followed.
 const SCANS_MAX: usize = 4;
 const FOLLOWED_MAX: usize = 64;
-/// After those of clients, a shard has a database for its functions. All shards have the same ones.
-const FUNCTIONS: u16 = DATABASES_MAX;
 /// How many bytes of a key a message shows.
 const KEY_SHOWN_BYTES: usize = 100;
 
@@ -29,6 +28,8 @@ pub(super) struct Loader {
     target: Target,
     leaves_keys: bool,
     pass: Pass,
+    /// The keys that are not copied, because the destination has loaded ones in their place.
+    replaced: Option<Replaced>,
     shards: BTreeMap<usize, Source>,
 }
 
@@ -64,18 +65,35 @@ pub(super) fn differs(key: &[u8]) -> Stop {
     Stop::Fail(format!("the copy differs from the source at key {}, so it was deleted", shown(key)))
 }
 
+pub(super) fn refused(reason: &str) -> Stop {
+    Stop::Fail(format!("the new keyspace has refused the data: {reason}"))
+}
+
 impl Loader {
     /// Begins with [`Pass::Copy`]. The hidden keyspace has the id `to`.
-    pub fn new(source: &Keyspace, to: GroupId, wanted: &Keyspace, leaves_keys: bool) -> Loader {
+    pub fn new(
+        source: &Keyspace,
+        to: GroupId,
+        wanted: &Keyspace,
+        leaves_keys: bool,
+        replaced: Option<Replaced>,
+    ) -> Loader {
         assert_eq!(source.splitting, None, "the shards of a source stay the same");
+        let is_read = !replaced.as_ref().is_some_and(Replaced::has_all);
         Loader {
             from: source.id,
+            replaced,
             to,
             destination: wanted.shard_map(),
             target: wanted.target(),
             leaves_keys,
             pass: Pass::Copy,
-            shards: source.shard_set().iter().map(|number| (number, Source::default())).collect(),
+            shards: source
+                .shard_set()
+                .iter()
+                .filter(|_| is_read)
+                .map(|number| (number, Source::default()))
+                .collect(),
         }
     }
 
@@ -103,7 +121,7 @@ impl Loader {
                 TransferResponse::Loaded => {}
                 TransferResponse::Different(key) => return Err(differs(&key)),
                 TransferResponse::Refused(reason) => {
-                    return Err(Stop::Fail(format!("the new keyspace has refused the data: {reason}")));
+                    return Err(refused(&reason));
                 }
                 TransferResponse::Lost => {
                     return Err(Stop::Again(format!(
@@ -143,7 +161,11 @@ impl Loader {
     }
 
     fn on_page(&mut self, context: &mut Context<'_>, number: usize, page: Page) -> Result<(), Stop> {
-        let Page { token, values, mut misfits, keys, counts } = page;
+        let Page { token, mut values, mut misfits, keys, counts } = page;
+        if let Some(replaced) = &self.replaced {
+            values.retain(|database, key| !replaced.contains(database, key));
+            misfits.retain(|misfit| !replaced.contains(misfit.database, &misfit.key));
+        }
         misfits.retain(|misfit| number == 0 || !misfit.is_in_all_shards());
         if let Some(Misfit { key, obstacle, .. }) = misfits.first().filter(|_| !self.leaves_keys) {
             return Err(Stop::Fail(format!(
@@ -158,7 +180,7 @@ impl Loader {
             Pass::Compare => progress.compared += keys,
             Pass::Follow | Pass::Final => {}
         }
-        let loads = self.distribute(number, values);
+        let loads = self.destination.distribute(values, number == 0);
         let shard = self.shards.get_mut(&number).expect("it has sent the page");
         *shard =
             Source { page: shard.page + 1, token, pages: shard.pages + 1, open_calls: loads.len(), counts };
@@ -166,29 +188,5 @@ impl Loader {
             context.transfer(number, self.to.shard(to), TransferRequest::Load(values), ALL);
         }
         Ok(())
-    }
-
-    /// The part of the values of a source shard that each shard of the destination gets.
-    fn distribute(&self, source: usize, values: Values) -> BTreeMap<usize, Values> {
-        let mut parts: BTreeMap<usize, Values> = BTreeMap::new();
-        let receivers = |database: u16, key: &[u8]| match database {
-            ..FUNCTIONS => vec![self.destination.of(key)],
-            FUNCTIONS if source == 0 => self.destination.numbers.iter().collect(),
-            FUNCTIONS => Vec::new(),
-            // A script. Routers find it in any shard.
-            _ => vec![0],
-        };
-        for effect in values.effects {
-            let key = effect.change.key().expect("an export has no flush");
-            for to in receivers(effect.database, key) {
-                parts.entry(to).or_default().effects.push(effect.clone());
-            }
-        }
-        for check in values.checks {
-            for to in receivers(check.database, &check.key) {
-                parts.entry(to).or_default().checks.push(check.clone());
-            }
-        }
-        parts
     }
 }

@@ -13,23 +13,37 @@
 //! |---|---|
 //! | `orders` | starts and cancels jobs, on any node |
 //! | `worker`, `calls`, `stop` | what all workers share |
-//! | `create`, `transfer`, `replace`, `recover` | the steps of each kind of job |
+//! | `create`, `transfer`, `load`, `replace`, `recover` | the steps of each kind of job |
 //! | `fences`, `loader`, `keys` | fence a keyspace, and fill one with Redis data or etcd keys |
+//! | `holders` | checks that a new keyspace hides no keys |
+//! | `feed`, `delivery` | take the data of a command, on any node |
+//! | `overlap`, `replaced`, `merge` | combine loaded Redis data or etcd keys with the present ones |
 
 mod calls;
 mod create;
+mod delivery;
+mod feed;
 mod fences;
+mod holders;
 mod keys;
+mod load;
 mod loader;
+mod merge;
 mod orders;
+mod overlap;
 mod recover;
 mod replace;
+mod replaced;
 mod stop;
 mod transfer;
 mod worker;
 
+pub use delivery::Delivery;
+pub use feed::{Feed, FeedPlan, FeedRequest, plan_feed};
 pub use orders::{JobRefusal, Started, cancel, start};
 pub use recover::describe_obstacle;
+pub use replaced::selects;
+pub use stop::Stop;
 pub use transfer::DROPPED_KEPT_S;
 
 use crate::coverage_points;
@@ -38,7 +52,7 @@ use quorate_membership::{Job, JobId, Phase, Task};
 use quorate_types::{RequestFailure, Rng, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stop::Stop;
+
 use worker::{Attempt, Context, Worker};
 
 /// Each further attempt waits this much longer before it begins.
@@ -90,7 +104,8 @@ impl Jobs {
             let mut running = same.unwrap_or_else(|| self.begin(now, job));
             let attempt = &mut running.attempt;
             let mut context = Context { now, cluster, id, job, attempt, last_call: &mut self.last_call, out };
-            if job.hidden.is_some() && job.worker != context.attempt.worker && running.stop.is_none() {
+            let is_foreign = job.hidden.is_some() && job.worker != context.attempt.worker;
+            if is_foreign && running.stop.is_none() && !running.worker.can_take_over(&context) {
                 bug!(ATTEMPT_NEVER_TAKEN_OVER, continue);
                 coverage_points::JOB_TAKEN_OVER.reach();
                 running.stop = Some(Stop::Again("another node has taken over".to_owned()));
@@ -111,6 +126,7 @@ impl Jobs {
         let worker: Box<dyn Worker> = match &job.task {
             Task::Create { .. } => Box::new(create::Create::default()),
             Task::Copy { .. } | Task::Convert { .. } => Box::new(transfer::Transfer::default()),
+            Task::Load(_) => Box::new(load::LoadWorker::default()),
             Task::Replace { .. } => Box::new(replace::Replace::default()),
             Task::Recover { .. } => Box::new(recover::Recover::new(now, self.index_gap)),
         };

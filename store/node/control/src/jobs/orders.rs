@@ -1,13 +1,14 @@
 //! Starts and cancels jobs. Any node can plan that, because the result is a compare-and-set.
 
+use super::load::receiving;
 use super::transfer::check_members;
 use super::worker::change_of;
 use crate::coverage_points;
 use crate::interface::Cluster;
 use crate::removal::{Removal, RemovalRefusal};
 use quorate_membership::{
-    CatalogChange, Job, JobId, Member, MemberCommand, MemberRefusal, MemberStep, Phase, Progress,
-    RUNNING_JOBS_MAX, Task,
+    CatalogChange, Job, JobId, Load, Member, MemberCommand, MemberRefusal, MemberStep, MergeMode, Phase,
+    Progress, RUNNING_JOBS_MAX, Task,
 };
 use quorate_node::declaration::{ChangeRefusal, Declarations, JobStep, Keyspace};
 
@@ -66,11 +67,11 @@ pub fn start(cluster: &Cluster<'_>, task: Task, user: &str) -> Result<Started, J
         worker: 0,
         hidden: None,
         progress: Progress::default(),
-        started_s: cluster.unix_s,
-        advanced_s: cluster.unix_s,
+        started_s: cluster.unix_s(),
+        advanced_s: cluster.unix_s(),
     };
     let (id, job, members) = match job.task {
-        Task::Create { .. } | Task::Copy { .. } | Task::Convert { .. } => (id, job, None),
+        Task::Create { .. } | Task::Copy { .. } | Task::Convert { .. } | Task::Load(_) => (id, job, None),
         Task::Replace { .. } => replacement(cluster, id, job)?,
         Task::Recover { .. } => recovery(cluster, id, job),
     };
@@ -91,6 +92,9 @@ fn check_applies(cluster: &Cluster<'_>, change: &CatalogChange) -> Result<(), Jo
 
 /// Checks what can be checked at once. Returns the keyspaces that the job holds.
 fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRefusal> {
+    if let Task::Load(load) = task {
+        return keyspaces_of_load(cluster, load);
+    }
     let (Task::Create { declaration } | Task::Copy { declaration, .. } | Task::Convert { declaration, .. }) =
         task
     else {
@@ -107,17 +111,7 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
     };
     let others: Vec<&Keyspace> =
         source.map_or_else(|| declared.holders_of(&keyspace).collect(), |source| vec![source]);
-    let mut names = vec![keyspace.name.clone()];
-    for other in &others {
-        if !names.contains(&other.name) {
-            names.push(other.name.clone());
-        }
-    }
-    for name in &names {
-        if let Some((job, _)) = metadata.job_of(name) {
-            return Err(ChangeRefusal::Busy { name: name.clone(), job }.into());
-        }
-    }
+    let names = idle_names(cluster, &keyspace, &others)?;
     let Some(source) = source else {
         check_holders(cluster, &others)?;
         JobStep::Reserve { keyspace }.plan(metadata)?;
@@ -142,6 +136,45 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
         Ok(_) | Err(ChangeRefusal::Splitting { .. }) => Ok(names),
         Err(refusal) => Err(refusal.into()),
     }
+}
+
+/// The names of the keyspaces of a job, if no other job holds one of them.
+fn idle_names(
+    cluster: &Cluster<'_>,
+    subject: &Keyspace,
+    others: &[&Keyspace],
+) -> Result<Vec<String>, ChangeRefusal> {
+    let mut names = Vec::new();
+    for Keyspace { name, .. } in [subject].iter().chain(others) {
+        if let Some((job, _)) = cluster.metadata.job_of(name) {
+            return Err(ChangeRefusal::Busy { name: name.clone(), job });
+        } else if !names.contains(name) {
+            names.push(name.clone());
+        }
+    }
+    Ok(names)
+}
+
+fn keyspaces_of_load(cluster: &Cluster<'_>, load: &Load) -> Result<Vec<String>, JobRefusal> {
+    let metadata = &cluster.metadata;
+    let declared = Declarations::of_catalog(&metadata.catalog).map_err(ChangeRefusal::from)?;
+    let wanted = Keyspace::decode(&load.declaration).map_err(ChangeRefusal::from)?;
+    let holders: Vec<&Keyspace> = declared.holders_of(&wanted).filter(|_| load.into.is_none()).collect();
+    let names = idle_names(cluster, &wanted, &holders)?;
+    check_holders(cluster, &holders)?;
+    if let Some((id, merge)) = &load.into {
+        // A change since the command has read the declaration must not be lost.
+        if cluster.serving(*id)?.for_new_shards().encoded() != load.declaration {
+            return Err(ChangeRefusal::Overtaken.into());
+        } else if merge.mode == MergeMode::Missing && !wanted.level.has_leader() {
+            let text = "--missing needs a keyspace with a leader: without one, another node may have the key already";
+            return Err(JobRefusal::NotReady(text.to_owned()));
+        } else if merge.mode == MergeMode::Import && wanted.read_only {
+            return Err(JobRefusal::NotReady(format!("keyspace {:?} is read-only", wanted.name)));
+        }
+    }
+    receiving(metadata.catalog.version + 1, load, wanted).plan(metadata)?;
+    Ok(names)
 }
 
 /// Checks that the keyspaces which lose a database can be fenced.

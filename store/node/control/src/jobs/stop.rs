@@ -4,10 +4,17 @@ use quorate_node::declaration::{ChangeRefusal, UnreadableCatalog};
 
 /// Why an attempt is undone. The text is for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Stop {
+pub enum Stop {
     /// Another attempt may succeed.
     Again(String),
     Fail(String),
+}
+
+quorate_types::layout! {
+    enum Stop: "end of an attempt" {
+        1 = Again(reason),
+        2 = Fail(reason),
+    }
 }
 
 impl From<ChangeRefusal> for Stop {

@@ -11,12 +11,13 @@
 use super::fences::{self, Round};
 use super::keys::KeysLoader;
 use super::loader::Loader;
+use super::replaced::Replaced;
 use super::stop::Stop;
 use super::worker::{Context, Worker};
 use crate::coverage_points;
 use crate::interface::{Cluster, Outcome, Survey, Work};
-use quorate_membership::{Phase, Task};
-use quorate_node::declaration::{ChangeRefusal, Data, Declarations, JobStep, Keyspace};
+use quorate_membership::{MergeMode, Phase, Task};
+use quorate_node::declaration::{ChangeRefusal, Data, JobStep, Keyspace};
 use quorate_redis_data::transfer::{Counts, Pass};
 use quorate_types::{BUCKETS, GroupId, Time, bug};
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub const DROPPED_KEPT_S: u64 = 24 * 3600;
 /// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
 const FENCE_MAX: Duration = Duration::from_secs(3);
 /// How long the worker waits until the members that respond know of the job. Their requests fail at a fence otherwise.
-const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
+pub(super) const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 /// The fence follows a pass in which one page had all changes of each shard, or this many passes.
 const FOLLOW_PASSES_MAX: u32 = 8;
 /// Uneven shards may cost a cache this fraction (1/n) of its data, or this many bytes.
@@ -41,6 +42,8 @@ pub(super) struct Transfer {
     round: Round,
     /// When the fence was first proposed.
     fenced_at: Option<Time>,
+    /// For a load: the keys that are not copied, until the loader has begun.
+    replaced: Option<Replaced>,
 }
 
 #[derive(Default)]
@@ -50,6 +53,8 @@ enum Step {
     Survey,
     Count,
     Stage,
+    /// Instead of the steps so far, if a command has filled the hidden keyspace.
+    Export,
     Announce {
         version: u64,
         until: Time,
@@ -90,23 +95,46 @@ pub(super) fn check_members(
 }
 
 /// Checks that the data fits in the limit of the new keyspace, and beside the old one on each member.
-fn check_room(
+fn check_size(
     cluster: &Cluster<'_>,
     survey: &Survey,
     source: &Keyspace,
     wanted: &Keyspace,
 ) -> Result<(), String> {
-    let total_bytes: u64 = source.shards().into_iter().map(|shard| size_of_shard(survey, shard)).sum();
+    let total_bytes = size_of_keyspace(survey, source);
     let evicts = wanted.eviction().is_some_and(|eviction| eviction.policy.evicts());
-    if let Some(limit) =
-        wanted.maxmemory.or(wanted.quota_bytes).filter(|limit| !evicts && limit.0 < total_bytes)
-    {
+    if !evicts {
+        check_limit(total_bytes, wanted)?;
+    }
+    check_room(cluster, survey, total_bytes, wanted)
+}
+
+pub(super) fn size_of_keyspace(survey: &Survey, keyspace: &Keyspace) -> u64 {
+    keyspace.shards().into_iter().map(|shard| size_of_shard(survey, shard)).sum()
+}
+
+/// A keyspace that was full has exceeded its limit by its last writes.
+pub(super) fn without_overshoot(len_bytes: u64) -> u64 {
+    len_bytes - len_bytes / 8
+}
+
+pub(super) fn check_limit(total_bytes: u64, wanted: &Keyspace) -> Result<(), String> {
+    if let Some(limit) = wanted.maxmemory.or(wanted.quota_bytes).filter(|limit| limit.0 < total_bytes) {
         return Err(format!(
-            "the data has {}, but the new keyspace may have only {}: raise its maxmemory or quota_bytes",
+            "the data has {}, but the keyspace may have only {}: raise its maxmemory or quota_bytes",
             shown_size(total_bytes),
             shown_size(limit.0)
         ));
     }
+    Ok(())
+}
+
+pub(super) fn check_room(
+    cluster: &Cluster<'_>,
+    survey: &Survey,
+    total_bytes: u64,
+    wanted: &Keyspace,
+) -> Result<(), String> {
     let voters = cluster.metadata.voters().count().max(1) as u64;
     let shards = u64::from(wanted.shard_count());
     let copies = wanted.replicas.map_or(voters, u64::from).min(voters);
@@ -168,22 +196,20 @@ fn shown_size(len_bytes: u64) -> String {
 
 impl Worker for Transfer {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
-        let (Task::Copy { from, declaration, .. } | Task::Convert { from, declaration, .. }) =
-            &context.job.task
-        else {
-            unreachable!("it is this kind of job")
-        };
         let (source, wanted) = match self.ends.take() {
             Some(ends) => ends,
             None => {
-                let declared = Declarations::of_catalog(&context.cluster.metadata.catalog)?;
-                let source =
-                    declared.iter().find(|source| source.id == *from).ok_or(ChangeRefusal::Overtaken)?;
+                let (Task::Copy { from, declaration, .. } | Task::Convert { from, declaration, .. }) =
+                    &context.job.task
+                else {
+                    unreachable!("it is this kind of job")
+                };
+                let source = context.cluster.serving(*from)?;
                 if source.splitting.is_some() {
                     context.note(format!("waits until a split of keyspace {:?} is complete", source.name));
                     return Ok(());
                 }
-                (source.clone(), Keyspace::decode(declaration)?)
+                (source, Keyspace::decode(declaration)?)
             }
         };
         // The commit needs only the default keyspace, and so does an undo. Waiting longer is no worse.
@@ -205,6 +231,16 @@ impl Worker for Transfer {
 }
 
 impl Transfer {
+    /// Adds the keys of `source` that stay to those that a command has loaded, and replaces `source` by the result.
+    pub fn onto_loaded(source: Keyspace, wanted: Keyspace, replaced: Replaced) -> Transfer {
+        Transfer {
+            ends: Some((source, wanted)),
+            step: Step::Export,
+            replaced: Some(replaced),
+            ..Transfer::default()
+        }
+    }
+
     /// Returns the next step, or the same one if it must wait.
     fn take_step(
         &mut self,
@@ -223,7 +259,7 @@ impl Transfer {
                     return Ok(step);
                 };
                 check_members(context.cluster, source, wanted).map_err(Stop::Fail)?;
-                check_room(context.cluster, &survey, source, wanted).map_err(Stop::Fail)?;
+                check_size(context.cluster, &survey, source, wanted).map_err(Stop::Fail)?;
                 if source.data == Data::Redis { Step::Count } else { Step::Stage }
             }
             Step::Count => {
@@ -236,14 +272,22 @@ impl Transfer {
                 context.enter(Phase::Loading, Some(&stage))?;
                 step
             }
-            Step::Stage => {
+            Step::Export if !context.is_exporting(source.id) => {
+                context.enter(
+                    Phase::Loading,
+                    Some(&JobStep::Export { from: source.id, hidden: context.hidden() }),
+                )?;
+                step
+            }
+            Step::Stage | Step::Export => {
                 let version = context.cluster.metadata.catalog.version;
                 Step::Announce { version, until: context.now + ANNOUNCE_MAX }
             }
             Step::Announce { version, until } => {
-                let cluster = context.cluster;
-                let is_known = !cluster.metadata.unconfirmed(version).any(|id| cluster.liveness.responds(id));
-                if is_known || context.now >= until { begin_load(context, source, wanted) } else { step }
+                if !context.is_known(version) && context.now < until {
+                    return Ok(step);
+                }
+                begin_load(context, source, wanted, self.replaced.take())
             }
             Step::LoadKeys(mut loader) => match loader.advance(context)? {
                 true => Step::Commit,
@@ -294,31 +338,33 @@ impl Transfer {
         wanted: &Keyspace,
     ) -> Result<Step, Stop> {
         // The fence also marks the point in the log from which a replica has all keys.
-        let hidden = Keyspace { id: hidden_of(context), ..wanted.clone() };
+        let hidden = Keyspace { id: context.hidden(), ..wanted.clone() };
         let Some(found) = self.round.fence(context, &hidden, false) else {
             return Ok(Step::Verify(expected));
         };
-        // Without a leader, keys expire even in a hidden keyspace.
-        let are_exact = source.level.has_leader() && wanted.level.has_leader();
-        if !found.lasting().eq(expected.lasting()) || are_exact && found != expected {
-            return Err(Stop::Fail(format!(
-                "the copy differs from the source: it has {} keys instead of {}, so it was deleted",
-                found.total(),
-                expected.total()
-            )));
+        // A load was counted before the present keys were added.
+        if !matches!(context.job.task, Task::Load(_)) {
+            check_counts(&found, &expected, source.level.has_leader() && wanted.level.has_leader())?;
+            context.attempt.progress.keys = expected.total();
         }
-        context.attempt.progress.keys = expected.total();
         Ok(Step::Commit)
     }
 
     fn commit(&self, context: &mut Context<'_>, wanted: &Keyspace) -> Result<(), ChangeRefusal> {
         let paused = self.fenced_at.map_or(Duration::ZERO, |at| context.now.since(at));
         context.attempt.progress.pause_ms = paused.as_millis() as u64;
-        let hidden = hidden_of(context);
+        let hidden = context.hidden();
         let keyspace = wanted.clone();
         let step = if matches!(context.job.task, Task::Convert { .. }) {
             coverage_points::KEYSPACE_CONVERTED.reach();
-            JobStep::Replace { hidden, keyspace, until_s: context.cluster.unix_s + DROPPED_KEPT_S }
+            JobStep::Replace { hidden, keyspace, until_s: context.cluster.unix_s() + DROPPED_KEPT_S }
+        } else if let Task::Load(load) = &context.job.task {
+            coverage_points::KEYSPACE_RESTORED.reach();
+            context.attempt.progress.unchanged_ms.get_or_insert(context.cluster.unix_ms);
+            // Only an undo discards what clients have written.
+            let is_undo = load.into.as_ref().is_some_and(|(_, merge)| merge.mode == MergeMode::Undo);
+            let until_s = context.cluster.unix_s() + if is_undo { DROPPED_KEPT_S } else { 0 };
+            JobStep::Replace { hidden, keyspace, until_s }
         } else {
             coverage_points::KEYSPACE_COPIED.reach();
             JobStep::Publish { hidden, keyspace }
@@ -327,21 +373,35 @@ impl Transfer {
     }
 }
 
-fn hidden_of(context: &Context<'_>) -> GroupId {
-    context.job.hidden.expect("an attempt keeps its hidden keyspace until it ends")
+/// Unless the numbers `are_exact`, keys may have expired: without a leader, they do so even in a hidden keyspace.
+pub(super) fn check_counts(found: &Counts, expected: &Counts, are_exact: bool) -> Result<(), Stop> {
+    if found.lasting().eq(expected.lasting()) && (!are_exact || found == expected) {
+        return Ok(());
+    }
+    Err(Stop::Fail(format!(
+        "the copy differs from the source: it has {} keys instead of {}, so it was deleted",
+        found.total(),
+        expected.total()
+    )))
 }
 
-fn begin_load(context: &mut Context<'_>, source: &Keyspace, wanted: &Keyspace) -> Step {
-    let hidden = hidden_of(context);
+fn begin_load(
+    context: &mut Context<'_>,
+    source: &Keyspace,
+    wanted: &Keyspace,
+    replaced: Option<Replaced>,
+) -> Step {
+    let hidden = context.hidden();
     let leaves_keys = matches!(
         context.job.task,
         Task::Copy { leaves_keys: true, .. } | Task::Convert { leaves_keys: true, .. }
     );
     match source.data {
         Data::Keys => Step::LoadKeys(KeysLoader::new(context, source.id, hidden)),
-        Data::Redis => {
-            Step::Load { loader: Loader::new(source, hidden, wanted, leaves_keys), follow_passes: 0 }
-        }
+        Data::Redis => Step::Load {
+            loader: Loader::new(source, hidden, wanted, leaves_keys, replaced),
+            follow_passes: 0,
+        },
     }
 }
 
@@ -349,7 +409,12 @@ fn measure(context: &mut Context<'_>, mut loader: Loader, wanted: &Keyspace) -> 
     let Some((_, Outcome::Survey(survey))) = context.attempt.calls.take() else {
         return Ok(Step::Measure(loader));
     };
-    check_shares(&survey, &Keyspace { id: hidden_of(context), ..wanted.clone() }).map_err(Stop::Fail)?;
+    let hidden = Keyspace { id: context.hidden(), ..wanted.clone() };
+    if matches!(context.job.task, Task::Load(_)) {
+        // Only now is the size of the loaded and the present keys together known.
+        check_limit(without_overshoot(size_of_keyspace(&survey, &hidden)), wanted).map_err(Stop::Fail)?;
+    }
+    check_shares(&survey, &hidden).map_err(Stop::Fail)?;
     loader.begin(Pass::Follow);
     Ok(Step::Load { loader, follow_passes: 0 })
 }
@@ -369,11 +434,14 @@ fn load(
         follow_passes += u32::from(loader.pass() == Pass::Follow);
         match loader.pass() {
             Pass::Copy => loader.begin(Pass::Compare),
-            Pass::Compare if wanted.may_split() && wanted.eviction().is_some() => {
+            Pass::Compare
+                if wanted.eviction().is_some()
+                    && (wanted.may_split() || matches!(context.job.task, Task::Load(_))) =>
+            {
                 context.call(0, Work::Survey);
                 return Ok(Step::Measure(loader));
             }
-            Pass::Follow if passed.pages == 1 || follow_passes == FOLLOW_PASSES_MAX => {
+            Pass::Follow if passed.pages <= 1 || follow_passes == FOLLOW_PASSES_MAX => {
                 // No client should wait for a fence that cannot be completed.
                 check_members(context.cluster, source, wanted).map_err(Stop::Again)?;
                 return Ok(Step::Fence(loader));

@@ -28,6 +28,11 @@ pub(super) trait Worker: Send {
     /// # Errors
     /// [`Stop`]. Then it is not called again.
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop>;
+
+    /// Whether it can continue the attempt of another worker, because nothing that this one still sends does harm.
+    fn can_take_over(&self, _: &Context<'_>) -> bool {
+        false
+    }
 }
 
 /// What a controller knows about the current attempt of a job, beside its record.
@@ -85,25 +90,68 @@ pub(super) fn change_of(
 ) -> Result<CatalogChange, ChangeRefusal> {
     let entries = step.map_or(Ok(Vec::new()), |step| step.plan(&cluster.metadata))?;
     match step {
-        Some(JobStep::Reserve { .. } | JobStep::Stage { .. }) => job.hidden = Some(entries[0].0),
+        Some(JobStep::Reserve { .. } | JobStep::Receive { .. } | JobStep::Stage { .. }) => {
+            job.hidden = Some(entries[0].0);
+        }
         Some(JobStep::Publish { .. } | JobStep::Replace { .. } | JobStep::Abandon { .. }) => {
             job.hidden = None;
         }
-        Some(JobStep::Fence { .. }) | None => {}
+        Some(JobStep::Export { .. } | JobStep::Fence { .. }) | None => {}
     }
     assert!(job.hidden.is_none() || !job.phase.has_ended(), "an ended job leaves no hidden keyspace");
-    job.advanced_s = cluster.unix_s;
+    job.advanced_s = cluster.unix_s();
     job.progress.note = job.progress.note.chars().take(NOTE_LEN_MAX_CHARS).collect();
     Ok(CatalogChange {
         version: cluster.metadata.catalog.version,
         keyspaces: entries.into_iter().collect(),
         first_candidate: cluster.first_candidate(),
+        silent: cluster.liveness.silent(&cluster.metadata).collect(),
         job: Some((id, job)),
         members: None,
     })
 }
 
+/// The change that ends the current attempt of a job.
+pub(super) fn undoing(
+    cluster: &Cluster<'_>,
+    id: JobId,
+    job: &Job,
+    stop: &Stop,
+) -> Result<CatalogChange, ChangeRefusal> {
+    let attempts = job.epoch + 1;
+    let (phase, note) = match stop {
+        Stop::Fail(reason) => (Phase::Failed, reason.clone()),
+        // After its commit point, a job never gives up because of a fault.
+        Stop::Again(reason) if job.phase == Phase::Finishing => (Phase::Finishing, reason.clone()),
+        Stop::Again(reason) if attempts < ATTEMPTS_MAX => (Phase::Checking, format!("began again: {reason}")),
+        Stop::Again(reason) => (Phase::Failed, format!("gave up after {attempts} attempts: {reason}")),
+    };
+    let epoch = if phase == Phase::Failed { job.epoch } else { attempts };
+    let mut progress = Progress { note, keys: job.progress.keys, ..Progress::default() };
+    let mut step = job.hidden.map(|hidden| JobStep::Abandon { hidden });
+    if phase == Phase::Finishing && step.take().is_some() {
+        // A merge continues with the keys that were loaded.
+        progress = Progress { note: progress.note, ..job.progress.clone() };
+    }
+    change_of(cluster, id, Job { phase, epoch, progress, ..job.clone() }, step.as_ref())
+}
+
 impl Context<'_> {
+    pub fn hidden(&self) -> GroupId {
+        self.job.hidden.expect("an attempt keeps its hidden keyspace until it ends")
+    }
+
+    /// Whether all members that respond have this version of the catalog in force.
+    pub fn is_known(&self, version: u64) -> bool {
+        !self.cluster.metadata.unconfirmed(version).any(|id| self.cluster.liveness.responds(id))
+    }
+
+    /// Whether the keyspace with this id exports its keys to the hidden one.
+    pub fn is_exporting(&self, from: GroupId) -> bool {
+        let entry = self.cluster.metadata.catalog.keyspaces.get(&from);
+        entry.is_some_and(|entry| entry.gate.stage.destination().is_some())
+    }
+
     pub fn call(&mut self, tag: usize, work: Work) {
         self.last_call.0 += 1;
         self.attempt.calls.send(self.now, *self.last_call, tag, work, self.out);
@@ -185,22 +233,8 @@ impl Context<'_> {
             return;
         }
         coverage_points::JOB_BEGUN_AGAIN.reach();
-        let attempts = self.job.epoch + 1;
-        let (phase, note) = match stop {
-            Stop::Fail(reason) => (Phase::Failed, reason.clone()),
-            // After its commit point, a job never gives up because of a fault.
-            Stop::Again(reason) if self.job.phase == Phase::Finishing => (Phase::Finishing, reason.clone()),
-            Stop::Again(reason) if attempts < ATTEMPTS_MAX => {
-                (Phase::Checking, format!("began again: {reason}"))
-            }
-            Stop::Again(reason) => (Phase::Failed, format!("gave up after {attempts} attempts: {reason}")),
-        };
-        let epoch = if phase == Phase::Failed { self.job.epoch } else { attempts };
-        let progress = Progress { note, keys: self.attempt.progress.keys, ..Progress::default() };
-        let job = Job { phase, epoch, progress, ..self.job.clone() };
-        let step = self.job.hidden.map(|hidden| JobStep::Abandon { hidden });
         // Only a catalog that this release cannot read refuses it. Then another node must lead.
-        if let Ok(change) = change_of(self.cluster, self.id, job, step.as_ref()) {
+        if let Ok(change) = undoing(self.cluster, self.id, self.job, stop) {
             self.propose(change);
         }
     }
@@ -213,7 +247,7 @@ impl Context<'_> {
         self.attempt.reported_at = self.now;
         let work = |progress: &Progress| progress.loaded + progress.compared;
         let has_advanced = work(progress) > work(&self.job.progress);
-        let advanced_s = if has_advanced { self.cluster.unix_s } else { self.job.advanced_s };
+        let advanced_s = if has_advanced { self.cluster.unix_s() } else { self.job.advanced_s };
         let command = MemberCommand::JobProgress {
             id: self.id,
             epoch: self.job.epoch,
