@@ -280,7 +280,7 @@ impl Rpc {
         Some(self.caller.as_ref()?.by(self.server.default_keyspace().keyspace.local_view().auth()))
     }
 
-    /// Converts between the id of a write session in its keyspace and the one that clients see. After a swap, a client
+    /// Converts between the id of a write session in its keyspace and the one that clients see. After a drop, a client
     /// must not continue the session of another one.
     fn mapped(&self, session: SessionId) -> SessionId {
         SessionId(session.0 ^ u64::from(self.served.keyspace.id().keyspace().0) << 32)

@@ -29,6 +29,7 @@ pub fn refusal(refusal: Refusal) -> Status {
              or read and delete fewer keys at once",
         ),
         Refusal::NeedsLargerBudget => return overloaded(),
+        Refusal::Held => return failure(RequestFailure::Fenced, false),
         Refusal::Fenced => return failure(RequestFailure::ReadOnly, false),
         Refusal::NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
         Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
@@ -114,13 +115,13 @@ pub fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
             (Code::Unavailable, "this member's data differs from the leader's, so it serves nothing")
         }
         // The next attempt finds the keyspace that has the name now, or learns that there is none.
-        RequestFailure::NoKeyspace => {
-            (Code::Unavailable, "the keyspace was dropped or swapped, so nothing was done")
-        }
+        RequestFailure::NoKeyspace => (Code::Unavailable, "the keyspace was dropped, so nothing was done"),
         RequestFailure::ReadOnly => {
             (Code::FailedPrecondition, "the keyspace is read-only, so nothing was done")
         }
-        RequestFailure::Fenced => (Code::Unavailable, "a job is switching the keyspace, so nothing was done"),
+        RequestFailure::Fenced => {
+            (Code::Unavailable, "a job is changing these keys, so nothing was done: try again")
+        }
         RequestFailure::Stopped => return stopped(),
     };
     status(code, text)

@@ -39,6 +39,7 @@ mod numbered;
 pub mod options;
 pub mod overviews;
 mod passwords;
+mod pipe;
 pub mod record_store;
 pub mod redis;
 mod renewals;

@@ -35,12 +35,12 @@ struct Drivers {
     by_keyspace: Mutex<BTreeMap<String, (Tenure, Driver)>>,
 }
 
-/// The id of a keyspace, and how often it was swapped. One that is swapped out and in again has missed what happened to
+/// The id of a keyspace, and how often it has returned after a drop. It may have missed what happened to
 /// the copies of its sagas, so it counts as another store.
 type Tenure = (GroupId, u32);
 
 fn tenure_of(keyspace: &Keyspace) -> Tenure {
-    (keyspace.id(), keyspace.declaration().swaps)
+    (keyspace.id(), keyspace.declaration().gate.returns)
 }
 
 /// Starts to drive a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
@@ -100,7 +100,7 @@ impl Drivers {
 
     fn get_or_start(&self, keyspace: &Keyspace) -> io::Result<Driver> {
         let name = keyspace.name();
-        let tenure @ (id, swaps) = tenure_of(keyspace);
+        let tenure @ (id, returns) = tenure_of(keyspace);
         let mut drivers = self.by_keyspace.hold();
         if let Some((_, driver)) = drivers.get(name).filter(|(known, _)| *known == tenure) {
             return Ok(driver.clone());
@@ -115,7 +115,7 @@ impl Drivers {
             team: Some(Team { keyspace: name.to_owned(), has_users }),
             crash_file: self.handle.data_dir().map(|dir| dir.join(crash_file)),
             tracer: self.handle.tracer().cloned(),
-            store: Some(format!("{:016x}-{:x}-{swaps}", self.handle.cluster_id().0, id.0)),
+            store: Some(format!("{:016x}-{:x}-{returns}", self.handle.cluster_id().0, id.0)),
         };
         let record_store = Arc::new(NodeRecordStore::new(keyspace.clone()));
         let driver = Driver::start(self.handle.name().to_owned(), record_store, options)?;

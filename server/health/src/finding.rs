@@ -49,6 +49,7 @@ quorate_types::named! {
         RegionHoldsMajority = "region-holds-majority",
         ClientsPaused = "clients-paused",
         JobStuck = "job-stuck",
+        LoadRunning = "load-running",
         SplitStuck = "split-stuck",
         ShardTooLarge = "shard-too-large",
         HotShard = "hot-shard",
@@ -67,6 +68,7 @@ quorate_types::named! {
         TooManyConnections = "too-many-connections",
         BackupMissing = "backup-missing",
         BackupBehind = "backup-behind",
+        BackupForked = "backup-forked",
         BackupGap = "backup-gap",
         RequestsFail = "requests-fail",
     }

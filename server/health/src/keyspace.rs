@@ -66,7 +66,7 @@ impl<'a> Keyspace<'a> {
 
     fn new(cluster: &Cluster<'a>, reports: Vec<(&'a str, &'a KeyspaceStatus)>) -> Keyspace<'a> {
         let (_, first) = reports[0];
-        // During a swap, a name stands for two keyspaces. During a split, only some nodes know the new shard.
+        // During a job, a name stands for two keyspaces. During a split, only some nodes know the new shard.
         let layout = |keyspace: &KeyspaceStatus| {
             (keyspace.declaration.shards, keyspace.level.has_leader(), keyspace.declaration.is_sharded())
         };

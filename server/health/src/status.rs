@@ -72,6 +72,10 @@ pub struct JobStatus {
     pub note: Option<String>,
     /// Whether it waits for a decision.
     pub needs_operator: bool,
+    /// Whether it writes into a keyspace that serves clients, so that they see a part of its result.
+    pub is_partial: bool,
+    /// Whether it loads keys for a keyspace that serves clients.
+    pub is_load: bool,
     /// When it last made progress, in Unix seconds.
     pub advanced_s: u64,
 }
@@ -413,6 +417,8 @@ pub struct Onset {
 pub struct BackupStatus {
     /// What fails at the moment.
     pub error: Option<String>,
+    /// Says that a copy of the cluster writes to the bucket, if one does.
+    pub fork: Option<String>,
     pub keyspaces: Vec<KeyspaceBackup>,
 }
 

@@ -1,29 +1,26 @@
 //! `/v1/backup`: the settings of the continuous backup, and what `quorate backup` needs for a restore. Only for root.
 //!
 //! That command reads the objects through a node, so it needs no access to the bucket. It restores them in its own
-//! memory, and sends the result to a new keyspace.
+//! memory, and sends the result to a job.
 
-use crate::compare::{self, CompareError};
-use crate::request::{parse, require_root};
+use crate::request::{parse, require_root, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 use http::request::Parts;
 use quorate_archive::ObjectError;
 use quorate_archive::driver::{Bucket, BucketError, Destination, Settings};
-use quorate_driver::{AuditEvent, AuditKind, Keyspace, RequestOptions, audit_name, without_client};
+use quorate_driver::{AuditEvent, AuditKind, RequestOptions, audit_name};
 use quorate_front_end::extract::{Node, Page};
 use quorate_front_end::http_request::body_of;
 use quorate_front_end::server::Server;
 use quorate_front_end::{admission, audit};
 use quorate_http::{
-    Content, Empty, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error,
-    json_of, json_response, response,
+    Content, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, json_error, json_of,
+    json_response, response,
 };
 use quorate_kv::{Command, Envelope};
-use quorate_node::declaration::{DEFAULT_GROUP, Data};
-use quorate_redis_data::ENTRY_LEN_MAX_BYTES;
 use quorate_types::codec::Codec;
-use quorate_types::{Bytes, GroupId, Lock};
+use quorate_types::{Bytes, Lock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -42,7 +39,6 @@ pub(crate) enum Action {
     DisableBackup,
     GetBackupManifest,
     GetBackupObject,
-    LoadRestoredData,
 }
 
 pub(crate) const ROUTES: Routes<Action> = Routes {
@@ -79,15 +75,7 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
                 .parameters(&[Parameter::path("name", "shards/1/0.log", "The name of the object")])
                 .responses(&[(200, Content::Bytes)]),
         ),
-        (
-            Action::LoadRestoredData,
-            Operation::new("POST", "/v1/backup/load", "Write restored data to a keyspace, for `quorate backup`")
-                .parameters(&[Parameter::query("id", Values::u32_from(0), "The id of the keyspace").required("7")])
-                .body(Content::Bytes, "")
-                .responses(&[(200, json_of::<Empty>())])
-                .errors(&[ErrorCode::KeyspaceNotFound, ErrorCode::Interrupted, ErrorCode::OutOfSpace]),
-        ),
-    ],
+        ],
 };
 
 /// The body of `POST /v1/backup/enable`. The fields are those of [`Settings`].
@@ -105,7 +93,7 @@ pub struct BackupRequest {
 #[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
 #[schemars(rename = "Backup")]
 pub struct BackupInfo {
-    /// `None` without a continuous backup.
+    /// `None` without a continuous backup. The two times then are those of the last one, or 0.
     pub url: Option<String>,
     pub keep_s: u32,
     pub interval_s: u32,
@@ -132,33 +120,25 @@ pub(super) async fn respond(
         Action::GetBackupManifest => {
             let bucket = bucket(server)?;
             bucket.check_claim().await.map_err(|error| failed(&error))?;
+            let listing = bucket.read_manifests().await.map_err(|error| failed(&error))?;
             response(
                 StatusCode::OK,
                 BINARY,
-                bucket.read_manifests().await.map_err(|error| failed(&error))?.encoded(),
+                server.handle.own_branch(&listing).await.map_err(unavailable)?.encoded(),
             )
         }
         Action::GetBackupObject => object(server, &parts, &arguments.text("name")).await?,
-        Action::LoadRestoredData => {
-            let to = destination(server, arguments.query.value("id"))?;
-            let limit = if to.data() == Data::Keys {
-                2 * server.options.receive_limit_len_bytes()
-            } else {
-                ENTRY_LEN_MAX_BYTES
-            };
-            match without_client(compare::load(&to, body_of(&mut parts, body, limit).await?)).await {
-                Ok(()) => json_response(StatusCode::OK, &Empty {}),
-                Err(CompareError::Failed(failure)) => {
-                    json_error(ErrorCode::Interrupted, &failure.to_string())
-                }
-                Err(CompareError::Refused(text)) => json_error(ErrorCode::Conflict, &text),
-            }
-        }
     }))
 }
 
 fn info(server: &Server) -> Response {
-    let none = BackupInfo { unix_ms: server.handle.unix_ms(), ..BackupInfo::default() };
+    let last = &server.handle.metadata().backup;
+    let none = BackupInfo {
+        keep_s: last.keep_s,
+        interval_s: last.interval_s,
+        unix_ms: server.handle.unix_ms(),
+        ..BackupInfo::default()
+    };
     let info =
         server.handle.backup_settings().map(|Settings { destination, keep_s, interval_s, .. }| BackupInfo {
             url: Some(destination.url),
@@ -240,25 +220,6 @@ async fn object(server: &Server, parts: &Parts, name: &str) -> Result<Response, 
         server.handle.audit().record(AuditKind::Keyspace, || AuditEvent { targets, outcome, ..event });
     }
     Ok(response(StatusCode::OK, BINARY, Bytes::from(content.encoded())))
-}
-
-/// The keyspace with this id, if it can take restored data.
-fn destination(server: &Server, id: Option<&str>) -> Result<Keyspace, Response> {
-    let id = id.and_then(|id| id.parse().ok()).map(GroupId);
-    let id = id.ok_or_else(|| json_error(ErrorCode::InvalidRequest, "`id` must be the id of a keyspace"))?;
-    let found = server.handle.hosted_keyspace(id).filter(|found| id != DEFAULT_GROUP && !found.is_retired());
-    let found = found
-        .ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, "the keyspace does not exist any more"))?;
-    if server.handle.disk_is_low() {
-        Err(json_error(
-            ErrorCode::OutOfSpace,
-            "a disk of the cluster is almost full: free space, and try again",
-        ))
-    } else if found.data() == Data::Redis && server.options.memory.is_full() {
-        Err(json_error(ErrorCode::OutOfSpace, "the node has no memory for the restored data: use --to-file"))
-    } else {
-        Ok(found)
-    }
 }
 
 fn failed(error: &BucketError) -> Response {

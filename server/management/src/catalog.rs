@@ -1,5 +1,5 @@
 //! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `convert`, `copy`, `split`,
-//! `drop`, `undrop`, `swap` and `compare`.
+//! `drop` and `undrop`.
 //!
 //! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
 //! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
@@ -10,14 +10,13 @@ pub(crate) mod transfer;
 
 pub(super) use routes::ROUTES;
 
-use crate::compare::{self, CompareError, CompareRequest};
-use crate::request::{authenticate, failed, invalid, is_admitted, parse, refused, unavailable};
+use crate::request::{
+    authenticate, check_no_heirs, failed, invalid, is_admitted, parse, refused, unavailable,
+};
 use axum::extract::Request;
 use http::StatusCode;
 use http::request::Parts;
-use quorate_driver::{
-    AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name, without_client,
-};
+use quorate_driver::{AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name};
 use quorate_front_end::admission::{self, Visitor};
 use quorate_front_end::audit;
 use quorate_front_end::extract::{Node, Page};
@@ -45,8 +44,6 @@ const KEEP_MAX_S: u64 = 30 * KEEP_S;
 const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
 /// In this time, a continuous backup gets the last writes of a dropped keyspace.
 const BACKUP_KEEP_S: u64 = 10;
-/// The position of a comparison contains a key.
-const COMPARE_LEN_MAX_BYTES: usize = REQUEST_LEN_MAX_BYTES + 2 * quorate_kv::KEY_LEN_MAX_BYTES;
 
 /// The response to `GET /v1/keyspaces`.
 #[derive(Serialize, Deserialize, Debug, JsonSchema)]
@@ -66,7 +63,7 @@ pub struct KeyspaceInfo {
     pub data: Data,
     /// The numbers with which Redis clients select it. Without any, they reach it by its name or as their home.
     pub databases: Vec<u16>,
-    /// It stays with the data in a swap, and is never used again.
+    /// It changes when a job replaces the data, and is never used again.
     pub id: u32,
     pub state: KeyspacePhase,
     /// The Unix time in seconds at which it is purged, if it is dropped.
@@ -185,27 +182,6 @@ async fn create(
     report(audited, described(server, server.handle.create_keyspace_as(&keyspace, &user).await))
 }
 
-/// Rights name their keyspace, so those of a dropped one would open the next one with this name.
-fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
-    let view = server.handle.default_keyspace().local_view();
-    let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));
-    let roles = view
-        .auth()
-        .roles()
-        .filter(|(_, role)| role.permissions.iter().any(|permission| permission.keyspace == name));
-    let heirs =
-        users.map(|(user, _)| format!("user {user}")).chain(roles.map(|(role, _)| format!("role {role}")));
-    let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
-    if heirs.is_empty() {
-        return Ok(());
-    }
-    let text = format!(
-        "keyspace {name:?} was not created, because these still have rights for its name: {heirs}. Remove them with \
-         `quorate user` and `quorate role`, or keep them with `quorate keyspace create --keep-rights`"
-    );
-    Err(json_error(ErrorCode::Conflict, &text))
-}
-
 /// Handles a request whose path starts with `/v1/keyspaces`.
 pub(super) async fn respond(
     Route { action, arguments }: Route<Action>,
@@ -227,9 +203,7 @@ pub(super) async fn respond(
         return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
     }
     let list = authorize(server, &parts).await?;
-    let limit =
-        if action == Action::CompareKeyspaces { COMPARE_LEN_MAX_BYTES } else { REQUEST_LEN_MAX_BYTES };
-    let body = body_of(&mut parts, body, limit).await?;
+    let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
     if action == Action::CreateKeyspace {
         return create(server, &parts, &list, parse(&body)?, query.has("keep_rights")).await;
     } else if action == Action::CopyKeyspace {
@@ -239,8 +213,6 @@ pub(super) async fn respond(
         let conversion = transfer::convert(server, &parts, target, &parse(&body)?).await?;
         let status = if conversion.job.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
         return Ok(Page(json_response(status, &conversion)));
-    } else if action == Action::CompareKeyspaces {
-        return Ok(Page(compare(server, target, &parse(&body)?).await?));
     }
     let mut settings = parse::<Map<String, Value>>(&body)?;
     // Only in a change of settings does `null` differ from a missing field.
@@ -253,33 +225,15 @@ pub(super) async fn respond(
         Action::SplitKeyspace => split(server, target, parse(&body)?).await,
         Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
         Action::UndropKeyspace => undrop(server, &list, target, parse(&body)?).await,
-        Action::SwapKeyspace => swap(server, target, parse(&body)?).await,
         Action::ListKeyspaces
         | Action::GetKeyspace
         | Action::CreateKeyspace
         | Action::CopyKeyspace
-        | Action::ConvertKeyspace
-        | Action::CompareKeyspaces => {
+        | Action::ConvertKeyspace => {
             unreachable!("they have their response")
         }
     };
     report(audited, info)
-}
-
-/// One step of a comparison with the keyspace `to`.
-async fn compare(server: &Server, to: Target<'_>, request: &CompareRequest) -> Result<Response, Response> {
-    let find = |target: Target<'_>| {
-        let found = server.handle.keyspace(target.name).ok_or_else(|| refused(&not_found(target.name)))?;
-        let is_meant = target.id.is_none_or(|id| id == found.id().0);
-        is_meant.then_some(found).ok_or_else(|| refused(&ChangeRefusal::Overtaken))
-    };
-    let from = find(Target { name: &request.from, id: request.from_id })?;
-    let to = find(to)?;
-    match without_client(compare::step(&server.handle, &from, &to, request)).await {
-        Ok(response) => Ok(json_response(StatusCode::OK, &response)),
-        Err(CompareError::Failed(failure)) => Err(json_error(ErrorCode::Interrupted, &failure.to_string())),
-        Err(CompareError::Refused(text)) => Err(json_error(ErrorCode::Conflict, &text)),
-    }
 }
 
 fn begin_audit(
@@ -317,7 +271,9 @@ async fn alter(server: &Server, target: Target<'_>, settings: &Settings) -> Resu
     // Whether the settings can be read does not depend on the old ones.
     let renamed = settings.applied_to(&Keyspace::plain(target.name, Data::Keys));
     if renamed.map_err(|error| invalid(&format!("invalid settings: {error}")))?.name != target.name {
-        return Err(invalid("`name` cannot be altered: `quorate keyspace swap` exchanges two names"));
+        return Err(invalid(
+            "`name` cannot be altered: `quorate keyspace copy` creates a keyspace with another one",
+        ));
     }
     let change = |declarations: &Declarations| {
         let keyspace =
@@ -472,32 +428,6 @@ async fn undrop(
     }
     let change = Change::Undrop { name: name.into(), id: id.map(quorate_types::GroupId) };
     described(server, server.handle.change_keyspace(|_| Ok(change.clone())).await)
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(inline)]
-struct SwapOptions {
-    other: String,
-}
-
-/// The id is that of the keyspace that has the name afterwards, so a repeated request does not swap back.
-async fn swap(
-    server: &Server,
-    Target { name, id }: Target<'_>,
-    SwapOptions { other }: SwapOptions,
-) -> Result<KeyspaceInfo, Response> {
-    if id.is_none() {
-        return Err(invalid("a swap needs `?id=` with the id of the other keyspace"));
-    }
-    let change = |declarations: &Declarations| match (Target { name, id }).find(declarations) {
-        Ok(swapped) if name != other => Ok(Change::Alter { keyspace: swapped.clone() }),
-        _ => {
-            Target { name: &other, id }.find(declarations)?;
-            Ok(Change::Swap { name: name.into(), other: other.clone() })
-        }
-    };
-    described(server, server.handle.change_keyspace(change).await)
 }
 
 /// Checks that the client is root according to the newest users, and returns the newest catalog.

@@ -1,13 +1,16 @@
-//! The jobs of the cluster: `/v1/jobs`, `/v1/jobs/ID` and its `cancel`, and `/v1/members/replace`.
+//! The jobs of the cluster: `/v1/jobs`, `/v1/jobs/ID` with its `cancel` and `data`, `/v1/loads`, and
+//! `/v1/members/replace`.
 //!
 //! Only root may start and cancel jobs. A tenant sees those of its own keyspaces, and every other user all of them.
 
+mod load;
 mod replace;
 
 use crate::request::{authenticate, failed, is_admitted, parse, require_root, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 use http::request::Parts;
+pub use load::LoadRequest;
 use quorate_driver::{AuditEvent, AuditKind};
 use quorate_front_end::admission::{self, Visitor};
 use quorate_front_end::audit;
@@ -15,10 +18,10 @@ use quorate_front_end::extract::{Node, Page};
 use quorate_front_end::http_request::body_of;
 use quorate_front_end::server::Server;
 use quorate_http::{
-    ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error, json_of,
+    Content, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error, json_of,
     json_response,
 };
-use quorate_membership::{ClusterMetadata, Job, JobId, Phase, Task};
+use quorate_membership::{ClusterMetadata, Job, JobId, MergeMode, Phase, Task};
 use quorate_node::declaration::Keyspace;
 use quorate_types::NodeId;
 pub use replace::ReplaceRequest;
@@ -36,6 +39,8 @@ pub(crate) enum Action {
     GetJob,
     CancelJob,
     ReplaceMember,
+    StartLoad,
+    FeedLoad,
 }
 
 const ID: Parameter = Parameter::path("id", "7", "The id of the job");
@@ -69,6 +74,29 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
                 .parameters(&[ID])
                 .responses(&[(200, json_of::<JobInfo>())])
                 .errors(&[ErrorCode::JobNotFound, ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
+        ),
+        (
+            Action::StartLoad,
+            Operation::new(
+                "POST",
+                "/v1/loads",
+                "Start a job that restores or imports, for the `quorate` commands",
+            )
+            .body(Content::Bytes, "")
+            .responses(&[(202, json_of::<JobInfo>())])
+            .errors(&[ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
+        ),
+        (
+            Action::FeedLoad,
+            Operation::new(
+                "POST",
+                "/v1/jobs/{id}/data",
+                "Send data to such a job, for the `quorate` commands",
+            )
+            .parameters(&[ID])
+            .body(Content::Bytes, "")
+            .responses(&[(200, Content::Bytes)])
+            .errors(&[ErrorCode::JobNotFound, ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
         ),
         (
             Action::ReplaceMember,
@@ -106,6 +134,14 @@ pub struct JobInfo {
     pub loaded: u64,
     pub compared: u64,
     pub skipped: u64,
+    /// The keys that a load creates, changes and deletes in a serving keyspace.
+    pub created: u64,
+    pub changed: u64,
+    pub deleted: u64,
+    /// The moment that undoes such a load of Redis data, in milliseconds since 1970.
+    pub unchanged_ms: Option<i64>,
+    /// The revision that undoes such a load of etcd keys.
+    pub unchanged_revision: Option<i64>,
     /// For how long the requests of clients have waited.
     pub pause_ms: u64,
     /// What it waits for, why it began again, or why it has failed.
@@ -127,6 +163,7 @@ quorate_types::named! {
         Create = "create",
         Copy = "copy",
         Convert = "convert",
+        Load = "load",
         Replace = "replace",
         Recover = "recover",
     }
@@ -178,6 +215,11 @@ impl JobInfo {
             loaded: progress.loaded,
             compared: progress.compared,
             skipped: progress.skipped,
+            created: progress.changes.created,
+            changed: progress.changes.changed,
+            deleted: progress.changes.deleted,
+            unchanged_ms: progress.unchanged_ms,
+            unchanged_revision: progress.unchanged_revision,
             pause_ms: progress.pause_ms,
             note: Some(progress.note.clone()).filter(|note| !note.is_empty()),
             needs_operator: progress.needs_operator,
@@ -204,6 +246,16 @@ fn describe(metadata: &ClusterMetadata, job: &Job) -> (JobKind, String) {
         }
         Task::Convert { declaration, .. } => {
             (JobKind::Convert, format!("convert keyspace {}", line(declaration)))
+        }
+        Task::Load(load) => {
+            let action = match load.into.as_ref().map(|(_, merge)| merge.mode) {
+                None => "create",
+                Some(MergeMode::Undo) => "undo changes in",
+                Some(MergeMode::Missing) => "add missing keys to",
+                Some(MergeMode::Import) => "import into",
+            };
+            let name = job.keyspaces.first().map_or("", String::as_str);
+            (JobKind::Load, format!("{action} keyspace {name} from {}", load.source))
         }
         Task::Replace { old, peer_urls, .. } => {
             (JobKind::Replace, format!("replace member {} by one at {}", name(old), peer_urls.join(", ")))
@@ -252,6 +304,16 @@ pub(super) async fn respond(
         Action::CancelJob => {
             require_root(server, &parts, "cancel jobs").await?;
             cancel(server, &parts, id?).await?
+        }
+        Action::StartLoad => {
+            require_root(server, &parts, "restore or import data").await?;
+            let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
+            return Ok(Page(json_response(StatusCode::ACCEPTED, &load::start(server, &parts, body).await?)));
+        }
+        Action::FeedLoad => {
+            require_root(server, &parts, "restore or import data").await?;
+            let body = body_of(&mut parts, body, quorate_redis_data::ENTRY_LEN_MAX_BYTES).await?;
+            return Ok(Page(load::feed(server, id?, body).await?));
         }
         Action::ReplaceMember => {
             require_root(server, &parts, "replace members").await?;

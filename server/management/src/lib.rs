@@ -9,7 +9,6 @@
 mod audit_log;
 mod backup;
 mod catalog;
-mod compare;
 pub mod console;
 mod health;
 mod jobs;
@@ -25,8 +24,7 @@ mod vars;
 pub use backup::{BackupInfo, BackupRequest};
 pub use catalog::transfer::{Conversion, ConvertRequest, CopyRequest, LIMITS_OF_SHARDS, MisfitInfo};
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
-pub use compare::{CompareMode, ComparePosition, CompareRequest, CompareResponse};
-pub use jobs::{JobInfo, JobKind, JobList, JobPhase, ReplaceRequest};
+pub use jobs::{JobInfo, JobKind, JobList, JobPhase, LoadRequest, ReplaceRequest};
 pub use metrics::METRICS;
 pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 

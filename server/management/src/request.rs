@@ -64,8 +64,7 @@ pub(crate) fn refused(refusal: &ChangeRefusal) -> Response {
         | ChangeRefusal::BoundaryExists { .. }
         | ChangeRefusal::Unconfirmed { .. }
         | ChangeRefusal::OnlyReplaced { .. }
-        | ChangeRefusal::SameLineage { .. }
-        | ChangeRefusal::Writable { .. } => ErrorCode::Conflict,
+        | ChangeRefusal::SameLineage { .. } => ErrorCode::Conflict,
         ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
         ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
         _ => ErrorCode::InvalidRequest,
@@ -104,4 +103,25 @@ fn refused_members(refusal: MemberRefusal) -> Response {
         other => quorate_front_end::error::refusal(quorate_kv::Refusal::Members(other)).message().to_owned(),
     };
     json_error(ErrorCode::Conflict, &text)
+}
+
+/// Rights name their keyspace, so those of a dropped one would open the next one with this name.
+pub(crate) fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
+    let view = server.handle.default_keyspace().local_view();
+    let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));
+    let roles = view
+        .auth()
+        .roles()
+        .filter(|(_, role)| role.permissions.iter().any(|permission| permission.keyspace == name));
+    let heirs =
+        users.map(|(user, _)| format!("user {user}")).chain(roles.map(|(role, _)| format!("role {role}")));
+    let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
+    if heirs.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "keyspace {name:?} was not created, because these still have rights for its name: {heirs}. Remove them with \
+         `quorate user` and `quorate role`, or keep them with `quorate keyspace create --keep-rights`"
+    );
+    Err(json_error(ErrorCode::Conflict, &text))
 }

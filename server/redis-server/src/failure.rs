@@ -25,7 +25,7 @@ pub enum CommandFailure {
     /// The disk of this node is almost full, and the command may add data. Nothing was done.
     DiskAlmostFull,
     OverQuota(OverQuota),
-    /// The keyspace was dropped or swapped during the command. Nothing was done.
+    /// The keyspace was dropped during the command. Nothing was done.
     KeyspaceReplaced,
     /// The user may not use this keyspace, or it does not exist. Nothing was done.
     KeyspaceNotPermitted,
@@ -106,7 +106,7 @@ impl fmt::Display for CommandFailure {
             }
             CommandFailure::OverQuota(quota) => return write!(f, "QUOTA {quota}"),
             CommandFailure::KeyspaceReplaced => {
-                "TRYAGAIN the keyspace was dropped or swapped, so nothing was done: try again"
+                "TRYAGAIN the keyspace was dropped, so nothing was done: try again"
             }
             CommandFailure::KeyspaceNotPermitted => "NOPERM this user has no permissions in a keyspace with this name",
             CommandFailure::KeyNotPermitted => {

@@ -10,6 +10,9 @@ use std::ops::RangeInclusive;
 pub struct Info {
     /// The node's name.
     pub node: String,
+    /// Identifies the cluster, and says where this node serves HTTP. Imports start their jobs there.
+    pub bootstrap_id: u64,
+    pub client_urls: Vec<String>,
     /// When writes are on disk.
     pub synced: Synced,
     /// Whether this node is the leader, of at least one shard if the keyspace has several.
@@ -24,8 +27,6 @@ pub struct Info {
     pub nodes: Vec<Node>,
     /// The shards of the keyspace, in order.
     pub shards: Vec<ShardInfo>,
-    /// Whether there can be more of them at any time.
-    pub may_split: bool,
     /// Databases with keys, by number.
     pub databases: Vec<DatabaseInfo>,
     /// How many keys reads have found on this node, and how many were missing.

@@ -71,6 +71,8 @@ pub(crate) struct ConnectionState {
     pub(crate) tracking: Option<Box<TrackingOptions>>,
     /// Whether the client is a Redis that wants to be a replica.
     pub(crate) is_replica: bool,
+    /// Whether it accepts a dump file whose length is not known at its start.
+    pub(crate) reads_marked_dumps: bool,
     /// Whether the connection ends after all replies.
     pub(crate) is_closing: bool,
 }
@@ -94,6 +96,7 @@ impl ConnectionState {
             is_monitor: false,
             tracking: None,
             is_replica: false,
+            reads_marked_dumps: false,
             is_closing: false,
         }
     }

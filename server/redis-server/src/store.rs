@@ -12,19 +12,15 @@ use quorate_resp::Reply;
 use quorate_tls::ClientAddress;
 use quorate_types::{GroupId, RequestFailure};
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 
-/// An unnamed file with the data of a keyspace.
+/// A dump file that is written as fast as it is read.
 #[derive(Debug)]
 pub struct DumpFile {
-    /// Positioned at its start.
-    pub file: File,
-    pub len_bytes: u64,
-    /// Others have to wait until this is dropped.
-    pub permit: OwnedSemaphorePermit,
+    pub chunks: tokio::sync::mpsc::Receiver<Bytes>,
+    /// Says after the last chunk whether the file is complete.
+    pub writing: tokio::task::JoinHandle<Result<(), Reply>>,
 }
 
 /// The names among which a connection finds its keyspace. Without any, it selects keyspaces by database numbers.
@@ -107,11 +103,12 @@ pub trait Store: Clone + Send + Sync + 'static {
     fn accepts(&self, login: &Login) -> bool;
 
     /// Writes a dump file (RDB) of the keyspace that contains this database. The user must be allowed to read
-    /// everything.
+    /// everything. With `only_led`, it lacks the shards that other nodes lead, like that of a primary of a Redis
+    /// Cluster.
     ///
     /// # Errors
     /// The error reply.
-    fn dump(&self, database: u16) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
+    fn dump(&self, database: u16, only_led: bool) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
 
     /// About how much memory the data needs, for each shard of each keyspace.
     fn usage(&self) -> Vec<ShardUsage>;

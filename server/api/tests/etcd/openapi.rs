@@ -14,7 +14,6 @@ const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\
 /// The examples that do not fit the state that the earlier ones leave, with their errors.
 const REFUSED: &[(&str, &str)] = &[
     ("SplitKeyspace", "invalid_request"),
-    ("SwapKeyspace", "keyspace_not_found"),
     ("CancelJob", "conflict"),
     ("ReplaceMember", "conflict"),
     ("MarkStepDone", "conflict"),
@@ -23,7 +22,9 @@ const REFUSED: &[(&str, &str)] = &[
     ("EnableBackup", "conflict"),
     ("GetBackupManifest", "conflict"),
     ("GetBackupObject", "conflict"),
-    ("LoadRestoredData", "keyspace_not_found"),
+    // Their bodies are binary. The tests of the commands send them.
+    ("StartLoad", "invalid_request"),
+    ("FeedLoad", "invalid_request"),
 ];
 
 /// The types that a schema allows, if it has several. Each one gets the fields that they have in common.

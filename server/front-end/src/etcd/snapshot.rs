@@ -2,32 +2,29 @@
 //! by a checksum.
 //!
 //! **Problem.** A store of any size must be copied while it serves requests, and the client may be slow or disconnect.
-//! **Idea.** A separate thread writes one immutable view to an unnamed file. Then the file is sent in chunks, as fast
-//! as the client reads them. **Invariant.** All chunks are from one view. Only a few chunks are in memory. The number
-//! of concurrent backups is limited.
+//! **Idea.** A separate thread writes one immutable view, as fast as the client reads it. **Invariant.** All chunks are
+//! from one view. Only a few chunks are in memory, and none is on the disk. Few backups run at once.
 
 use crate::call::Rpc;
 use crate::error;
 use crate::flag::Flag;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use crate::options::COMPATIBILITY_LEVEL;
+use crate::pipe::{PipeWriter, pipe};
 use crate::redis::{DumpError, dump};
-use quorate_backup::{ExportError, Exported, export};
+use quorate_backup::{Export, ExportError};
 use quorate_driver::BackupFailure;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 use sha2::{Digest, Sha256};
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The size of a message's data.
 const CHUNK_LEN_BYTES: usize = 32 << 10;
-/// How much is read from the file at once.
-const READ_LEN_BYTES: usize = 32 * CHUNK_LEN_BYTES;
 /// How long a client may take to read a chunk. Slower clients would block others.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -53,35 +50,37 @@ async fn send(
     mut stopping: Flag,
     _permit: OwnedSemaphorePermit,
 ) -> Result<(), Status> {
-    let Exported { file, len_bytes } = made(call, responses).await?;
-    tracing::info!(len_bytes, "sending a snapshot");
-    let mut file = Some(file);
+    tracing::info!("sending a snapshot");
+    let (out, mut chunks) = pipe();
+    let len_bytes = Arc::new(OnceLock::<u64>::new());
     let mut sum = Sha256::new();
-    let mut left = len_bytes;
-    while left > 0 {
-        let len_bytes = usize::try_from(left).map_or(READ_LEN_BYTES, |left| left.min(READ_LEN_BYTES));
-        let read = file.take().expect("it comes back after each read");
-        let (back, bytes) = blocking(move || read_next(read, len_bytes)).await??;
-        file = Some(back);
-        for at in (0..bytes.len()).step_by(CHUNK_LEN_BYTES) {
-            let blob = bytes.slice(at..bytes.len().min(at + CHUNK_LEN_BYTES));
-            sum.update(&blob);
-            left -= blob.len() as u64;
-            put(responses, &mut stopping, blob, left).await?;
+    let sending = async {
+        let mut sent_bytes = 0;
+        while let Some(mut chunk) = chunks.recv().await {
+            while !chunk.is_empty() {
+                let blob = chunk.split_to(chunk.len().min(CHUNK_LEN_BYTES));
+                sum.update(&blob);
+                sent_bytes += blob.len() as u64;
+                put(responses, &mut stopping, blob, len_bytes.get().map_or(0, |all| all - sent_bytes))
+                    .await?;
+            }
         }
-    }
+        Ok(())
+    };
+    tokio::try_join!(write(call, responses, out, len_bytes.clone()), sending)?;
     put(responses, &mut stopping, Bytes::copy_from_slice(&sum.finalize()), 0).await
 }
 
-/// Writes the file from the newest view.
-async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
-    let scratch = call.server.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
-    let client = responses.clone();
-    let stopping = call.server.stopping();
-    let is_wanted = move || !client.is_closed() && !stopping.is_raised();
+/// Writes the file from the newest view. Only with etcd keys is its length known before its first byte.
+async fn write(
+    call: &Rpc,
+    responses: &Responses,
+    out: PipeWriter,
+    len_bytes: Arc<OnceLock<u64>>,
+) -> Result<(), Status> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
-        return dump(redis_keyspace, skipped, scratch, is_wanted).await.map_err(|error| match error {
+        return dump(redis_keyspace, skipped, None, out).await.map_err(|error| match error {
             DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
             DumpError::Backup(error) => Status::unavailable(error.to_string()),
             DumpError::Export(failure) => status(failure),
@@ -92,8 +91,20 @@ async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
     let view = keyspace.local_view();
     let now_ns = keyspace.log_time_ns();
     let name = Some(keyspace.name().to_owned()).filter(|name| name != DEFAULT_KEYSPACE);
-    let made = blocking(move || export(&view, name.as_deref(), now_ns, &scratch, &is_wanted)).await?;
-    made.map_err(status)
+    let scratch = call.server.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
+    let client = responses.clone();
+    let stopping = call.server.stopping();
+    let is_wanted = move || !client.is_closed() && !stopping.is_raised();
+    let open = move |measured| {
+        len_bytes.get_or_init(|| measured);
+        out
+    };
+    let written = blocking(move || {
+        Export { view: &view, keyspace: name.as_deref(), now_ns, scratch: &scratch, is_wanted: &is_wanted }
+            .write(open)
+            .map(drop)
+    });
+    written.await?.map_err(status)
 }
 
 fn status(failure: ExportError) -> Status {
@@ -107,15 +118,6 @@ fn status(failure: ExportError) -> Status {
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|_| Status::internal("the snapshot failed on this member"))
-}
-
-fn read_next(mut file: File, len_bytes: usize) -> Result<(File, Bytes), Status> {
-    let mut bytes = vec![0; len_bytes];
-    let read = file.read_exact(&mut bytes);
-    read.map_err(|failure| {
-        Status::unavailable(format!("this member cannot read its temporary file: {failure}"))
-    })?;
-    Ok((file, Bytes::from(bytes)))
 }
 
 async fn put(responses: &Responses, stopping: &mut Flag, blob: Bytes, left: u64) -> Result<(), Status> {

@@ -1,14 +1,13 @@
 //! Writes a dump file of a keyspace with Redis data, for backups and for `SYNC`.
 
-use quorate_backup::{ExportError, Exported, MergedExport, ShardsExport, export_redis};
+use crate::pipe::PipeWriter;
+use quorate_backup::{DumpWriter, ExportError, ShardRows};
 use quorate_driver::{BackupFailure, BackupStep, Keyspace};
-use quorate_node::declaration::DATABASES_MAX;
 use quorate_node::wall_clock_ahead_ms;
-use quorate_redis_data::UnixMs;
+use quorate_redis_data::{Dataset, TransactionId, UnixMs};
 use quorate_table::Snapshot;
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Why there is no dump file.
@@ -22,96 +21,89 @@ pub(crate) enum DumpError {
     Panicked,
 }
 
-/// Writes everything that was acknowledged before this call to an unnamed file in `scratch`. With leaders, it
-/// shows one moment. Of the `skipped_shards`, it has only this node's replicas. Stops early if `is_wanted` returns
-/// false.
+/// Writes everything that was acknowledged before this call. With leaders, it shows one moment. Of the
+/// `skipped_shards`, it has only this node's replicas. With `only_shards`, it leaves out the keys of all others.
 pub(crate) async fn dump(
     keyspace: &Keyspace,
     skipped_shards: BTreeSet<usize>,
-    scratch: PathBuf,
-    is_wanted: impl Fn() -> bool + Clone + Send + 'static,
-) -> Result<Exported, DumpError> {
+    only_shards: Option<Vec<usize>>,
+    out: PipeWriter,
+) -> Result<(), DumpError> {
     let replica = |shard: &usize| Some((*shard, keyspace.replica_rows(*shard)?));
     let mut replicas: Vec<_> = skipped_shards.iter().filter_map(replica).collect();
     let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
+    let mut writer = blocking(|| DumpWriter::new(out, unix_now())).await?;
     if let BackupStep::Local { upto } = step {
         let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;
         return blocking(move || {
-            export_redis(&*rows, wall_clock_ahead_ms(&*rows)?, unix_now(), &scratch, &is_wanted)
+            writer.add_tables(&*rows, wall_clock_ahead_ms(&*rows)?)?;
+            writer.finish().map(drop)
         })
         .await;
     }
     let has_leader = keyspace.level().has_leader();
-    let mut export = blocking(move || Export::new(has_leader, &scratch)).await?;
+    let mut file = Box::new(Shards {
+        writer,
+        has_leader,
+        only_shards,
+        rows: ShardRows::default(),
+        decided: BTreeSet::new(),
+    });
     // The file gets the shards from the highest to the lowest.
     let mut next = None;
     loop {
         let shard = if let BackupStep::Rows { shard, .. } = step { Some(shard) } else { None };
         while let Some((number, rows)) = replicas.pop_if(|(number, _)| Some(*number) > shard) {
-            let is_wanted = is_wanted.clone();
-            export = blocking(move || export.add_replica(&*rows, next, &is_wanted).map(|()| export)).await?;
+            file = blocking(move || file.add_shard(number, &*rows, next).map(|()| file)).await?;
             next = u8::try_from(number).ok();
         }
         let BackupStep::Rows { shard, rows, is_first, is_last } = step else {
-            return blocking(move || export.finish()).await;
+            return blocking(move || file.writer.finish().map(drop)).await;
         };
-        let is_wanted = is_wanted.clone();
-        export = blocking(move || export.add(&rows, is_first, is_last, &is_wanted).map(|()| export)).await?;
+        file = blocking(move || file.add_rows(shard, &rows, is_first, is_last).map(|()| file)).await?;
         (next, step) = (u8::try_from(shard).ok(), backup.next().await?);
     }
 }
 
-/// A file that gets the rows of one shard after the other.
-enum Export {
-    WithLeaders(Box<ShardsExport>),
-    WithoutLeaders(Box<MergedExport>),
+/// A file that gets the rows of one shard after the other. Only one shard is in memory.
+struct Shards {
+    writer: DumpWriter<PipeWriter>,
+    has_leader: bool,
+    only_shards: Option<Vec<usize>>,
+    rows: ShardRows,
+    /// The transactions that the shards so far have committed. Lower shards may not have finished them.
+    decided: BTreeSet<TransactionId>,
 }
 
-impl Export {
-    fn new(has_leader: bool, scratch: &Path) -> Result<Export, ExportError> {
-        Ok(if has_leader {
-            Export::WithLeaders(Box::new(ShardsExport::new(unix_now(), scratch)?))
-        } else {
-            Export::WithoutLeaders(Box::new(MergedExport::new(DATABASES_MAX, unix_now(), scratch)?))
-        })
-    }
-
-    fn add(
+impl Shards {
+    fn add_rows(
         &mut self,
+        number: usize,
         chunk: &Bytes,
         is_first: bool,
         is_last: bool,
-        is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), ExportError> {
-        match self {
-            Export::WithLeaders(export) => {
-                let Some(rows) = export.add_rows(chunk, is_first)? else { return Ok(()) };
-                export.add_shard(&*rows, wall_clock_ahead_ms(&*rows)?, is_wanted)
-            }
-            Export::WithoutLeaders(export) => export.add_rows(chunk, is_first, is_last, is_wanted),
+        if self.has_leader {
+            return self
+                .rows
+                .add(chunk, is_first)?
+                .map_or(Ok(()), |rows| self.add_shard(number, &*rows, None));
         }
+        let shard = self.rows.merge(chunk, is_first)?;
+        if is_last { self.writer.add(shard, 0) } else { Ok(()) }
     }
 
-    fn add_replica(
-        &mut self,
-        rows: &dyn Snapshot,
-        next: Option<u8>,
-        is_wanted: &dyn Fn() -> bool,
-    ) -> Result<(), ExportError> {
-        match self {
-            Export::WithLeaders(export) => {
-                export.add_replica(rows, next, wall_clock_ahead_ms(rows)?, is_wanted)
-            }
-            Export::WithoutLeaders(_) => unreachable!("only shards with a leader have such replicas"),
+    /// A replica that is behind may have missed a split. So the buckets from `next` on are left out: the file has them
+    /// from a higher shard.
+    fn add_shard(&mut self, number: usize, rows: &dyn Snapshot, next: Option<u8>) -> Result<(), ExportError> {
+        let mut shard = Dataset::load_chunk(rows, 0, 1)?;
+        shard.finish_all(&mut self.decided);
+        if let Some(next) = next.filter(|next| u16::from(*next) < shard.buckets().end) {
+            drop(shard.split_off(next));
         }
-    }
-
-    fn finish(self) -> Result<Exported, ExportError> {
-        match self {
-            Export::WithLeaders(export) => export.finish(),
-            Export::WithoutLeaders(export) => export.finish(),
-        }
+        let is_wanted = self.only_shards.as_ref().is_none_or(|only| only.contains(&number));
+        if is_wanted { self.writer.add(&shard, wall_clock_ahead_ms(rows)?) } else { Ok(()) }
     }
 }
 

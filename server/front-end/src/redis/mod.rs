@@ -18,7 +18,6 @@ mod waiting;
 
 use crate::passwords::Passwords;
 use crate::slow_log::{SLOW_CALL, SlowLog};
-use quorate_backup::Exported;
 use quorate_consensus::raft;
 use quorate_driver::{BackupFailure, Handle, Keyspace};
 use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
@@ -35,7 +34,6 @@ use quorate_types::{Bytes, GroupId, NodeId, ShardSet};
 use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -386,20 +384,24 @@ impl Store for RedisStore {
         rights::accepts(self.inner.rules.local_view().auth(), login)
     }
 
-    async fn dump(&self, database: u16) -> Result<DumpFile, Reply> {
+    async fn dump(&self, database: u16, only_led: bool) -> Result<DumpFile, Reply> {
         let busy =
             |_| Reply::error("TRYAGAIN this node is already sending other dump files: try again later");
         let permit = self.inner.dumps.clone().try_acquire_owned().map_err(busy)?;
         let keyspace = self.current().get(database).cloned();
-        let keyspace = &keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
-        let scratch = self.inner.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
-        match dump(keyspace, [].into(), scratch, || true).await {
-            Ok(Exported { file, len_bytes }) => Ok(DumpFile { file, len_bytes, permit }),
-            Err(DumpError::Backup(BackupFailure::Request(failure))) => {
-                Err(CommandFailure::from(failure).reply())
-            }
-            Err(error) => Err(Reply::error(format!("ERR {error}"))),
-        }
+        let keyspace = keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
+        let led =
+            if only_led { own_shards::led_shards(&self.inner.handle, &keyspace).await } else { Ok(None) };
+        let led = led.map_err(|failure| CommandFailure::from(failure).reply())?;
+        let (out, chunks) = crate::pipe::pipe();
+        let writing = tokio::spawn(async move {
+            let _permit = permit;
+            dump(&keyspace, [].into(), led, out).await.map_err(|error| match error {
+                DumpError::Backup(BackupFailure::Request(failure)) => CommandFailure::from(failure).reply(),
+                error => Reply::error(format!("ERR {error}")),
+            })
+        });
+        Ok(DumpFile { chunks, writing })
     }
 
     fn usage(&self) -> Vec<ShardUsage> {
@@ -456,8 +458,12 @@ impl Store for RedisStore {
         let lookups = Lookups { hits, expired, misses: total(|status| status.lookups.misses) };
         let evictions = (0..DATABASES_MAX).map(|number| all.get(number)?.declaration().eviction());
         let topics = |kind| self.broker(|broker| broker.topics(keyspace.lineage(), kind).count());
+        let metadata = self.inner.handle.metadata();
+        let me = metadata.present.get(&self.inner.handle.node_id());
         Info {
             node: self.inner.handle.name().to_owned(),
+            bootstrap_id: metadata.bootstrap_id,
+            client_urls: me.map(|me| me.client_urls.clone()).unwrap_or_default(),
             synced,
             // Without a leader, every node accepts writes.
             is_leader: shards.iter().any(|status| status.role.is_none_or(|role| role == raft::Role::Leader)),
@@ -465,7 +471,6 @@ impl Store for RedisStore {
             position: shards.iter().map(|status| status.applied.0).sum(),
             term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),
             nodes: self.inner.nodes(keyspace, &shards),
-            may_split: keyspace.declaration().may_split(),
             shards: numbers.iter().zip(&shards).map(shard).collect(),
             databases,
             lookups,

@@ -17,7 +17,15 @@ pub(super) async fn own_shards(
     let lists_keys =
         |command: &Command| matches!(command.spec().name, "dbsize" | "keys" | "randomkey" | "scan");
     let is_listing = matches!(request, Request::Commands(commands) if commands.iter().any(lists_keys));
-    if !is_listing || !keyspace.level().has_leader() || keyspace.shards().nth(1).is_none() {
+    if is_listing { led_shards(handle, keyspace).await } else { Ok(None) }
+}
+
+/// The shards that this node leads. `None` unless the keyspace has several ones with a leader.
+pub(super) async fn led_shards(
+    handle: &Handle,
+    keyspace: &Keyspace,
+) -> Result<Option<Vec<usize>>, RequestFailure> {
+    if !keyspace.level().has_leader() || keyspace.shards().nth(1).is_none() {
         return Ok(None);
     }
     let find = async {

@@ -704,7 +704,7 @@ fn explain(
 }
 
 /// Converts between the versions of a keyspace and those that the connection keeps. So they match no version in another
-/// keyspace, and `EXEC` fails after a swap or a conversion.
+/// keyspace, and `EXEC` fails after an undo or a conversion.
 fn bind(watched: &mut [Watched], keyspace: GroupId) {
     watched.iter_mut().for_each(|watched| watched.epoch ^= u64::from(keyspace.0) << 32);
 }
@@ -718,7 +718,7 @@ async fn ended(mut keyspace: Keyspace) {
     }
 }
 
-/// Waits for the response to a blocking command, which ends when its keyspace is dropped or swapped.
+/// Waits for the response to a blocking command, which ends when its keyspace is dropped.
 async fn until_replaced(
     store: &Inner,
     client: u64,

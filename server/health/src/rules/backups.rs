@@ -21,6 +21,9 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             .iter()
             .filter_map(|(name, status)| behind(name, status.unix_s, status.backup.as_ref()?)),
     );
+    out.extend(
+        cluster.statuses.iter().find_map(|(_, status)| status.backup.as_ref()?.fork.as_deref()).map(forked),
+    );
     let with_leader = keyspaces.iter().filter(|keyspace| keyspace.declaration.level.has_leader());
     let gaps: Vec<_> = with_leader
         .filter_map(|keyspace| Some((restorable(cluster, keyspace)?.gap_end_unix_s?, keyspace.name)))
@@ -69,6 +72,12 @@ fn behind(name: &str, now_s: u64, backup: &BackupStatus) -> Option<Finding> {
     Some(
         finding.fix("quorate backup status", format!("then check that {name} can read and write the bucket")),
     )
+}
+
+fn forked(fork: &str) -> Finding {
+    Finding::new(Kind::BackupForked, Severity::Critical, format!("The backup has two branches: {fork}."))
+.impact("Each cluster restores its own data. No old object is deleted, and `restore-cluster` needs --branch.")
+.fix("quorate backup disable", "in the copy; then enable the backup of the original with another path")
 }
 
 fn missing(cluster: &Cluster<'_>) -> Option<Finding> {

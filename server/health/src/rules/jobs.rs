@@ -1,4 +1,4 @@
-//! Jobs that make no progress.
+//! Jobs that make no progress, or that load keys for a serving keyspace.
 
 use crate::cluster::Cluster;
 use crate::finding::{Finding, Kind, Severity};
@@ -22,6 +22,7 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
             *known = job;
         }
     }
+    out.extend(jobs.values().copied().filter(|job| job.is_load).map(loading));
     let is_stuck = |job: &&JobStatus| job.needs_operator || cluster.unix_s >= job.advanced_s + JOB_STUCK_S;
     let stuck: Vec<&JobStatus> = jobs.into_values().filter(is_stuck).collect();
     let Some(first) = stuck.first() else { return };
@@ -38,4 +39,16 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
             "shows what it waits for; `quorate job cancel` undoes it",
         );
     out.push(finding);
+}
+
+fn loading(job: &JobStatus) -> Finding {
+    let problem = format!("Job {} ({}) has not ended.", job.id, job.summary);
+    let impact = if job.is_partial {
+        "Clients see a part of its result. Unless it adds missing keys, their writes to these keys wait."
+    } else {
+        "Clients do not see its keys yet, and it can replace what they write."
+    };
+    Finding::new(Kind::LoadRunning, Severity::Warning, problem)
+        .impact(impact)
+        .fix(format!("quorate job show {} --follow", job.id), "waits for its end")
 }

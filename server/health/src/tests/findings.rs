@@ -95,6 +95,14 @@ const CASES: &[Case] = &[
     (|world| world.shards(1, 4).for_each(|shard| shard.hot_bucket = Some(171)), "warning hot-shard players"),
     (|world| begin_job(world, 10), ""),
     (|world| begin_job(world, 60), "warning job-stuck"),
+    (begin_load, "warning load-running"),
+    (
+        |world| {
+            world.node(1).backup =
+                Some(crate::status::BackupStatus { fork: Some("a copy".to_owned()), ..Default::default() });
+        },
+        "critical backup-forked",
+    ),
     (|world| (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0, ""),
     (|world| begin_split(world, 10), ""),
     (|world| begin_split(world, 60), "warning split-stuck players"),
@@ -162,7 +170,7 @@ fn back_up(world: &mut World, behind_s: u64, gap_end_unix_s: Option<u64>) {
     let due_unix_s = NOW_S - behind_s;
     let restorable = Some(Restorable { from_unix_s: 0, until_unix_s: due_unix_s, gap_end_unix_s });
     let keyspaces = vec![KeyspaceBackup { name: "default".to_owned(), shards: 1, restorable, due_unix_s }];
-    world.node(1).backup = Some(BackupStatus { error: None, keyspaces });
+    world.node(1).backup = Some(BackupStatus { error: None, fork: None, keyspaces });
 }
 
 fn killed_after_restart(world: &mut World) {
@@ -227,9 +235,21 @@ fn begin_job(world: &mut World, idle_s: u64) {
     for status in &mut world.statuses {
         let summary = "convert keyspace players".to_owned();
         let advanced_s = status.unix_s - idle_s;
-        status.jobs =
-            vec![crate::status::JobStatus { id: 7, summary, note: None, needs_operator: false, advanced_s }];
+        status.jobs = vec![crate::status::JobStatus {
+            id: 7,
+            summary,
+            is_partial: false,
+            is_load: false,
+            note: None,
+            needs_operator: false,
+            advanced_s,
+        }];
     }
+}
+
+fn begin_load(world: &mut World) {
+    begin_job(world, 0);
+    world.statuses.iter_mut().for_each(|status| status.jobs[0].is_load = true);
 }
 
 fn begin_split(world: &mut World, lasted_s: u64) {

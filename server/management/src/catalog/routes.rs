@@ -1,8 +1,7 @@
 //! The routes of the catalog.
 
 use super::transfer::{Conversion, ConvertRequest, CopyRequest};
-use super::{DropOptions, KeyspaceInfo, KeyspaceList, SplitOptions, SwapOptions};
-use crate::compare::{CompareRequest, CompareResponse};
+use super::{DropOptions, KeyspaceInfo, KeyspaceList, SplitOptions};
 use crate::jobs::JobInfo;
 use quorate_http::{Content, ErrorCode, Operation, Parameter, Routes, Topic, Values, json_of};
 use quorate_node::declaration::{Keyspace, Settings};
@@ -16,8 +15,6 @@ pub enum Action {
     SplitKeyspace,
     ConvertKeyspace,
     CopyKeyspace,
-    CompareKeyspaces,
-    SwapKeyspace,
     DropKeyspace,
     UndropKeyspace,
 }
@@ -89,22 +86,6 @@ pub const ROUTES: Routes<Action> = Routes {
             change("/v1/keyspaces/{keyspace}/copy", "Start a job that copies a keyspace into a new one")
                 .body(json_of::<CopyRequest>(), r#"{"to": "prices-test"}"#)
                 .responses(&[(202, json_of::<JobInfo>())]),
-        ),
-        (
-            Action::CompareKeyspaces,
-            change("/v1/keyspaces/{keyspace}/compare", "Run one step of the comparison before a swap")
-                .body(json_of::<CompareRequest>(), r#"{"from": "default", "mode": "compare"}"#)
-                .responses(&[(200, json_of::<CompareResponse>())])
-                .errors(&[ErrorCode::Conflict, ErrorCode::Interrupted]),
-        ),
-        (
-            Action::SwapKeyspace,
-            change("/v1/keyspaces/{keyspace}/swap", "Exchange the names of two keyspaces")
-                .parameters(&[
-                    NAME,
-                    Parameter::query("id", Values::u32_from(0), "The id of the other keyspace").required("7"),
-                ])
-                .body(json_of::<SwapOptions>(), r#"{"other": "new-prices"}"#),
         ),
         (
             Action::DropKeyspace,

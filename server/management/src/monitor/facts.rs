@@ -2,7 +2,7 @@
 
 use super::keyspaces;
 use super::names::Names;
-use crate::jobs::JobInfo;
+use crate::jobs::{JobInfo, JobPhase};
 use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
 use quorate_front_end::counters::Method;
 use quorate_front_end::grpc::Code;
@@ -13,7 +13,7 @@ use quorate_health::status::{
     MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
-use quorate_membership::{ClusterMetadata, Withheld};
+use quorate_membership::{ClusterMetadata, Task, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::Store;
@@ -30,8 +30,18 @@ fn ms(duration: Duration) -> u64 {
 
 fn jobs(metadata: &ClusterMetadata) -> Vec<quorate_health::status::JobStatus> {
     let status = |(id, job)| {
-        let JobInfo { summary, note, needs_operator, advanced_s, .. } = JobInfo::of(metadata, id, job);
-        quorate_health::status::JobStatus { id, summary, note, needs_operator, advanced_s }
+        let JobInfo { phase, summary, note, needs_operator, advanced_s, .. } = JobInfo::of(metadata, id, job);
+        let is_load = matches!(&job.task, Task::Load(load) if load.into.is_some());
+        let is_partial = is_load && phase == JobPhase::Finishing;
+        quorate_health::status::JobStatus {
+            id,
+            summary,
+            is_load,
+            is_partial,
+            note,
+            needs_operator,
+            advanced_s,
+        }
     };
     metadata.running_jobs().map(status).collect()
 }
@@ -98,6 +108,7 @@ fn backup(progress: BackupProgress) -> BackupStatus {
     };
     BackupStatus {
         error: progress.error,
+        fork: progress.fork,
         keyspaces: progress.keyspaces.into_iter().map(of_keyspace).collect(),
     }
 }

@@ -87,6 +87,10 @@ fn server(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("redis_version", COMPATIBILITY_VERSION);
     lines.put("quorate_version", env!("CARGO_PKG_VERSION"));
     lines.put("quorate_node", &info.node);
+    if !state.is_tenant {
+        lines.put("quorate_cluster", info.bootstrap_id);
+        lines.put("quorate_client_urls", info.client_urls.join(","));
+    }
     lines.put("redis_mode", state.port.config.mode());
     lines.put("os", format!("{} {}", std::env::consts::OS, std::env::consts::ARCH));
     lines.put("arch_bits", usize::BITS);
@@ -175,7 +179,6 @@ fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("quorate_nodes", info.nodes.len());
     lines.put("quorate_reachable_nodes", info.nodes.iter().filter(|node| node.is_connected).count());
     lines.put("quorate_shards", info.shards.len());
-    lines.put("quorate_may_split", u8::from(info.may_split));
     if info.is_leader {
         let followers: Vec<&Node> = info.others().filter(|node| node.position.is_some()).collect();
         lines.put("role", "master");

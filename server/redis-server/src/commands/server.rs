@@ -76,6 +76,8 @@ pub(crate) fn accepted(_: &mut ConnectionState, _: &[Bytes]) -> Reply {
 pub(crate) fn replconf(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
     let (pairs, []) = arguments[1..].as_chunks::<2>() else { return super::syntax_error() };
     state.is_replica |= pairs.iter().any(|[name, _]| super::is(name, "listening-port"));
+    state.reads_marked_dumps |=
+        pairs.iter().any(|[name, value]| super::is(name, "capa") && super::is(value, "eof"));
     Reply::OK
 }
 

@@ -6,11 +6,15 @@
 use super::Connection;
 use crate::store::{DumpFile, Store};
 use quorate_resp::Reply;
-use std::io::{self, Read};
+use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-const CHUNK_LEN_BYTES: u64 = 256 << 10;
+/// A client that needs the length first gets at most this much, because the file waits in memory.
+const MEASURED_LEN_MAX_BYTES: usize = 64 << 20;
+const TOO_LARGE: &str =
+    "ERR the dump file is too large for this client: use redis-cli 6 or newer, or `quorate snapshot save`";
 /// How long the client may take to read a chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const NO_REPLICAS: &str = "ERR only dump files are sent, not later changes, so a Redis cannot be a replica of this cluster: use `redis-cli --rdb` or `quorate snapshot save`";
@@ -25,36 +29,57 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.state.is_replica {
             return Some(Reply::error(NO_REPLICAS));
         }
-        let dump = match self.store.dump(self.state.database).await {
+        let mut dump = match self.store.dump(self.state.database, self.state.port.config.redirects).await {
             Ok(dump) => dump,
             Err(refusal) => return Some(refusal),
         };
+        // Most errors come before the first chunk, and can still be a reply.
+        let mut content = Vec::new();
+        while let Some(chunk) = dump.chunks.recv().await {
+            content.extend_from_slice(&chunk);
+            if self.state.reads_marked_dumps {
+                let sent = self.send_marked(content, dump).await;
+                return self.end_dump(sent);
+            } else if content.len() > MEASURED_LEN_MAX_BYTES {
+                return Some(Reply::error(TOO_LARGE));
+            }
+        }
+        if let Err(refusal) = outcome(dump).await {
+            return Some(refusal);
+        }
+        self.wire.output.extend(format!("${}\r\n", content.len()).into_bytes());
+        let sent = self.send_chunk(content).await;
+        self.end_dump(sent)
+    }
+
+    fn end_dump(&mut self, sent: io::Result<()>) -> Option<Reply> {
         self.state.is_closing = true;
-        self.wire.output.extend(format!("${}\r\n", dump.len_bytes).into_bytes());
-        if let Err(error) = self.send_file(dump).await {
+        if let Err(error) = sent {
             tracing::warn!(client = %self.client.address, %error, "a dump file was not sent completely");
         }
         None
     }
 
-    async fn send_file(
-        &mut self,
-        DumpFile { mut file, len_bytes, permit: _permit }: DumpFile,
-    ) -> io::Result<()> {
-        let mut left = len_bytes;
-        while left > 0 {
-            let len = left.min(CHUNK_LEN_BYTES);
-            let read = tokio::task::spawn_blocking(move || {
-                let mut chunk = vec![0; len as usize];
-                file.read_exact(&mut chunk).map(|()| (file, chunk))
-            });
-            let (rest, chunk) = read.await.map_err(io::Error::other)??;
-            file = rest;
-            left -= len;
-            self.wire.output.extend(chunk);
-            let sent = tokio::time::timeout(CHUNK_TIMEOUT, self.wire.flush()).await;
-            sent.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    /// Sends a file between two equal marks of 40 random characters. An incomplete one lacks the second mark.
+    async fn send_marked(&mut self, first: Vec<u8>, mut dump: DumpFile) -> io::Result<()> {
+        let random = RandomState::new();
+        let mark = format!("{:020}{:020}", random.hash_one(0), random.hash_one(1));
+        self.wire.output.extend(format!("$EOF:{mark}\r\n").into_bytes());
+        self.send_chunk(first).await?;
+        while let Some(chunk) = dump.chunks.recv().await {
+            self.send_chunk(chunk.into()).await?;
         }
-        Ok(())
+        outcome(dump).await.map_err(|refusal| io::Error::other(format!("{refusal:?}")))?;
+        self.send_chunk(mark.into_bytes()).await
     }
+
+    async fn send_chunk(&mut self, chunk: Vec<u8>) -> io::Result<()> {
+        self.wire.output.extend(chunk);
+        let sent = tokio::time::timeout(CHUNK_TIMEOUT, self.wire.flush()).await;
+        sent.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    }
+}
+
+async fn outcome(dump: DumpFile) -> Result<(), Reply> {
+    dump.writing.await.unwrap_or_else(|_| Err(Reply::error("ERR the snapshot failed on this member")))
 }

@@ -16,11 +16,10 @@ use quorate_resp::Reply;
 use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{Seek, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 /// Clients that may wait at a time.
 const WAITING_MAX: usize = 10_000;
@@ -408,11 +407,10 @@ impl Store for InMemory {
         true
     }
 
-    async fn dump(&self, _database: u16) -> Result<DumpFile, Reply> {
-        let mut file = tempfile::tempfile().expect("a temporary file");
-        file.write_all(b"REDIS").and_then(|()| file.rewind()).expect("it takes five bytes");
-        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("it has one");
-        Ok(DumpFile { file, len_bytes: 5, permit })
+    async fn dump(&self, _database: u16, _only_led: bool) -> Result<DumpFile, Reply> {
+        let (sender, chunks) = tokio::sync::mpsc::channel(1);
+        sender.try_send("REDIS".into()).expect("it has room");
+        Ok(DumpFile { chunks, writing: tokio::spawn(async { Ok(()) }) })
     }
 
     fn usage(&self) -> Vec<ShardUsage> {
@@ -450,7 +448,8 @@ impl Store for InMemory {
             node: "in-memory".to_owned(),
             is_leader: leader.is_none(),
             is_in_minority: self.is_cut_off(0),
-            may_split: false,
+            bootstrap_id: 0,
+            client_urls: Vec::new(),
             shards: vec![ShardInfo {
                 slots: 0..=SLOTS - 1,
                 leader: leader.as_ref().map(|node| node.id),

@@ -1,0 +1,57 @@
+//! Starts the jobs that restore or import, and passes them the data of their commands.
+
+use super::JobInfo;
+use crate::request::{check_no_heirs, failed, invalid, refused};
+use http::StatusCode;
+use http::request::Parts;
+use quorate_driver::{AuditEvent, audit_name, without_client};
+use quorate_front_end::admission;
+use quorate_front_end::server::Server;
+use quorate_http::{ErrorCode, Response, json_error, response};
+use quorate_membership::{JobId, Load, Task};
+use quorate_node::declaration::Keyspace;
+use quorate_types::codec::{Codec, decode_whole};
+use quorate_types::{Bytes, layout};
+
+/// The body of `POST /v1/loads`. The same request again finds its job.
+#[derive(Clone, Debug)]
+pub struct LoadRequest {
+    pub load: Load,
+    /// Homes and permissions may name a new keyspace already.
+    pub keeps_rights: bool,
+    /// The bootstrap id of the cluster that is meant, if the command has got it from another port.
+    pub cluster: Option<u64>,
+}
+
+layout! { struct LoadRequest = 1 { load, keeps_rights, cluster } }
+
+fn decode<T: Codec>(body: Bytes) -> Result<T, Response> {
+    decode_whole(body)
+        .map_err(|_| invalid("the body is invalid: use the `quorate` command of the same release"))
+}
+
+pub(super) async fn start(server: &Server, parts: &Parts, body: Bytes) -> Result<JobInfo, Response> {
+    let LoadRequest { load, keeps_rights, cluster } = decode(body)?;
+    if cluster.is_some_and(|id| id != server.handle.metadata().bootstrap_id) {
+        let text = "this endpoint belongs to another cluster than --to: name the right one with --endpoints";
+        return Err(json_error(ErrorCode::Conflict, text));
+    }
+    let wanted = Keyspace::decode(&load.declaration).map_err(|_| invalid("the declaration is invalid"))?;
+    wanted.check().map_err(|error| refused(&error.into()))?;
+    if load.into.is_none() && !keeps_rights {
+        check_no_heirs(server, &wanted.name)?;
+    }
+    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "load keyspace");
+    let event = AuditEvent {
+        keyspace: Some(wanted.name),
+        targets: vec![audit_name(load.source.as_bytes())],
+        ..event
+    };
+    super::start(server, Task::Load(Box::new(Load { sealed: None, ..load })), event).await
+}
+
+/// The response is an optional [`Stop`](quorate_control::jobs::Stop).
+pub(super) async fn feed(server: &Server, id: JobId, body: Bytes) -> Result<Response, Response> {
+    let fed = without_client(server.handle.feed_job(id, decode(body)?)).await;
+    Ok(response(StatusCode::OK, "application/octet-stream", fed.map_err(|error| failed(&error))?.encoded()))
+}
