@@ -1,4 +1,4 @@
-//! A continuous backup in a directory, with users and a key: restores beside the original, damage, and a new cluster.
+//! A continuous backup in a directory, with users and a key: undos, damage, and a new cluster.
 
 use crate::cluster::{Cluster, steady};
 use crate::process::{free_address, run, start};
@@ -50,13 +50,14 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
         "key is wrong",
     );
 
+    let [jobs, shop] =
+        ["jobs", "shop"].map(|name| json(&cluster, &format!("keyspace show {name}"))["id"].clone());
     let at = undo_flush(&cluster);
     undo_delete(&cluster).await;
     // The name belonged to another keyspace then.
-    assert_eq!(json(&cluster, &format!("backup restore jobs --at {at} --as again"))["keys"], 5);
+    assert_eq!(json(&cluster, &format!("backup restore jobs --at {at} --as again"))["loaded"], 5);
     root(&cluster, "backup verify");
-    damage(&cluster, &dir.path().join("bucket"), &at);
-    let shop = json(&cluster, "keyspace show shop-before")["id"].clone();
+    damage(&cluster, &dir.path().join(format!("bucket/shards/{jobs}")), &at);
     cluster.kill_all();
     restore_cluster(base, &at);
     fs::remove_dir_all(format!("{base}/bucket/shards/{shop}")).unwrap();
@@ -85,9 +86,16 @@ fn undo_flush(cluster: &Cluster) -> String {
     );
     check(cluster, "root", "backup restore jobs --at 2020-01-01T00:00Z --as old", false, "No earlier moment");
     check(cluster, "root", &format!("backup restore jobs --at {at} --as before"), true, "restored 5 keys");
-    root(cluster, "keyspace swap jobs before --different-data");
+    root(cluster, &format!("backup restore jobs --at {at} --in-place --yes"));
     check_jobs(&mut Redis::log_in(cluster, 1, "root"));
     check(cluster, "root", "backup restore carts --as carts-before", true, "restored 1 key");
+    check(
+        cluster,
+        "root",
+        "backup restore carts --at now --in-place --missing",
+        false,
+        "needs a keyspace with a leader",
+    );
     at
 }
 
@@ -116,16 +124,15 @@ async fn undo_delete(cluster: &Cluster) {
     assert_eq!([&log[0]["revision"], &log[0]["deleted_keys"]], [revision + 1, 2], "{log}");
     let by_time =
         json(cluster, &format!("backup restore shop --at {} --as by-time", log[0]["at"].as_str().unwrap()));
-    assert_eq!([&by_time["revision"], &by_time["keys"], &by_time["omitted_keys"]], [revision, 2, 1]);
+    assert_eq!([&by_time["revision"], &by_time["loaded"], &by_time["skipped"]], [revision, 1, 2]);
     check(cluster, "root", "backup restore shop --revision 9999 --as none", false, "does not have revision");
-    root(cluster, &format!("backup restore shop --revision {revision} --as shop-before"));
-    root(cluster, "keyspace swap shop shop-before --different-data");
-    check(cluster, "shop", "kv get app/ --prefix", true, "app/leased");
+    root(cluster, &format!("backup restore shop --revision {revision} --in-place --yes"));
+    let keys = check(cluster, "shop", "kv get app/ --prefix", true, "app/plain");
+    assert!(!keys.contains("app/leased"), "a key with a lease belongs to the present");
     assert!(put("new", 0).await > newest, "revisions never go back");
 }
 
-fn damage(cluster: &Cluster, bucket: &Path, at: &str) {
-    let shard = bucket.join(format!("shards/{}", json(cluster, "keyspace show before")["id"]));
+fn damage(cluster: &Cluster, shard: &Path, at: &str) {
     let files = fs::read_dir(shard).unwrap().map(|file| file.unwrap().path());
     let segments = files.filter(|file| file.extension().is_some_and(|kind| kind == "log"));
     let segments: Vec<_> = segments.map(|file| (fs::read(&file).unwrap(), file)).collect();
@@ -134,7 +141,7 @@ fn damage(cluster: &Cluster, bucket: &Path, at: &str) {
     check(cluster, "root", &restore, false, ".log is damaged");
     segments.iter().for_each(|(_, file)| fs::remove_file(file).unwrap());
     check(cluster, "root", &restore, false, ".log is missing");
-    check(cluster, "root", "backup verify before", false, "can be restored");
+    check(cluster, "root", "backup verify jobs", false, "can be restored");
     assert!(!root(cluster, "keyspace list").contains("damaged"));
     segments.iter().for_each(|(content, file)| fs::write(file, content).unwrap());
 }
@@ -152,7 +159,7 @@ fn restore_without_shop(base: &str, at: &str) {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
     assert!(
-        text.contains("keyspace \"shop\" starts empty") && text.contains("read keyspace \"jobs\""),
+        text.contains("keyspace \"shop\" starts empty") && text.contains("restored keyspace \"jobs\""),
         "{text}"
     );
 }

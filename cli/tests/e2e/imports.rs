@@ -44,7 +44,7 @@ fn redis_is_imported_while_it_changes() {
         send_request(&mut source, line);
     }
     import.signal("INT");
-    import.wait_for("done: applied");
+    import.wait_for("0 different from a second dump");
     assert!(import.wait().success());
     let digest = send_request(&mut source, "DEBUG DIGEST");
 
@@ -85,6 +85,56 @@ fn changes_from_a_replica_reach_the_database_that_its_primary_had_selected() {
     assert_eq!(send_request(&mut copy, "DBSIZE"), Reply::Integer(0));
     send_request(&mut copy, "SELECT 3");
     assert_eq!(send_request(&mut copy, "GET balance"), Reply::text("150"));
+}
+
+#[test]
+fn an_import_fails_instead_of_ending_with_other_data() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let Some((server, mut source)) = redis(dir.path(), "source.rdb") else { return };
+    let cluster = Cluster::start(&launcher().nodes(1));
+    let to = &cluster[0].addresses.redis;
+    let url = format!("redis://{}/0", server.address());
+    let import =
+        |log| start(&["import", &url, "--to", to, "--follow", "--no-compare"], &dir.path().join(log));
+    send_request(&mut source, "CONFIG SET repl-diskless-sync-delay 0");
+    let mut moved = import("moved.log");
+    moved.wait_for("caught up");
+    for line in ["SELECT 1", "SET a 1", "MOVE a 0"] {
+        send_request(&mut source, line);
+    }
+    moved.wait_for("has come from database 1");
+    assert!(!moved.wait().success());
+
+    let mut copy = Connection::open(to.parse().unwrap(), Protocol::Resp2);
+    for (connection, name) in [(&mut source, "new"), (&mut copy, "present")] {
+        let code = format!("#!lua name={name}\nredis.register_function('f', function() end)");
+        connection.send_request(&["FUNCTION".into(), "LOAD".into(), code.into()]);
+    }
+    import("functions.log").wait_for("the functions conflict");
+
+    send_request(&mut source, &format!("REPLICAOF 127.0.0.1 {}", quorate_processes::free_port().unwrap()));
+    import("orphan.log").wait_for("has lost its primary");
+    assert_eq!(send_request(&mut copy, "DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn a_file_with_pending_entries_is_loaded_into_another_server() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let Some((server, mut other)) = redis(dir.path(), "other.rdb") else { return };
+    for line in ["XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "SAVE"] {
+        send_request(&mut other, line);
+    }
+    let pending = send_request(&mut other, "XPENDING s g");
+    send_request(&mut other, "DEL s");
+    let file = dir.path().join("other.rdb");
+    assert!(
+        run(&["snapshot", "load", file.to_str().unwrap(), "--to", &server.address().to_string()])
+            .status
+            .success()
+    );
+    assert_eq!(send_request(&mut other, "XPENDING s g"), pending);
 }
 
 /// Two primaries: the first has the slots of `{b}` and `{c}`, and the second those of `{a}` and `{d}`.
@@ -138,7 +188,7 @@ fn a_cluster_is_imported_into_shards() {
     }
     send_request(&mut first, "RPOPLPUSH {b}list {b}other");
     import.signal("INT");
-    import.wait_for("done: applied");
+    import.wait_for("0 different from a second dump");
     assert!(import.wait().success());
     for line in ["LRANGE {b}list 0 -1", "LRANGE {b}other 0 -1", "GET {c}count"] {
         assert_eq!(send_request(&mut ours, line), send_request(&mut first, line), "{line}");
@@ -196,7 +246,7 @@ fn current_servers_are_imported_into_shards() {
         ];
         changes.iter().chain(own).for_each(|line| drop(send_request(&mut source, line)));
         import.signal("INT");
-        import.wait_for("done: applied");
+        import.wait_for("0 different from a second dump");
         assert!(import.wait().success());
         let names: Vec<String> = (0..1_200).map(|number| format!("f{number}")).collect();
         for line in [
@@ -205,6 +255,7 @@ fn current_servers_are_imported_into_shards() {
             "HMGET small a b c",
             "MGET one two renamed gone",
             "PEXPIRETIME one",
+            "PEXPIRETIME renamed",
             "LRANGE queue 0 -1",
             "LRANGE taken 0 -1",
             "XRANGE stream - +",
@@ -212,12 +263,6 @@ fn current_servers_are_imported_into_shards() {
         ] {
             assert_eq!(send_request(&mut ours, line), send_request(&mut source, line), "{line:.40}");
         }
-        // A key that moves between shards keeps the time that it has left, and their clocks differ a little.
-        let moved = send_request(&mut ours, "PEXPIRETIME renamed");
-        assert!(
-            matches!(moved, Reply::Integer(at_ms) if at_ms.abs_diff(4_102_444_800_003) < 60_000),
-            "{moved:?}"
-        );
         let claim = "XCLAIM stream group bob 0 1-1 JUSTID";
         assert_eq!(send_request(&mut ours, claim), send_request(&mut source, claim));
     }
@@ -256,21 +301,37 @@ fn etcd_is_imported_while_it_changes() {
     kv(&from, &["put", "key/1", "second"]);
     kv(&from, &["del", "key/2"]);
     import.signal("TERM");
-    import.wait_for("4 equal, 0 different");
+    import.wait_for("4 read, 4 loaded");
     assert!(import.wait().success());
     for key in ["key/0", "key/1", "key/2"] {
         assert_eq!(kv(&to, &["get", key]), kv(&from, &["get", key]), "{key}");
     }
     let again = run(&["import", &url, "--to", &to]);
-    assert!(!again.status.success() && String::from_utf8_lossy(&again.stderr).contains("--replace"));
+    assert!(
+        !again.status.success() && String::from_utf8_lossy(&again.stderr).contains("without keys and leases")
+    );
+}
 
-    let import = ["import", &url, "--to", &to, "--follow", "--replace"];
-    let mut import = start(&import, &dir.path().join("disturbed.log"));
-    import.wait_for("caught up");
-    kv(&to, &["del", "key/1"]);
-    kv(&to, &["put", "key/2", "own"]);
-    kv(&to, &["put", "key/4", "wrong"]);
-    import.signal("TERM");
-    import.wait_for("2 equal, 2 different, 0 expired, 1 kept");
-    assert!(!import.wait().success());
+#[test]
+fn one_database_of_a_server_without_replication_is_scanned() {
+    let _turn = take_turn();
+    let Some(server) = Server::start_with(&["--rename-command", "PSYNC", "HIDDEN"]) else { return };
+    let mut source = server.connect(Protocol::Resp2);
+    for line in ["SET other 1", "SELECT 3", "RPUSH queue a b", "SET session x EX 5000"] {
+        send_request(&mut source, line);
+    }
+    let (_cluster, address, mut ours) = start_sharded();
+    let output = run(&[
+        "import",
+        &format!("valkey://{}/3", server.address()),
+        "--to",
+        &address,
+        "--keyspace",
+        "carts",
+    ]);
+    assert!(String::from_utf8_lossy(&output.stdout).contains("0 different from a second scan"), "{output:?}");
+    assert_eq!(send_request(&mut ours, "DBSIZE"), Reply::Integer(0));
+    send_request(&mut ours, "SELECT 3");
+    assert_eq!(send_request(&mut ours, "LRANGE queue 0 -1"), send_request(&mut source, "LRANGE queue 0 -1"));
+    assert!(matches!(send_request(&mut ours, "TTL session"), Reply::Integer(4000..=5001)));
 }

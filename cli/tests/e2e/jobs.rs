@@ -269,7 +269,10 @@ fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
     let at = String::from_utf8(now.stdout).unwrap().trim().to_owned();
     let restored = run(&arguments(&cluster, &format!("backup restore redis --at {at} --as back --json")));
     match serde_json::from_slice::<Value>(&restored.stdout) {
-        Ok(restored) if restored["keys"].is_number() => assert_eq!(restored["keys"], KEYS + 1),
-        _ => assert!(String::from_utf8_lossy(&restored.stderr).contains("was converted"), "{restored:?}"),
+        Ok(restored) if restored["loaded"].is_number() => assert_eq!(restored["loaded"], KEYS + 1),
+        _ => assert!(
+            String::from_utf8_lossy(&restored.stderr).contains("has replaced the shards"),
+            "{restored:?}"
+        ),
     }
 }

@@ -1,7 +1,7 @@
-//! Keyspaces are created, altered, dropped and swapped while a cluster runs, also while one node is down.
+//! Keyspaces are created, altered and dropped while a cluster runs, also while one node is down.
 
 use crate::cluster::{Cluster, NODES, launcher, others};
-use crate::process::{quorate, run, wait_until};
+use crate::process::{quorate, wait_until};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
 use serde_json::Value;
@@ -63,7 +63,6 @@ async fn keyspaces_change_while_the_cluster_runs() {
     while_a_node_is_down(&mut cluster).await;
     refusals_change_nothing(&cluster);
     apply(&cluster);
-    swap(&cluster);
     drop_and_undrop(&cluster);
 }
 
@@ -104,8 +103,6 @@ fn refusals_change_nothing(cluster: &Cluster) {
         ("drop default --yes", "cannot be dropped"),
         ("drop team", "not confirmed"),
         ("undrop missing", "no dropped keyspace"),
-        ("swap team catalog", "has database numbers of its own"),
-        ("swap team default", "cannot be dropped or swapped"),
     ] {
         check(cluster, line, 1, reason);
     }
@@ -139,33 +136,6 @@ fn apply(cluster: &Cluster) {
         0,
         "nothing to change\nnot in the file, and left as they are: catalog, default, redis",
     );
-}
-
-fn swap(cluster: &Cluster) {
-    let kv = |at, keyspace: &str, line: &str| {
-        let line =
-            format!("kv {line} --keyspace {keyspace} --timeout 20s --endpoints {}", cluster.endpoint(at));
-        let output = run(&line.split(' ').collect::<Vec<_>>());
-        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-    };
-    for (name, value) in [("orders", "before"), ("staged", "after")] {
-        check(cluster, &format!("create {name} --level linearizable"), 0, "created");
-        assert!(kv(0, name, &format!("put page {value}")).0);
-    }
-    let id = show(cluster, "staged")["id"].clone();
-    check(cluster, "swap orders staged", 1, "differs from orders in 1 key, such as \"page\"");
-    assert!(kv(0, "orders", "put still writable").0);
-    check(cluster, "swap orders staged --different-data", 0, "are swapped");
-    check(cluster, "swap orders staged", 1, &format!("To finish that swap, add --id {id}"));
-    // This is the state after an interruption before the last step.
-    check(cluster, "alter orders --read-only", 0, "read_only: default -> true");
-    check(cluster, &format!("swap orders staged --id {id}"), 0, "were already swapped");
-    for at in 0..NODES {
-        assert!(kv(at, "orders", "get page").1.contains("after"));
-        assert!(kv(at, "staged", "get page").1.contains("before"));
-        assert!(kv(at, "staged", "put page lost").1.contains("read-only"));
-        assert!(kv(at, "orders", "put other value").0);
-    }
 }
 
 fn drop_and_undrop(cluster: &Cluster) {

@@ -29,6 +29,7 @@ mod keyspaces;
 mod lab;
 mod launcher;
 mod load;
+mod loads;
 mod maintenance;
 mod membership;
 mod once;

@@ -217,7 +217,7 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
     let (_new, _, address) = start_carts("new", "'causal'");
     let refused = said(&run(&["snapshot", "load", &file, "--to", &address]));
     let parts =
-        ["nothing was written", "2 lists, such as", "1 stream, such as s", "1 hash with fields that expire"];
+        ["nothing was written", "2 keys, such as", "1 key, such as s: a stream", "1 key, such as h: fields"];
     assert!(parts.iter().all(|part| refused.contains(part)), "{refused}");
     let mut new = open(&address);
     assert_eq!(send_request(&mut new, "DBSIZE"), Reply::Integer(0));

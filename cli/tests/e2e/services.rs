@@ -221,7 +221,7 @@ fn the_services_of_a_team_count_for_its_quota() {
 }
 
 #[test]
-fn a_swap_parks_the_sagas_of_a_team_and_so_does_the_swap_back() {
+fn a_copy_in_the_place_of_a_home_parks_its_sagas_and_so_does_the_return_of_the_original() {
     let cluster = start(steady().nodes(1));
     let shop = Team::log_in(&cluster, "shop");
     assert_eq!(shop.send("PUT /v1/sagas/definitions/approval", "a", APPROVAL).status, 200);
@@ -230,10 +230,12 @@ fn a_swap_parks_the_sagas_of_a_team_and_so_does_the_swap_back() {
     let shown: Value = serde_json::from_str(&root(&cluster, "keyspace show shop --json")).unwrap();
 
     root(&cluster, "keyspace copy shop copy");
-    root(&cluster, "keyspace swap shop copy --different-data");
+    root(&cluster, "keyspace drop shop --yes");
+    root(&cluster, "keyspace copy copy shop --keep-rights");
     wait_until("the copy of the saga is parked", is_parked);
     root(&cluster, "saga cancel a --reason test --keyspace shop");
 
-    root(&cluster, &format!("keyspace swap shop copy --different-data --id {}", shown["id"]));
+    root(&cluster, "keyspace drop shop --yes");
+    root(&cluster, &format!("keyspace undrop shop --id {}", shown["id"]));
     wait_until("the original is parked", is_parked);
 }

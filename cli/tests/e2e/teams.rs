@@ -294,7 +294,8 @@ async fn copy_etcd_keys(cluster: &Cluster) {
     let before = all().await.unwrap();
     check(cluster, "root", "keyspace copy shop shop-new", true, "1 left behind");
     check(cluster, "root", "keyspace copy shop shop-new", false, "choose another name");
-    root(cluster, "keyspace swap shop shop-new --different-data");
+    root(cluster, "keyspace drop shop --yes");
+    root(cluster, "keyspace copy shop-new shop --keep-rights");
     let after = all().await.unwrap();
     assert!(after.kvs.iter().eq(before.kvs.iter().filter(|pair| pair.lease == 0)));
     assert!(after.header.unwrap().revision > before.header.unwrap().revision);
@@ -315,7 +316,7 @@ fn audit(cluster: &Cluster) {
         ("root", "RoleGrantKeyspace", None, "ok"),
         ("root", "create keyspace", Some("shop"), "ok"),
         ("root", "convert keyspace", Some("carts"), "ok"),
-        ("root", "swap keyspace", Some("shop"), "ok"),
+        ("root", "copy keyspace", Some("shop"), "ok"),
         ("root", "split keyspace", Some("grows"), "ok"),
         ("shop", "DeleteRange", Some("shop"), "ok"),
         ("shop", "Snapshot", Some("carts"), "started"),

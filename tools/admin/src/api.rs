@@ -11,7 +11,7 @@ use quorate_client::User;
 use quorate_command::connection::{ConnectionArgs, url};
 use quorate_command::failure::Failure;
 use quorate_http::{HttpClient, HttpError, Response};
-use quorate_management::{CompareRequest, CompareResponse, KeyspaceInfo, KeyspaceList};
+use quorate_management::{KeyspaceInfo, KeyspaceList};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,7 +34,7 @@ pub(crate) struct Api {
     endpoints: Vec<String>,
     /// The position of the endpoint that is tried first.
     first: AtomicUsize,
-    has_tls: bool,
+    tls: Option<quorate_tls::TlsOptions>,
     /// The value of the header `Authorization`.
     login: Option<String>,
     /// The home that requests use.
@@ -77,7 +77,7 @@ impl Api {
         let basic =
             |User { name, password }| format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
         Ok(Api {
-            has_tls: tls.is_some(),
+            tls: tls.clone(),
             client: HttpClient::new(tls.unwrap_or_default(), CONNECT_TIMEOUT),
             endpoints,
             first: AtomicUsize::new(0),
@@ -92,6 +92,19 @@ impl Api {
     pub(crate) async fn for_services(connection: &ConnectionArgs) -> Result<Api, Failure> {
         let login = connection.client()?.login_token().await?;
         Ok(Api { login, keyspace: connection.keyspace.clone(), ..Api::new(connection)? })
+    }
+
+    /// The same client with connections of its own, for another thread.
+    pub(crate) fn another(&self) -> Api {
+        Api {
+            client: HttpClient::new(self.tls.clone().unwrap_or_default(), CONNECT_TIMEOUT),
+            endpoints: self.endpoints.clone(),
+            first: AtomicUsize::new(self.first.load(Ordering::Relaxed)),
+            tls: self.tls.clone(),
+            login: self.login.clone(),
+            keyspace: self.keyspace.clone(),
+            timeout: self.timeout,
+        }
     }
 
     /// The newest catalog.
@@ -125,19 +138,6 @@ impl Api {
         self.send(&format!("/v1/keyspaces{path}"), Some(body)).await
     }
 
-    /// One step of a comparison with the keyspace `to`.
-    pub(crate) async fn compare(
-        &self,
-        to: &KeyspaceInfo,
-        request: &CompareRequest,
-    ) -> Result<CompareResponse, Failure> {
-        self.send(
-            &format!("/v1/keyspaces/{}/compare?id={}", to.name, to.id),
-            Some(&serde_json::json!(request)),
-        )
-        .await
-    }
-
     /// Changes some settings, unless the name belongs to another keyspace by now.
     pub(crate) async fn alter(&self, was: &KeyspaceInfo, settings: &Value) -> Result<KeyspaceInfo, Failure> {
         self.post(&format!("/{}/alter?id={}", was.name, was.id), settings).await
@@ -156,18 +156,9 @@ impl Api {
         self.call(&call).await
     }
 
-    /// The same with bytes. A body goes to only one node.
-    pub(crate) async fn send_bytes(&self, path: &str, body: Option<Bytes>) -> Result<Bytes, Failure> {
-        match body {
-            Some(body) => self.exchange(&self.change(path, body), 1).await,
-            None => {
-                self.exchange(
-                    &ApiRequest::get(path, self.timeout.unwrap_or(CHANGE_TIMEOUT)),
-                    self.endpoints.len(),
-                )
-                .await
-            }
-        }
+    /// A `GET` whose response is no JSON.
+    pub(crate) async fn get_bytes(&self, path: &str) -> Result<Bytes, Failure> {
+        self.exchange(&ApiRequest::get(path, self.timeout.unwrap_or(CHANGE_TIMEOUT))).await
     }
 
     fn change<'a>(&self, path: &'a str, body: Bytes) -> ApiRequest<'a> {
@@ -182,7 +173,7 @@ impl Api {
 
     /// Sends a request to one node after the other, and reads the JSON of the first response.
     pub(crate) async fn call<T: DeserializeOwned>(&self, call: &ApiRequest<'_>) -> Result<T, Failure> {
-        decoded(&self.exchange(call, self.endpoints.len()).await?)
+        decoded(&self.exchange(call).await?)
     }
 
     pub(crate) fn endpoints(&self) -> &[String] {
@@ -194,8 +185,9 @@ impl Api {
         &self.endpoints[self.first.load(Ordering::Relaxed)]
     }
 
-    /// Tries up to this many nodes, until one responds or may have made the change.
-    async fn exchange(&self, call: &ApiRequest<'_>, nodes: usize) -> Result<Bytes, Failure> {
+    /// Tries one node after the other, until one responds or may have made the change.
+    pub(crate) async fn exchange(&self, call: &ApiRequest<'_>) -> Result<Bytes, Failure> {
+        let nodes = self.endpoints.len();
         let first = self.first.load(Ordering::Relaxed);
         let mut last = "there is no endpoint".to_owned();
         for at in (first..self.endpoints.len()).chain(0..first).take(nodes) {
@@ -226,7 +218,8 @@ impl Api {
         call: &ApiRequest<'_>,
     ) -> Result<Response, Unavailable> {
         let unsent = |reason| Unavailable { reason, may_be_done: false };
-        let mut request = Request::builder().method(&call.method).uri(url(endpoint, call.path, self.has_tls));
+        let mut request =
+            Request::builder().method(&call.method).uri(url(endpoint, call.path, self.tls.is_some()));
         if let Some(login) = &self.login {
             request = request.header(header::AUTHORIZATION, login);
         }

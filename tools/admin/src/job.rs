@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 /// How long each request waits for the end of a job, before the progress is shown again.
 const POLL_MS: u64 = 250;
 
-/// List, follow and cancel operations that the cluster runs: copies, conversions, replacements, recoveries
+/// List, follow and cancel operations that the cluster runs, such as conversions, restores and imports
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
@@ -59,7 +59,7 @@ enum Command {
     #[command(after_help = "Example:
   quorate job cancel 12
 
-A copy or a conversion deletes what it has copied, and its source serves as before. A replacement removes the new member. A recovery cannot be canceled.")]
+A copy, a conversion, a restore or an import deletes what it has copied, and all keyspaces serve as before. A replacement removes the new member. A recovery cannot be canceled.")]
     Cancel {
         /// Id of the job
         id: u64,
@@ -137,7 +137,8 @@ fn ago(unix_s: u64) -> String {
 }
 
 fn progress(job: &JobInfo) -> String {
-    if !matches!(job.kind, JobKind::Copy | JobKind::Convert) || job.loaded == 0 && job.phase != JobPhase::Done
+    if !matches!(job.kind, JobKind::Copy | JobKind::Convert | JobKind::Load)
+        || job.loaded == 0 && job.phase != JobPhase::Done
     {
         return String::new();
     }
@@ -145,7 +146,7 @@ fn progress(job: &JobInfo) -> String {
         if job.skipped > 0 { format!(", {} left behind", grouped(job.skipped)) } else { String::new() };
     let keys = format!("{} {}", grouped(job.keys), if job.keys == 1 { "key" } else { "keys" });
     match job.phase {
-        JobPhase::Done if job.kind == JobKind::Copy || job.skipped == 0 => format!("{keys}{skipped}"),
+        JobPhase::Done if job.kind != JobKind::Convert || job.skipped == 0 => format!("{keys}{skipped}"),
         JobPhase::Done => format!("{keys}{skipped} with the old data"),
         _ if job.compared > 0 => format!("compared {} of about {keys}{skipped}", grouped(job.compared)),
         _ => format!("copied {} of about {keys}{skipped}", grouped(job.loaded)),
@@ -174,7 +175,7 @@ pub(crate) async fn start<T>(request: impl Future<Output = Result<T, Failure>>) 
 }
 
 /// Returns at a signal to stop. All calls share one listener, so a signal between two of them is not lost.
-async fn interrupted() -> Result<(), Failure> {
+pub(crate) async fn interrupted() -> Result<(), Failure> {
     static SIGNALS: Mutex<Option<StopSignals>> = Mutex::const_new(None);
     let mut signals = SIGNALS.lock().await;
     let listener = signals.take().map_or_else(StopSignals::listen, Ok)?;

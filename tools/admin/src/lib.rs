@@ -16,6 +16,7 @@ pub mod import;
 pub mod init;
 pub mod job;
 pub mod keyspace;
+mod load;
 pub mod member;
 pub mod recover;
 pub mod role;

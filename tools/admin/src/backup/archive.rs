@@ -2,25 +2,30 @@
 
 use super::moment::{self, show};
 use super::options::{Context, failed};
+use crate::load::report::Report;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use indicatif::ProgressBar;
 use quorate_archive::driver::{Bucket, Destination};
-use quorate_archive::{ArchivedKeyspace, Manifest, ObjectError, ReadError, Reader, Restored, Source};
-use quorate_backup::{ExportError, Exported, MergedExport, ShardsExport};
+use quorate_archive::{
+    ArchivedKeyspace, Branch, Listing, Manifest, ObjectError, ReadError, Reader, Restored, Source,
+};
+use quorate_backup::{DumpWriter, Export, ShardRows, ValueFile, ValueFileError};
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
+use quorate_control::jobs::selects;
 use quorate_kv::Kv;
 use quorate_management::BackupInfo;
-use quorate_node::declaration::{
-    DATABASES_MAX, DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace,
-};
+use quorate_membership::{ClusterMetadata, Merge, Task, Tokens};
+use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
 use quorate_redis_data::UnixMs;
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{Engine, MemoryTables, TableError, Tables};
+use quorate_types::GroupId;
 use quorate_types::codec::decode_whole;
 use std::cell::Cell;
-use std::io::Write;
+use std::collections::BTreeSet;
+use std::io::BufWriter;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -36,11 +41,19 @@ pub(super) struct Archive<'a> {
     context: &'a Context,
     /// `None` if a node reads the objects.
     bucket: Option<Bucket>,
+    /// The id of the branch to read there.
+    branch: Option<&'a str>,
     /// Without a cluster, it has no settings.
     pub info: BackupInfo,
     pub manifest: Manifest,
     pub damaged_manifests: Vec<String>,
+    /// As in [`Branch`].
+    pub notifications: (u64, u64),
+    pub fork: Option<String>,
     pub progress: ProgressBar,
+    /// Redis keys are left out unless this selects them, and if they expire before this time or their moment.
+    pub merge: Option<Merge>,
+    pub cutoff_ms: i64,
     spaces: Cell<u64>,
     engine: DiskEngine,
     scratch: TempDir,
@@ -48,14 +61,46 @@ pub(super) struct Archive<'a> {
 
 /// A restored keyspace.
 pub(super) enum Content {
-    Keys(Kv),
-    /// A dump file.
-    Redis(Exported),
+    Keys(Box<Kv>),
+    Redis(Box<ValueFile>),
+}
+
+impl Content {
+    /// The report after all of it was loaded and compared.
+    pub fn report(&self) -> Report {
+        const SOURCE: &str = "the backup";
+        match self {
+            Content::Redis(file) => Report::of(file, SOURCE),
+            Content::Keys(kv) => Report {
+                loaded: kv.view().key_count(),
+                incomplete: unfinished_job(kv).is_some(),
+                left_behind: unfinished_job(kv).into_iter().collect(),
+                compared_with: Some(SOURCE.to_owned()),
+                ..Report::default()
+            },
+        }
+    }
+}
+
+/// Describes an undo or an import that had written only some of its keys at this moment.
+fn unfinished_job(kv: &Kv) -> Option<String> {
+    let state = kv.view().merge_state().ok()?;
+    let is_partial = state.running.is_some() && kv.revision() > state.unchanged;
+    is_partial.then(|| {
+        format!(
+            "the keys that job {} had yet to write; it began after revision {}",
+            state.job, state.unchanged
+        )
+    })
 }
 
 impl<'a> Archive<'a> {
     /// Without a destination, this is the backup of the cluster.
-    pub fn open(context: &'a Context, destination: Option<Destination>) -> Result<Archive<'a>, Failure> {
+    pub fn open(
+        context: &'a Context,
+        destination: Option<Destination>,
+        branch: Option<&'a str>,
+    ) -> Result<Archive<'a>, Failure> {
         let (bucket, info) = match destination {
             None => (None, context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?),
             Some(from) => {
@@ -80,12 +125,18 @@ impl<'a> Archive<'a> {
             info,
             manifest: Manifest::default(),
             damaged_manifests: Vec::new(),
+            branch,
+            notifications: (0, 0),
+            fork: None,
             progress,
+            merge: None,
+            cutoff_ms: 0,
             spaces: Cell::default(),
             engine,
             scratch,
         };
         archive.refresh()?;
+        archive.fork.iter().for_each(|fork| eprintln!("warning: {fork}; its data is not read"));
         for name in &archive.damaged_manifests {
             eprintln!("warning: the object {name} is missing or damaged, so the newest moments may be lost");
         }
@@ -94,11 +145,14 @@ impl<'a> Archive<'a> {
 
     pub fn refresh(&mut self) -> Result<(), Failure> {
         let Context { runtime, api, .. } = self.context;
-        (self.manifest, self.damaged_manifests) = match &self.bucket {
-            Some(bucket) => runtime.block_on(bucket.read_manifests()).map_err(failed)?,
-            None => decode_whole(runtime.block_on(api.send_bytes("/v1/backup/manifest", None))?)
-                .map_err(failed)?,
+        let branch = match &self.bucket {
+            Some(bucket) => choose(&runtime.block_on(bucket.read_manifests()).map_err(failed)?, self.branch)?,
+            None => decode_whole(runtime.block_on(api.get_bytes("/v1/backup/manifest"))?).map_err(failed)?,
         };
+        self.fork = branch.fork();
+        self.notifications = branch.notifications;
+        self.damaged_manifests = branch.damaged;
+        self.manifest = branch.manifest;
         Ok(())
     }
 
@@ -121,7 +175,7 @@ impl<'a> Archive<'a> {
     pub fn catch_up(&mut self, name: &str, at_ms: i64) -> Result<(), Failure> {
         let recent_ms = self.info.unix_ms - CATCH_UP.as_millis() as i64;
         let lacks_it = |keyspace: ArchivedKeyspace| {
-            (keyspace.names.contains(name) || keyspace.declaration.id == DEFAULT_GROUP)
+            (keyspace.declaration.name == name || keyspace.declaration.id == DEFAULT_GROUP)
                 && keyspace.declaration.level.has_leader()
                 && keyspace.windows.last().is_none_or(|last| (recent_ms..at_ms).contains(&last.until_ms))
         };
@@ -142,7 +196,7 @@ impl<'a> Archive<'a> {
     /// All keyspaces that have had this name, oldest first. There is at least one.
     pub fn all_named(&self, name: &str) -> Result<Vec<ArchivedKeyspace>, Failure> {
         let all: Vec<_> =
-            self.manifest.keyspaces().filter(|keyspace| keyspace.names.contains(name)).collect();
+            self.manifest.keyspaces().filter(|keyspace| keyspace.declaration.name == name).collect();
         if all.is_empty() {
             return Err(Failure::new(format!(
                 "the backup has no keyspace {name}: `quorate backup status` lists what it has"
@@ -163,13 +217,13 @@ impl<'a> Archive<'a> {
             self.manifest.keyspace(DEFAULT_GROUP).is_some_and(|default| default.last_moment(at_ms).is_some());
         let may_be_converted = has_catalog && all[0].declaration.data == Data::Redis;
         let is_ambiguous = all.iter().filter(|keyspace| keyspace.last_moment(at_ms).is_some()).count() > 1;
-        let catalog = (is_ambiguous || may_be_converted).then(|| self.catalog(at_ms)).transpose()?;
-        let serving = catalog.as_ref().and_then(|catalog| catalog.get(name));
+        let metadata =
+            (is_ambiguous || may_be_converted).then(|| self.metadata(at_ms)).transpose()?.unwrap_or_default();
+        let catalog = Declarations::of_catalog(&metadata.catalog).map_err(failed)?;
+        let serving = catalog.get(name);
+        let wanted = serving.map(|serving| replaced_later(&metadata, name, at_ms).unwrap_or(serving.id));
         all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
-        if let Some(at) = all
-            .iter()
-            .position(|keyspace| serving.is_some_and(|serving| serving.id == keyspace.declaration.id))
-        {
+        if let Some(at) = all.iter().position(|keyspace| Some(keyspace.declaration.id) == wanted) {
             return Ok(all.swap_remove(at));
         }
         if let Some(converted) = serving.filter(|serving| serving.lineage() != serving.id) {
@@ -179,8 +233,8 @@ impl<'a> Archive<'a> {
                 format!("The next moment that can be restored is {}", show(from_ms))
             });
             return Err(Failure::new(format!(
-                "keyspace {name} was converted, and the backup does not have the time until the first snapshot of its new \
-                 shards. {next}. Moments before the conversion can be restored with --at; `quorate job list` shows its time"
+                "a job has replaced the shards of keyspace {name}, and the backup does not have the time until the first snapshot of its new \
+                 shards. {next}. Moments before the job can be restored with --at; `quorate job list` shows its time"
             )));
         }
         Ok(all.pop().expect("one has the moment"))
@@ -188,13 +242,17 @@ impl<'a> Archive<'a> {
 
     /// The keyspaces at the last moment up to this one.
     pub fn catalog(&self, at_ms: i64) -> Result<Declarations, Failure> {
+        Declarations::of_catalog(&self.metadata(at_ms)?.catalog).map_err(failed)
+    }
+
+    fn metadata(&self, at_ms: i64) -> Result<ClusterMetadata, Failure> {
         let default = self.manifest.keyspace(DEFAULT_GROUP).filter(|default| !default.windows.is_empty());
         let default = default.ok_or_else(|| Failure::new(unlisted(DEFAULT_KEYSPACE)))?;
         let (_, Content::Keys(kv)) = self.restore(&default, default.last_moment(at_ms).unwrap_or(at_ms))?
         else {
             unreachable!("the default keyspace has keys")
         };
-        Declarations::of_catalog(&kv.view().members().catalog).map_err(failed)
+        Ok(ClusterMetadata::clone(kv.view().members()))
     }
 
     pub fn reader<'b>(&'b self, keyspace: &'b Keyspace) -> Result<Reader<'b>, ReadError> {
@@ -217,29 +275,37 @@ impl<'a> Archive<'a> {
     }
 
     pub fn read_at(&self, keyspace: &Keyspace, at_ms: i64) -> Result<Content, ReadError> {
-        let unwritten = |error: ExportError| TableError::Io { detail: error.to_string().into() };
+        let unwritten = |error: ValueFileError| TableError::Io { detail: error.to_string().into() };
         let reader = self.reader(keyspace)?;
         self.begin(format!("reading {}", keyspace.name), reader.len_bytes(at_ms));
+        let mut file = Box::new(ValueFile::new().map_err(unwritten)?);
+        let cutoff_ms = self.cutoff_ms.max(at_ms);
+        let is_wanted =
+            |database, key: &[u8]| self.merge.as_ref().is_none_or(|merge| selects(merge, database, key));
         if !keyspace.level.has_leader() {
-            let mut file =
-                MergedExport::new(DATABASES_MAX, UnixMs(at_ms), self.scratch()).map_err(unwritten)?;
+            let mut rows = ShardRows::default();
             for part in reader.parts_at(at_ms)? {
-                part.map(|part| file.add_rows(&part.rows, part.is_first, part.is_last, &|| true))?
-                    .map_err(unwritten)?;
+                let part = part?;
+                let shard = rows.merge(&part.rows, part.is_first)?;
+                if part.is_last {
+                    file.add(shard.clone(), UnixMs(cutoff_ms), &is_wanted).map_err(unwritten)?;
+                }
             }
-            return Ok(Content::Redis(file.finish().map_err(unwritten)?));
+            return Ok(Content::Redis(file));
         }
-        let mut file = ShardsExport::new(UnixMs(at_ms), self.scratch()).map_err(unwritten)?;
+        let mut decided = BTreeSet::new();
         for shard in reader.shards_at(at_ms)? {
             match shard?.2 {
-                Restored::Keys(kv) => return Ok(Content::Keys(kv)),
-                Restored::Redis { dataset, ahead_ms } => {
+                Restored::Keys(kv) => return Ok(Content::Keys(Box::new(kv))),
+                Restored::Redis { mut dataset, ahead_ms } => {
                     let ahead_ms = if ahead_ms.abs() < SAME_CLOCK_MS { 0 } else { ahead_ms };
-                    file.add_dataset(dataset, ahead_ms, &|| true).map_err(unwritten)?;
+                    dataset.set_wall_clock_ahead(ahead_ms);
+                    dataset.finish_all(&mut decided);
+                    file.add(dataset, UnixMs(cutoff_ms - ahead_ms), &is_wanted).map_err(unwritten)?;
                 }
             }
         }
-        Ok(Content::Redis(file.finish().map_err(unwritten)?))
+        Ok(Content::Redis(file))
     }
 
     /// Describes an error. After damage, it finds the last moment before it by restoring that.
@@ -278,23 +344,31 @@ impl<'a> Archive<'a> {
     }
 
     /// Writes a file as `quorate snapshot save` does. It appears only when it is complete.
-    pub fn save(&self, content: Content, keyspace: &str, path: &Path) -> Result<(), Failure> {
-        let mut exported = match content {
-            Content::Redis(exported) => exported,
+    pub fn save(&self, content: &Content, keyspace: &str, path: &Path) -> Result<(), Failure> {
+        let unwritten = |source| Failure::File { path: path.to_path_buf(), source };
+        let whole_path = std::path::absolute(path).map_err(unwritten)?;
+        let file = tempfile::NamedTempFile::new_in(whole_path.parent().unwrap_or(path)).map_err(unwritten)?;
+        match content {
             Content::Keys(kv) => {
-                quorate_backup::export(&kv.view(), Some(keyspace), kv.log_time_ns(), self.scratch(), &|| true)
-                    .and_then(Exported::with_sum)
-                    .map_err(failed)?
+                let export = Export {
+                    view: &kv.view(),
+                    keyspace: Some(keyspace),
+                    now_ns: kv.log_time_ns(),
+                    scratch: self.scratch(),
+                    is_wanted: &|| true,
+                };
+                export.save(file.as_file()).map_err(failed)?;
             }
-        };
-        let mut write = || {
-            let mut file =
-                tempfile::NamedTempFile::new_in(std::path::absolute(path)?.parent().unwrap_or(path))?;
-            std::io::copy(&mut exported.file, &mut file)?;
-            file.flush().and_then(|()| file.as_file().sync_all())?;
-            Ok(file.persist_noclobber(path).map(drop)?)
-        };
-        write().map_err(|source| Failure::File { path: path.to_path_buf(), source })
+            Content::Redis(values) => {
+                let mut dump = DumpWriter::new(BufWriter::new(file.as_file()), UnixMs(0)).map_err(failed)?;
+                for part in values.datasets() {
+                    dump.add(&part.map_err(failed)?, 0).map_err(failed)?;
+                }
+                dump.finish().map_err(failed)?;
+            }
+        }
+        file.as_file().sync_all().map_err(unwritten)?;
+        file.persist_noclobber(path).map(drop).map_err(|error| unwritten(error.error))
     }
 
     async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
@@ -302,10 +376,43 @@ impl<'a> Archive<'a> {
             return bucket.get(&name).await;
         }
         let path = format!("/v1/backup/objects/{name}");
-        let body = crate::api::repeated(async || self.context.api.send_bytes(&path, None).await).await;
+        let body = crate::api::repeated(async || self.context.api.get_bytes(&path).await).await;
         let content = body.and_then(|body| decode_whole::<Option<Bytes>>(body).map_err(failed));
         content.map_err(|failure| ObjectError::Unreachable(failure.to_string()))?.ok_or(ObjectError::Missing)
     }
+}
+
+/// The keyspace with this name that a load has replaced, if its job says that this was after the moment. The entry of
+/// the switch has its time from another reading of the clock, which can be earlier.
+fn replaced_later(metadata: &ClusterMetadata, name: &str, at_ms: i64) -> Option<GroupId> {
+    let mut later = metadata.jobs.values().filter(|job| job.progress.unchanged_ms >= Some(at_ms));
+    let job = later.find(|job| job.keyspaces.iter().any(|held| held == name))?;
+    let Task::Load(load) = &job.task else { return None };
+    load.into.as_ref().map(|(id, _)| *id)
+}
+
+/// The only branch of a bucket, or the one with this id.
+fn choose(listing: &Listing, wanted: Option<&str>) -> Result<Branch, Failure> {
+    let id = |head: &Tokens| format!("{:016x}", head.newest().unwrap_or_default());
+    let heads = listing.heads();
+    let chosen: Vec<_> = heads.iter().filter(|head| wanted.is_none_or(|wanted| id(head) == wanted)).collect();
+    if let [head] = chosen[..] {
+        return Ok(listing.branch(head));
+    } else if heads.is_empty() {
+        return Ok(listing.branch(&Tokens::default()));
+    }
+    let mut text = "copies of one cluster have written to this path. Choose one; `quorate backup log` shows what each has written:".to_owned();
+    for head in heads {
+        let last_ms = listing
+            .branch(head)
+            .manifest
+            .keyspaces()
+            .filter_map(|keyspace| keyspace.last_moment(i64::MAX))
+            .max();
+        text +=
+            &format!("\n  --branch {}  last written {}", id(head), last_ms.map_or("never".to_owned(), show));
+    }
+    Err(Failure::new(text))
 }
 
 pub(super) fn unlisted(keyspace: &str) -> String {

@@ -54,11 +54,11 @@ impl Args {
         let Context { runtime, api, .. } = context;
         let begun: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
         let (keep_s, interval_s) =
-            if begun.url.is_some() { (begun.keep_s, begun.interval_s) } else { (KEEP_S, INTERVAL_S) };
+            if begun.keep_s > 0 { (begun.keep_s, begun.interval_s) } else { (KEEP_S, INTERVAL_S) };
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         let keep_s = self.keep.map_or(keep_s, seconds);
         let interval_s = self.interval.map_or(interval_s, seconds);
-        if begun.url.is_some() && keep_s < begun.keep_s && !self.yes {
+        if keep_s < begun.keep_s && !self.yes {
             let [was, now] = [begun.keep_s, keep_s].map(|seconds| time(u64::from(seconds) * 1000));
             let effect =
                 format!("This shortens the retention from {was} to {now}. The nodes delete older moments.");
@@ -68,7 +68,7 @@ impl Args {
             json!(BackupRequest { destination: self.access.destination(&self.url)?, keep_s, interval_s });
         runtime
             .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/enable", Some(&request)).await))?;
-        let mut archive = Archive::open(context, None)?;
+        let mut archive = Archive::open(context, None, None)?;
         let started = Instant::now();
         let mut is_done = self.no_wait;
         let mut is_announced = false;

@@ -46,7 +46,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
-        let mut archive = Archive::open(context, self.origin.destination()?)?;
+        let mut archive = Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
         archive.catch_up(&self.keyspace, self.until.unwrap_or(archive.info.unix_ms))?;
         let (changes, has_more) = self.search(&archive)?;
         archive.progress.finish_and_clear();

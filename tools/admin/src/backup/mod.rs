@@ -2,6 +2,7 @@
 
 mod archive;
 mod enable;
+mod keys;
 mod log;
 mod moment;
 mod options;
@@ -22,7 +23,7 @@ use quorate_command::failure::Failure;
   quorate backup enable s3://backups/production --keep 7d
   quorate backup status
   quorate backup log redis --key cart:17
-  quorate backup restore redis --at '2026-12-26 14:03:10' --as redis-before
+  quorate backup restore redis --at '2026-12-26 14:03:10' --in-place
   quorate backup verify
 
 These commands need the role root if access control is enabled. With --from, they read a backup without a cluster.")]

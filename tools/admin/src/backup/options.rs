@@ -1,6 +1,7 @@
 //! What all commands of `quorate backup` share.
 
 use crate::api::Api;
+pub(super) use crate::load::failed;
 use quorate_archive::driver::Destination;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
@@ -38,10 +39,6 @@ impl Context {
             .flat_map(|health| health.findings);
         findings.filter(|finding| finding.kind == Kind::BackupBehind).map(|finding| finding.problem).collect()
     }
-}
-
-pub(super) fn failed(error: impl std::error::Error) -> Failure {
-    Failure::new(error.to_string())
 }
 
 #[derive(clap::Args, Debug)]
@@ -103,6 +100,9 @@ pub(super) struct Origin {
     /// Read the backup at s3://BUCKET/PATH or in a directory [default: that of the cluster, through a node]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
+    /// The cluster to read, if copies of one have written to that path. The error lists them
+    #[arg(long, value_name = "ID", requires = "from")]
+    pub branch: Option<String>,
     #[command(flatten)]
     access: Access,
 }

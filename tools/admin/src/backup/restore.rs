@@ -1,125 +1,284 @@
-//! `quorate backup restore`: a keyspace as it was, beside the original.
+//! `quorate backup restore`: a keyspace as it was, in its own place, beside it, or in a file.
 //!
 //! **Invariant:** the cluster changes only after all objects were read and verified.
 
 use super::archive::{Archive, Content};
+use super::keys::RestoredKeys;
 use super::moment::{self, show};
-use super::options::{Context, Origin, failed};
-use crate::api::{Api, repeated};
+use super::options::{Context, Origin};
+use crate::job::interrupted;
 use crate::keyspace::name;
-use futures_util::{StreamExt, stream};
+use crate::load::feeder::{Plan, declaration_of};
+use crate::load::jobs;
+use crate::load::pages::Files;
+use crate::load::report::{Changes, Report};
+use bytes::Bytes;
+use clap::ArgGroup;
+use clap::builder::NonEmptyStringValueParser;
 use quorate_archive::ReadError;
-use quorate_backup::{Batch, ReadBatches, key_batches};
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
-use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Keyspace};
-use quorate_serve::serving::StopSignals;
+use quorate_management::{BackupInfo, JobInfo};
+use quorate_membership::{Merge, MergeMode, Selection};
+use quorate_node::declaration::{DEFAULT_GROUP, Data, Declarations, Keyspace};
 use quorate_types::Revision;
 use serde_json::json;
-use std::cell::Cell;
 use std::path::PathBuf;
-use std::time::Duration;
 
-const CONCURRENT_BATCHES: usize = 4;
-/// A request whose outcome is unknown can still be executed for this time.
-const SETTLE_TIME: Duration = Duration::from_secs(8);
+/// The etcd keys of sagas, idempotency keys, rate limits and distributed transactions. Other systems have acted on
+/// them.
+const SERVICE_PREFIXES: [&str; 5] =
+    ["sagas/", "idempotency/", "idempotency-commands/", "limits/", "transactions/"];
 
-/// Restore a keyspace as it was at a moment, into a new keyspace or a file
+/// Restore a keyspace as it was at a moment: in its place, as a new keyspace, or into a file
 #[derive(clap::Args, Debug)]
+#[command(group(ArgGroup::new("destination").required(true)))]
 #[command(after_help = "Examples:
-  quorate backup restore redis --at '2026-12-26 14:03:10' --as redis-before
+  quorate backup restore redis --at '2026-12-26 14:03:10' --in-place
+  quorate backup restore default --at '10m ago' --in-place --missing --prefix /registry/
   quorate backup restore orders --revision 4711 --as orders-before
   quorate backup restore redis --at '10m ago' --to-file dump.rdb
   quorate backup restore redis --from s3://backups/production --as production
 
-The original does not change. This command needs memory for two copies of one shard with Redis data, and space for the keyspace in TMPDIR. A causal or eventual keyspace is restored from its last snapshot before the moment.")]
+Clients see nothing until the cluster has all keys, and has compared them with the backup. --in-place then shows what would change, and asks. It never changes users, members, leases, or etcd keys with a lease.
+
+This command needs memory for two copies of one shard with Redis data, and space for the keyspace in TMPDIR. A causal or eventual keyspace is restored from its last snapshot before the moment.")]
 pub(crate) struct Args {
     /// The name that the keyspace had then
     keyspace: String,
     /// The moment, in local time unless it has an offset [default: the newest one]
-    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, group = "moment")]
     at: Option<i64>,
     /// Restore etcd keys up to and including this revision
-    #[arg(long, conflicts_with = "at")]
+    #[arg(long, group = "moment")]
     revision: Option<i64>,
-    /// Name of the new keyspace
-    #[arg(long = "as", value_name = "NAME", value_parser = name, required_unless_present = "to_file")]
+    /// Undo the changes since then, while the keyspace serves its clients
+    #[arg(long, group = "destination", requires = "moment")]
+    in_place: bool,
+    /// Create a keyspace with this name
+    #[arg(long = "as", value_name = "NAME", value_parser = name, group = "destination")]
     new_name: Option<String>,
-    /// Write a file in the format of etcd or Redis instead
-    #[arg(long, value_name = "FILE", conflicts_with = "new_name")]
+    /// Write a file in the format of etcd or Redis
+    #[arg(long, value_name = "FILE", group = "destination")]
     to_file: Option<PathBuf>,
+    /// With --in-place: only create the keys that are missing now. This needs a keyspace with a leader
+    #[arg(long, conflicts_with_all = ["new_name", "to_file"])]
+    missing: bool,
+    /// With --in-place: only the keys with this prefix; can be repeated
+    #[arg(long, conflicts_with_all = ["new_name", "to_file"], value_parser = NonEmptyStringValueParser::new())]
+    prefix: Vec<String>,
+    /// With --in-place: leave the keys with this prefix as they are; can be repeated
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["new_name", "to_file"], value_parser = NonEmptyStringValueParser::new())]
+    exclude: Vec<String>,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     origin: Origin,
 }
 
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
-        self.check_free(context)?;
-        let mut archive = Archive::open(context, self.origin.destination()?)?;
+        let present = self.find_present(context)?;
+        let mut archive = Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
+        archive.merge = present.as_ref().map(|present| self.merge(present.data));
+        archive.cutoff_ms = if self.to_file.is_some() { 0 } else { archive.info.unix_ms };
         archive.catch_up(&self.keyspace, self.at.unwrap_or(archive.info.unix_ms))?;
-        let read = self.read(&archive);
-        let (original, at_ms, content) =
-            read.map_err(|failure| Failure::new(format!("{failure}. Nothing was changed")))?;
+        let (original, at_ms, content) = self
+            .read(&archive, present.as_ref())
+            .map_err(|failure| Failure::new(format!("{failure}. Nothing was changed")))?;
+        archive.progress.finish_and_clear();
+        // A revision names the state exactly, so the operator wants it as it is.
+        if let Report { incomplete: true, left_behind, .. } = content.report()
+            && self.revision.is_none()
+        {
+            return Err(Failure::new(format!(
+                "that moment lacks {}. Choose another one, or use --revision",
+                left_behind.join(", ")
+            )));
+        }
         let revision = if let Content::Keys(kv) = &content { Some(kv.revision().0) } else { None };
         let parts: Vec<_> =
             at_ms.map(show).into_iter().chain(revision.map(|number| format!("revision {number}"))).collect();
         let old = &self.keyspace;
-        let mut json = json!({ "at": at_ms.map(show), "revision": revision });
         let what = format!("keyspace {old} as of {}", parts.join(", "));
-        let Some(new) = &self.new_name else {
-            let file = self.to_file.as_ref().expect("one of the two is required");
-            archive.save(content, old, file)?;
-            archive.progress.finish_and_clear();
+        let mut json = json!({ "at": at_ms.map(show), "revision": revision });
+        if let Some(file) = &self.to_file {
+            archive.save(&content, old, file)?;
             json["file"] = json!(file);
-            return context.print(&format!("saved {what} in {}", file.display()), &json);
-        };
-        self.check_free(context)?;
-        let (keys, omitted) =
-            context.runtime.block_on(create(&context.api, &archive, beside(&original, new), content))?;
-        archive.progress.finish_and_clear();
-        (json["keyspace"], json["keys"], json["omitted_keys"]) = (json!(new), json!(keys), json!(omitted));
-        let select = original.select.map(|number| format!(", then SELECT {number}")).unwrap_or_default();
-        let (reason, look) = match original.data {
-            Data::Keys => ("of locks and elections", format!("quorate kv get '' --prefix --keyspace {new}")),
-            Data::Redis => (
-                "whose time to live has ended since",
-                format!("redis-cli, and there: KEYSPACE {new}{select}"),
-            ),
-        };
-        let mut text = format!("restored {} of {what} into {new}", counted(keys as usize, "key", "keys"));
-        if omitted > 0 {
-            text += &format!("\nleft out {} {reason}", counted(omitted as usize, "key", "keys"));
+            let report = Report { compared_with: None, ..content.report() };
+            return context
+                .print(&format!("saved {what} in {}{}", file.display(), report.text()), &report.json(&json));
         }
-        text += &format!("\n  to look at it:  {look}");
-        if old != DEFAULT_KEYSPACE && old != new {
-            text += &format!("\n  to swap it in:  quorate keyspace swap {old} {new} --different-data");
-        }
-        context.print(&text, &json)
-    }
-
-    fn check_free(&self, context: &Context) -> Result<(), Failure> {
-        let Some(new) = &self.new_name else { return Ok(()) };
-        if context
-            .runtime
-            .block_on(context.api.list())?
-            .keyspaces
-            .iter()
-            .any(|keyspace| keyspace.name == *new)
-        {
+        let wanted = present.unwrap_or_else(|| self.declaration(&original));
+        if wanted.data != original.data {
             return Err(Failure::new(format!(
-                "keyspace {new} exists, so nothing was changed: choose a new name for --as"
+                "keyspace {old} had another kind of data then: restore it with --as"
             )));
         }
-        Ok(())
+        let has_backup = context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?.url.is_some();
+        if self.in_place && !has_backup && wanted.data == Data::Keys {
+            eprintln!("warning: the cluster has no continuous backup, so this cannot be undone");
+        }
+        let loading = self.load(context, &what, &wanted, archive.merge.clone(), &content);
+        let (report, job) = context.runtime.block_on(loading)?;
+        json["keyspace"] = json!(wanted.name);
+        json["undo_at"] = json!(job.unchanged_ms.filter(|_| has_backup).map(show));
+        json["undo_revision"] = json!(job.unchanged_revision.filter(|_| has_backup));
+        let keys = counted(report.loaded as usize, "key", "keys");
+        let place = if self.in_place { "in place".to_owned() } else { format!("into {}", wanted.name) };
+        let advice = if self.in_place {
+            self.way_back(&wanted, &job, has_backup)
+        } else {
+            way_in(&original, &wanted.name)
+        };
+        context.print(
+            &format!("restored {keys} of {what} {place}{}\n  {advice}", report.text()),
+            &report.json(&json),
+        )
     }
 
-    fn read(&self, archive: &Archive<'_>) -> Result<(Keyspace, Option<i64>, Content), Failure> {
+    /// Checks the destination before anything is read. Returns the keyspace that is restored in place.
+    fn find_present(&self, context: &Context) -> Result<Option<Keyspace>, Failure> {
+        if self.to_file.is_some() {
+            return Ok(None);
+        }
+        let name = self.new_name.as_ref().unwrap_or(&self.keyspace);
+        let list = context.runtime.block_on(context.api.list())?;
+        match list.keyspaces.iter().find(|keyspace| keyspace.name == *name) {
+            Some(_) if !self.in_place => Err(Failure::new(format!(
+                "keyspace {name} exists, so nothing was changed: choose a new name for --as, or use --in-place"
+            ))),
+            None if self.in_place => Err(Failure::new(format!(
+                "there is no keyspace {name}: restore a dropped one with --as {name}"
+            ))),
+            found => Ok(found.map(declaration_of)),
+        }
+    }
+
+    /// The prefixes of services that an undo of etcd keys leaves out: all that `--prefix` does not name.
+    fn skipped_services(&self) -> impl Iterator<Item = &'static str> {
+        SERVICE_PREFIXES
+            .into_iter()
+            .filter(|service| !self.prefix.iter().any(|prefix| prefix.starts_with(service)))
+    }
+
+    fn merge(&self, data: Data) -> Merge {
+        let prefixes = self.prefix.iter().cloned().map(Bytes::from).collect();
+        let services = self.skipped_services().filter(|_| data == Data::Keys).map(Bytes::from);
+        let excluded = self.exclude.iter().cloned().map(Bytes::from).chain(services).collect();
+        Merge {
+            mode: if self.missing { MergeMode::Missing } else { MergeMode::Undo },
+            selection: Selection { prefixes, excluded },
+        }
+    }
+
+    /// The declaration of a new keyspace. Only under its old name does it get the database numbers.
+    fn declaration(&self, original: &Keyspace) -> Keyspace {
+        match self.new_name.clone().filter(|name| *name != original.name) {
+            Some(name) => Keyspace { name, select: None, other_databases: false, ..original.clone() },
+            None => original.clone(),
+        }
+    }
+
+    /// Runs the job, and also returns its last record.
+    async fn load(
+        &self,
+        context: &Context,
+        what: &str,
+        wanted: &Keyspace,
+        merge: Option<Merge>,
+        content: &Content,
+    ) -> Result<(Report, JobInfo), Failure> {
+        let plans = |len_bytes| {
+            let mut plan = Plan::new(format!("the backup of {what}"), wanted, merge.clone(), len_bytes)?;
+            plan.request.load.is_approved = self.yes || !self.in_place;
+            plan.request.keeps_rights = wanted.name == self.keyspace;
+            Ok::<_, Failure>(vec![plan])
+        };
+        let mut report = content.report();
+        let mut done = match content {
+            Content::Redis(file) => {
+                if self.in_place {
+                    eprintln!(
+                        "warning: locks and finished jobs in Redis keys come back, too, with their old deadlines"
+                    );
+                }
+                let plans = plans(file.memory_bytes.iter().sum())?;
+                jobs::run(&context.api, plans, &mut Files { values: file, checks: file }, interrupted())
+                    .await?
+            }
+            Content::Keys(kv) => {
+                let mut keys = RestoredKeys::new(&kv.view(), merge.as_ref())?;
+                report.skipped = report.loaded - keys.plain;
+                report.loaded = keys.plain;
+                let done = jobs::run(&context.api, plans(keys.len_bytes)?, &mut keys, interrupted()).await?;
+                let leased = counted(keys.leased.max(done[0].skipped) as usize, "key", "keys");
+                report.left_behind.push(format!("users, leases, and {leased} with a lease"));
+                let services = self.skipped_services().collect::<Vec<_>>().join(" ");
+                report
+                    .left_behind
+                    .extend(self.in_place.then(|| format!("the records of services in {services}")));
+                done
+            }
+        };
+        if self.missing {
+            let existing = report.loaded.saturating_sub(done[0].created);
+            report.skipped += existing;
+            report.loaded -= existing;
+        }
+        report.changes = self.in_place.then(|| Changes::of(&done));
+        Ok((report, done.swap_remove(0)))
+    }
+
+    /// How an undo is undone.
+    fn way_back(
+        &self,
+        Keyspace { name, level, id, data, .. }: &Keyspace,
+        job: &JobInfo,
+        has_backup: bool,
+    ) -> String {
+        if !has_backup && (*data == Data::Keys || self.missing) {
+            return "without a continuous backup, this cannot be undone".to_owned();
+        } else if !has_backup || !level.has_leader() {
+            return format!(
+                "to undo this: within a day, drop {name}, and run `quorate keyspace undrop {name} --id {}`",
+                id.0
+            );
+        }
+        let moment = match job.unchanged_revision {
+            Some(revision) => format!("--revision {revision}"),
+            None => format!("--at {}", show(job.unchanged_ms.unwrap_or_default())),
+        };
+        let mut command = format!("quorate backup restore {name} {moment} --in-place");
+        for (flag, prefixes) in [("prefix", &self.prefix), ("exclude", &self.exclude)] {
+            command.extend(
+                prefixes.iter().map(|prefix| format!(" --{flag} '{}'", prefix.replace('\'', r"'\''"))),
+            );
+        }
+        format!("to undo this, and all later writes to the selected keys: {command}")
+    }
+
+    fn read(
+        &self,
+        archive: &Archive<'_>,
+        present: Option<&Keyspace>,
+    ) -> Result<(Keyspace, Option<i64>, Content), Failure> {
         let name = &self.keyspace;
         let Some(revision) = self.revision else {
             let keyspace = archive.find(name, self.at.unwrap_or(i64::MAX))?;
             let at_ms = self.at.or(keyspace.last_moment(i64::MAX)).unwrap_or(archive.info.unix_ms);
+            // The manifest has only the newest declaration.
+            let is_default = keyspace.declaration.id == DEFAULT_GROUP;
+            let mut catalog =
+                self.new_name.as_ref().filter(|_| !is_default).and_then(|_| archive.catalog(at_ms).ok());
             let (at_ms, content) = archive.restore(&keyspace, at_ms)?;
-            return Ok((keyspace.declaration, Some(at_ms), content));
+            if is_default && let Content::Keys(kv) = &content {
+                catalog = Declarations::of_catalog(&kv.view().members().catalog).ok();
+            }
+            let then = catalog
+                .and_then(|catalog| catalog.iter().find(|then| then.id == keyspace.declaration.id).cloned());
+            return Ok((then.unwrap_or(keyspace.declaration), Some(at_ms), content));
         };
         let mut keyspaces = archive.all_named(name)?;
         keyspaces.retain(|keyspace| keyspace.declaration.data == Data::Keys);
@@ -128,16 +287,14 @@ impl Args {
                 "keyspace {name} has Redis data, which has no revisions: use --at"
             )));
         }
-        // A keyspace that was swapped in has had lower revisions under its other name. One created after a drop
-        // has started anew.
-        if keyspaces.iter().all(|keyspace| keyspace.names.len() == 1) {
-            keyspaces.reverse();
-        }
+        // A keyspace that was created after a drop has started anew. In place, only its own revisions can be meant.
+        keyspaces.retain(|keyspace| present.is_none_or(|present| present.id == keyspace.declaration.id));
+        keyspaces.reverse();
         for keyspace in keyspaces {
             archive.begin(format!("reading {name}"), keyspace.len_bytes);
             match archive.reader(&keyspace.declaration).and_then(|reader| reader.keys_at(Revision(revision)))
             {
-                Ok(kv) => return Ok((keyspace.declaration, None, Content::Keys(kv))),
+                Ok(kv) => return Ok((keyspace.declaration, None, Content::Keys(Box::new(kv)))),
                 Err(ReadError::NotCovered) => {}
                 Err(error) => return Err(Failure::new(archive.explain(&keyspace, &error))),
             }
@@ -148,85 +305,11 @@ impl Args {
     }
 }
 
-/// The declaration of the new keyspace. It gets the numbers and quotas of the original in a swap.
-fn beside(original: &Keyspace, name: &str) -> Keyspace {
-    Keyspace {
-        name: name.to_owned(),
-        select: None,
-        other_databases: false,
-        read_only: false,
-        quota_bytes: original.quota_bytes.filter(|_| original.data == Data::Keys),
-        quota_requests_per_s: None,
-        ..original.clone()
+/// How a user looks at a restored keyspace.
+fn way_in(original: &Keyspace, name: &str) -> String {
+    let select = original.select.map(|number| format!(", then SELECT {number}")).unwrap_or_default();
+    match original.data {
+        Data::Keys => format!("to read it:   quorate kv get '' --prefix --keyspace {name}"),
+        Data::Redis => format!("to read it:   redis-cli, and there: KEYSPACE {name}{select}"),
     }
-}
-
-/// Creates and fills a keyspace, or drops it again. Returns the numbers of written and of omitted keys.
-async fn create(
-    api: &Api,
-    archive: &Archive<'_>,
-    keyspace: Keyspace,
-    content: Content,
-) -> Result<(u64, u64), Failure> {
-    let name = &keyspace.name;
-    let mut stop = StopSignals::listen()?;
-    let id = repeated(async || api.post("", &json!(keyspace)).await).await?.id;
-    let failure = tokio::select! {
-        filled = fill(api, archive, id, content) => match filled {
-            Ok(counts) => return Ok(counts),
-            Err(failure) => failure.to_string(),
-        },
-        _ = stop.wait(&[]) => "interrupted".to_owned(),
-    };
-    Err(Failure::new(match api.post(&format!("/{name}/drop?id={id}"), &json!({ "keep_s": 0 })).await {
-        Ok(_) => format!("{failure}. The incomplete keyspace {name} was dropped"),
-        Err(_) => {
-            format!("{failure}. Keyspace {name} is incomplete: remove it with `quorate keyspace drop {name}`")
-        }
-    }))
-}
-
-async fn fill(api: &Api, archive: &Archive<'_>, id: u32, content: Content) -> Result<(u64, u64), Failure> {
-    let view;
-    let (len_bytes, batches): (u64, Box<dyn Iterator<Item = Result<Batch, Failure>>>) = match content {
-        Content::Keys(ref kv) => {
-            view = kv.view();
-            let unread = |error| Failure::new(format!("cannot read the temporary data: {error:?}"));
-            (
-                view.live_len_bytes(),
-                Box::new(key_batches(&view).map_err(unread)?.map(move |batch| batch.map_err(unread))),
-            )
-        }
-        Content::Redis(dump) => {
-            let mut batches = ReadBatches::new(dump.file, moment::now()).map_err(failed)?;
-            (dump.len_bytes, Box::new(std::iter::from_fn(move || batches.read().map_err(failed).transpose())))
-        }
-    };
-    archive.begin("writing".to_owned(), len_bytes);
-    let path = &format!("/v1/backup/load?id={id}");
-    let mut counts = (0, 0);
-    let mut sent = stream::iter(batches)
-        .map(async |batch| send(api, path, batch?).await)
-        .buffer_unordered(CONCURRENT_BATCHES);
-    while let Some(batch) = sent.next().await.transpose()? {
-        archive.progress.inc(batch.requests.iter().map(|request| request.len() as u64).sum());
-        counts = (counts.0 + batch.keys, counts.1 + batch.omitted);
-    }
-    Ok(counts)
-}
-
-async fn send(api: &Api, path: &str, batch: Batch) -> Result<Batch, Failure> {
-    let is_retry = Cell::new(false);
-    let attempt = async || {
-        let undo = if is_retry.replace(true) { &batch.undo[..] } else { &[] };
-        if !undo.is_empty() {
-            tokio::time::sleep(SETTLE_TIME).await;
-        }
-        for request in undo.iter().chain(&batch.requests) {
-            api.send_bytes(path, Some(request.clone().into())).await?;
-        }
-        Ok(())
-    };
-    repeated(attempt).await?;
-    Ok(batch)
 }

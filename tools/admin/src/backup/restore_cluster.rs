@@ -3,16 +3,23 @@
 use super::archive::{Archive, Content, unlisted};
 use super::moment::{self, show};
 use super::options::{Access, Context, failed};
-use crate::snapshot::restore::NewNode;
-use crate::snapshot::{KEYSPACES_FILE, file_name};
+use crate::load::report::Report;
+use crate::snapshot::file_name;
+use crate::snapshot::restore::{CLUSTER_BUMP, HOW_TO_START, NewNode, Revisions, Source, Sources};
 use quorate_archive::ArchivedKeyspace;
-use quorate_backup::ShardsExport;
+use quorate_backup::{Backup, ValueFile};
 use quorate_command::failure::Failure;
-use quorate_kv::Kv;
-use quorate_node::declaration::{DEFAULT_GROUP, Data, Keyspace};
-use quorate_redis_data::UnixMs;
+use quorate_command::output::counted;
+use quorate_driver::restore_notifications;
+use quorate_kv::{Command, Envelope, Kv, MergeStep};
+use quorate_node::declaration::{DEFAULT_GROUP, Data, Declarations, Keyspace};
 use quorate_table::MemoryTables;
+use quorate_types::codec::Codec;
+use quorate_types::{RowHash, StateHash};
+use serde_json::json;
 use std::collections::BTreeMap;
+
+const LEFT_BEHIND: &str = "the settings of the nodes, jobs, and dropped keyspaces";
 
 /// Create the data directory of one node of a new cluster, with all users and keyspaces
 #[derive(clap::Args, Debug)]
@@ -30,6 +37,12 @@ pub(crate) struct Args {
     /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or starts empty
     #[arg(long)]
     allow_incomplete: bool,
+    /// Restore leases and their keys, too. Locks that were released since then get their old holders back
+    #[arg(long)]
+    keep_leases: bool,
+    /// The cluster to restore, if copies of one have written to this path. The error lists them
+    #[arg(long, value_name = "ID")]
+    branch: Option<String>,
     #[command(flatten)]
     node: NewNode,
     #[command(flatten)]
@@ -38,30 +51,63 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
-        if context.json {
-            return Err(Failure::Usage("restore-cluster has no --json".to_owned()));
-        }
         self.node.config()?;
-        let archive = Archive::open(context, Some(self.access.destination(&self.url)?))?;
-        if !archive.damaged_manifests.is_empty() {
+        let archive =
+            Archive::open(context, Some(self.access.destination(&self.url)?), self.branch.as_deref())?;
+        let mut is_incomplete = !archive.damaged_manifests.is_empty();
+        if is_incomplete {
             self.accept("the backup is incomplete")?;
         }
-        let dir = archive.scratch();
         let catalog = archive.catalog(self.at.unwrap_or(i64::MAX))?;
-        for keyspace in catalog.iter() {
-            archive.save(
-                self.read(&archive, keyspace)?,
-                &keyspace.name,
-                &dir.join(file_name(&keyspace.name, keyspace.data)),
-            )?;
+        let mut sources = Sources::new();
+        let mut digests = BTreeMap::new();
+        let mut text = String::new();
+        let mut reports = Vec::new();
+        for keyspace @ Keyspace { name, .. } in catalog.iter() {
+            let mut losses = Vec::new();
+            let (at_ms, mut content) = self.read(&archive, keyspace, &mut losses)?;
+            let mut report = content.report();
+            if report.incomplete {
+                self.accept(&format!(
+                    "keyspace {name} lacks {}. Choose another moment with --at",
+                    report.left_behind.join(", ")
+                ))?;
+            }
+            report.incomplete |= !losses.is_empty();
+            report.left_behind.extend(losses);
+            report.compared_with.take_if(|_| at_ms.is_none());
+            is_incomplete |= report.incomplete;
+            if let Content::Keys(kv) = &mut content {
+                if !self.keep_leases {
+                    revoke_leases(kv, &mut report)?;
+                }
+                digests.insert(name.as_str(), digest(kv)?);
+            }
+            text += &match at_ms {
+                Some(at_ms) => format!("restored keyspace {name:?} as of {}{}\n", show(at_ms), report.text()),
+                None => format!("keyspace {name:?} starts empty\n"),
+            };
+            reports.push(report.json(&json!({ "keyspace": name, "at": at_ms.map(show) })));
+            sources.insert(name.clone(), (keyspace.clone(), source_of(&archive, name, content)?));
         }
         archive.progress.finish_and_clear();
         let declarations =
-            toml::to_string(&BTreeMap::from([("keyspace", catalog.iter().collect::<Vec<_>>())]));
-        std::fs::write(dir.join(KEYSPACES_FILE), declarations.map_err(failed)?)?;
-        self.node.restore(dir)?;
-        println!("the new cluster has no backup yet: run `quorate backup enable` with another path");
-        Ok(())
+            Declarations::of(catalog.iter().map(Keyspace::for_new_shards).collect()).map_err(failed)?;
+        let revisions = Revisions { upto: None, bump: Some(CLUSTER_BUMP), follow_clock: true };
+        self.node.restore(&sources, declarations, revisions, |name, kv| {
+            let differs =
+                || Failure::new(format!("keyspace {name} differs from the backup after it was loaded"));
+            (digest(kv)? == digests[name]).then_some(()).ok_or_else(differs)
+        })?;
+        let path = self.node.dir();
+        restore_notifications(&path, archive.notifications)
+            .map_err(|source| Failure::File { path, source })?;
+        text += &format!("left behind: {LEFT_BEHIND}\n{HOW_TO_START}\n");
+        text += "the new cluster has no backup yet: run `quorate backup enable` with another path";
+        context.print(
+            &text,
+            &json!({ "incomplete": is_incomplete, "keyspaces": reports, "left_behind": [LEFT_BEHIND] }),
+        )
     }
 
     fn accept(&self, problem: &str) -> Result<(), Failure> {
@@ -80,6 +126,7 @@ impl Args {
         archive: &Archive<'_>,
         keyspace: &ArchivedKeyspace,
         at_ms: i64,
+        losses: &mut Vec<String>,
     ) -> Result<Option<(i64, Content)>, Failure> {
         let failure = match archive.restore(keyspace, at_ms) {
             Ok(restored) => return Ok(Some(restored)),
@@ -88,6 +135,7 @@ impl Args {
             Err(failure) => failure,
         };
         self.accept(&failure.to_string())?;
+        losses.push(format!("what is lost: {failure}"));
         archive.last_intact(keyspace, at_ms).map_err(failed)
     }
 
@@ -95,25 +143,70 @@ impl Args {
         &self,
         archive: &Archive<'_>,
         Keyspace { id, name, data, .. }: &Keyspace,
-    ) -> Result<Content, Failure> {
+        losses: &mut Vec<String>,
+    ) -> Result<(Option<i64>, Content), Failure> {
         if let Some(archived) = archive.manifest.keyspace(*id)
             && let Some(newest_ms) = archived.last_moment(i64::MAX)
         {
-            if let Some((at_ms, content)) = self.read_at(archive, &archived, self.at.unwrap_or(newest_ms))? {
-                archive.progress.suspend(|| println!("read keyspace {name:?} as of {}", show(at_ms)));
-                return Ok(content);
+            if let Some((at_ms, content)) =
+                self.read_at(archive, &archived, self.at.unwrap_or(newest_ms), losses)?
+            {
+                return Ok((Some(at_ms), content));
             }
         } else {
             self.accept(&unlisted(name))?;
+            losses.push("all keys, because the backup has no moment".to_owned());
         }
-        archive.progress.suspend(|| println!("keyspace {name:?} starts empty"));
-        Ok(match data {
-            Data::Keys => Content::Keys(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?),
-            Data::Redis => Content::Redis(
-                ShardsExport::new(UnixMs(0), archive.scratch())
-                    .and_then(ShardsExport::finish)
-                    .map_err(failed)?,
-            ),
-        })
+        let empty = match data {
+            Data::Keys => Content::Keys(Box::new(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?)),
+            Data::Redis => Content::Redis(Box::new(ValueFile::new().map_err(failed)?)),
+        };
+        Ok((None, empty))
     }
+}
+
+fn source_of(archive: &Archive<'_>, name: &str, content: Content) -> Result<Source, Failure> {
+    if let Content::Redis(file) = content {
+        return Ok(Source::Redis(file));
+    }
+    let path = archive.scratch().join(file_name(name, Data::Keys));
+    archive.save(&content, name, &path)?;
+    // Restored sagas must wait for an operator, even if the new cluster has the token of the old one.
+    Ok(Source::Keys(Backup::open(&path, false).map_err(failed)?.emptying(quorate_saga::STORE)))
+}
+
+/// Their holders may have released their locks since, and later holders have had higher fencing tokens.
+fn revoke_leases(kv: &mut Kv, report: &mut Report) -> Result<(), Failure> {
+    let leases = kv.view().leases();
+    // Neither a running import nor a read-only keyspace may refuse that.
+    let end =
+        Command::Merge { job: kv.view().merge_state().map_err(failed)?.job, step: Box::new(MergeStep::End) };
+    for command in [end].into_iter().chain(leases.iter().map(|id| Command::LeaseRevoke { id: *id })) {
+        let (index, term) = kv.applied();
+        let envelope = Envelope { catalog_version: Some(u64::MAX), ..Envelope::by_node(command) };
+        kv.apply(index.next(), term, Some(&envelope)).map_err(failed)?;
+    }
+    let view = kv.commit().map_err(failed)?.view;
+    if view.lease_count() > 0 {
+        return Err(Failure::new("a lease of the backup cannot be revoked: use --keep-leases"));
+    }
+    report.skipped = report.loaded - view.key_count();
+    report.loaded = view.key_count();
+    report.left_behind.extend(
+        (!leases.is_empty()).then(|| counted(leases.len(), "lease with its keys", "leases with their keys")),
+    );
+    Ok(())
+}
+
+/// Reads all keys, with their values, revisions and leases.
+fn digest(kv: &Kv) -> Result<StateHash, Failure> {
+    let view = kv.view();
+    let mut digest = StateHash::default();
+    for pair in view.pairs_at(view.revision()).expect("the newest revision needs no history") {
+        let pair = pair.map_err(failed)?;
+        if pair.key != quorate_saga::STORE {
+            digest.add(&RowHash::new().part(&pair.encoded()));
+        }
+    }
+    Ok(digest)
 }

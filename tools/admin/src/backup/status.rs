@@ -3,12 +3,16 @@
 use super::archive::Archive;
 use super::moment::show;
 use super::options::{Context, Origin};
-use quorate_archive::{ArchivedKeyspace, Window};
+use quorate_archive::{ArchivedKeyspace, Manifest, Window};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_columns, print_json};
 use quorate_health::text::{bytes, time};
-use quorate_types::SharedSort;
+use quorate_management::KeyspaceInfo;
+use quorate_types::{GroupId, SharedSort};
 use serde_json::json;
+
+/// A backup is behind after this time. That leaves room for an election.
+const BEHIND_MS: i64 = 15_000;
 
 /// Show which moments can be restored
 #[derive(clap::Args, Debug)]
@@ -25,11 +29,38 @@ pub(crate) struct Args {
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
         let destination = self.origin.destination()?;
-        let problems = if destination.is_none() { context.problems() } else { Vec::new() };
+        let mut problems = if destination.is_none() { context.problems() } else { Vec::new() };
         problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
-        print(context, &Archive::open(context, destination)?, &problems)?;
+        let mut archive = Archive::open(context, destination, self.origin.branch.as_deref())?;
+        if archive.is_of_cluster() && problems.is_empty() {
+            problems = late_keyspaces(context, &mut archive)?;
+            problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
+        }
+        problems.extend(archive.fork.clone().filter(|_| archive.is_of_cluster()));
+        print(context, &archive, &problems)?;
         if problems.is_empty() { Ok(()) } else { Err(Failure::new("the backup is behind or fails")) }
     }
+}
+
+/// Describes the keyspaces of which the bucket has no recent moment. No node reports a shard without a leader.
+fn late_keyspaces(context: &Context, archive: &mut Archive<'_>) -> Result<Vec<String>, Failure> {
+    let serving = context.runtime.block_on(context.api.list())?.keyspaces;
+    let last_ms = |manifest: &Manifest, id: u32| manifest.keyspace(GroupId(id))?.last_moment(i64::MAX);
+    // One may have been created a moment ago.
+    archive.wait_while(|manifest| serving.iter().any(|keyspace| last_ms(manifest, keyspace.id).is_none()))?;
+    let mut problems = Vec::new();
+    for KeyspaceInfo { name, id, level, .. } in serving {
+        // A large snapshot may take as long as the interval.
+        let pause_ms = if level.has_leader() { 0 } else { 2000 * i64::from(archive.info.interval_s) };
+        match last_ms(&archive.manifest, id).map(|at_ms| archive.info.unix_ms - at_ms) {
+            None => problems.push(format!("The backup has no moment of {name}.")),
+            Some(lag_ms) if lag_ms > pause_ms + BEHIND_MS => {
+                problems.push(format!("The backup of {name} is {} behind.", time(lag_ms.unsigned_abs())));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(problems)
 }
 
 pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String]) -> Result<(), Failure> {
@@ -45,9 +76,9 @@ pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String
     }
     if context.json {
         let window = |&Window { from_ms, until_ms }: &Window| json!({ "from": show(from_ms), "until": show(until_ms), "from_unix_ms": from_ms, "until_unix_ms": until_ms });
-        let keyspaces = keyspaces.iter().map(|ArchivedKeyspace { declaration, names, windows, len_bytes, .. }| {
+        let keyspaces = keyspaces.iter().map(|ArchivedKeyspace { declaration, windows, len_bytes, .. }| {
             let windows: Vec<_> = windows.iter().map(window).collect();
-            json!({ "name": declaration.name, "id": declaration.id.0, "names": names, "windows": windows, "len_bytes": len_bytes })
+            json!({ "name": declaration.name, "id": declaration.id.0,  "windows": windows, "len_bytes": len_bytes })
         });
         let mut all = json!(info);
         (all["keyspaces"], all["problems"]) = (keyspaces.collect(), json!(problems));
@@ -61,14 +92,12 @@ pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String
     };
     let encrypted = if info.encrypted { "encrypted" } else { "not encrypted" };
     println!("backup in {}: {encrypted}{kept}\n", info.url.as_deref().unwrap_or_default());
-    let head = ["KEYSPACE", "FROM", "UNTIL", "MOMENTS", "SIZE", ""].map(str::to_owned);
+    let head = ["KEYSPACE", "FROM", "UNTIL", "MOMENTS", "SIZE", "ID"].map(str::to_owned);
     print_columns(&[head].into_iter().chain(keyspaces.iter().flat_map(rows)).collect::<Vec<_>>());
     Ok(())
 }
 
-fn rows(
-    ArchivedKeyspace { declaration, names, windows, len_bytes, .. }: &ArchivedKeyspace,
-) -> Vec<[String; 6]> {
+fn rows(ArchivedKeyspace { declaration, windows, len_bytes, .. }: &ArchivedKeyspace) -> Vec<[String; 6]> {
     let row = |from: String, until: String, moments: &str| {
         [String::new(), from, until, moments.to_owned(), String::new(), String::new()]
     };
@@ -89,8 +118,7 @@ fn rows(
             [all(first)].into_iter().chain(windows.windows(2).flat_map(later)).collect()
         }
     };
-    let earlier: Vec<_> =
-        names.iter().filter(|name| **name != declaration.name).map(|name| format!("was {name}")).collect();
-    (rows[0][0], rows[0][4], rows[0][5]) = (declaration.name.clone(), bytes(*len_bytes), earlier.join(", "));
+    (rows[0][0], rows[0][4], rows[0][5]) =
+        (declaration.name.clone(), bytes(*len_bytes), declaration.id.0.to_string());
     rows
 }

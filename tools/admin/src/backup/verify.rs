@@ -1,8 +1,10 @@
 //! `quorate backup verify`.
 
-use super::archive::{Archive, unlisted};
+use super::archive::{Archive, Content, unlisted};
 use super::options::{Context, Origin};
+use crate::load::report::Report;
 use quorate_archive::{ArchivedKeyspace, Manifest, ReadError};
+use quorate_backup::ValueFileError;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_health::text::bytes;
@@ -28,7 +30,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
-        let mut archive = Archive::open(context, self.origin.destination()?)?;
+        let mut archive = Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
         let all = self
             .keyspace
             .as_ref()
@@ -40,25 +42,41 @@ impl Args {
         is_intact &= unlisted.is_empty();
         for mut keyspace in all {
             let mut errors = self.verify(&archive, &keyspace);
+            let loaded = load_newest(&archive, &keyspace).unwrap_or_else(|error| {
+                errors.push(error);
+                None
+            });
             if errors.iter().any(ReadError::is_damage) {
                 // The oldest objects may have expired meanwhile.
                 archive.refresh()?;
                 errors.retain(|error| archive.manifest.still_needs(error));
                 keyspace = archive.manifest.keyspace(keyspace.declaration.id).unwrap_or(keyspace);
             }
-            let problems: Vec<String> =
+            let mut problems: Vec<String> =
                 errors.iter().map(|error| archive.explain(&keyspace, error)).collect();
+            problems.dedup();
             let name = &keyspace.declaration.name;
-            let text = match (problems.is_empty(), keyspace.windows.is_empty()) {
-                (false, _) => problems.join("\n"),
-                (true, true) => format!("keyspace {name}: no moment yet"),
-                (true, false) => format!("keyspace {name}: intact, {}", bytes(keyspace.len_bytes)),
+            let report = loaded.and_then(|loaded| {
+                loaded.map_err(|error| problems.push(format!("keyspace {name}: {error}"))).ok()
+            });
+            let text = match &report {
+                _ if !problems.is_empty() => problems.join("\n"),
+                None => format!("keyspace {name}: no moment"),
+                Some(report) => {
+                    format!(
+                        "keyspace {name}: intact, {}, id {}{}",
+                        bytes(keyspace.len_bytes),
+                        keyspace.declaration.id.0,
+                        report.text()
+                    )
+                }
             };
             if !context.json {
                 archive.progress.suspend(|| println!("{text}"));
             }
             is_intact &= problems.is_empty();
-            results.push(json!({ "name": name, "id": keyspace.declaration.id.0, "problems": problems }));
+            let result = json!({ "name": name, "id": keyspace.declaration.id.0, "problems": problems });
+            results.push(report.map(|report| report.json(&result)).unwrap_or(result));
         }
         archive.progress.finish_and_clear();
         if context.json {
@@ -97,16 +115,34 @@ impl Args {
         Ok(problems)
     }
 
+    /// Checks all moments but the newest one.
     fn verify(
         &self,
         archive: &Archive<'_>,
         ArchivedKeyspace { declaration, windows, len_bytes, .. }: &ArchivedKeyspace,
     ) -> Vec<ReadError> {
-        if declaration.level.has_leader() && !self.newest {
+        if self.newest {
+            return Vec::new();
+        } else if declaration.level.has_leader() {
             archive.begin(format!("verifying {}", declaration.name), *len_bytes);
             return archive.reader(declaration).map(|reader| reader.verify()).unwrap_or_default();
         }
-        let windows = windows.iter().rev().take(if self.newest { 1 } else { usize::MAX });
+        let windows = windows.iter().rev().skip(1);
         windows.filter_map(|window| archive.read_at(declaration, window.until_ms).err()).collect()
     }
+}
+
+/// Takes the way of a restore with the newest moment, if there is one: reads it, loads it, and compares.
+fn load_newest(
+    archive: &Archive<'_>,
+    keyspace: &ArchivedKeyspace,
+) -> Result<Option<Result<Report, ValueFileError>>, ReadError> {
+    let Some(at_ms) = keyspace.last_moment(i64::MAX) else { return Ok(None) };
+    let content = archive.read_at(&keyspace.declaration, at_ms)?;
+    let loaded = match &content {
+        Content::Redis(file) => file.datasets().try_for_each(|part| part.map(drop)),
+        // A store has them already, with the state hash of the cluster.
+        Content::Keys(_) => Ok(()),
+    };
+    Ok(Some(loaded.map(|()| content.report())))
 }

@@ -1,311 +1,337 @@
 //! Imports from an etcd cluster: all keys at one revision, and then every later change.
 //!
-//! The keys get new revisions. Their leases get the same ids. While this command runs, it keeps each lease alive for as
-//! long as the source does, so that clients can renew it after they have moved.
+//! The keys keep their revisions, and all leases their ids. So locks keep their holders and the order of their waiters.
 //!
-//! **Invariant:** the command succeeds only after it has compared all keys. It requests no progress notifications,
-//! because etcd 3.4 and early releases of 3.5 send them ahead of their events.
+//! **Invariant:** the command ends at a revision of the source, and compares all keys at that one. It requests no
+//! progress notifications, because etcd 3.4 and early releases of 3.5 send them ahead of their events.
 
 use super::Args;
-use super::comparison::Comparison;
+use crate::api::Api;
+use crate::load::feeder::{Feeder, Plan, declaration_of, fatal};
+use crate::load::jobs::{self, Source};
+use crate::load::pages::{PairPages, pair_len_bytes};
+use crate::load::report::Report;
 use bytes::Bytes;
-use quorate_client::{Client, Config, Keys, Op, Txn, WatchOptions, pb};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_client::{Client, Config, Keys, WatchOptions, pb};
 use quorate_command::failure::Failure;
-use quorate_command::output::{grouped, progress_line};
-use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
-use quorate_serve::serving::StopSignals;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use quorate_command::output::grouped;
+use quorate_control::jobs::{Feed, Stop};
+use quorate_kv::{Copied, KeyValue};
+use quorate_membership::{Merge, MergeMode, Selection};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
+use quorate_proto::mvccpb::{self, Event, event::EventType};
+use quorate_redis_data::transfer::Counts;
+use quorate_types::{LeaseId, Revision};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Keys in one request to the source.
 const PAGE_KEYS: i64 = 500;
-/// Maximum number of operations in a transaction; etcd's default limit is 128.
-const TOGETHER_MAX: usize = 100;
-/// Maximum size of a transaction; the default limit for a request is 1.5 MiB.
-const TOGETHER_LEN_MAX_BYTES: usize = 512 << 10;
-/// How long the destination can be without a leader.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// How often leases are checked, and how far the watch is.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// Deleted keys, or leases, in one request to the destination.
+const NAMES_MAX: usize = 256;
+const CONCURRENT_LEASES: usize = 64;
+/// Changes are collected for this long, or until they have this size.
+const GATHER_TIME: Duration = Duration::from_millis(50);
+const GATHERED_LEN_BYTES: usize = 4 << 20;
 /// A revision can lack events, for example after a restore. So a watch that is silent for this long counts as complete.
 const SILENCE: Duration = Duration::from_secs(10);
-/// Number of renewals within a lease's time to live.
-const RENEWALS_PER_LIFETIME: u32 = 3;
+/// The destination ends this far above the source. Leases keep expiring there, and a watcher that has seen these
+/// revisions must learn that they are compacted.
+const REVISION_MARGIN: i64 = 1_000_000;
 
 /// Copies the keys and leases of an etcd cluster, and optionally follows its changes.
 ///
 /// # Errors
-/// A [`Failure`] that says what the destination has.
+/// A [`Failure`] that says what has become of the job.
 pub(super) async fn import(args: &Args) -> Result<(), Failure> {
-    let mut signals = StopSignals::listen()?;
     let mut config = Config::new(args.source.addresses.iter().cloned());
     config.user.clone_from(&args.source.user);
     config.tls = args.source.tls(&args.source_tls)?;
+    let has_tls = config.tls.is_some();
     let source = Client::connect(config)?;
-    let endpoints = args.destination(|| args.connection.endpoints())?;
-    let destination = args.connection.connect_with(&endpoints, |config| {
-        config.exactly_once = true;
-        config.timeout = config.timeout.max(TIMEOUT);
-    })?;
-    if !args.options.replace {
-        let any = destination.range(pb::RangeRequest { limit: 1, ..all_from(Bytes::new(), 0) }).await?;
-        if any.count > 0 {
-            return Err(Failure::new(format!(
-                "{} already contains {} keys: use --replace to import anyway and overwrite keys that are in both; keys that the source has deleted since an earlier import stay",
-                endpoints.join(", "),
-                any.count
-            )));
-        }
-    }
-    let mut import = Import { source, destination, leases: BTreeMap::new(), pending: Vec::new(), changes: 0 };
-    let mut revision = tokio::select! {
-        revision = import.copy() => revision?,
-        stopped = signals.wait(&[]) => {
-            stopped?;
-            return Err(Failure::new("stopped: some keys are missing"));
-        }
+    let api = Api::at(&args.connection, args.destination(|| args.connection.endpoints())?)?;
+    let name = args.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
+    let list = api.list().await?;
+    let keyspace =
+        list.keyspaces.iter().find(|keyspace| keyspace.name == name && keyspace.data == Data::Keys);
+    let keyspace = keyspace
+        .ok_or_else(|| Failure::new(format!("the destination has no keyspace {name} with etcd keys")))?;
+    let is_ending = Cell::new(false);
+    let mut import = Import {
+        args,
+        source,
+        is_ending: &is_ending,
+        leases: BTreeSet::new(),
+        revision: 0,
+        report: Report::default(),
     };
-    if args.follow {
-        revision = import.follow(revision, &mut signals).await?;
-    }
-    let comparison = tokio::select! {
-        comparison = import.compare(revision, args.options.replace) => comparison,
-        stopped = signals.wait(&[]) => stopped.and(Err(Failure::new("stopped"))),
+    let may_need_certificate = has_tls && args.source_tls.source_cert.is_none();
+    let advice = if may_need_certificate {
+        ". If it requires a client certificate, use --source-cert and --source-key"
+    } else {
+        ""
     };
-    let comparison = comparison
-        .map_err(|failure| Failure::new(format!("the keys were imported, but not compared: {failure}")))?;
-    println!("done: {}. Users and roles were not imported", comparison.report(revision)?);
-    Ok(())
+    let len_bytes = import.measure().await.map_err(|why| Failure::new(why + advice))?;
+    let described = format!("etcd at {}", args.source.addresses[0]);
+    let merge = Merge { mode: MergeMode::Import, selection: Selection::default() };
+    let plan = Plan::new(described.clone(), &declaration_of(keyspace), Some(merge), len_bytes)?;
+    jobs::run(&api, vec![plan], &mut import, args.stopped(&is_ending)).await?;
+    let revision = import.revision;
+    if let Some(newest) = import.newest().await.ok().filter(|newest| *newest > revision) {
+        import.report.incomplete = args.follow && import.has_later_puts().await;
+        import.report.left_behind.push(format!(
+            "the changes up to revision {newest}: writers were not stopped, or leases have expired"
+        ));
+    }
+    import.report.left_behind.push("users, roles, and the history of the keys".to_owned());
+    import.report.print_import(&format!("revision {revision} of {described}"), args.options.json)
 }
 
-/// All keys from `first` on, at this revision.
-fn all_from(first: Bytes, revision: i64) -> pb::RangeRequest {
-    let Keys { key, range_end } = Keys::from(first);
-    pb::RangeRequest { key, range_end, revision, ..Default::default() }
+fn unread(error: impl std::fmt::Display) -> String {
+    format!("cannot read the source: {error}")
+}
+
+fn pair_of(
+    mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease }: mvccpb::KeyValue,
+) -> KeyValue {
+    let lease = (lease != 0).then_some(LeaseId(lease));
+    KeyValue {
+        key,
+        create_revision: Revision(create_revision),
+        mod_revision: Revision(mod_revision),
+        version,
+        value,
+        lease,
+    }
 }
 
 /// Reads all keys in order, at one revision.
 struct Scan {
-    /// 0 selects the newest one, until the first page is read.
     revision: i64,
-    page: VecDeque<KeyValue>,
     /// The start of the next page, if there is one.
     from: Option<Bytes>,
 }
 
 impl Scan {
     fn new(revision: i64) -> Scan {
-        Scan { revision, page: VecDeque::new(), from: Some(Bytes::new()) }
+        Scan { revision, from: Some(Bytes::new()) }
     }
 
-    /// The next key, which stays the next one.
-    async fn peek(&mut self, client: &Client) -> Result<Option<Bytes>, Failure> {
-        if let Some(from) = self.from.take_if(|_| self.page.is_empty()) {
-            let page =
-                client.range(pb::RangeRequest { limit: PAGE_KEYS, ..all_from(from, self.revision) }).await?;
-            if self.revision == 0 {
-                self.revision = page.header.as_ref().map_or(0, |header| header.revision);
-            }
-            self.from =
-                page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
-            self.page = page.kvs.into();
-        }
-        Ok(self.page.front().map(|kv| kv.key.clone()))
-    }
-
-    /// Takes this key, if it is the next one.
-    fn take(&mut self, key: &Bytes) -> Option<KeyValue> {
-        if self.page.front()?.key == key { self.page.pop_front() } else { None }
+    async fn next(&mut self, source: &Client) -> Result<Option<Vec<KeyValue>>, String> {
+        let Some(Keys { key, range_end }) = self.from.take().map(Keys::from) else { return Ok(None) };
+        let request = pb::RangeRequest {
+            key,
+            range_end,
+            revision: self.revision,
+            limit: PAGE_KEYS,
+            ..Default::default()
+        };
+        let page = source.range(request).await.map_err(unread)?;
+        self.from = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+        Ok(Some(page.kvs.into_iter().map(pair_of).collect()))
     }
 }
 
-/// A lease that exists on both sides.
-struct Lease {
-    ttl_s: i64,
-    renew_at: Instant,
-}
-
-struct Import {
+struct Import<'a> {
+    args: &'a Args,
     source: Client,
-    destination: Client,
-    leases: BTreeMap<i64, Lease>,
-    /// Changes for the next transaction. No key occurs twice.
-    pending: Vec<Event>,
-    changes: u64,
+    is_ending: &'a Cell<bool>,
+    /// The leases that the destination has got with their keys.
+    leases: BTreeSet<LeaseId>,
+    /// The revision of the source that the destination has.
+    revision: i64,
+    report: Report,
 }
 
-impl Import {
-    /// Copies all keys. Returns their revision.
-    async fn copy(&mut self) -> Result<i64, Failure> {
+impl Source for Import<'_> {
+    async fn send(&mut self, feeders: &[&Feeder<'_>]) -> Result<Counts, Stop> {
+        let feeder = feeders[0];
+        self.copy(feeder).await?;
+        let has_all_events = !self.args.follow || self.follow(feeder).await?;
+        let total = self.count(self.revision).await?.count.unsigned_abs();
+        let ended = self.send_leases(feeder).await?;
+        // Only a scan shows how many keys these leases have had, and whether a silent watch was complete.
+        let is_compared = !self.args.no_compare || !ended.is_empty() || !has_all_events;
+        let counts = if is_compared {
+            self.compare(feeder, &ended).await?
+        } else {
+            Counts { keys: vec![total], expiring: vec![0] }
+        };
+        let compared_with = is_compared.then(|| "the source".to_owned());
+        self.report = Report {
+            loaded: counts.total(),
+            expired: total.saturating_sub(counts.total()),
+            compared_with,
+            ..Report::default()
+        };
+        Ok(counts)
+    }
+}
+
+impl Import<'_> {
+    /// The size of all keys.
+    async fn measure(&self) -> Result<u64, String> {
         let mut scan = Scan::new(0);
-        let progress = progress_line("{human_pos} keys");
-        while scan.peek(&self.source).await?.is_some() {
-            for kv in scan.page.drain(..) {
-                self.add(Event { r#type: EventType::Put.into(), kv: Some(kv), ..Default::default() }).await?;
-            }
-            self.renew_leases().await?;
-            progress.set_position(self.changes);
+        let mut len_bytes = 0;
+        while let Some(page) = scan.next(&self.source).await? {
+            len_bytes += page.iter().map(pair_len_bytes).sum::<usize>() as u64;
         }
-        let revision = scan.revision;
-        self.write().await?;
-        drop(progress);
-        println!("copied {} keys as of revision {revision}", grouped(self.changes));
-        self.changes = 0;
-        Ok(revision)
+        Ok(len_bytes)
     }
 
-    /// Adds a change to the next transaction, after writing the last one if that is necessary.
-    async fn add(&mut self, event: Event) -> Result<(), Failure> {
-        let kv = event.kv.as_ref().expect("an event has a key");
-        let len_bytes = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
-        let together = self.pending.iter().map(len_bytes).sum::<usize>() + len_bytes(&event);
-        let is_there =
-            self.pending.iter().any(|other| other.kv.as_ref().is_some_and(|other| other.key == kv.key));
-        if is_there || self.pending.len() >= TOGETHER_MAX || together > TOGETHER_LEN_MAX_BYTES {
-            self.write().await?;
-        }
-        self.pending.push(event);
-        Ok(())
+    async fn count(&self, revision: i64) -> Result<pb::RangeResponse, Stop> {
+        let Keys { key, range_end } = Keys::all();
+        let request = pb::RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
+        self.source.range(request).await.map_err(unread).map_err(fatal)
     }
 
-    /// Writes the collected changes.
-    async fn write(&mut self) -> Result<(), Failure> {
-        let mut txn = Txn::new();
-        for event in std::mem::take(&mut self.pending) {
-            let is_put = event.r#type() == EventType::Put;
-            let KeyValue { key, value, lease, .. } = event.kv.expect("an event has a key");
-            self.changes += 1;
-            // If the lease has ended after this change, the key is gone in the source, too.
-            let is_there = is_put && (lease == 0 || self.has_lease(lease).await?);
-            txn = txn.then(if is_there {
-                pb::PutRequest { key, value, lease, ..Default::default() }.into()
-            } else {
-                Op::delete(key)
-            });
-        }
-        if txn != Txn::new() {
-            self.destination.txn(txn).await?;
-        }
-        Ok(())
+    /// Whether a client is known to have written since the imported revision. Expiring leases only delete.
+    async fn has_later_puts(&self) -> bool {
+        let Keys { key, range_end } = Keys::all();
+        let request = pb::RangeRequest {
+            key,
+            range_end,
+            min_mod_revision: self.revision + 1,
+            keys_only: true,
+            limit: 1,
+            ..Default::default()
+        };
+        self.source.range(request).await.is_ok_and(|later| !later.kvs.is_empty())
     }
 
-    /// Makes sure that the destination has this lease. False if the source does not have it any more.
-    async fn has_lease(&mut self, id: i64) -> Result<bool, Failure> {
-        if self.leases.contains_key(&id) {
-            return Ok(true);
-        }
-        let found = self.source.lease_ttl(id, false).await?;
-        // In its last second, a lease has a time to live of 0, and can still be renewed.
-        if found.ttl < 0 {
-            return Ok(false);
-        }
-        let ttl_s = found.granted_ttl;
-        // It exists already if this is not the first import.
-        if self.destination.lease_ttl(id, false).await?.ttl < 0 {
-            self.destination.lease_grant(ttl_s, id).await?;
-        }
-        self.leases.insert(id, Lease { ttl_s, renew_at: Instant::now() });
-        Ok(true)
-    }
-
-    /// Renews the leases that the source still has, if it is time.
-    async fn renew_leases(&mut self) -> Result<(), Failure> {
-        let now = Instant::now();
-        let due: BTreeSet<i64> =
-            self.leases.iter().filter(|(_, lease)| lease.renew_at <= now).map(|(id, _)| *id).collect();
-        for id in due {
-            if self.source.lease_ttl(id, false).await?.ttl < 0 {
-                // The watch delivers the deletion of its keys.
-                self.leases.remove(&id);
-                continue;
-            }
-            self.destination.keep_alive(id).renew().await?;
-            if let Some(lease) = self.leases.get_mut(&id) {
-                let lifetime = Duration::from_secs(lease.ttl_s.unsigned_abs());
-                lease.renew_at = Instant::now() + lifetime / RENEWALS_PER_LIFETIME;
-            }
-        }
-        Ok(())
-    }
-
-    async fn source_revision(&self) -> Result<i64, Failure> {
+    async fn newest(&self) -> Result<i64, Stop> {
         let one_key = pb::RangeRequest { key: Bytes::from_static(&[0]), ..Default::default() };
-        Ok(self.source.range(one_key).await?.header.map_or(0, |header| header.revision))
+        Ok(self
+            .source
+            .range(one_key)
+            .await
+            .map_err(unread)
+            .map_err(fatal)?
+            .header
+            .map_or(0, |header| header.revision))
     }
 
-    /// Applies changes after revision `copied` until a signal, and then those that the source has at that moment.
-    /// Returns the revision of the source that the destination should equal.
-    async fn follow(&mut self, copied: i64, signals: &mut StopSignals) -> Result<i64, Failure> {
-        let options = WatchOptions { start_revision: copied + 1, ..WatchOptions::default() };
-        let mut watcher = self.source.watch(Keys::all(), options);
-        let mut ticks = tokio::time::interval(INTERVAL);
-        let mut applied = copied;
-        let mut silent_since = Instant::now();
-        // The revision that the source had at the last tick, until the import has caught up.
-        let mut recent = Some(self.source_revision().await?);
-        let mut end: Option<i64> = None;
-        loop {
-            tokio::select! {
-                update = watcher.next() => {
-                    for event in update?.events {
-                        applied = event.kv.as_ref().map_or(applied, |kv| kv.mod_revision);
-                        self.add(event).await?;
-                    }
-                    self.write().await?;
-                    silent_since = Instant::now();
-                }
-                _ = ticks.tick() => {
-                    self.renew_leases().await?;
-                    if recent.is_some() {
-                        recent = Some(self.source_revision().await?);
-                    }
-                }
-                stopped = signals.wait(&[]) => {
-                    stopped?;
-                    if end.is_some() {
-                        return Err(Failure::new("stopped: the last changes of the source are missing"));
-                    }
-                    end = Some(self.source_revision().await?);
-                    silent_since = Instant::now();
-                    eprintln!("applying the last changes; press Ctrl-C again to stop at once");
-                }
+    async fn copy(&mut self, feeder: &Feeder<'_>) -> Result<(), Stop> {
+        self.leases.clear();
+        self.revision = self.newest().await?;
+        feeder.expect(self.count(self.revision).await?.count.unsigned_abs());
+        let mut scan = Scan::new(self.revision);
+        let mut pages = PairPages::loading(feeder, Revision(self.revision));
+        // The source may have compacted this revision meanwhile.
+        while let Some(page) = scan.next(&self.source).await.map_err(Stop::Again)? {
+            for pair in page {
+                self.leases.extend(pair.lease);
+                pages.add(pair).await?;
             }
-            let is_reached = |revision: i64| applied >= revision || silent_since.elapsed() > SILENCE;
-            if recent.take_if(|recent| is_reached(*recent)).is_some() {
-                println!("caught up at revision {applied}; following changes until Ctrl-C");
+        }
+        let keys = grouped(pages.finish().await?.total());
+        feeder.line.finish_and_clear();
+        self.args.say(&format!("copied {keys} keys as of revision {}", self.revision));
+        Ok(())
+    }
+
+    /// Applies changes until a signal, and then those that the source has at that moment. Returns whether an event has
+    /// reached that revision.
+    async fn follow(&mut self, feeder: &Feeder<'_>) -> Result<bool, Stop> {
+        let options = WatchOptions { start_revision: self.revision + 1, ..WatchOptions::default() };
+        let mut watcher = self.source.watch(Keys::all(), options);
+        let mut silent_since = Instant::now();
+        let mut has_caught_up = false;
+        let mut end = None;
+        loop {
+            feeder.check_alive()?;
+            if end.is_none() && self.is_ending.get() {
+                end = Some(self.newest().await?);
+                silent_since = Instant::now();
+            }
+            let recent = if has_caught_up { None } else { Some(self.newest().await?) };
+            let mut events = Vec::new();
+            let mut len_bytes = 0;
+            let until = Instant::now() + GATHER_TIME;
+            while len_bytes < GATHERED_LEN_BYTES
+                && let Ok(update) = timeout(until - Instant::now(), watcher.next()).await
+            {
+                let update = update.map_err(unread).map_err(Stop::Again)?;
+                len_bytes += update.events.iter().map(prost::Message::encoded_len).sum::<usize>();
+                events.extend(update.events);
+            }
+            if !events.is_empty() {
+                self.send_events(feeder, events).await?;
+                silent_since = Instant::now();
+            }
+            let is_reached = |revision: i64| self.revision >= revision || silent_since.elapsed() > SILENCE;
+            if recent.is_some_and(is_reached) {
+                has_caught_up = true;
+                self.args
+                    .say(&format!("caught up at revision {}; following changes until Ctrl-C", self.revision));
             }
             if let Some(end) = end.filter(|end| is_reached(*end)) {
-                println!("applied {} changes", grouped(self.changes));
-                return Ok(end.max(applied));
+                let has_all_events = self.revision >= end;
+                self.revision = self.revision.max(end);
+                return Ok(has_all_events);
             }
         }
     }
 
-    /// Compares the destination with the source at this revision.
-    async fn compare(&mut self, revision: i64, allows_others: bool) -> Result<Comparison, Failure> {
-        let mut source = Scan::new(revision);
-        let mut destination = Scan::new(0);
-        let mut comparison = Comparison::new(allows_others);
-        let progress = progress_line("compared {human_pos} keys");
-        let mut renewed_at = Instant::now();
-        loop {
-            let in_source = source.peek(&self.source).await?;
-            let in_destination = destination.peek(&self.destination).await?;
-            let Some(key) = in_source.into_iter().chain(in_destination).min() else { return Ok(comparison) };
-            let wanted = source.take(&key);
-            let found = destination.take(&key);
-            let lease = wanted.as_ref().map_or(0, |kv| kv.lease);
-            if found.is_none() && lease != 0 && self.source.lease_ttl(lease, false).await?.ttl < 0 {
-                comparison.expired += 1;
+    /// Sends the last change of each key.
+    async fn send_events(&mut self, feeder: &Feeder<'_>, events: Vec<Event>) -> Result<(), Stop> {
+        let mut last = BTreeMap::new();
+        for event in events {
+            let is_put = event.r#type() == EventType::Put;
+            let pair = pair_of(event.kv.unwrap_or_default());
+            self.revision = self.revision.max(pair.mod_revision.0);
+            last.insert(pair.key.clone(), is_put.then_some(pair));
+        }
+        let deleted: Vec<Bytes> =
+            last.iter().filter(|(_, pair)| pair.is_none()).map(|(key, _)| key.clone()).collect();
+        for keys in deleted.chunks(NAMES_MAX) {
+            feeder.send(Feed::Pairs(Copied { deleted: keys.to_vec(), ..Copied::default() })).await?;
+        }
+        let mut pages = PairPages::loading(feeder, Revision(self.revision));
+        for pair in last.into_values().flatten() {
+            self.leases.extend(pair.lease);
+            pages.add(pair).await?;
+        }
+        pages.finish().await.map(drop)
+    }
+
+    /// Sends the leases that the source has now. Revokes all others, and returns these.
+    async fn send_leases(&mut self, feeder: &Feeder<'_>) -> Result<BTreeSet<LeaseId>, Stop> {
+        let listed = self.source.lease_list().await.map_err(unread).map_err(fatal)?.leases;
+        // The list is that of one member, which can be behind.
+        self.leases.extend(listed.iter().map(|lease| LeaseId(lease.id)));
+        let statuses = stream::iter(&self.leases)
+            .map(|id| self.source.lease_ttl(id.0, false))
+            .buffered(CONCURRENT_LEASES);
+        let statuses: Vec<_> = statuses.try_collect().await.map_err(unread).map_err(fatal)?;
+        let mut ended = BTreeSet::new();
+        let mut copied = Copied { revision: Revision(self.revision + REVISION_MARGIN), ..Copied::default() };
+        for (id, status) in self.leases.iter().zip(statuses) {
+            // In its last second, a lease has a time to live of 0, and can still be renewed.
+            if status.ttl >= 0 {
+                copied.leases.push((*id, status.granted_ttl.max(1)));
             } else {
-                comparison.add(wanted, found);
+                copied.revoked.push(*id);
+                ended.insert(*id);
             }
-            progress.set_position(comparison.equal);
-            if renewed_at.elapsed() > INTERVAL {
-                self.renew_leases().await?;
-                renewed_at = Instant::now();
+            if copied.leases.len() + copied.revoked.len() == NAMES_MAX {
+                feeder.send(Feed::Pairs(std::mem::take(&mut copied))).await?;
             }
         }
+        feeder.send(Feed::Pairs(copied)).await.map(|()| ended)
+    }
+
+    async fn compare(&self, feeder: &Feeder<'_>, ended: &BTreeSet<LeaseId>) -> Result<Counts, Stop> {
+        let mut scan = Scan::new(self.revision);
+        let mut pages = PairPages::comparing(feeder);
+        while let Some(page) = scan.next(&self.source).await.map_err(Stop::Again)? {
+            for pair in page.into_iter().filter(|pair| pair.lease.is_none_or(|id| !ended.contains(&id))) {
+                pages.add(pair).await?;
+            }
+        }
+        pages.finish().await
     }
 }

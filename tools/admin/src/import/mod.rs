@@ -2,21 +2,22 @@
 
 mod changes;
 mod cluster;
-mod comparison;
-mod destination;
 mod etcd;
+mod follow;
 mod primary;
 mod redis;
-mod shards;
+mod scan;
 mod source;
 mod spool;
-pub(crate) mod translate;
+mod translate;
 
-use crate::snapshot::load::LoadOptions;
+use crate::job::interrupted;
+use crate::load::redis_port::LoadOptions;
 use quorate_command::args::tcp_address;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use source::{Kind, Source, SourceTls};
+use std::cell::Cell;
 
 /// Import the data of a running Redis, Valkey or etcd, and follow its changes
 #[derive(clap::Args, Debug)]
@@ -25,12 +26,12 @@ use source::{Kind, Source, SourceTls};
   quorate import redis://:password@10.0.0.5 --to 10.0.0.1:6379,10.0.0.2:6379
   quorate import etcd://10.0.0.5:2379 --to 127.0.0.1:2379 --follow
 
-To move without a pause: start the command with --follow and wait for \"caught up\". Stop the clients that write to the source, press Ctrl-C, and point the clients to the new address. After Ctrl-C (or SIGTERM), the command first applies everything that the source has.
+To move with a short pause: start the command with --follow and wait for \"caught up\". Stop the clients that write to the source, and press Ctrl-C (or send SIGTERM). The command applies the last changes, and compares both sides. When it has printed \"done\", point the clients to the new address. They see no imported key before that.
 
-If the source is a node of a Redis Cluster, the command imports from all primaries. The source is never changed. In it, the command looks like a replica, or like a client with a watch. Clients of the destination see keys appear one after the other.")]
+If the source is a node of a Redis Cluster, the command imports from all primaries. A Redis that refuses replicas is scanned, so its writers must be stopped first. With --follow, this command needs memory for all Redis data. The source is never changed.")]
 pub struct Args {
     /// redis://HOST:PORT, valkey://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed;
-    /// rediss://, valkeys:// and etcds:// use TLS
+    /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database
     source: Source,
     /// Addresses of nodes that get the data, comma-separated [default: 127.0.0.1:6379 for Redis, --endpoints for etcd]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
@@ -38,6 +39,9 @@ pub struct Args {
     /// Apply changes of the source until this command is stopped
     #[arg(long)]
     follow: bool,
+    /// End --follow without reading the source again. The pause is shorter, and the report says "not compared"
+    #[arg(long, requires = "follow")]
+    no_compare: bool,
     #[command(flatten)]
     options: LoadOptions,
     #[command(flatten)]
@@ -50,11 +54,26 @@ impl Args {
     pub fn run(&self) -> Result<(), Failure> {
         match self.source.kind {
             Kind::Redis => block_on(redis::import(self)),
-            Kind::Etcd if self.options.skip_unsupported => {
-                Err(Failure::Usage("--skip-unsupported needs a source with redis://".to_owned()))
+            Kind::Etcd if self.options.skip_unsupported || self.options.replace => {
+                Err(Failure::Usage("--skip-unsupported and --replace need a source with redis://".to_owned()))
             }
             Kind::Etcd => block_on(etcd::import(self)),
         }
+    }
+
+    /// Prints a step. With `--json`, only the report goes to the standard output.
+    fn say(&self, line: &str) {
+        if self.options.json { eprintln!("{line}") } else { println!("{line}") }
+    }
+
+    /// Returns when the command must stop at once. With `--follow`, the first signal only sets `is_ending`.
+    async fn stopped(&self, is_ending: &Cell<bool>) -> Result<(), Failure> {
+        if self.follow && !is_ending.get() {
+            interrupted().await?;
+            is_ending.set(true);
+            eprintln!("applying the last changes; press Ctrl-C again to cancel the import");
+        }
+        interrupted().await
     }
 
     /// The addresses that get the data.
@@ -68,10 +87,4 @@ impl Args {
         }
         Ok(addresses)
     }
-}
-
-/// A number in a reply to `INFO`.
-fn info_number(info: &[u8], name: &str) -> Option<u64> {
-    let info = String::from_utf8_lossy(info);
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?.trim().parse().ok()
 }

@@ -1,21 +1,22 @@
 //! One server that an import copies: a single Redis, or a primary of a cluster.
 
-use super::changes::{Batch, Changes};
+use super::changes::Changes;
 use super::cluster::{Cluster, SLOTS_MOVE, Slots};
-use super::destination::Destination;
 use super::source::Source;
 use super::spool::Spool;
-use super::translate::Translator;
-use crate::snapshot::redis_file;
+use crate::load::dumps::Dump;
+use crate::load::redis_port::info_field;
+use crate::load::{dumps, on_thread};
+use futures_util::future::try_join_all;
+use quorate_backup::DumpReader;
 use quorate_command::failure::Failure;
 use quorate_redis_client::{JoinError, RedisLink, RedisReplica, ReplicationOffset, SyncKind};
 use quorate_resp::Reply;
 use quorate_tls::TlsOptions;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
-use tokio::sync::{Mutex, Notify};
 
 /// How often this replica sends the source a heartbeat.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 /// What to do after an import has stopped halfway.
-pub(super) const BEGIN_AGAIN: &str = "Delete the imported data, and run this command again";
+pub(super) const BEGIN_AGAIN: &str = "Run this command again";
 
 /// Connects to the servers of the source.
 pub(super) struct Servers<'a> {
@@ -33,6 +34,10 @@ pub(super) struct Servers<'a> {
 
 impl Servers<'_> {
     async fn ask(&self, address: &str, request: &[&[u8]]) -> io::Result<Reply> {
+        self.connect(address).await?.send_request(request).await
+    }
+
+    pub(super) async fn connect(&self, address: &str) -> io::Result<RedisLink> {
         let mut link = RedisLink::open(address, self.tls.as_ref()).await?;
         if let Some(user) = &self.source.user {
             let name = Some(user.name.as_bytes()).filter(|name| !name.is_empty());
@@ -42,7 +47,7 @@ impl Servers<'_> {
                 return Err(io::Error::other(format!("it responded: {}", String::from_utf8_lossy(&text))));
             }
         }
-        link.send_request(request).await
+        Ok(link)
     }
 
     /// What a server knows about its cluster. `None` if it is in none.
@@ -63,6 +68,20 @@ impl Servers<'_> {
     }
 }
 
+/// The data of a server at one offset of its changes.
+pub(super) struct Fetched {
+    pub file: NamedTempFile,
+    pub at: ReplicationOffset,
+    pub slots: Option<Slots>,
+}
+
+impl Fetched {
+    /// A replica passes on the changes of its primary without a `SELECT` of its own, so the file names the database.
+    pub(super) fn later_changes(&self) -> Result<Changes, Failure> {
+        Ok(Changes::new(self.at.offset, dumps::stream_database(self.file.path())?))
+    }
+}
+
 /// A server, and its changes on their way to the destination.
 pub(super) struct Primary<'a> {
     servers: &'a Servers<'a>,
@@ -70,16 +89,9 @@ pub(super) struct Primary<'a> {
     address: RefCell<String>,
     /// In a cluster: the slots of this primary, and the addresses of all nodes.
     cluster: Option<(Slots, &'a [String])>,
-    spool: Spool,
-    /// The offset of the dump file.
-    start: Cell<u64>,
-    /// The database of the first change. A replica passes on the stream of its primary, without a `SELECT` of its own.
-    database: Cell<u64>,
+    pub spool: Spool,
     /// The position behind everything in the spool.
     received: RefCell<ReplicationOffset>,
-    /// Where to end.
-    end: Cell<Option<u64>>,
-    has_end: Notify,
 }
 
 impl<'a> Primary<'a> {
@@ -93,11 +105,7 @@ impl<'a> Primary<'a> {
             address: RefCell::new(address.to_owned()),
             cluster,
             spool: Spool::new()?,
-            start: Cell::new(0),
-            database: Cell::new(0),
             received: RefCell::new(ReplicationOffset { history: String::new(), offset: 0 }),
-            end: Cell::new(None),
-            has_end: Notify::new(),
         })
     }
 
@@ -109,11 +117,11 @@ impl<'a> Primary<'a> {
         self.cluster.as_ref().map(|(slots, _)| slots.clone())
     }
 
-    fn received(&self) -> u64 {
+    pub(super) fn received(&self) -> u64 {
         self.received.borrow().offset
     }
 
-    fn failure(&self, error: &impl std::fmt::Display) -> Failure {
+    pub(super) fn failure(&self, error: &impl std::fmt::Display) -> Failure {
         Failure::new(format!("cannot import from {}: {error}", self.address()))
     }
 
@@ -132,26 +140,22 @@ impl<'a> Primary<'a> {
     }
 
     /// Joins the server, and stores its dump file. `on_bytes` gets the length of each chunk.
-    pub(super) async fn fetch(
-        &self,
-        on_bytes: impl Fn(u64),
-    ) -> Result<(RedisReplica, NamedTempFile), Failure> {
-        let (mut replica, joined) = self.join(None).await.map_err(|error| self.failure(&error))?;
-        let SyncKind::FromDump(start) = joined else { return Err(self.failure(&"it did not send its data")) };
-        self.start.set(start.offset);
-        self.received.replace(start);
+    pub(super) async fn fetch(&self, on_bytes: impl Fn(u64)) -> Result<(RedisReplica, Fetched), JoinError> {
+        let (mut replica, SyncKind::FromDump(at)) = self.join(None).await? else {
+            return Err(io::Error::other("it did not send its data").into());
+        };
         let mut file = NamedTempFile::new()?;
         let received = replica.dump(|bytes| {
             on_bytes(bytes.len() as u64);
             file.write_all(bytes)
         });
-        received.await.map_err(|error| self.failure(&error))?;
-        self.database.set(redis_file::stream_database(file.path())?);
-        Ok((replica, file))
+        received.await?;
+        Ok((replica, Fetched { file, at, slots: self.slots() }))
     }
 
     /// Receives changes, and connects again when the connection is lost. Ends only with a failure.
-    pub(super) async fn receive(&self, mut replica: RedisReplica) -> Failure {
+    pub(super) async fn receive(&self, mut replica: RedisReplica, from: ReplicationOffset) -> Failure {
+        self.received.replace(from);
         let mut ticks = tokio::time::interval(ACKNOWLEDGE_INTERVAL);
         loop {
             let done = tokio::select! {
@@ -208,62 +212,40 @@ impl<'a> Primary<'a> {
         }
     }
 
-    /// Applies changes until the end, and returns their number. Calls `on_caught_up` when none is waiting for the first
-    /// time.
-    pub(super) async fn apply(
-        &self,
-        translator: &mut Translator,
-        destination: &Mutex<Destination>,
-        on_caught_up: impl FnOnce(),
-    ) -> Result<u64, Failure> {
-        let mut changes = Changes::new(self.start.get(), self.database.get());
-        let mut count = 0;
-        let mut on_caught_up = Some(on_caught_up);
-        let stop = |why: String| self.failure(&format!("{why}. Later changes are missing. {BEGIN_AGAIN}"));
-        loop {
-            while let Some(Batch { database, transactions }) = changes.next().map_err(stop)? {
-                let mut translated = Vec::new();
-                for transaction in transactions {
-                    let commands: Result<Vec<_>, _> =
-                        transaction.into_iter().map(|args| translator.translate(args)).collect();
-                    translated.push(commands.map_err(stop)?.into_iter().flatten().collect::<Vec<_>>());
-                }
-                count += translated.iter().map(Vec::len).sum::<usize>() as u64;
-                destination.lock().await.apply(Batch { database, transactions: translated }).await?;
-            }
-            let applied = changes.taken();
-            if let Some(notify) = on_caught_up.take_if(|_| applied == self.received()) {
-                notify();
-            }
-            if self.end.get().is_some_and(|end| applied >= end) {
-                return Ok(count);
-            }
-            tokio::select! {
-                bytes = self.spool.next() => changes.feed(&bytes?),
-                () = self.has_end.notified() => {}
-            }
-        }
-    }
-
-    /// Lets [`Primary::apply`] end with the changes that the server has now.
-    pub(super) async fn end_here(&self) {
-        let end = self.offset().await;
-        if end.is_none() {
-            eprintln!(
-                "{} does not respond to INFO: ending with the changes that have arrived",
-                self.address()
-            );
-        }
-        self.end.set(Some(end.unwrap_or(self.received())));
-        self.has_end.notify_one();
-    }
-
     /// The offset that the server has reached.
-    async fn offset(&self) -> Option<u64> {
-        let Reply::Bulk(text) = self.servers.ask(&self.address(), &[b"INFO", b"replication"]).await.ok()?
-        else {
-            return None;
-        };
-        super::info_number(&text, "master_repl_offset")
+    pub(super) async fn offset(&self) -> Option<u64> {
+        let info = self.servers.ask(&self.address(), &[b"INFO", b"replication"]).await.ok()?;
+        info_field(&info, "master_repl_offset")?.parse().ok()
     }
+
+    async fn check_link(&self) -> Result<(), Failure> {
+        let info = self.servers.ask(&self.address(), &[b"INFO", b"replication"]).await;
+        if info.is_ok_and(|info| info_field(&info, "master_link_status") == Some("down")) {
+            return Err(self.failure(&"it is a replica that has lost its primary, so its data can be old. Import from the primary, or promote it"));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the servers may not have all data: slots move, or a replica has lost its primary.
+pub(super) async fn check_complete(primaries: &[Primary<'_>]) -> Result<(), Failure> {
+    try_join_all(primaries.iter().map(Primary::check_link)).await?;
+    try_join_all(primaries.iter().map(Primary::check_slots)).await.map(drop)
+}
+
+/// Reads the files of all primaries into `reader`. Changes are received meanwhile.
+pub(super) async fn read_dumps(
+    mut reader: DumpReader,
+    files: Vec<Fetched>,
+    skips_unsupported: bool,
+) -> Result<Dump, Failure> {
+    let reading = move || {
+        for Fetched { file, slots, .. } in files {
+            let is_own = |key: &[u8]| slots.as_ref().is_none_or(|slots| slots.has_key(key));
+            let moved = || Failure::new(format!("nothing was imported: {SLOTS_MOVE}"));
+            dumps::read(file.path(), &mut reader, |key| is_own(key).then_some(()).ok_or_else(moved))?;
+        }
+        Dump::of(reader, skips_unsupported)
+    };
+    on_thread(reading).await
 }

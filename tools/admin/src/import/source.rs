@@ -22,6 +22,8 @@ pub(super) struct Source {
     pub user: Option<User>,
     /// At least one.
     pub addresses: Vec<String>,
+    /// The only database of a Redis that is imported.
+    pub database: Option<u16>,
 }
 
 /// The URL schemes, what they mean, and the usual port.
@@ -46,14 +48,15 @@ impl FromStr for Source {
             Some((user, hosts)) => (Some(user_of(user)?), hosts),
             None => (None, rest),
         };
-        let hosts = hosts.trim_end_matches('/');
-        if hosts.is_empty() || hosts.contains('/') {
+        let (hosts, path) = hosts.split_once('/').unwrap_or((hosts, ""));
+        let database = path.parse().ok().filter(|_| kind == Kind::Redis);
+        if hosts.is_empty() || database.is_none() && !path.is_empty() {
             return Err(usage());
         }
         let has_port =
             |host: &str| host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         let address = |host: &str| if has_port(host) { host.to_owned() } else { format!("{host}:{port}") };
-        Ok(Source { kind, is_encrypted, user, addresses: hosts.split(',').map(address).collect() })
+        Ok(Source { kind, is_encrypted, user, database, addresses: hosts.split(',').map(address).collect() })
     }
 }
 
@@ -73,7 +76,7 @@ pub(super) struct SourceTls {
     trusted_ca: Option<PathBuf>,
     /// Client certificate for the source
     #[arg(long, value_name = "FILE", requires = "source_key")]
-    source_cert: Option<PathBuf>,
+    pub source_cert: Option<PathBuf>,
     /// Key of that certificate
     #[arg(long, value_name = "FILE", requires = "source_cert")]
     source_key: Option<PathBuf>,
@@ -114,7 +117,10 @@ mod tests {
             (Kind::Etcd, vec!["a:1".into(), "b:2379".into()], true)
         );
         assert_eq!(source("valkey://a").unwrap().kind, Kind::Redis);
-        for wrong in ["127.0.0.1:6379", "http://a", "redis://", "redis://a/b/c", "redis://ann@a"] {
+        assert_eq!(source("redis://a:1/3").unwrap().database, Some(3));
+        for wrong in
+            ["etcd://a/3", "127.0.0.1:6379", "http://a", "redis://", "redis://a/b/c", "redis://ann@a"]
+        {
             assert!(source(wrong).is_err(), "{wrong}");
         }
     }

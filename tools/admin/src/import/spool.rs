@@ -6,7 +6,6 @@ use quorate_types::Lock;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Mutex;
-use tokio::sync::Notify;
 
 /// The most bytes that are read at once.
 const READ_LEN_BYTES: u64 = 1 << 20;
@@ -20,13 +19,12 @@ struct Inner {
 /// A queue of bytes in a temporary file.
 pub(super) struct Spool {
     inner: Mutex<Inner>,
-    has_more: Notify,
 }
 
 impl Spool {
     pub(super) fn new() -> io::Result<Spool> {
         let inner = Inner { file: tempfile::tempfile()?, written: 0, read: 0 };
-        Ok(Spool { inner: Mutex::new(inner), has_more: Notify::new() })
+        Ok(Spool { inner: Mutex::new(inner) })
     }
 
     pub(super) fn push(&self, bytes: &[u8]) -> io::Result<()> {
@@ -35,14 +33,13 @@ impl Spool {
         inner.file.seek(SeekFrom::Start(end))?;
         inner.file.write_all(bytes)?;
         inner.written += bytes.len() as u64;
-        self.has_more.notify_one();
         Ok(())
     }
 
     /// The next bytes, if there are any. The file shrinks when everything was read.
-    fn take(&self) -> io::Result<Option<Vec<u8>>> {
+    pub(super) fn take(&self, len_max_bytes: u64) -> io::Result<Option<Vec<u8>>> {
         let mut inner = self.inner.hold();
-        let len = (inner.written - inner.read).min(READ_LEN_BYTES);
+        let len = (inner.written - inner.read).min(READ_LEN_BYTES).min(len_max_bytes);
         if len == 0 {
             return Ok(None);
         }
@@ -58,16 +55,6 @@ impl Spool {
         }
         Ok(Some(bytes))
     }
-
-    /// Waits for the next bytes. This is cancel-safe.
-    pub(super) async fn next(&self) -> io::Result<Vec<u8>> {
-        loop {
-            if let Some(bytes) = self.take()? {
-                return Ok(bytes);
-            }
-            self.has_more.notified().await;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -75,14 +62,14 @@ mod tests {
     use super::Spool;
     use quorate_types::Lock;
 
-    #[tokio::test]
-    async fn bytes_come_out_in_order() {
+    #[test]
+    fn bytes_come_out_in_order() {
         let spool = Spool::new().unwrap();
         spool.push(b"one").unwrap();
         spool.push(b"two").unwrap();
-        assert_eq!(spool.next().await.unwrap(), b"onetwo");
+        assert_eq!(spool.take(4).unwrap().unwrap(), b"onet");
+        assert_eq!(spool.take(9).unwrap().unwrap(), b"wo");
         assert_eq!(spool.inner.hold().file.metadata().unwrap().len(), 0);
-        let (_, read) = tokio::join!(async { spool.push(b"three").unwrap() }, spool.next());
-        assert_eq!(read.unwrap(), b"three");
+        assert_eq!(spool.take(9).unwrap(), None);
     }
 }

@@ -3,10 +3,9 @@
 //! Most commands stay as they are. If the destination lacks one, it rejects it, and that stops the import.
 
 use super::cluster::{SLOTS_MOVE, Slots};
-use crate::snapshot::deadlines;
-use crate::snapshot::redis_file::kind_name;
+use crate::load::dumps::kind_name;
 use bytes::Bytes;
-use quorate_redis_data::rdb::{self, Commands, Item, Key, Kind, Reader};
+use quorate_redis_data::rdb::{self, Item, Reader};
 use quorate_redis_data::{Command, ENTRY_LEN_MAX_BYTES, find};
 use quorate_resp::parse_integer;
 
@@ -31,14 +30,14 @@ pub(super) struct Translator {
 }
 
 impl Translator {
-    /// The commands for the destination, with [postponed](deadlines) deadlines.
+    /// The commands for the destination.
     ///
     /// # Errors
     /// Why the import must stop.
     pub(super) fn translate(&mut self, args: Args) -> Result<Vec<Args>, String> {
         let name = String::from_utf8_lossy(&args[0]).to_lowercase();
         self.check_slots(&name, &args)?;
-        let mut commands = match &*name {
+        Ok(match &*name {
             "function" if self.ignores_functions => Vec::new(),
             // What `XADD IDMP` remembers is not imported.
             "xcfgset" | "xidmprecord" => Vec::new(),
@@ -50,13 +49,7 @@ impl Translator {
                 Vec::new()
             }
             _ => vec![args],
-        };
-        for command in &mut commands {
-            if let Some((at, time)) = deadlines::postponed(command) {
-                command[at] = time;
-            }
-        }
-        Ok(commands)
+        })
     }
 
     fn check_slots(&self, name: &str, args: &Args) -> Result<(), String> {
@@ -85,34 +78,29 @@ impl Translator {
         if self.skips_unsupported { Ok(()) } else { Err(refusal()) }
     }
 
-    /// A hash whose fields expire is written with commands, because their deadlines can be postponed.
+    /// A value of a type that Quorate lacks only replaces the old one.
     fn restore(&mut self, args: Args) -> Result<Vec<Args>, String> {
-        let [_, name, deadline, dumped, ..] = &args[..] else { return Ok(vec![args]) };
+        let [_, name, _, dumped, ..] = &args[..] else { return Ok(vec![args]) };
         let Ok(mut reader) = Reader::of_value(dumped, name, ENTRY_LEN_MAX_BYTES) else {
             return Ok(vec![args]);
         };
         let Ok(Some(Item::Key(key))) = reader.next() else { return Ok(vec![args]) };
-        let mut all = vec![vec![Bytes::from_static(b"DEL"), name.clone()]];
-        if !key.kind.is_supported() {
-            return self.skip(&format!("a value of the type {}", kind_name(key.kind, 1))).map(|()| all);
-        } else if key.kind != Kind::Hash {
+        if key.kind.is_supported() {
             return Ok(vec![args]);
         }
-        let mut commands = Commands::default();
-        let mut has_expiries = false;
-        let mut put = |args: &[&[u8]]| all.push(args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
-        // Servers that have such hashes always send the deadline as a Unix time.
-        let expires_at_ms = parse_integer(deadline).filter(|at_ms| *at_ms != 0);
-        commands.add(Item::Key(Key { expires_at_ms, ..key }), &mut put);
-        while let Some(item) =
-            reader.next().map_err(|error| format!("it has sent a value for RESTORE: {error}"))?
-        {
-            has_expiries |= matches!(item, Item::Command(_));
-            commands.add(item, &mut put);
-        }
-        commands.end_key(put);
-        Ok(if has_expiries { all } else { vec![args] })
+        self.skip(&format!("a value of the type {}", kind_name(key.kind, 1)))?;
+        Ok(vec![vec![Bytes::from_static(b"DEL"), name.clone()]])
     }
+}
+
+/// The database that `MOVE` or `COPY` writes to, if it names one.
+pub(super) fn other_database(args: &[Bytes]) -> Option<u64> {
+    let number = match &args[0].to_ascii_lowercase()[..] {
+        b"move" => args.get(2)?,
+        b"copy" => &args.get(3..)?.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"))?[1],
+        _ => return None,
+    };
+    parse_integer(number)?.try_into().ok()
 }
 
 /// Removes `IDMP` and `IDMPAUTO` from `XADD`. The source has already decided that the entry is new, and chosen its id.
@@ -155,16 +143,16 @@ fn release(args: &[Bytes]) -> Option<Args> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::{Args, Translator};
     use crate::import::cluster::Cluster;
     use bytes::Bytes;
 
-    pub(crate) fn args(line: &str) -> Args {
+    fn args(line: &str) -> Args {
         line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
     }
 
-    pub(crate) fn text(commands: &[Args]) -> String {
+    fn text(commands: &[Args]) -> String {
         let line = |args: &Args| String::from_utf8_lossy(&args.join(&b' ')).into_owned();
         commands.iter().map(line).collect::<Vec<_>>().join(", ")
     }
@@ -198,16 +186,6 @@ pub(crate) mod tests {
         }
         assert_eq!(text(&skipping.translate(args("CL.THROTTLE k 1 1 1")).unwrap()), "CL.THROTTLE k 1 1 1");
         assert_eq!(skipping.skipped, 3);
-    }
-
-    #[test]
-    fn the_fields_of_a_restored_hash_are_postponed() {
-        let dumped = include_bytes!("../../../../store/data/redis-data/fixtures/dumps/valkey-9.1-hash.bin");
-        let restore = [args("RESTORE h 5"), vec![Bytes::from_static(dumped)], args("ABSTTL")].concat();
-        assert_eq!(
-            text(&Translator::default().translate(restore).unwrap()),
-            "DEL h, HSET h a 1, HPEXPIREAT h 26177644800000 FIELDS 1 a, PEXPIREAT h 22075200000005"
-        );
     }
 
     #[test]

@@ -5,9 +5,7 @@ mod change;
 mod copy;
 mod flags;
 mod list;
-mod pair;
 mod split;
-mod swap;
 mod wait;
 
 use crate::api::Api;
@@ -31,7 +29,7 @@ use serde_json::{Value, json};
   quorate keyspace copy carts carts-test
   quorate keyspace drop carts
 
-No node needs a restart. A change needs a majority of the members, and the role root if access control is enabled. A stronger guarantee and a swap need all members.")]
+No node needs a restart. A change needs a majority of the members, and the role root if access control is enabled. A stronger guarantee needs all members.")]
 pub struct Args {
     #[command(subcommand)]
     command: Command,
@@ -53,7 +51,6 @@ enum Command {
     Undrop(change::Undrop),
     Apply(apply::Args),
     Copy(copy::Args),
-    Swap(swap::Args),
 }
 
 impl Args {
@@ -71,7 +68,6 @@ impl Args {
                 Command::Undrop(args) => args.run(&api, json).await,
                 Command::Apply(args) => args.run(&api, json).await,
                 Command::Copy(args) => args.run(&api, json).await,
-                Command::Swap(args) => args.run(&api, &self.connection, json).await,
             }
         })
     }

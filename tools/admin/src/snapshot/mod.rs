@@ -1,8 +1,6 @@
 //! `quorate snapshot`: saves backups of a running cluster, and creates new clusters from backups.
 
-pub(super) mod deadlines;
-pub(super) mod load;
-pub(super) mod redis_file;
+mod load;
 pub(crate) mod restore;
 mod retention;
 mod save;

@@ -1,14 +1,19 @@
 //! `quorate snapshot restore`: creates the data directory of a new cluster's node from a backup.
 
-use super::redis_file::{self, KeyCounts};
 use super::{KEYSPACES_FILE, file_name, say_origin};
-use quorate_backup::{Backup, Filled, LEASE_OF_UNKNOWN_TTL_S};
+use crate::load::dumps::{self, Dump};
+use crate::load::failed;
+use crate::load::report::Report;
+use quorate_backup::{Backup, DumpReader, Filled, LEASE_OF_UNKNOWN_TTL_S, ValueFile};
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_driver::{Member, NodeConfig, RESTORED, RestoreError, RestoredData, node_id, restore};
+use quorate_kv::Kv;
 use quorate_node::RestoredRedis;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
+use quorate_redis_data::UnixMs;
 use quorate_serve::node::parse_cluster;
+use quorate_table::Tables;
 use quorate_types::Revision;
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +22,9 @@ use std::path::{Path, PathBuf};
 /// So that revisions do not run out, however often a cluster is restored.
 const BUMP_MAX: i64 = 1_000_000_000_000_000;
 /// The default for a backup of a whole cluster, whose clients usually continue with the new one.
-const CLUSTER_BUMP: i64 = 1_000_000_000;
+pub(crate) const CLUSTER_BUMP: i64 = 1_000_000_000;
+
+pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data, --cluster and --cluster-token";
 
 /// Create the data directory of one node of a new cluster from backups
 #[derive(clap::Args, Debug)]
@@ -78,20 +85,28 @@ pub(crate) struct NewNode {
 }
 
 /// Where the data of a keyspace comes from.
-enum Source {
+pub(crate) enum Source {
     Keys(Backup),
-    /// A Redis dump file.
-    Redis(PathBuf),
+    Redis(Box<ValueFile>),
 }
 
 /// What was restored into a keyspace.
-enum Report {
+pub(crate) enum Restored {
     Keys(Filled),
-    Redis(KeyCounts),
+    Redis(Report),
+}
+
+/// What happens to the revisions of etcd keys.
+#[derive(Clone, Copy)]
+pub(crate) struct Revisions {
+    pub upto: Option<Revision>,
+    pub bump: Option<i64>,
+    /// Whether the first write raises them to the wall clock.
+    pub follow_clock: bool,
 }
 
 /// The keyspaces to restore, by name.
-type Sources = BTreeMap<String, (Keyspace, Source)>;
+pub(crate) type Sources = BTreeMap<String, (Keyspace, Source)>;
 
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
@@ -101,32 +116,14 @@ impl Args {
             let sources = self.listed()?;
             let declarations =
                 Declarations::of(sources.values().map(|(keyspace, _)| keyspace.clone()).collect());
-            (sources, declarations.map_err(|error| stopped(&error))?)
+            (sources, declarations.map_err(failed)?)
         };
-        let dir = self.node.dir();
-        let keyspaces: Vec<Keyspace> =
-            sources.keys().filter_map(|name| declarations.get(name)).cloned().collect();
-        let config = NodeConfig { declarations, ..self.node.config()? };
-        let (index, term) = RESTORED;
-        let reports = restore(&config, &keyspaces, |keyspace, mut tables| match &sources[&keyspace.name].1 {
-            Source::Keys(backup) => {
-                let upto = self.revision.map(Revision);
-                let (kv, filled) = backup
-                    .fill(tables.remove(0), upto, self.bump(), index, term)
-                    .map_err(|error| stopped(&error))?;
-                Ok((RestoredData::Keys(kv), Report::Keys(filled)))
-            }
-            Source::Redis(file) => {
-                let mut data = RestoredRedis::new(keyspace, tables);
-                let key_counts = redis_file::restore(file, &mut data)?;
-                let state = data.finish(index, term);
-                let state = state.map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
-                Ok((RestoredData::Redis(state), Report::Redis(key_counts)))
-            }
-        });
-        let reports = reports.map_err(|error| failure(&dir, &error))?;
-        for (keyspace, report) in keyspaces.iter().zip(&reports) {
-            print(&keyspace.name, &dir, report);
+        let revisions =
+            Revisions { upto: self.revision.map(Revision), bump: self.bump(), follow_clock: false };
+        for (name, restored) in
+            sources.keys().zip(self.node.restore(&sources, declarations, revisions, |_, _| Ok(()))?)
+        {
+            print(name, &self.node.dir(), &restored);
         }
         if self.bump().is_none() && self.bump_revision.is_none() {
             println!(
@@ -134,10 +131,7 @@ impl Args {
                  members with --bump-revision {CLUSTER_BUMP} instead"
             );
         }
-        println!(
-            "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data, --cluster and \
-             --cluster-token"
-        );
+        println!("{HOW_TO_START}");
         Ok(())
     }
 
@@ -171,7 +165,7 @@ impl Args {
             let file = dir.join(file_name(&keyspace.name, keyspace.data));
             let source = match keyspace.data {
                 Data::Keys => Source::Keys(self.open(&file)?),
-                Data::Redis => Source::Redis(file),
+                Data::Redis => Source::Redis(read_dump(&file)?),
             };
             sources.insert(keyspace.name.clone(), (keyspace.clone(), source));
         }
@@ -193,7 +187,7 @@ impl Args {
         let mut sources = Sources::new();
         for (number, file) in self.files.iter().enumerate() {
             let backup = self.open(file)?;
-            let saved_from = backup.keyspace().map_err(|error| stopped(&error))?;
+            let saved_from = backup.keyspace().map_err(failed)?;
             let keyspace = keyspace(self.keyspace.get(number).or(saved_from.as_ref()).map(String::as_str))?;
             let name = keyspace.name.clone();
             if sources.insert(name.clone(), (keyspace, Source::Keys(backup))).is_some() {
@@ -208,36 +202,84 @@ impl Args {
     }
 
     fn open(&self, file: &Path) -> Result<Backup, Failure> {
-        if redis_file::is_one(file) {
+        if dumps::is_one(file) {
             return Err(Failure::new(format!(
                 "{} is a Redis dump file: start the cluster, then load the file with `quorate snapshot load`",
                 file.display()
             )));
         }
-        let backup = Backup::open(file, self.skip_hash_check).map_err(|error| stopped(&error))?;
+        let backup = Backup::open(file, self.skip_hash_check).map_err(failed)?;
         say_origin(&backup);
-        backup.check_revision(self.revision.map(Revision)).map_err(|error| stopped(&error))?;
+        backup.check_revision(self.revision.map(Revision)).map_err(failed)?;
         // Restored sagas must wait for an operator, even if the new cluster has the token of the old one.
         Ok(backup.emptying(quorate_saga::STORE))
     }
 }
 
-impl NewNode {
-    /// Restores a directory with a file for each keyspace, and their declarations.
-    pub(crate) fn restore(self, dir: &Path) -> Result<(), Failure> {
-        Args {
-            files: vec![dir.to_path_buf()],
-            node: self,
-            keyspace: Vec::new(),
-            revision: None,
-            bump_revision: None,
-            mark_compacted: false,
-            skip_hash_check: false,
+/// No clock is read, so that all members get the same data.
+fn read_dump(path: &Path) -> Result<Box<ValueFile>, Failure> {
+    let mut reader = DumpReader::new(UnixMs(0), UnixMs(0), None).map_err(failed)?;
+    dumps::read(path, &mut reader, |_| Ok(()))?;
+    Ok(Box::new(Dump::of(reader, false)?.file))
+}
+
+impl Source {
+    fn fill(
+        &self,
+        keyspace: &Keyspace,
+        mut tables: Vec<Box<dyn Tables>>,
+        revisions: Revisions,
+    ) -> Result<(RestoredData, Restored), Failure> {
+        let (index, term) = RESTORED;
+        match self {
+            Source::Keys(backup) => {
+                let (mut kv, filled) = backup
+                    .fill(tables.remove(0), revisions.upto, revisions.bump, index, term)
+                    .map_err(failed)?;
+                if revisions.follow_clock {
+                    kv.await_revision_floor();
+                    kv.commit().map_err(failed)?;
+                }
+                Ok((RestoredData::Keys(kv), Restored::Keys(filled)))
+            }
+            Source::Redis(file) => {
+                let mut data = RestoredRedis::new(keyspace, tables);
+                for page in file.values().chain(file.checks()) {
+                    data.load(page.map_err(failed)?).map_err(failed)?;
+                }
+                let state = data.finish(&file.counts, index, term).map_err(failed)?;
+                Ok((RestoredData::Redis(state), Restored::Redis(Report::of(file, "the backup"))))
+            }
         }
-        .run()
+    }
+}
+
+impl NewNode {
+    /// Creates the data directory, and returns the results in the order of `sources`. `check` gets each store with etcd
+    /// keys before that is final.
+    pub(crate) fn restore(
+        &self,
+        sources: &Sources,
+        declarations: Declarations,
+        revisions: Revisions,
+        check: impl Fn(&str, &Kv) -> Result<(), Failure>,
+    ) -> Result<Vec<Restored>, Failure> {
+        let keyspaces: Vec<Keyspace> =
+            sources.keys().filter_map(|name| declarations.get(name)).cloned().collect();
+        let config = NodeConfig { declarations, ..self.config()? };
+        let restored = restore(&config, &keyspaces, |keyspace, tables| {
+            let filled = sources[&keyspace.name].1.fill(keyspace, tables, revisions);
+            let (data, restored) =
+                filled.map_err(|failure| Failure::new(format!("keyspace {}: {failure}", keyspace.name)))?;
+            if let RestoredData::Keys(kv) = &data {
+                check(&keyspace.name, kv)?;
+            }
+            Ok((data, restored))
+        });
+        restored.map_err(|error| failure(&self.dir(), &error))
     }
 
-    fn dir(&self) -> PathBuf {
+    pub(crate) fn dir(&self) -> PathBuf {
         self.data.clone().unwrap_or_else(|| PathBuf::from("quorate-data").join(&self.name))
     }
 
@@ -271,10 +313,6 @@ fn keyspace(name: Option<&str>) -> Result<Keyspace, Failure> {
     Ok(declared.get(name).expect("just declared").clone())
 }
 
-fn stopped(error: &impl ToString) -> Failure {
-    Failure::new(error.to_string())
-}
-
 fn failure(dir: &Path, error: &RestoreError<Failure>) -> Failure {
     let advice = match error {
         RestoreError::HasData { .. } | RestoreError::DataDir(_) => String::new(),
@@ -283,11 +321,12 @@ fn failure(dir: &Path, error: &RestoreError<Failure>) -> Failure {
     Failure::new(format!("{error}{advice}"))
 }
 
-fn print(keyspace: &str, dir: &Path, report: &Report) {
-    let filled = match report {
-        Report::Keys(filled) => filled,
-        Report::Redis(key_counts) => {
-            println!("restored {} of keyspace {keyspace:?} into {}", key_counts.text(), dir.display());
+fn print(keyspace: &str, dir: &Path, restored: &Restored) {
+    let filled = match restored {
+        Restored::Keys(filled) => filled,
+        Restored::Redis(report) => {
+            let keys = counted(report.loaded as usize, "key", "keys");
+            println!("restored {keys} of keyspace {keyspace:?} into {}{}", dir.display(), report.text());
             return;
         }
     };

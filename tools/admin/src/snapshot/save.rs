@@ -1,7 +1,8 @@
 //! `quorate snapshot save`: a backup of a running cluster.
 
-use super::{KEYSPACES_FILE, file_name, redis_file, retention};
+use super::{KEYSPACES_FILE, file_name, retention};
 use crate::api::Api;
+use crate::load::dumps;
 use crate::survey::keyspaces;
 use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::Client;
@@ -333,7 +334,7 @@ impl Args {
             progress.set_position(received);
         }
         let file = out.into_inner().map_err(|error| failed(error.into_error()))?;
-        if redis_file::is_one(part.path()) {
+        if dumps::is_one(part.path()) {
             // An RDB file has its own checksum; the one after it only protected the transfer.
             len_bytes -= SUM_LEN_BYTES;
             file.set_len(len_bytes).map_err(failed)?;

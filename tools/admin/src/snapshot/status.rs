@@ -1,7 +1,7 @@
 //! `quorate snapshot status`: shows the contents of a backup.
 
-use super::redis_file::{self, KeyCounts};
 use super::{KEYSPACES_FILE, say_origin};
+use crate::load::dumps::{self, KeyCounts};
 use quorate_backup::{Backup, BackupError, BackupStatus};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
@@ -30,7 +30,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        if redis_file::is_one(&self.file) {
+        if dumps::is_one(&self.file) {
             return self.show_redis();
         } else if self.file.join(KEYSPACES_FILE).exists() {
             return Err(Failure::new(format!(

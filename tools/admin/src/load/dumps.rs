@@ -1,10 +1,10 @@
 //! Redis dump files, which some commands accept besides etcd's format.
 
-use bytes::Bytes;
+use super::report::Report;
+use quorate_backup::{DumpReader, ValueFile};
 use quorate_command::failure::Failure;
-use quorate_command::output::counted;
-use quorate_node::RestoredRedis;
-use quorate_redis_data::rdb::{self, Commands, HEADER_LEN_BYTES, Item, Kind, Reader};
+use quorate_command::output::{counted, progress_line};
+use quorate_redis_data::rdb::{self, HEADER_LEN_BYTES, Item, Kind, Reader};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -13,7 +13,7 @@ use std::path::Path;
 const BUFFER_LEN_BYTES: usize = 1 << 20;
 
 /// Whether the file is a Redis dump file, from Redis, Valkey or `quorate snapshot save`.
-pub(super) fn is_one(path: &Path) -> bool {
+pub(crate) fn is_one(path: &Path) -> bool {
     let mut begin = [0; HEADER_LEN_BYTES];
     File::open(path).and_then(|mut file| file.read_exact(&mut begin)).is_ok() && rdb::is_file(&begin)
 }
@@ -22,7 +22,7 @@ pub(super) fn is_one(path: &Path) -> bool {
 ///
 /// # Errors
 /// If the file cannot be read or has another format.
-pub(super) fn open(path: &Path) -> Result<Reader<BufReader<File>>, Failure> {
+pub(crate) fn open(path: &Path) -> Result<Reader<BufReader<File>>, Failure> {
     let file = File::open(path);
     let file = file.map_err(|error| Failure::new(format!("cannot read {}: {error}", path.display())))?;
     Reader::new(BufReader::with_capacity(BUFFER_LEN_BYTES, file)).map_err(|error| unreadable(path, &error))
@@ -35,46 +35,72 @@ pub(crate) fn stream_database(path: &Path) -> Result<u64, Failure> {
     Ok(reader.stream_database())
 }
 
-pub(super) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError) -> Failure {
+pub(crate) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError) -> Failure {
     Failure::new(format!("{}: {error}", path.display()))
 }
 
-/// Adds the content of a file to the data of a new keyspace.
-pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<KeyCounts, Failure> {
-    let mut commands = Commands::default();
-    let mut database = 0;
-    let mut supported = KeyCounts::default();
-    let mut unsupported = KeyCounts::default();
-    let mut put = |database: u64, args: &[&[u8]]| {
-        data.execute(database, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
-    };
+/// Adds the content of a file. `check_key` gets each of its keys first.
+pub(crate) fn read(
+    path: &Path,
+    into: &mut DumpReader,
+    check_key: impl Fn(&[u8]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let invalid = |error| Failure::new(format!("nothing was written: {error}"));
+    let progress = progress_line("read {human_pos} keys");
     let mut reader = open(path)?;
     while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
         if let Item::Key(key) = &item {
-            commands.end_key(|args| put(database, args));
-            database = key.database;
-            if key.kind.is_supported() { &mut supported } else { &mut unsupported }.add(key.kind);
+            check_key(&key.name)?;
+            progress.inc(1);
         }
-        commands.add(item, |args| put(database, args));
+        into.add(item).map_err(invalid)?;
     }
-    commands.end_key(|args| put(database, args));
-    if unsupported.keys() > 0 {
-        return Err(Failure::new(format!(
-            "{}: Quorate does not have the types of {}. To leave them out, use `quorate snapshot load --skip-unsupported`",
-            path.display(),
-            unsupported.text()
-        )));
+    into.end_key().map_err(invalid)
+}
+
+/// The content of some files.
+pub(crate) struct Dump {
+    pub file: ValueFile,
+    pub supported: KeyCounts,
+    unsupported: KeyCounts,
+}
+
+impl Dump {
+    /// # Errors
+    /// If there are keys of types that Quorate does not have, unless they may be skipped.
+    pub(crate) fn of(reader: DumpReader, skips_unsupported: bool) -> Result<Dump, Failure> {
+        let (supported, unsupported) =
+            reader.kinds.clone().into_iter().partition(|(kind, _)| kind.is_supported());
+        let unsupported = KeyCounts(unsupported);
+        if unsupported.keys() > 0 && !skips_unsupported {
+            return Err(Failure::new(format!(
+                "nothing was written: Quorate does not have the types of {}. `quorate snapshot load` and `quorate import` leave \
+                 them out with --skip-unsupported",
+                unsupported.text()
+            )));
+        }
+        Ok(Dump {
+            file: reader.finish().map_err(super::failed)?,
+            supported: KeyCounts(supported),
+            unsupported,
+        })
     }
-    Ok(supported)
+
+    /// The report after it was loaded, and compared with `source`.
+    pub(crate) fn report(&self, source: &str) -> Report {
+        let mut report = Report::of(&self.file, source);
+        report.left_behind.extend((self.unsupported.keys() > 0).then(|| self.unsupported.text()));
+        report
+    }
 }
 
 /// The number of keys of each kind.
 #[derive(Default)]
-pub(super) struct KeyCounts(BTreeMap<Kind, u64>);
+pub(crate) struct KeyCounts(BTreeMap<Kind, u64>);
 
 impl KeyCounts {
     /// Reads the whole file, which also verifies its checksum.
-    pub(super) fn of(path: &Path) -> Result<BTreeMap<u64, KeyCounts>, Failure> {
+    pub(crate) fn of(path: &Path) -> Result<BTreeMap<u64, KeyCounts>, Failure> {
         let mut reader = open(path)?;
         let mut databases: BTreeMap<u64, KeyCounts> = BTreeMap::new();
         while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
@@ -85,21 +111,21 @@ impl KeyCounts {
         Ok(databases)
     }
 
-    pub(super) fn add(&mut self, kind: Kind) {
+    pub(crate) fn add(&mut self, kind: Kind) {
         *self.0.entry(kind).or_default() += 1;
     }
 
-    pub(super) fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.0.values().sum()
     }
 
     /// The names of the kinds, with the number of keys of each.
-    pub(super) fn kinds(&self) -> impl Iterator<Item = (String, u64)> {
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = (String, u64)> {
         self.0.iter().map(|(kind, count)| (kind_name(*kind, 2), *count))
     }
 
     /// `3 keys: 2 strings, 1 hash`.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         let kind = |(kind, keys): (&Kind, &u64)| format!("{keys} {}", kind_name(*kind, *keys));
         let kinds: Vec<String> = self.0.iter().map(kind).collect();

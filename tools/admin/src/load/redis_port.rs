@@ -1,0 +1,273 @@
+//! The destination of a dump file or an import, which the user names by its port for Redis clients.
+
+use super::feeder::{Plan, declaration_of};
+use super::{failed, now};
+use crate::api::Api;
+use quorate_backup::{Mirror, ValueFile};
+use quorate_command::connection::ConnectionArgs;
+use quorate_command::failure::Failure;
+use quorate_command::output::{counted, text};
+use quorate_health::text::bytes;
+use quorate_membership::{Merge, MergeMode, Selection};
+use quorate_node::declaration::{DATABASES_MAX, Data, Keyspace};
+use quorate_redis_client::RedisLink;
+use quorate_redis_data::transfer::Obstacle;
+use quorate_redis_data::{ENTRY_LEN_MAX_BYTES, rdb};
+use quorate_resp::Reply;
+
+/// The flags of `quorate snapshot load` and `quorate import`.
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(crate) struct LoadOptions {
+    /// Write into databases that already contain keys, and overwrite keys that are in both; all others stay
+    #[arg(long)]
+    pub replace: bool,
+    /// Leave out keys of types that Quorate does not have, such as JSON, vector sets and arrays
+    #[arg(long)]
+    pub skip_unsupported: bool,
+    /// Print the report as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// A field in a reply to `INFO`.
+pub(crate) fn info_field<'a>(info: &'a Reply, name: &str) -> Option<&'a str> {
+    let Reply::Bulk(info) = info else { return None };
+    str::from_utf8(info).ok()?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// Some nodes of a cluster, or another server.
+pub(crate) struct RedisPort<'a> {
+    pub addresses: Vec<String>,
+    pub connection: &'a ConnectionArgs,
+    pub replaces: bool,
+}
+
+/// Sends the requests of a link, and returns their replies unless one is an error.
+pub(crate) async fn exchange(link: &mut RedisLink) -> Result<Vec<Reply>, Failure> {
+    let replies = link
+        .exchange()
+        .await
+        .map_err(|error| Failure::new(format!("the destination does not respond: {error}")))?;
+    match replies.iter().find(|reply| reply.is_error()) {
+        Some(Reply::Error(why)) => {
+            Err(Failure::new(format!("the destination has rejected a command: {}", text(why))))
+        }
+        _ => Ok(replies),
+    }
+}
+
+impl RedisPort<'_> {
+    async fn connect_to(&self, address: &str) -> Result<RedisLink, Failure> {
+        let unreachable = |error| {
+            Failure::Unreachable(format!(
+                "{address}: {error}; check --to, and that a node serves Redis clients there"
+            ))
+        };
+        let mut link =
+            RedisLink::open(address, self.connection.tls.options().as_ref()).await.map_err(unreachable)?;
+        if let Some(user) = self.connection.user()? {
+            link.put(&[b"AUTH", user.name.as_bytes(), user.password.as_bytes()]);
+        }
+        if let Some(keyspace) = &self.connection.keyspace {
+            link.put(&[b"KEYSPACE", keyspace.as_bytes()]);
+        }
+        link.put(&[b"PING"]);
+        exchange(&mut link).await?;
+        // A node that redirects clients forwards the commands of this one. Others refuse it, which does not matter.
+        link.send_request(&[b"ASKING"]).await.map_err(unreachable)?;
+        Ok(link)
+    }
+
+    /// Connects to the first node that responds.
+    pub async fn connect(&self) -> Result<RedisLink, Failure> {
+        let (last, others) = self.addresses.split_last().expect("there is a default");
+        for address in others {
+            if let Ok(link) = self.connect_to(address).await {
+                return Ok(link);
+            }
+        }
+        self.connect_to(last).await
+    }
+
+    /// Checks that the databases which get keys have none, unless these may be replaced.
+    pub async fn check_empty(&self, file: &ValueFile) -> Result<(), Failure> {
+        let mut link = self.connect().await?;
+        for (database, _) in
+            file.counts.keys.iter().enumerate().filter(|(_, keys)| **keys > 0 && !self.replaces)
+        {
+            link.put(&[b"SELECT", database.to_string().as_bytes()]);
+            link.put(&[b"DBSIZE"]);
+            if let [_, Reply::Integer(keys @ 1..)] = exchange(&mut link).await?[..] {
+                return Err(Failure::new(format!(
+                    "database {database} already contains {}: use --replace to load the data anyway and overwrite keys \
+                     that are in both",
+                    counted(keys as usize, "key", "keys")
+                )));
+            }
+        }
+        self.check_functions(&mut link, file).await
+    }
+
+    /// Checks that the libraries of `file` can be loaded beside the present ones. Each keyspace has its own.
+    async fn check_functions(&self, link: &mut RedisLink, file: &ValueFile) -> Result<(), Failure> {
+        let gets_them =
+            |(database, keys): &(usize, &u64)| **keys > 0 || *database == 0 && file.counts.total() == 0;
+        for (database, _) in
+            file.counts.keys.iter().enumerate().filter(gets_them).filter(|_| !file.libraries.is_empty())
+        {
+            link.put(&[b"SELECT", database.to_string().as_bytes()]);
+            link.put(&[b"FUNCTION", b"DUMP"]);
+            // A keyspace without a leader has no functions.
+            let [_, Reply::Bulk(dumped)] = &link.exchange().await.map_err(failed)?[..] else { continue };
+            let present = rdb::functions(dumped, ENTRY_LEN_MAX_BYTES).map_err(failed)?;
+            let mut both = Mirror::default();
+            for code in present.iter().chain(file.libraries.iter().filter(|code| !present.contains(code))) {
+                let words = ["FUNCTION", "LOAD"].into_iter().chain(self.replaces.then_some("REPLACE"));
+                let command = words.map(Into::into).chain([code.clone()]).collect();
+                both.execute(0, command, now()).map_err(|why| {
+                    Failure::new(format!(
+                        "nothing was written: the functions conflict with those of the destination: {why}"
+                    ))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if the server is no Quorate, or the user is a tenant.
+    pub async fn find_cluster(&self) -> Result<Option<Cluster>, Failure> {
+        self.connect().await?;
+        let mut id = None;
+        let mut endpoints = Vec::new();
+        for address in &self.addresses {
+            let Ok(mut link) = self.connect_to(address).await else { continue };
+            let Ok(info) = link.send_request(&[b"INFO", b"server"]).await else { continue };
+            id = id.or(info_field(&info, "quorate_cluster").and_then(|id| id.parse().ok()));
+            for url in info_field(&info, "quorate_client_urls").into_iter().flat_map(|urls| urls.split(',')) {
+                // This machine may know the node by another name than the node itself does.
+                endpoints.extend(at_host_of(address, url).filter(|other| other != url));
+                endpoints.push(url.to_owned());
+            }
+        }
+        let Some(id) = id else { return Ok(None) };
+        let is_named = !self.connection.endpoints.is_empty() || endpoints.is_empty();
+        let api = if is_named { Api::new(self.connection) } else { Api::at(self.connection, endpoints) }?;
+        let listed = match api.list().await {
+            Err(Failure::Unreachable(why)) => Err(Failure::Unreachable(format!(
+                "{why}. This command also needs the port for etcd and HTTP clients: name it with --endpoints"
+            ))),
+            listed => listed,
+        };
+        let mut keyspaces = Vec::new();
+        for info in listed?.keyspaces.iter().filter(|info| info.data == Data::Redis) {
+            match &self.connection.keyspace {
+                Some(name) if *name != info.name => {}
+                Some(_) if info.databases.is_empty() => {
+                    keyspaces.push((declaration_of(info), (0..DATABASES_MAX).collect()));
+                }
+                Some(_) if info.declaration.select.is_some_and(|number| number > 0) => {
+                    keyspaces.push((declaration_of(info), [&[0], &info.databases[..]].concat()));
+                }
+                _ => keyspaces.push((declaration_of(info), info.databases.clone())),
+            }
+        }
+        keyspaces.retain(|(_, databases)| !databases.is_empty());
+        keyspaces.sort_unstable_by_key(|(_, databases)| databases[0]);
+        Ok(Some(Cluster { api, id, replaces: self.replaces, keyspaces }))
+    }
+}
+
+/// `url` with the host of `address`.
+fn at_host_of(address: &str, url: &str) -> Option<String> {
+    Some(format!(
+        "{}://{}:{}",
+        url.split_once("://")?.0,
+        address.rsplit_once(':')?.0,
+        url.rsplit_once(':')?.1
+    ))
+}
+
+/// A destination that runs jobs.
+pub(crate) struct Cluster {
+    pub api: Api,
+    id: u64,
+    replaces: bool,
+    /// The keyspaces that can get keys, with their databases. The first one has the lowest.
+    keyspaces: Vec<(Keyspace, Vec<u16>)>,
+}
+
+impl Cluster {
+    /// Checks that the keys of `file` fit, and plans a job for each keyspace that gets some. If none does, the first
+    /// one gets a job.
+    pub fn plans(&self, source: &str, file: &ValueFile) -> Result<Vec<(&Keyspace, Plan)>, Failure> {
+        let has_keys = |database: &u16| file.counts.keys[usize::from(*database)] > 0;
+        let has_keyspace =
+            |database: &u16| self.keyspaces.iter().any(|(_, databases)| databases.contains(database));
+        let homeless = (0..DATABASES_MAX).filter(has_keys).filter(|database| !has_keyspace(database));
+        let mut problems: Vec<String> = homeless
+            .map(|database| {
+                format!("the destination has no database {database}, and keys keep their numbers")
+            })
+            .collect();
+        let mut used: Vec<_> =
+            self.keyspaces.iter().filter(|(_, databases)| databases.iter().any(has_keys)).collect();
+        if used.is_empty() {
+            used.extend(self.keyspaces.first());
+        }
+        let has_functions = file.misfits.contains_key(&(DATABASES_MAX, Obstacle::Functions));
+        if has_functions && !used.iter().any(|(keyspace, _)| keyspace.level.has_leader()) {
+            problems.push(Obstacle::Functions.to_string());
+        }
+        let mut plans = Vec::new();
+        for (keyspace, databases) in used {
+            let len_bytes = databases.iter().map(|database| file.memory_bytes[usize::from(*database)]).sum();
+            problems.extend(misfits(keyspace, databases, file));
+            if let Some(limit) =
+                keyspace.maxmemory.or(keyspace.quota_bytes).filter(|limit| limit.0 < len_bytes)
+            {
+                let [needed, limit] = [len_bytes, limit.0].map(bytes);
+                problems.push(format!(
+                    "keyspace {} would refuse or evict keys: they need {needed}, and its limit is {limit}",
+                    keyspace.name
+                ));
+            }
+            let merge = Merge { mode: MergeMode::Import, selection: Selection::default() };
+            let mut plan = Plan::new(source.to_owned(), keyspace, Some(merge), len_bytes)?;
+            plan.databases.retain(|database, _| *database == DATABASES_MAX || databases.contains(database));
+            // As for its clients, database 0 of a named keyspace stands for its own one.
+            plan.databases.entry(0).and_modify(|number| *number = keyspace.select.unwrap_or(0));
+            plan.request.cluster = Some(self.id);
+            plan.request.load.overwrites_nothing = !self.replaces;
+            plans.push((keyspace, plan));
+        }
+        if problems.is_empty() {
+            Ok(plans)
+        } else {
+            Err(Failure::new(format!("nothing was written:\n  {}", problems.join("\n  "))))
+        }
+    }
+}
+
+/// Describes the keys in these databases that a keyspace cannot hold.
+fn misfits(keyspace: &Keyspace, databases: &[u16], file: &ValueFile) -> Vec<String> {
+    let target = keyspace.target();
+    let mut problems = Vec::new();
+    for ((database, obstacle), (keys, key)) in
+        file.misfits.iter().filter(|((database, _), _)| databases.contains(database))
+    {
+        let is_refused = match obstacle {
+            Obstacle::List | Obstacle::Stream | Obstacle::FieldExpiry | Obstacle::Functions => {
+                !target.has_leader
+            }
+            Obstacle::LeaderboardInOneShard => target.has_leader && target.is_sharded,
+            // The file may be the backup of such a keyspace.
+            Obstacle::Leaderboard => false,
+        };
+        if is_refused {
+            let keys = counted(*keys as usize, "key", "keys");
+            let key = text(&key[..key.len().min(100)]);
+            problems.push(format!("database {database} cannot hold {keys}, such as {key}: {obstacle}"));
+        }
+    }
+    problems
+}
