@@ -43,7 +43,8 @@ fn a_keyspace_serves_clients_only_while_it_exists() {
     assert_eq!((outcome.counts.done, outcome.counts.failed, outcome.counts.unknown), (2, 3, 0));
     for (point, count) in [
         ("sim: a keyspace was created while the cluster ran", 2),
-        ("sim: a node passed a new declaration to its shards", 3),
+        // Each node does so for the alter, and for the undrop.
+        ("sim: a node passed a new declaration to its shards", 6),
         ("sim: a dropped keyspace was restored", 1),
         ("sim: a node closed the shards of a purged keyspace", 3),
     ] {

@@ -10,8 +10,12 @@ use quorate_sim::scenario::{
 use quorate_sim::{bugs, run};
 use quorate_types::Bug;
 
-pub const CASES: [Case; 2] =
-    [(bugs::FENCE_UNLOGGED, reads_are_never_old), (bugs::FENCE_OF_OLD_VERSION, reads_are_never_old)];
+pub const CASES: [Case; 4] = [
+    (bugs::UNDO_IGNORES_SELECTION, undos_keep_other_keys),
+    (bugs::UNDO_REVIVES_LOCKS, undos_keep_locks),
+    (bugs::FENCE_UNLOGGED, reads_are_never_old),
+    (bugs::FENCE_OF_OLD_VERSION, reads_are_never_old),
+];
 
 const CONVERSIONS: u64 = 8;
 const CONVERSION_EVERY_US: u64 = 400_000;
@@ -60,6 +64,29 @@ fn reads_are_never_old(bug: Option<Bug>) -> bool {
             Scenario { bug: bug.map(|bug| bug.name().to_owned()), ..converted(noise, vec![pause], read) };
         run(&scenario, false).violation.is_none()
     })
+}
+
+fn undos_keep_other_keys(bug: Option<Bug>) -> bool {
+    let put = |number: u64| ApiCall::Put { key: 1 + number % 5, value: 1 + number };
+    let mut scenario =
+        Scenario { bug: bug.map(|bug| bug.name().to_owned()), ..converted(1, Vec::new(), put) };
+    for (number, planned) in scenario.catalog.iter_mut().enumerate().skip(1) {
+        planned.change = ChangeKind::Undo { missing: number % 2 == 0 };
+    }
+    let outcome = run(&scenario, false);
+    assert!(outcome.coverage["job: keys were restored in place"] > 0);
+    outcome.violation.is_none() && outcome.counts.failed == 0
+}
+
+fn undos_keep_locks(bug: Option<Bug>) -> bool {
+    let mut scenario = converted(1, Vec::new(), |_| ApiCall::Get { key: 1 });
+    scenario.bug = bug.map(|bug| bug.name().to_owned());
+    scenario.redis = None;
+    for (number, planned) in scenario.catalog.iter_mut().enumerate() {
+        planned.keyspace = Keyspace::Default;
+        planned.change = ChangeKind::Undo { missing: number % 2 == 0 };
+    }
+    run(&scenario, false).violation.is_none()
 }
 
 #[test]

@@ -107,7 +107,6 @@ fn begin_split(list: &mut ClusterMetadata) {
         shards: 1,
         splits: [128].into_iter().collect(),
         splitting: Some(128),
-        swaps: 0,
         has_leader: true,
         replication_factor: Some(3),
         awaited_version: 0,

@@ -40,12 +40,23 @@ pub fn add(seed: u64, options: &DrawOptions, scenario: &mut Scenario) {
     let keyspaces = redis.chain(scenario.leaderless.iter().map(LeaderlessSettings::keyspace));
     scenario.catalog = keyspaces.flat_map(|keyspace| changes(rng, keyspace, scenario)).collect();
     scenario.catalog.shared_sort_by_key(|change| change.at_us);
-    if scenario.may_be_in_memory(Keyspace::Redis) {
-        scenario.faults.retain(|fault| !FaultClass::of(&fault.kind).loses_unsynced());
-        scenario.core = (1..=scenario.hosts()).collect();
-    }
+    limit_faults(scenario);
     if !scenario.catalog.is_empty() {
         scenario.note += "; keyspaces change";
+    }
+}
+
+/// Shards with a leader that acknowledge from memory promise nothing if a node loses its unsynced log while another one
+/// is away.
+pub(super) fn limit_faults(scenario: &mut Scenario) {
+    let gets_leader = |keyspace: &Keyspace| scenario.conversions(*keyspace).any(|to| to.level.has_leader());
+    let converted = scenario.leaderless.iter().map(LeaderlessSettings::keyspace).filter(gets_leader);
+    // The conversion itself declares them as durable.
+    let mut altered = converted
+        .filter(|keyspace| scenario.is_altered(*keyspace, |to| to.durability == Some(Durability::Memory)));
+    if altered.next().is_some() || scenario.may_be_in_memory(Keyspace::Redis) {
+        scenario.faults.retain(|fault| !FaultClass::of(&fault.kind).loses_unsynced());
+        scenario.core = (1..=scenario.hosts()).collect();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Draws jobs: conversions, copies, replacements of members, and their cancellation.
+//! Draws jobs: conversions, copies, undos, replacements of members, and their cancellation.
 //!
 //! A job takes some tens of milliseconds, so calls and faults that are spread over seconds would rarely meet one. Jobs
 //! are therefore requested just before faults, and the calls after a request follow each other faster.
@@ -20,10 +20,13 @@ const COPY_ONE_OF: u64 = 4;
 const CANCELED_ONE_OF: u64 = 5;
 const CANCEL_US: [(u64, Range); 2] = [(3, (0, 100_000)), (1, (100_000, 500_000))];
 /// In 1 of this many runs each: a silent member is marked as dead, an operator splits shards, controllers do that, an
-/// operator changes other settings, and there are keyspaces without a leader.
+/// operator changes other settings, there are keyspaces without a leader, and, without the first two, clients use etcd
+/// keys.
 const ALSO_ONE_OF: u64 = 4;
 /// With these factors, shards with a few hundred or a few thousand bytes split.
 const SIZE_FACTORS: [u64; 2] = [1 << 18, 1 << 21];
+/// 1 of this many runs with Redis data also restores some keys in place. All other runs do.
+const UNDO_ONE_OF: u64 = 4;
 const SHARDS: [(u64, u16); 4] = [(1, 1), (3, 2), (2, 3), (1, 8)];
 /// The seeds of this module's random streams.
 const OPTIONS: u64 = 0x6f70_7469_6f6e_7321;
@@ -38,7 +41,7 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
         repair: given.repair || repair && given.nodes.is_none() && given.new_members != Some(0),
         splits: given.splits || splits && given.sharded.is_none(),
         catalog: given.catalog.or(Some(catalog)),
-        redis: given.redis.or(Some(true)),
+        redis: given.redis.or(Some(repair || splits || !rng.chance(1, ALSO_ONE_OF))),
         leaderless: given.leaderless.or(Some(leaderless)),
         broken_link: Some(false),
         ..given.clone()
@@ -83,6 +86,14 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
         scenario.settings.failure_detector = true;
         scenario.settings.detours = true;
     }
+    if scenario.redis.is_none() || rng.chance(1, UNDO_ONE_OF) {
+        let keyspace = if scenario.redis.is_some() { Keyspace::Redis } else { Keyspace::Default };
+        for at_us in times(rng, &scenario) {
+            let change = ChangeKind::Undo { missing: rng.chance(1, 2) };
+            request(rng, at_us, keyspace, change, &mut scenario);
+        }
+    }
+    super::catalog::limit_faults(&mut scenario);
     scenario.catalog.shared_sort_by_key(|change| change.at_us);
     scenario.operations.shared_sort_by_key(|operation| operation.at_us);
     scenario.note += "; jobs";

@@ -8,7 +8,7 @@
 use super::broken::{Check, broken};
 use crate::violation::Invariant;
 use quorate_consensus::raft::{Entry, Payload};
-use quorate_kv::{Envelope, Event, History, Kv, Outcome, Refusal, View};
+use quorate_kv::{Command, Envelope, Event, History, Kv, Outcome, Refusal, View};
 use quorate_node::RedisEntry;
 use quorate_types::{LogIndex, NodeId, Revision, StateHash, Time};
 use std::collections::BTreeMap;
@@ -175,6 +175,9 @@ impl Machines {
             Ok(committed) => committed,
             Err(error) => return failed(error),
         };
+        if let Some(Envelope { command: Command::Merge { job, .. }, .. }) = &envelope {
+            super::undos::check_entry(*job, &self.view, &committed.events, &committed.view)?;
+        }
         self.view = committed.view;
         self.events.extend(committed.events);
         if self.compactions.last() != Some(&self.view.compacted()) {

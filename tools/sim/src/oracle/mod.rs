@@ -44,6 +44,7 @@ mod redis_data;
 mod requests;
 mod streams;
 mod terms;
+pub mod undos;
 mod watches;
 
 pub use catalog::{CatalogOracle, Published};

@@ -38,6 +38,11 @@ pub enum ChangeKind {
     Convert(Layout),
     /// Starts a job that makes a copy of this kind, without the keys that it cannot hold. The copy has no clients.
     Copy(Layout),
+    /// Runs a command that restores some keys in place, or only the missing ones of them. Clients use other keys.
+    /// In the default keyspace, it also selects their locks.
+    Undo {
+        missing: bool,
+    },
     /// Starts a job that replaces a member. It belongs to the default keyspace.
     Replace {
         old: u64,
@@ -92,7 +97,7 @@ impl Scenario {
         self.catalog.iter().filter(move |planned| planned.keyspace == keyspace).map(|planned| planned.change)
     }
 
-    fn is_altered(&self, keyspace: Keyspace, is_wanted: impl Fn(Alteration) -> bool) -> bool {
+    pub(crate) fn is_altered(&self, keyspace: Keyspace, is_wanted: impl Fn(Alteration) -> bool) -> bool {
         self.changes_of(keyspace).any(|change| matches!(change, ChangeKind::Alter(to) if is_wanted(to)))
     }
 
@@ -107,8 +112,9 @@ impl Scenario {
     /// Whether a job converts or copies a keyspace in a run with faults.
     #[must_use]
     pub fn has_faults_and_copies(&self) -> bool {
-        let copies =
-            |planned: &KeyspaceChange| matches!(planned.change, ChangeKind::Convert(_) | ChangeKind::Copy(_));
+        let copies = |planned: &KeyspaceChange| {
+            matches!(planned.change, ChangeKind::Convert(_) | ChangeKind::Copy(_) | ChangeKind::Undo { .. })
+        };
         !self.faults.is_empty() && self.catalog.iter().any(copies)
     }
 
@@ -169,9 +175,12 @@ impl Scenario {
             self.timely(*at_us, &mut before_us).map_err(wrong)?;
             self.known(*node).map_err(wrong)?;
             match (keyspace, change) {
-                (Keyspace::Default, ChangeKind::Cancel) => {}
+                (Keyspace::Default, ChangeKind::Cancel | ChangeKind::Undo { .. }) => {}
                 (Keyspace::Default, ChangeKind::Replace { old, new }) => {
                     self.known(*old).and(self.known(*new)).map_err(wrong)?;
+                }
+                (other, ChangeKind::Undo { .. }) if *other != Keyspace::Redis => {
+                    return Err(wrong(Mistake::NotChangeable(other.name())));
                 }
                 // Its clients use commands that need a leader.
                 (Keyspace::Redis, ChangeKind::Convert(to)) if !to.level.has_leader() => {

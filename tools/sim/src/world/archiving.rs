@@ -8,7 +8,7 @@ use super::restores::{FIRST_CONFIRMATION, NodeBackup, policy};
 use super::{MS, World};
 use crate::scenario::Bounds;
 use crate::violation::Invariant;
-use quorate_archive::{Archiver, Confirmed, Effect, Input, Job, JobId, Outcome, Round};
+use quorate_archive::{Archiver, Branch, Confirmed, Effect, Input, Job, JobId, Outcome, Round};
 use quorate_consensus::raft::Role;
 use quorate_node::ReadRequest;
 use quorate_types::{CollectMap, GroupId, LogIndex, NodeId, Term, Time};
@@ -65,7 +65,13 @@ impl World {
         confirmed.retain(|shard| led.get(&shard.group) == Some(&shard.term));
         self.step_backup(
             id,
-            Input::Round(Round { policy: policy(&self.env), members, led: led.clone(), confirmed }),
+            Input::Round(Round {
+                policy: policy(&self.env),
+                elapsed_ms: ROUND_MS as i64,
+                members,
+                led: led.clone(),
+                confirmed,
+            }),
         );
         let deadline = self.hosts[&id].clock.local(self.env.now()) + Duration::from_secs(2);
         for group in groups {
@@ -169,7 +175,9 @@ impl World {
     pub(super) fn on_backup_job(&mut self, id: NodeId, job_id: JobId, job: Job, fails: bool) {
         let result = match job {
             _ if fails => Err("the bucket does not respond".to_owned()),
-            Job::ReadManifests => Ok(Outcome::Manifest(self.backups.manifest())),
+            Job::ReadManifests => {
+                Ok(Outcome::Manifest(Branch { manifest: self.backups.manifest(), ..Branch::default() }))
+            }
             Job::ReadLog { group, first, last, max_bytes } => {
                 Ok(Outcome::Log(self.host(id).up().log.read_for_backup(group, first, last, max_bytes)))
             }

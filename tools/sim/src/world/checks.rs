@@ -85,7 +85,7 @@ impl Checks {
                 keyspaces.restore_catalog(&mut kv);
             }
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
-            if group != DEFAULT_GROUP {
+            if keyspace.data == declaration::Data::Redis {
                 oracle.expect_redis(keyspace);
                 let is_in_memory = |of: Keyspace| of.name() == keyspace.name && scenario.may_be_in_memory(of);
                 if Keyspace::ALL.into_iter().any(is_in_memory) {

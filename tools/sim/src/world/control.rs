@@ -8,14 +8,17 @@ use super::noise::Topic;
 use super::{MS, World, coverage_points};
 use crate::violation::Invariant;
 use quorate_control::{CallId, Cluster, Controller, Effect, Input, Options, Outcome, Report, Survey, Work};
+use quorate_kv::{Command, Envelope};
 use quorate_membership::{Capacity, ClusterMetadata, MemberCommand};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::Order;
 use quorate_node::shard_policy::{Load, Observation};
-use quorate_node::{Origin, Quorum, RedisRequest, RedisResponse, RedisStatus, ToMachine};
+use quorate_node::{
+    Origin, Quorum, ReadRequest, RedisRequest, RedisResponse, RedisStatus, ToMachine, WriteRequest,
+};
 use quorate_redis_data::transfer::TransferRequest;
 use quorate_redis_data::{ShardRequest, ShardResponse};
-use quorate_types::{GroupId, NodeId, RequestFailure, Time};
+use quorate_types::{GroupId, NodeId, ProposalId, RequestFailure, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,6 +26,7 @@ use std::time::Duration;
 pub(super) const FIRST_CALL: u64 = 1 << 45;
 /// Each start of a node has this many of them.
 const CALLS_PER_START: u64 = 1 << 24;
+const CALLS_PER_NODE: u64 = 1 << 36;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const DELAY_MAX_NS: u64 = MS;
 /// In phase one of a run with faults, 1 of this many effects is late, by at most `STALL_MAX_NS`.
@@ -60,7 +64,7 @@ impl World {
             controller: Some(Controller::new(host.clock.local(self.env.now()), options)),
             timer: Timer::default(),
             calls: BTreeMap::new(),
-            last_call: FIRST_CALL + host.starts() * CALLS_PER_START,
+            last_call: FIRST_CALL + id.0 * CALLS_PER_NODE + host.starts() * CALLS_PER_START,
             reports: Survey::new(),
         };
         host.up().control = Some(control);
@@ -104,7 +108,8 @@ impl World {
             leads: running.group(DEFAULT_GROUP).is_some_and(|group| group.status().is_leader()),
             liveness: running.monitor.liveness(connected),
             // In phase two, no further purge becomes due, so the catalog comes to rest.
-            unix_s: self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now())),
+            unix_ms: 1000
+                * self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now())) as i64,
             is_disk_low: running.monitor.disks().is_low(),
             has_backup: self.env.scenario.settings.backup,
             configuration: &configuration,
@@ -118,6 +123,7 @@ impl World {
 
     pub(super) fn step_controller(&mut self, id: NodeId, input: Input) {
         let now = self.env.now();
+        let Some(input) = self.undos.take_input(now, input) else { return };
         let local = self.hosts[&id].clock.local(now);
         let mut controller = self.control(id).controller.take().expect("steps do not overlap");
         let mut effects = Vec::new();
@@ -129,6 +135,11 @@ impl World {
         if self.control(id).timer.set(at) {
             self.env.timeline.schedule_local_at(owner, at, Local::ControlTick { at });
         }
+        self.schedule_effects(id, effects);
+    }
+
+    pub(super) fn schedule_effects(&mut self, id: NodeId, effects: Vec<Effect>) {
+        let owner = self.hosts[&id].incarnation();
         let may_stall = self.healed_at.is_none() && !self.env.scenario.faults.is_empty();
         for effect in effects {
             let mut rng = self.env.timeline.decide(Topic::Control, id);
@@ -163,8 +174,9 @@ impl World {
             Effect::Call { call, work: Work::Transfer { shard, request, quorum } } => {
                 self.call_shard(id, call, shard, request, quorum);
             }
-            Effect::Call { work: Work::View { .. } | Work::Write { .. }, .. } => {
-                unreachable!("scenarios copy only Redis data")
+            Effect::Call { call, work: Work::View { keyspace } } => self.call_keys(id, call, keyspace, None),
+            Effect::Call { call, work: Work::Write { keyspace, command } } => {
+                self.call_keys(id, call, keyspace, Some(*command));
             }
             Effect::Recover(order) => self.send_order(order),
         }
@@ -223,6 +235,47 @@ impl World {
         }
     }
 
+    /// Returns the id of its request, or fails it.
+    fn begin_call(&mut self, id: NodeId, call: CallId, shard: GroupId) -> Option<u64> {
+        if !self.host(id).up().has_opened(shard) {
+            self.send_to_controller(id, Input::Done { call, outcome: Err(RequestFailure::NoKeyspace) });
+            return None;
+        }
+        let control = self.control(id);
+        control.last_call += 1;
+        control.calls.insert(control.last_call, call);
+        Some(control.last_call)
+    }
+
+    pub(super) fn end_call(&mut self, id: NodeId, sequence: u64, outcome: Result<Outcome, RequestFailure>) {
+        if let Some(call) = self.control(id).calls.remove(&sequence) {
+            self.send_to_controller(id, Input::Done { call, outcome });
+        }
+    }
+
+    /// Writes to a keyspace with etcd keys. Without a command, it reads.
+    fn call_keys(&mut self, id: NodeId, call: CallId, group: GroupId, command: Option<Command>) {
+        let Some(sequence) = self.begin_call(id, call, group) else { return };
+        let deadline = self.hosts[&id].clock.local(self.env.now()) + CALL_TIMEOUT;
+        let read = ReadRequest { sequence, deadline, require_leader: false, max_staleness: Duration::ZERO };
+        let reads = Vec::from_iter(command.is_none().then_some(read));
+        let envelope = command.map(|command| Envelope {
+            id: ProposalId { origin: id, sequence },
+            ..Envelope::by_node(command)
+        });
+        if let Some(envelope) = &envelope {
+            let now = self.env.now();
+            // The controller has its own timeout, so no response is ever due.
+            self.env.oracle(group).on_request(now, envelope, Time(u64::MAX));
+        }
+        let writes = Vec::from_iter(envelope.map(|envelope| WriteRequest {
+            envelope,
+            deadline,
+            require_leader: false,
+        }));
+        self.step(id, quorate_node::Input::Requests { group, writes, reads });
+    }
+
     fn call_shard(
         &mut self,
         id: NodeId,
@@ -231,14 +284,8 @@ impl World {
         request: TransferRequest,
         quorum: Quorum,
     ) {
-        if !self.host(id).up().has_opened(shard) {
-            return self
-                .send_to_controller(id, Input::Done { call, outcome: Err(RequestFailure::NoKeyspace) });
-        }
-        let control = self.control(id);
-        control.last_call += 1;
-        control.calls.insert(control.last_call, call);
-        let origin = Origin::Here(control.last_call);
+        let Some(sequence) = self.begin_call(id, call, shard) else { return };
+        let origin = Origin::Here(sequence);
         let host = &mut self.hosts[&id];
         let deadline = host.clock.local(self.env.now()) + CALL_TIMEOUT;
         let requests = vec![RedisRequest::new(origin, ShardRequest::Transfer(Box::new(request)), deadline)];
@@ -255,12 +302,11 @@ impl World {
         sequence: u64,
         response: Result<RedisResponse, RequestFailure>,
     ) {
-        let Some(call) = self.control(id).calls.remove(&sequence) else { return };
         let outcome = response.and_then(|response| match response.body {
             ShardResponse::Transfer(response) => Ok(Outcome::Transfer(response)),
             _ => Err(RequestFailure::NotApplied),
         });
-        self.send_to_controller(id, Input::Done { call, outcome });
+        self.end_call(id, sequence, outcome);
     }
 
     /// Checks that the marks of dead members cost no replicas.

@@ -90,7 +90,7 @@ impl Environment {
     /// keep the log short.
     #[must_use]
     pub fn records_members(&self) -> bool {
-        self.members_change() || self.keyspaces.has_others()
+        self.members_change() || self.keyspaces.has_others() || self.catalog_changes()
     }
 
     /// The oracle of a Raft group.

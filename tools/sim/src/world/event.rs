@@ -37,6 +37,8 @@ pub enum Event {
     },
     /// An operator tries a change of the scenario's `catalog`, unless the cluster has accepted the last `proposal`.
     ChangeKeyspace { change: usize, attempt: u64, proposal: Option<u64> },
+    /// The command of an undo, which is this change of the scenario, takes its next step.
+    FeedUndo { change: usize },
     /// A client has something to do.
     Clients,
     /// The bucket stores an object, even if its node has stopped waiting.

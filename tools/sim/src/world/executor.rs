@@ -11,6 +11,7 @@ use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
 use quorate_consensus::raft::Role;
+use quorate_control::Outcome;
 use quorate_control::monitor::Monitor;
 use quorate_membership::Access;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse};
@@ -240,9 +241,13 @@ impl World {
     }
 
     fn on_readable(&mut self, id: NodeId, group: GroupId, sequence: u64) {
-        match sequence >= FIRST_CONFIRMATION {
-            true => self.on_backup_confirmed(id, group, sequence),
-            false => self.kv(id).on_readable(sequence),
+        if sequence >= FIRST_CONFIRMATION {
+            self.on_backup_confirmed(id, group, sequence);
+        } else if sequence >= FIRST_CALL {
+            let view = self.host(id).up().machine(group).view().clone();
+            self.end_call(id, sequence, Ok(Outcome::View(view)));
+        } else {
+            self.kv(id).on_readable(sequence);
         }
     }
 
@@ -301,6 +306,10 @@ impl World {
         match effect {
             MachineEffect::Publish { view, .. } => running.machine(group).on_published(view, env),
             MachineEffect::Stored(state) => running.machine(group).on_stored(state, env),
+            MachineEffect::WriteResult { sequence: sequence @ FIRST_CALL.., response } => {
+                let written = response.outcome.map(drop).map_err(|refusal| format!("{refusal:?}"));
+                self.end_call(id, sequence, Ok(Outcome::Written(written)));
+            }
             MachineEffect::WriteResult { sequence, response: reply } => {
                 self.kv(id).on_response(sequence, reply);
             }

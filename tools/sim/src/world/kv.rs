@@ -6,7 +6,7 @@ use super::noise::Topic;
 use super::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
 use crate::client::{RequestId, Response, StreamEvent};
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
-use quorate_kv::{Command, Envelope};
+use quorate_kv::{Command, Envelope, Refusal};
 use quorate_membership::MemberCommand;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{MachineInput, ReadRequest, WriteRequest, WriteResult};
@@ -101,7 +101,14 @@ impl<'a> KvFrontEnd<'a> {
         self.env.oracle(DEFAULT_GROUP).on_write_response(now, self.host.id, request, &response);
         // A state machine that applies an entry again after a crash responds again.
         if self.requests.remove(request).is_some() {
-            self.requests.respond(request, Response::Written(response), self.env);
+            // A driver repeats such a write until its timeout, and then fails it like this.
+            let is_held = response.outcome == Err(Refusal::Held);
+            let response = if is_held {
+                Response::Failed(RequestFailure::NotApplied)
+            } else {
+                Response::Written(response)
+            };
+            self.requests.respond(request, response, self.env);
         }
     }
 

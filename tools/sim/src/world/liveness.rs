@@ -78,6 +78,12 @@ impl<'a> LivenessCheck<'a> {
         }
         self.finish_jobs();
         let core = if members_change {
+            self.settle_members(lost);
+            // A replacement that has waited for the operator can continue without the lost host.
+            if self.world.env.checks.members().running_jobs().next().is_some() {
+                self.wait(REPLICAS_SETTLE_MS * MS);
+                self.finish_jobs();
+            }
             self.settle_members(lost)
         } else {
             self.world.hosts.core(&self.world.env.scenario)

@@ -53,6 +53,7 @@ mod running;
 mod sessions;
 mod timeline;
 mod tracking;
+mod undos;
 mod wall_clocks;
 
 use crate::client::{ClientRequest, Clients, RequestKind};
@@ -88,6 +89,7 @@ pub struct World {
     requests: Requests,
     sessions: Sessions,
     backups: restores::Backups,
+    undos: undos::Undos,
     recovery: recovery::Progress,
     healed_at: Option<Time>,
     counts: Counts,
@@ -108,6 +110,7 @@ impl World {
             requests: Requests::new(scenario),
             sessions: Sessions::default(),
             backups: restores::Backups::default(),
+            undos: undos::Undos::default(),
             recovery: recovery::Progress::default(),
             healed_at: None,
             counts: Counts::default(),
@@ -211,6 +214,7 @@ impl World {
             Event::ChangeKeyspace { change, attempt, proposal } => {
                 self.change_keyspace(change, attempt, proposal);
             }
+            Event::FeedUndo { change } => self.feed_undo(change),
             Event::Upload { name, content } => _ = self.backups.objects.insert(name, content),
             Event::CheckBackup => self.backups.check(&mut self.env),
             Event::Recover => self.recover(),

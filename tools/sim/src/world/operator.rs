@@ -20,6 +20,9 @@ impl World {
     /// Makes the next attempt for a change of the scenario, if one is needed. `proposal` is that of the last attempt.
     pub(super) fn change_keyspace(&mut self, change: usize, attempt: u64, proposal: Option<RequestId>) {
         let wanted = self.env.scenario.catalog[change].clone();
+        if attempt == 0 && matches!(wanted.change, ChangeKind::Undo { .. }) {
+            self.feed_undo(change);
+        }
         let is_done = if wanted.change == ChangeKind::Create {
             // It may take a job.
             attempt > 0 && self.env.checks.catalog().serving(wanted.keyspace.name()).is_some()
@@ -71,7 +74,9 @@ impl World {
                 Change::Create { keyspace: self.env.keyspaces.declared(wanted.keyspace).clone() }
             }
             ChangeKind::Alter(to) => Change::Alter { keyspace: altered(serving?, to) },
-            ChangeKind::Drop { keep_s } => Change::Drop { name, until_s: cluster.unix_s + u64::from(keep_s) },
+            ChangeKind::Drop { keep_s } => {
+                Change::Drop { name, until_s: cluster.unix_s() + u64::from(keep_s) }
+            }
             ChangeKind::Split { at } => Change::Split { name, at },
             ChangeKind::Undrop => Change::Undrop { name, id: None },
             ChangeKind::Purge => {
@@ -92,6 +97,7 @@ impl World {
                     Keyspace { name: format!("copy-{change}"), select: None, other_databases: false, ..like };
                 return start(Task::Copy { from: source.id, declaration: copy.encoded(), leaves_keys: true });
             }
+            ChangeKind::Undo { missing } => return start(super::undos::task(change, serving?, missing)),
             ChangeKind::Replace { old, new } => {
                 let peer_urls = member(new).peer_urls;
                 let [old, new] = [old, new].map(NodeId);
