@@ -52,7 +52,7 @@ pub const INTEROP_TESTS: [Trial; 30] = [
     },
     Trial {
         name: "jobs",
-        about: "interrupt each kind of job in each phase, convert a million keys under load, and alter the home of Patroni; `--only` runs one part",
+        about: "interrupt each kind of job in each phase, measure conversions, imports and restores, and run Patroni and Kubernetes through them; `--only` runs one part",
     },
     Trial {
         name: "kafka",

@@ -18,7 +18,7 @@ enum Sign {
     Exists(&'static str),
 }
 
-const PACKAGES: [Package; 22] = [
+const PACKAGES: [Package; 23] = [
     Package { name: "faketime", sign: Sign::Runs(&["faketime", "--version"]) },
     Package { name: "haproxy", sign: Sign::Runs(&["haproxy", "-v"]) },
     Package { name: "nginx-light", sign: Sign::Runs(&["nginx", "-v"]) },
@@ -34,6 +34,7 @@ const PACKAGES: [Package; 22] = [
     Package { name: "npm", sign: Sign::Runs(&["npm", "--version"]) },
     Package { name: "postgresql", sign: Sign::Runs(&["sh", "-c", "ls /usr/lib/postgresql/*/bin/pg_ctl"]) },
     Package { name: "curl", sign: Sign::Runs(&["curl", "--version"]) },
+    Package { name: "openssl", sign: Sign::Runs(&["openssl", "version"]) },
     Package { name: "iproute2", sign: Sign::Runs(&["ip", "-V"]) },
     Package { name: "chromium", sign: Sign::Exists("/usr/bin/chromium") },
     Package { name: "ca-certificates", sign: Sign::Exists("/etc/ssl/certs/ca-certificates.crt") },

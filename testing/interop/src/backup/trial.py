@@ -199,7 +199,7 @@ def gap(s3):
     s3.start()
     until(lambda: len(cluster.windows("redis")) == 2)
     until(lambda: "backup-gap" in cluster.run("status --json", check=False))
-    assert json.loads(cluster.run("backup restore redis --as after --json"))["keys"] == 20_000
+    assert json.loads(cluster.run("backup restore redis --as after --json"))["loaded"] == 20_000
     print("gap: clients were served, the gap is shown, and a new snapshot has followed")
 
 
@@ -227,7 +227,7 @@ def speed(_):
         time.sleep(0.05)
     print(f"speed: memory in MiB before a snapshot of 1 GB: {before}; at most during it: {peaks}")
     started = time.monotonic()
-    keys = json.loads(cluster.run("backup restore redis --as copy --json"))["keys"]
+    keys = json.loads(cluster.run("backup restore redis --as copy --json"))["loaded"]
     assert keys == cluster.client("copy").dbsize() == cluster.client("redis").dbsize()
     print(f"speed: 1 GB in {keys} keys is restored to three nodes in {time.monotonic() - started:.0f} s")
 

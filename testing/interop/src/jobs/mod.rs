@@ -1,10 +1,12 @@
 //! `cargo xtask jobs`: jobs on real processes, under checked load. The scripts start them.
 
 use crate::cluster::empty_dir;
-use crate::launcher;
+use crate::etcd_programs::kubernetes;
 use crate::libraries::Libraries;
+use crate::{etcd, launcher};
+use std::env;
 use std::path::{Path, PathBuf};
-use xtask::{binary, packages, steps};
+use xtask::{binary, conda, packages, steps};
 
 const PYTHON: [&str; 3] = ["redis==8.2.1", "patroni[etcd3]==4.1.6", "psycopg2-binary==2.9.13"];
 
@@ -15,10 +17,18 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [flag, file, options @ ..] if flag == "--binary" => (PathBuf::from(file), options),
         options => (binary::build_optimized(root, "release")?, options),
     };
-    packages::need(&["postgresql"])?;
+    packages::need(&["openssl", "postgresql"])?;
     let dir = root.join("target/jobs");
     empty_dir(&dir.join("run"))?;
     let mut python = launcher::python(root, Libraries::install(&dir, &PYTHON, &[])?.python());
+    let etcdctl = etcd::client(&etcd::fetch(root)?)?;
+    let mut path = vec![
+        etcdctl.with_file_name(""),
+        conda::install(root, conda::VALKEY)?,
+        conda::install(root, kubernetes::PACKAGE)?,
+    ];
+    path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    python.env("PATH", env::join_paths(path).map_err(|error| error.to_string())?);
     python.arg(root.join("testing/interop/src/jobs/trial.py"));
     python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
     steps::run(python.args(options).current_dir(dir.join("run")))

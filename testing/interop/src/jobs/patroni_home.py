@@ -1,4 +1,4 @@
-"""Patroni keeps its primary in a home keyspace, while the nodes restart and the keyspace is altered."""
+"""Patroni keeps its primary in a home keyspace, while the nodes restart and the keyspace is altered and undone."""
 
 import glob
 import json
@@ -10,6 +10,7 @@ import urllib.request
 from pathlib import Path
 
 import launcher
+from imports import moment
 from nodes import Cluster, until
 
 # With Patroni's default settings, a primary that cannot renew its key steps down within this time.
@@ -71,12 +72,17 @@ def run(quorate):
         as_root("user add pg:secret --home pg --owner")
         primary = start(cluster, directory, "first")
         before = until(lambda: state(primary, "primary"))
+        as_root(f"backup enable {directory}/backup")
+        # The replica has no key yet at this moment.
+        early = moment()
         replica = start(cluster, directory, "second")
+        cluster.run(*"kv put mistake 1 --user pg:secret".split())
         until(lambda: state(replica, "replica"))
         steps = {
             "a restart of each node": restart_each,
             "an alter": lambda: as_root("keyspace alter pg --quota-bytes 100mb --level sequential"),
             "an alter and restarts": lambda: (as_root("keyspace alter pg --level linearizable"), restart_each()),
+            "an undo": lambda: print(as_root(f"backup restore pg --at {early} --in-place --yes")),
         }
         for name, step in steps.items():
             step()

@@ -1,4 +1,4 @@
-"""Interrupts each kind of job in each phase, measures the pause of a large conversion, and runs Patroni."""
+"""Interrupts each kind of job in each phase, measures large jobs, and runs Patroni and Kubernetes through them."""
 
 import argparse
 import contextlib
@@ -9,15 +9,20 @@ import signal
 import subprocess
 import threading
 import time
+from pathlib import Path
 
+import kubernetes_move
+import load_speed
 import patroni_home
 import redis
+from imports import moment
+from locks import Locks
 from nodes import Client, Cluster, until
 
 parser = argparse.ArgumentParser(prog="cargo xtask jobs")
 parser.add_argument("quorate")
-parser.add_argument("--only", default="", help="pause, patroni, or a part of a case, such as convert-fencing")
-parser.add_argument("--keys", type=int, default=1_000_000, help="for the pause")
+parser.add_argument("--only", default="", help="pause, patroni, kubernetes, imports, restores, or a part of a case, such as undo-fencing")
+parser.add_argument("--keys", type=int, default=1_000_000, help="for the measurements")
 options = parser.parse_args()
 
 PHASES = {
@@ -26,7 +31,11 @@ PHASES = {
     "convert": ["checking", "loading", "fencing"],
     "replace": ["loading"],
     "recover": ["finishing"],
+    "restore": ["checking", "loading"],
+    "undo": ["checking", "loading", "fencing"],
+    "revert": ["loading", "finishing"],
 }
+RESTORES = ["restore", "undo", "revert"]
 ENDED = ["done", "failed", "canceled"]
 KEYS = 5_000
 # A phase can be shorter than a request for it. Then the case begins again.
@@ -109,9 +118,35 @@ def controller(cluster):
     return found[0]
 
 
+def prepare_restore(cluster, kind):
+    """Makes a mistake in the Redis data and in the etcd keys. `undo` is about the former, and `revert` about the latter."""
+    node = cluster.nodes[0]
+    load_speed.fill_etcd(node.endpoint, KEYS, 10)
+    Client(node).send(["SET", "deleted", 1])
+    cluster.run("backup", "enable", Path(cluster.name, "backup").resolve())
+    cluster.locks = Locks(cluster)
+    at = moment()
+    cluster.locks.hand_over()
+    Client(node).send(["RENAME", "deleted", "created"])
+    cluster.run(*"kv del key: --prefix".split())
+    what = {"restore": "data --as other", "undo": "data --in-place --exclude log: --yes", "revert": "default --in-place --yes"}
+    return f"backup restore {what[kind]} --at {at}"
+
+
+def check_restore(cluster, kind, is_done):
+    node = cluster.nodes[0]
+    expected = [b"1", None] if is_done and kind == "undo" else [None, b"1"]
+    assert until(lambda: Client(node).send(["MGET", "deleted", "created"])) == expected
+    assert len(cluster.locks.keys(b"key:")) == (KEYS if is_done and kind == "revert" else 0)
+    until(lambda: cluster.run(*"kv put key:0 writable".split()), timeout_s=30)
+    cluster.locks.check()
+
+
 def prepare(cluster, kind):
     """Returns the command that starts a job, and the new member if it has one."""
     followers = [node for node in cluster.nodes if node is not until(lambda: controller(cluster))]
+    if kind in RESTORES:
+        return prepare_restore(cluster, kind), None
     if kind == "replace":
         new = cluster.launched.add()
         cluster.nodes.remove(followers[0])
@@ -154,10 +189,12 @@ def check_result(cluster, kind, is_done):
     catalog = until(lambda: get(node, "/v1/keyspaces?fresh"))
     serving = {keyspace["name"]: keyspace for keyspace in catalog["keyspaces"]}
     assert all(keyspace["state"] != "creating" for keyspace in catalog["hidden"]), catalog
-    assert ("other" in serving) == (is_done and kind in ["create", "copy"]), catalog
+    assert ("other" in serving) == (is_done and kind in ["create", "copy", "restore"]), catalog
     assert len(serving["data"]["shards"]) == (2 if is_done and kind == "convert" else 3), catalog
     check_keys(node, KEYS)
-    if is_done and kind == "copy":
+    if kind in RESTORES:
+        check_restore(cluster, kind, is_done)
+    if is_done and kind in ["copy", "restore"]:
         check_keys(node, KEYS, "other")
     if kind == "recover":
         until(lambda: Client(node).send(["KEYSPACE", "placed"], *(["SET", number, 1] for number in range(100))))
@@ -198,7 +235,8 @@ def interrupt(name, kind, phase, victim, number):
         assert command.returncode != 0 or is_done, said
         assert command.returncode != 1 or not is_done, said
         if (victim, number) == ("command", signal.SIGINT):
-            assert command.returncode == 0 or "continues in the cluster" in said, said
+            # A job that needs data from its command is canceled.
+            assert command.returncode == 0 or "continues in the cluster" in said or (kind in RESTORES and not is_done), said
         check_result(cluster, kind, is_done)
         writes = load.check(survivor)
         print(f"| {name} | {job['phase']} | {job['attempt']} | {command.returncode} | {writes} | {len(load.errors)} |")
@@ -242,9 +280,15 @@ def pause():
 
 # A shell starts background commands with this signal ignored, and children would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
-if options.only not in ["pause", "patroni"]:
+parts = {
+    "pause": pause,
+    "patroni": lambda: patroni_home.run(options.quorate),
+    "kubernetes": lambda: kubernetes_move.trial(options.quorate),
+    "imports": lambda: load_speed.imports(options.quorate, options.keys),
+    "restores": lambda: load_speed.restores(options.quorate, options.keys),
+}
+if options.only not in parts:
     interruptions()
-if options.only in ["", "pause"]:
-    pause()
-if options.only in ["", "patroni"]:
-    patroni_home.run(options.quorate)
+for name, part in parts.items():
+    if options.only in ["", name]:
+        part()

@@ -23,7 +23,7 @@ def run(*command):
     return done.stdout
 
 
-def until(attempt, timeout_s=120):
+def until(attempt, timeout_s=120, pause_s=0.5):
     """Repeats a function while it fails."""
     deadline = time.monotonic() + timeout_s
     while True:
@@ -32,7 +32,7 @@ def until(attempt, timeout_s=120):
         except (AssertionError, OSError, redis.RedisError):
             if time.monotonic() > deadline:
                 raise
-            time.sleep(0.5)
+            time.sleep(pause_s)
 
 
 class Client:
