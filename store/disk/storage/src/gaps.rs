@@ -51,7 +51,9 @@ impl Gaps {
     /// [`DiskError`].
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Gaps>, DiskError> {
         let content = read_file(disk, &dir.join(GAPS_FILE))?;
-        Ok(content.map(|content| str::from_utf8(&content).ok().and_then(parse).unwrap_or_default()))
+        // The version in a damaged file is not known. Tables without any catalog may have lost one.
+        let damaged = Gaps { catalog_version: 1, ..Gaps::default() };
+        Ok(content.map(|content| str::from_utf8(&content).ok().and_then(parse).unwrap_or(damaged)))
     }
 
     /// Replaces the record in `dir`, durably.
@@ -106,6 +108,6 @@ mod tests {
             assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(gaps));
         }
         disk.install(&dir.join(GAPS_FILE), b"ended\n7 5 mem");
-        assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(Gaps::default()));
+        assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(Gaps { catalog_version: 1, ..Gaps::default() }));
     }
 }
