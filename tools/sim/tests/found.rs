@@ -32,27 +32,10 @@ fn found_bugs_stay_fixed() {
 /// These found bugs that cannot be injected.
 #[test]
 fn other_scenarios_that_once_failed_pass() {
-    for text in [
-        include_str!("regressions/added-before-recorded.toml"),
-        include_str!("regressions/bootstrap-starved.toml"),
-        include_str!("regressions/restored-group-unrecorded.toml"),
-        include_str!("regressions/recovery-failed.toml"),
-        include_str!("regressions/recovery-before-members.toml"),
-        include_str!("regressions/purged-backup-deleted-early.toml"),
-        include_str!("regressions/backup-position-lowered.toml"),
-        include_str!("regressions/move-ignores-smaller-quorum.toml"),
-        include_str!("regressions/removed-replica-counted.toml"),
-        include_str!("regressions/snapshot-before-step-down.toml"),
-        include_str!("regressions/split-base-expired.toml"),
-        include_str!("regressions/backup-of-small-segments.toml"),
-        include_str!("regressions/copy-in-memory-counted.toml"),
-        include_str!("regressions/leaving-leader-takes-write.toml"),
-        include_str!("regressions/common-time-steps-back.toml"),
-        include_str!("regressions/session-outlives-paused-node.toml"),
-        include_str!("regressions/session-outlives-removed-node.toml"),
-        include_str!("regressions/unlisted-group-spread.toml"),
-    ] {
-        let scenario = Scenario::from_toml(text).expect("a valid scenario");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/regressions");
+    for entry in std::fs::read_dir(dir).expect("the directory of regressions") {
+        let text = std::fs::read_to_string(entry.expect("its entries").path()).expect("a scenario");
+        let scenario = Scenario::from_toml(&text).expect("a valid scenario");
         assert_eq!(run(&scenario, false).violation, None, "{}", scenario.note);
     }
 }
