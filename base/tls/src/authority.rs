@@ -47,18 +47,49 @@ impl Authority {
             write_private(&key, &pair.serialize_pem())?;
             pair
         };
-        let mut params = params(NAME);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         if cert.exists() {
             pem::certificates(&cert)?;
         } else {
-            let year = this_year();
-            params.not_before = rcgen::date_time_ymd(year - 1, 1, 1);
-            params.not_after = rcgen::date_time_ymd(year + GOOD_FOR_YEARS, 1, 1);
-            write_private(&cert, &params.self_signed(&pair).map_err(TlsError::Make)?.pem())?;
+            write_private(&cert, &own_certificate(&pair)?)?;
         }
-        Ok(Authority { cert, issuer: Issuer::new(params, pair) })
+        Ok(Authority { cert, issuer: Issuer::new(own_params(), pair) })
+    }
+
+    /// Replaces the key in `dir` by a new one. `ca.pem` gets its certificate, followed by the `earlier` ones.
+    ///
+    /// # Errors
+    /// [`TlsError`]; the call can be repeated.
+    pub fn rotate(dir: &Path, earlier: &str) -> Result<(), TlsError> {
+        let pair = KeyPair::generate().map_err(TlsError::Make)?;
+        write_private(&dir.join("ca.pem"), &(own_certificate(&pair)? + earlier))?;
+        write_private(&dir.join("ca-key.pem"), &pair.serialize_pem())
+    }
+
+    /// Removes all but the newest authority from `ca.pem`, if that has issued all these certificates for `host`.
+    /// Returns the first one that it has not issued, and changes nothing then.
+    ///
+    /// # Errors
+    /// [`TlsError`]; `ca.pem` is unchanged.
+    pub fn retire_earlier<'a>(
+        &self,
+        issued: &'a [PathBuf],
+        host: &str,
+    ) -> Result<Option<&'a Path>, TlsError> {
+        let all = fs::read_to_string(&self.cert)
+            .map_err(|source| TlsError::Read { path: self.cert.clone(), source })?;
+        let newest = self.cert.with_extension("new");
+        write_private(
+            &newest,
+            all.split_inclusive("-----END CERTIFICATE-----\n").next().unwrap_or_default(),
+        )?;
+        let trusting = TlsOptions { trusted_ca: Some(newest.clone()), ..TlsOptions::default() };
+        let is_issued = |path: &Path| {
+            DialerCertificate::read(path, &trusting).is_ok_and(|certificate| certificate.is_good_for(host))
+        };
+        let foreign = issued.iter().map(PathBuf::as_path).find(|path| !is_issued(path));
+        let ended =
+            if foreign.is_some() { fs::remove_file(&newest) } else { fs::rename(&newest, &self.cert) };
+        ended.map(|()| foreign).map_err(|source| TlsError::Write { path: newest, source })
     }
 
     /// Writes a new certificate for a server with these hosts (DNS names and addresses), and its key. Only the owner
@@ -99,6 +130,19 @@ fn params(name: &str) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params
+}
+
+fn own_params() -> CertificateParams {
+    let mut params = params(NAME);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.not_before = rcgen::date_time_ymd(this_year() - 1, 1, 1);
+    params.not_after = rcgen::date_time_ymd(this_year() + GOOD_FOR_YEARS, 1, 1);
+    params
+}
+
+fn own_certificate(pair: &KeyPair) -> Result<String, TlsError> {
+    Ok(own_params().self_signed(pair).map_err(TlsError::Make)?.pem())
 }
 
 #[cfg(test)]

@@ -48,6 +48,7 @@ pub use listener::Listener;
 pub use options::{Identity, TlsOptions};
 pub use peer::PeerCertificate;
 pub use protocol::{Protocol, Suite, Version};
+pub use reload::reload_all;
 pub use rustls::{ClientConnection, ConnectionCommon as Session};
 pub use self_signed::{self_signed, write_private};
 pub use tokio_rustls::{client::TlsStream as DialledStream, server::TlsStream as AcceptedStream};

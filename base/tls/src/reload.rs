@@ -2,11 +2,20 @@
 
 use crate::TlsError;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Minimum time between two checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of calls of [`reload_all`].
+static RELOADS: AtomicU64 = AtomicU64::new(0);
+
+/// Makes each configuration of this process read its files before its next use, even if they look unchanged.
+pub fn reload_all() {
+    RELOADS.fetch_add(1, Ordering::Relaxed);
+}
 
 /// Identifies a version of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +45,7 @@ struct Loaded<T> {
     /// The versions of the files before `current` was read; `None` if a file could not be accessed.
     stamps: Vec<Option<Stamp>>,
     checked_at: Instant,
+    reloads: u64,
     /// Why the current files are invalid, if they are.
     complaint: Option<String>,
 }
@@ -51,7 +61,13 @@ impl<T> Reloading<T> {
     ) -> Result<Self, TlsError> {
         let stamps = stamps(&files);
         let current = Arc::new(build()?);
-        let state = Loaded { current, stamps, checked_at: Instant::now(), complaint: None };
+        let state = Loaded {
+            current,
+            stamps,
+            checked_at: Instant::now(),
+            reloads: RELOADS.load(Ordering::Relaxed),
+            complaint: None,
+        };
         Ok(Reloading { files, build: Box::new(build), state: Mutex::new(state) })
     }
 
@@ -83,6 +99,11 @@ impl<T> Reloading<T> {
     /// Whether the caller must check the files, because it is time and no other task does it.
     fn is_due(&self, now: Instant) -> bool {
         let mut state = self.lock();
+        let reloads = RELOADS.load(Ordering::Relaxed);
+        if std::mem::replace(&mut state.reloads, reloads) != reloads {
+            state.stamps.clear();
+            return true;
+        }
         let is_due = now.saturating_duration_since(state.checked_at) >= CHECK_INTERVAL;
         if is_due {
             state.checked_at = now;

@@ -23,8 +23,12 @@ const GOOD_FOR_YEARS: i32 = 10;
 /// [`TlsError`]. An incomplete pair of files may remain, which is replaced the next time.
 pub fn self_signed(dir: &Path, hosts: &[String]) -> Result<Identity, TlsError> {
     let identity = Identity { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
-    if identity.cert.exists() && identity.key.exists() {
-        return Ok(identity);
+    let options = crate::TlsOptions { identity: Some(identity.clone()), ..crate::TlsOptions::default() };
+    match crate::Acceptor::new(&options, &[]) {
+        Ok(_) => return Ok(identity),
+        Err(_) if !identity.cert.exists() || !identity.key.exists() => {}
+        Err(error @ TlsError::Read { .. }) => return Err(error),
+        Err(error) => tracing::warn!(%error, "replacing a generated certificate that is damaged"),
     }
     let mut params = CertificateParams::new(hosts).map_err(TlsError::Make)?;
     params.distinguished_name = DistinguishedName::new();
