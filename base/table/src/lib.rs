@@ -149,13 +149,20 @@ pub trait Engine: Send + Sync {
     /// # Errors
     /// [`TableError`]. Parts of these spaces remain, as after a crash. The call can be repeated.
     fn remove(&self, is_removed: &dyn Fn(&str) -> bool) -> Result<(), TableError>;
+
+    /// Replaces the damaged tables of `space`, which are not open, by new ones. If the old ones can be opened at all,
+    /// `salvage` fills the new ones. An engine with files keeps the old ones under another name.
+    ///
+    /// # Errors
+    /// [`TableError`]; `space` has its old tables, the new ones, or empty ones.
+    fn set_aside(&self, space: &str, salvage: Salvage<'_>) -> Result<(), TableError> {
+        let _ = salvage;
+        self.remove(&|other| other == space)
+    }
 }
 
-/// The advice for an operator if a member's data is lost or damaged. If the member started empty with its old identity,
-/// acknowledged writes could be lost.
-pub const REPLACE_MEMBER: &str = "replace this member: run `quorate member remove NAME` and `quorate member add http://HOST:PEER_PORT` \
-    with `--endpoints` of a healthy member, delete this member's data directory, and start it with the command that `member add` prints \
-    (if there is no healthy member, restore a backup)";
+/// Copies rows from damaged tables to empty ones.
+pub type Salvage<'a> = &'a dyn Fn(Box<dyn Tables>, Box<dyn Tables>) -> Result<(), TableError>;
 
 /// Why tables could not be read or written. All are fatal for the machine on them.
 #[derive(Debug, Clone)]
@@ -178,7 +185,7 @@ impl fmt::Display for TableError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             TableError::Full => write!(f, "the disk is full"),
-            TableError::Corrupt { detail } => write!(f, "the tables are damaged: {detail}; {REPLACE_MEMBER}"),
+            TableError::Corrupt { detail } => write!(f, "the tables are damaged: {detail}"),
             TableError::Io { detail } => write!(f, "cannot read or write the tables: {detail}"),
         }
     }

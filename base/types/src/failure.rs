@@ -16,7 +16,7 @@ pub enum RequestFailure {
     TimedOut,
     /// Nothing was done: fewer nodes can be reached than the keyspace declares for this.
     TooFewReplicas,
-    /// Nothing was done: this node is new, and still copies the keyspace's data from the others.
+    /// Nothing was done: this node is new or repairs itself, and still copies the keyspace's data from the others.
     Loading,
     /// Nothing was done: a bounded queue is full.
     Overloaded,

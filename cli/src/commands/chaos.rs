@@ -56,7 +56,7 @@ impl Args {
     }
 
     async fn go(self) -> Result<(), Failure> {
-        let mut stop = StopSignals::listen()?;
+        let mut stop = StopSignals::of_service()?;
         let random = || getrandom::u32().map(u64::from);
         let seed = match self.seed {
             Some(seed) => seed,

@@ -128,7 +128,7 @@ impl Args {
         }
         let consumer =
             Consumer::new(source, action, &to, &tls, options, metrics.clone()).map_err(invalid("--to"))?;
-        let mut signals = StopSignals::listen()?;
+        let mut signals = StopSignals::of_service()?;
         let ended = consumer.run(async { drop(signals.wait(&[]).await) }).await;
         traces.finish().await;
         let applied = metrics.applied.load(Ordering::Relaxed);

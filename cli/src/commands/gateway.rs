@@ -64,7 +64,7 @@ impl Args {
     }
 
     async fn go(self) -> Result<(), Failure> {
-        let mut stop = StopSignals::listen()?;
+        let mut stop = StopSignals::of_service()?;
         let text = match &self.config {
             Some(path) => read(path)?,
             None => format!(

@@ -218,7 +218,7 @@ impl Args {
             tls,
             tracer: traces.tracer("relay")?,
         };
-        let mut signals = StopSignals::listen()?;
+        let mut signals = StopSignals::of_service()?;
         let metrics = Arc::new(Metrics::default());
         if let Some(address) = self.listen_metrics {
             let metrics = metrics.clone();

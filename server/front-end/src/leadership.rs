@@ -117,7 +117,7 @@ mod tests {
             members: Configuration::default(),
             caught_up: Vec::new(),
             followers: Vec::new(),
-            lost_logs: Vec::new(),
+            damage: None,
             catching_up: Vec::new(),
             recovery: None,
         }

@@ -136,7 +136,7 @@ impl Server {
         let clients = Arc::new(Clients::new(&options));
         let address = Ipv4Addr::UNSPECIFIED.into();
         let client = clients.of(&PeerIdentity(None), address);
-        let tokens = Arc::new(Tokens::new(&options.auth));
+        let tokens = Arc::new(Tokens::new(handle.cluster_id(), &options.auth));
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
         let command_keys = Arc::new(CommandKeys::new(&handle));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);

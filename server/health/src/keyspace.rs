@@ -2,7 +2,9 @@
 
 use crate::cluster::Cluster;
 use crate::health::NodeState;
-use crate::status::{CatchUp, FollowerStatus, KeyspaceStatus, ReplicaStatus, ShardStatus, SplitStatus};
+use crate::status::{
+    CatchUp, FollowerStatus, KeyspaceStatus, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
+};
 use quorate_node::declaration::{self, DEFAULT_WRITE_QUORUM, Data, Level};
 use quorate_types::CollectMap;
 use std::collections::BTreeMap;
@@ -33,6 +35,8 @@ pub struct Shard<'a> {
     pub quorums: Vec<Quorum<'a>>,
     /// The members that are up, but lack data.
     pub behind: BTreeMap<&'a str, Behind<'a>>,
+    /// By node.
+    pub damage: BTreeMap<&'a str, ReplicaDamage>,
     pub requests_per_s: u64,
 }
 
@@ -147,8 +151,19 @@ impl<'a> Shard<'a> {
         let sets = [&newest.voters, &newest.outgoing_voters].into_iter().filter(|nodes| !nodes.is_empty());
         let quorums = sets.map(|nodes| Quorum { nodes, needed: needed(declaration, nodes.len()) }).collect();
         let requests_per_s = reports.iter().map(|(_, report)| report.requests_per_s).sum();
-        let mut shard =
-            Shard { number, newest, leader, leaderless_s, quorums, behind: BTreeMap::new(), requests_per_s };
+        let mut shard = Shard {
+            damage: reports
+                .iter()
+                .filter_map(|(node, shard)| Some((*node, shard.replica.as_ref()?.damage?)))
+                .collect(),
+            number,
+            newest,
+            leader,
+            leaderless_s,
+            quorums,
+            behind: BTreeMap::new(),
+            requests_per_s,
+        };
         let replicas = reports.iter().filter_map(|(_, report)| report.replica.as_ref());
         let due_index = replicas.map(|replica| replica.earlier_index).max().unwrap_or(0);
         let up = shard.nodes().filter(|node| !lacks_leader && cluster.is_up(node));
@@ -182,10 +197,6 @@ impl<'a> Shard<'a> {
         self.newest.replica.as_ref().map_or(&[], |replica| &replica.followers)
     }
 
-    pub fn has_lost_log(&self, node: &str) -> bool {
-        self.followers().iter().any(|follower| follower.has_lost_log && follower.name == node)
-    }
-
     /// How many of the nodes that `count` it can lose. `None` if they are too few already.
     pub fn spare(&self, counts: impl Fn(&str) -> bool) -> Option<usize> {
         let spare = |quorum: &Quorum<'_>| {
@@ -195,7 +206,7 @@ impl<'a> Shard<'a> {
     }
 
     pub fn has_quorum(&self, cluster: &Cluster<'_>) -> bool {
-        self.spare(|node| cluster.is_up(node) && !self.has_lost_log(node)).is_some()
+        self.spare(|node| cluster.is_up(node)).is_some()
     }
 
     pub fn accepts_writes(&self, cluster: &Cluster<'_>) -> bool {

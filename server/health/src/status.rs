@@ -49,6 +49,7 @@ pub struct NodeStatus {
     pub catalog_version: u64,
     pub jobs: Vec<JobStatus>,
     pub disk: DiskStatus,
+    pub scrub: ScrubStatus,
     pub memory: MemoryStatus,
     pub connections: ConnectionStatus,
     pub certificates: Vec<CertificateStatus>,
@@ -133,6 +134,10 @@ pub struct MemberStatus {
     pub is_suspected: bool,
     /// Whether it is marked as dead, so that other members get its shards.
     pub is_dead: bool,
+    /// Its disk is lost, and a new member has taken its place.
+    pub is_replaced: bool,
+    /// It is replaced, and stays a member because it may have had the only copy of a write.
+    pub needs_removal: bool,
     /// Only the leader of the default keyspace knows it.
     pub repair_withheld: Option<RepairWithheld>,
     /// The time since its last message arrived directly, or since the start. 0 for the reporting node.
@@ -284,6 +289,8 @@ pub struct ReplicaStatus {
     pub split_needs_bytes: u64,
     /// Whether its data differs from the leader's.
     pub has_diverged: bool,
+    /// What the disk has damaged, until that is repaired.
+    pub damage: Option<ReplicaDamage>,
     /// Without a leader: while it copies rows from other replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catching_up: Option<CatchUp>,
@@ -305,8 +312,6 @@ pub struct FollowerStatus {
     pub name: String,
     /// The last log entry that it has acknowledged.
     pub index: u64,
-    /// Whether it has lost entries that it had acknowledged.
-    pub has_lost_log: bool,
     /// While it gets a snapshot, or entries from the leader's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catching_up: Option<CatchUp>,
@@ -442,4 +447,40 @@ pub struct Restorable {
     pub until_unix_s: u64,
     /// The end of the last gap between them. Without a leader, there is one between any two snapshots.
     pub gap_end_unix_s: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicaDamage {
+    /// The last batch of the log is invalid. Usually, a power failure has interrupted it.
+    LastBatch,
+    /// A file of the keyspace is damaged. The replica still serves what it can read, or has in memory.
+    File,
+    /// Acknowledged entries of the log are lost, or writes of a keyspace without a leader.
+    Entries,
+    /// The tables are lost.
+    Tables,
+}
+
+/// The passes in which a node reads all its data, and the damage that it has found in any way.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ScrubStatus {
+    /// When the last complete pass has ended, and how much it has read.
+    pub last_unix_s: Option<u64>,
+    pub last_bytes: u64,
+    /// How much the current pass has read, if there is one.
+    pub read_bytes: Option<u64>,
+    /// Why the last pass is not complete.
+    pub error: Option<String>,
+    /// The last 16 findings, oldest first.
+    pub damage: Vec<FoundDamage>,
+    /// The causal and eventual keyspaces in which damage has destroyed writes that no other replica has sent since.
+    pub missing_writes: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FoundDamage {
+    pub unix_s: u64,
+    pub description: String,
 }

@@ -13,7 +13,9 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
     }
     // A write cannot count on a member that lacks data: it would wait until that has caught up.
     let counts = |shard: &Shard<'_>, node: &str| {
-        cluster.is_up(node) && !shard.behind.contains_key(node) && !shard.has_lost_log(node)
+        cluster.is_up(node)
+            && !shard.behind.contains_key(node)
+            && shard.damage.get(node) < Some(&crate::status::ReplicaDamage::File)
     };
     let spare = keyspace.shards.iter().map(|shard| shard.spare(|node| counts(shard, node)).unwrap_or(0));
     let nodes = spare.min().unwrap_or(0) as u32;

@@ -177,7 +177,14 @@ async fn claim(
         handle.default_keyspace().local_view().members().bootstrap_id
     );
     let id = Bucket::claim(&destination, &cluster).await.map_err(|error| failed(&error))?;
-    Ok(Settings { destination, id, keep_s, interval_s, enabled_ms: handle.unix_ms() })
+    Ok(Settings {
+        destination,
+        id,
+        keep_s,
+        interval_s,
+        enabled_ms: handle.unix_ms(),
+        cluster: handle.cluster_id().0,
+    })
 }
 
 async fn store(server: &Server, parts: &Parts, settings: Option<Settings>) -> Result<Response, Response> {

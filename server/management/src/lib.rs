@@ -18,6 +18,7 @@ mod monitor;
 mod recovery;
 mod request;
 pub mod routes;
+mod scrub;
 mod status;
 mod vars;
 
@@ -27,6 +28,7 @@ pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use jobs::{JobInfo, JobKind, JobList, JobPhase, LoadRequest, ReplaceRequest};
 pub use metrics::METRICS;
 pub use recovery::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
+pub use scrub::{MemberScrub, ScrubProgress, ScrubRequest};
 
 use quorate_front_end::server::Server;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 mod pages;
 
 use crate::console::handlers as console;
-use crate::{audit_log, backup, catalog, health, jobs, locks, metrics, recovery, status, vars};
+use crate::{audit_log, backup, catalog, health, jobs, locks, metrics, recovery, scrub, status, vars};
 use axum::handler::Handler;
 use axum::routing::{MethodRouter, get};
 use http::StatusCode;
@@ -22,6 +22,7 @@ pub fn sections() -> Vec<Section> {
         backup::ROUTES.section(),
         jobs::ROUTES.section(),
         recovery::ROUTES.section(),
+        scrub::ROUTES.section(),
         pages::ROUTES.section(),
     ]
 }
@@ -49,6 +50,7 @@ pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
     all.extend(catalog::ROUTES.paths(catalog::respond));
     all.extend(backup::ROUTES.paths(backup::respond));
     all.extend(jobs::ROUTES.paths(jobs::respond));
+    all.extend(scrub::ROUTES.paths(scrub::respond));
     all.extend(recovery::ROUTES.paths(recovery::respond));
     all
 }

@@ -16,6 +16,7 @@ mod otlp;
 mod ready;
 pub mod redis_port;
 pub mod relay_metrics;
+mod restart;
 mod server_auth;
 mod server_tls;
 pub mod serving;

@@ -1,5 +1,6 @@
 //! Limits for clients, as flags and in a file. Names and meanings are etcd's, where etcd has them.
 
+use crate::maintenance::time_or_never;
 use quorate_api::ServerOptions;
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
@@ -31,6 +32,9 @@ pub(crate) struct LimitArgs {
     /// space, and more CPU time [default: 16777216]
     #[arg(long, value_name = "BYTES")]
     segment_bytes: Option<u64>,
+    /// Time between two passes in which the node reads all its data to find damage; 0 turns them off [default: 24h]
+    #[arg(long, value_name = "TIME")]
+    scrub_interval: Option<String>,
     /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
     #[arg(long, value_name = "TIME")]
     watch_progress_notify_interval: Option<String>,
@@ -62,7 +66,16 @@ impl LimitArgs {
             )));
         }
         let log_retention_bytes = self.log_retention_bytes.unwrap_or(default.log_retention_bytes);
-        Ok(StorageOptions { reserve_bytes: self.disk_reserve_bytes, segment_bytes, log_retention_bytes })
+        let scrub_interval = self
+            .scrub_interval
+            .as_deref()
+            .map_or(Ok(default.scrub_interval), |text| time_or_never("--scrub-interval", text))?;
+        Ok(StorageOptions {
+            reserve_bytes: self.disk_reserve_bytes,
+            scrub_interval,
+            segment_bytes,
+            log_retention_bytes,
+        })
     }
 
     /// The interval of progress notifications, if it was set.

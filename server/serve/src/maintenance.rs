@@ -40,13 +40,14 @@ impl MaintenanceArgs {
         Ok(MaintenanceOptions {
             quota: Quota { len_bytes },
             auto_compaction: auto_compaction(mode, retention)?,
-            repair_after: repair_after(self.repair_after.as_deref().unwrap_or("10m"))?,
+            repair_after: time_or_never("--repair-after", self.repair_after.as_deref().unwrap_or("10m"))?,
         })
     }
 }
 
-fn repair_after(text: &str) -> Result<Option<Duration>, Failure> {
-    let bad = |_| Failure::new(format!("--repair-after: {text:?} is not a time, such as 10m, or 0"));
+/// `None` for 0.
+pub(crate) fn time_or_never(flag: &str, text: &str) -> Result<Option<Duration>, Failure> {
+    let bad = |_| Failure::new(format!("{flag}: {text:?} is not a time, such as 10m, or 0"));
     let after = if text == "0" { Duration::ZERO } else { duration(text).map_err(bad)? };
     Ok(Some(after).filter(|after| !after.is_zero()))
 }

@@ -9,14 +9,16 @@ use crate::redis_port::RedisArgs;
 use crate::server_auth::ServerAuthArgs;
 use crate::server_tls::ServerTlsArgs;
 use crate::serving::{self, Served, StopSignals, with_redis};
-use crate::traces::TraceArgs;
-use crate::variables;
+use crate::traces::{TraceArgs, Traces};
+use crate::{restart, variables};
 use quorate_api::{InitialRoot, ServerOptions, start_sagas};
 use quorate_command::args::{or, parse_file};
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_driver::{EntryId, Handle, Member, NodeConfig, PhiThreshold, Timing, is_exposed, node_id, start};
-use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, is_name};
+use quorate_driver::{
+    EntryId, Handle, Member, NodeConfig, PhiThreshold, Running, Timing, is_exposed, node_id,
+};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
 use quorate_saga::driver::HostPattern;
 use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
 use serde::{Deserialize, Serialize};
@@ -66,8 +68,8 @@ pub struct Args {
     config: Option<PathBuf>,
     #[command(flatten)]
     options: Options,
-    /// Vote even though a crash may have lost writes that this node acknowledged from memory (durability = "memory").
-    /// Use this only if an election waits for a node that is permanently lost: writes that only that node has are lost
+    /// Continue without writes that this node has lost: by a crash with durability = "memory", by a damaged log, or
+    /// because its disk is an old copy. Use this for one start, and only if no member with these writes will return
     #[arg(long, help_heading = "Recovery")]
     accept_lost_writes: bool,
     /// Do not apply this log entry, at which the node crashes, but fetch a snapshot from a leader that has applied it.
@@ -123,9 +125,13 @@ struct Options {
     /// Name of the cluster; nodes with different tokens never connect to each other [default: quorate]
     #[arg(long)]
     cluster_token: Option<String>,
-    /// With `existing`, the node refuses to start without data or a cluster to join [default: new]
+    /// With `existing`, a node without data joins the other members, and never founds a cluster [default: new]
     #[arg(long, value_name = "new|existing", value_parser = ["new", "existing"])]
     cluster_state: Option<String>,
+    /// File in which the node records that its cluster exists, so that an empty data directory never founds another.
+    /// It must not be on the disk of that directory [default: none]
+    #[arg(long, value_name = "FILE")]
+    members_file: Option<PathBuf>,
     /// Log requests that take at least this long, with the likely cause [default: 300]
     #[arg(long, value_name = "MS")]
     slow_call_ms: Option<u64>,
@@ -230,7 +236,7 @@ impl Args {
         let traces = self.options.traces.start()?;
         let saga_hosts = self.options.saga_hosts.take();
         let saga_credentials = self.options.saga_credentials.take();
-        let mut stop = StopSignals::listen()?;
+        let mut stop = StopSignals::of_service()?;
         let socket_mode = self.options.listen.socket_mode()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
         let Settings { endpoints, redis, client_tls, mut serving, initial_root, node: mut config } = settings;
@@ -259,8 +265,14 @@ impl Args {
             me.client_urls = ports.client_urls(tls.is_some(), me.peer_address());
         }
         config.memory_meter = Some(Arc::new(serving.memory.clone()));
-        let running = start(&config).map_err(|error| Failure::new(error.to_string()))?;
+        let Some(running) = restart::start(config, &mut stop).await? else { return Ok(()) };
         let handle = running.handle().clone();
+        if !running.may_serve() {
+            // Clients should try another node at once.
+            drop((ports, redis));
+            let outcome = stop.wait(&[handle]).await;
+            return end(running, outcome, async {}, traces).await;
+        }
         let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints)?, saga_credentials);
         serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
         let fronts = ports.fronts(tls.as_ref(), &serving);
@@ -277,14 +289,8 @@ impl Args {
             outcome = served.until_stopped(&mut stop, &nodes) => outcome,
             () = stdin_closed(), if self.until_stdin_closes => Ok(()),
         };
-        tracing::info!("stopping");
-        notify_systemd("STOPPING=1");
         opening.abort();
-        served.stop().await;
-        running.shut_down().await;
-        drop(nodes);
-        traces.finish().await;
-        outcome
+        end(running, outcome, served.stop(), traces).await
     }
 
     /// Adds what is only in the file to the options. Returns the declared keyspaces.
@@ -294,6 +300,24 @@ impl Args {
         self.options = or(&self.options, &file)?;
         with_redis(declarations)
     }
+}
+
+/// Stops the front ends and the node. Starts the program again if that repairs the failure in `outcome`.
+async fn end(
+    running: Running,
+    outcome: Result<(), Failure>,
+    front_ends: impl Future<Output = ()>,
+    traces: Traces,
+) -> Result<(), Failure> {
+    tracing::info!("stopping");
+    let restarts = outcome.is_err() && running.handle().prepare_restart();
+    if !restarts {
+        notify_systemd("STOPPING=1");
+    }
+    front_ends.await;
+    running.shut_down().await;
+    traces.finish().await;
+    if restarts { Err(restart::execute_again()) } else { outcome }
 }
 
 /// Admits clients, after access control is on if the node has an initial user. Then reports that the node is ready.
@@ -402,7 +426,7 @@ impl Options {
             endpoints.of_clients().chain(client_urls.iter().map(String::as_str)).collect();
         let state = self.cluster_state;
         let join = joined(state.as_deref(), self.join, &cluster, &name);
-        check_state(state.as_deref(), &data, &join)?;
+
         let client_tls = self.tls.for_clients(&data, &addresses)?;
         endpoints.check_tls(client_tls.is_some())?;
         let listen_peer = self.listen_peer.or_else(|| own_address.clone());
@@ -419,6 +443,9 @@ impl Options {
             cluster_token,
             members,
             join,
+            cluster_exists: state.as_deref() == Some("existing"),
+            members_file: self.members_file,
+            guards_address: true,
             declarations,
             storage: self.limits.storage()?,
             timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
@@ -456,10 +483,13 @@ fn acceptor(
 /// The given region, if it is valid.
 fn region(name: Option<String>) -> Result<String, Failure> {
     let name = name.unwrap_or_default();
-    if name.is_empty() || is_name(&name) {
+    // These are the values that a label of Kubernetes can have.
+    if name.len() <= 63 && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
         return Ok(name);
     }
-    Err(Failure::Usage(format!("--region: {name:?} is invalid: use lowercase letters, digits and '-'")))
+    Err(Failure::Usage(format!(
+        "--region: {name:?} is invalid: use up to 63 letters, digits, '-', '_' and '.'"
+    )))
 }
 
 /// The given threshold, if it is valid.
@@ -502,20 +532,6 @@ fn joined(
 /// Splits a comma-separated list.
 fn list(text: &str) -> Vec<String> {
     text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
-}
-
-/// With `--cluster-state existing`, refuses to start with an empty directory: a member that lost its data has also lost
-/// the votes and entries that it acknowledged.
-fn check_state(wanted: Option<&str>, data: &Path, join: &[String]) -> Result<(), Failure> {
-    let is_there = std::fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_some());
-    if wanted == Some("existing") && !is_there && join.is_empty() {
-        return Err(Failure::new(format!(
-            "--cluster-state existing: {} contains no data, and there is no other member to join. Restore the directory, \
-             specify a member with --join, or remove this flag to start a new cluster",
-            data.display()
-        )));
-    }
-    Ok(())
 }
 
 /// Waits until standard input is closed. Before that, the parent process can make the clock wrong, to inject a fault.

@@ -197,6 +197,21 @@ impl StopSignals {
         Ok(StopSignals { interrupt, terminate, hangup })
     }
 
+    /// For a service: SIGHUP reloads the certificates, and does not stop it.
+    ///
+    /// # Errors
+    /// A [`Failure`] if the system does not allow it.
+    pub fn of_service() -> Result<Self, Failure> {
+        let mut hangup = signal(SignalKind::hangup())?;
+        tokio::spawn(async move {
+            while hangup.recv().await.is_some() {
+                tracing::info!("SIGHUP: new connections use the certificates that the files have now");
+                quorate_tls::reload_all();
+            }
+        });
+        Ok(StopSignals { hangup: None, ..StopSignals::listen()? })
+    }
+
     /// Returns when the process receives a signal to stop, or with an error when a node cannot continue.
     ///
     /// # Errors
@@ -214,7 +229,7 @@ impl StopSignals {
                         Some(
                             NodeFailure::Machine { .. }
                                 | NodeFailure::Panicked { .. }
-                                | NodeFailure::StartedBefore { .. }
+                                | NodeFailure::Restart { .. }
                                 | NodeFailure::Removed
                         )
                     )

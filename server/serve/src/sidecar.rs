@@ -105,7 +105,7 @@ impl Args {
     }
 
     async fn go(&self) -> Result<(), Failure> {
-        let mut signals = StopSignals::listen()?;
+        let mut signals = StopSignals::of_service()?;
         let Some(url) = &self.database else {
             return self.serve(Arc::new(self.connection.client()?), &mut signals).await;
         };

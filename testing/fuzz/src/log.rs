@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 const BLOCK_LEN_BYTES: usize = 4096;
 const BATCH_HEADER_LEN_BYTES: usize = 24;
+/// The rest of the header comes from the input.
+const OUTLINE_FIELDS_LEN_BYTES: usize = 12;
 const BATCHES_MAX: usize = 16;
 const DIRECTORY: &str = "/log";
 /// The batch starts a file.
@@ -25,6 +27,10 @@ pub(crate) fn run(input: &[u8]) {
     for (sequence, file) in (1u64..).zip(files(input)) {
         disk.install(&Path::new(DIRECTORY).join(format!("{sequence:016x}.wal")), &file);
     }
+    // With a bound for the terms, damage is repaired instead of refused.
+    let extent = Path::new(DIRECTORY).join("extent");
+    quorate_storage::Disk::create_dir(&disk, Path::new(DIRECTORY)).expect("the disk works");
+    quorate_storage::mirrored::write(&disk, &extent, &[0, 0, 0, 100]).expect("the disk works");
     let options = WalOptions { segment_bytes: 32 << 10, ..WalOptions::new(ClusterId(1), NodeId(1)) };
     let open = || Wal::open(Arc::new(disk.clone()), Path::new(DIRECTORY), options);
     let Ok((mut wal, mut recovered)) = open() else { return };
@@ -57,14 +63,18 @@ fn files(mut input: &[u8]) -> Vec<Vec<u8>> {
         (records, input) = rest.split_at(usize::from(*len).min(rest.len()));
         if files.is_empty() || flags & NEW_FILE != 0 {
             let fields = [1, 1, files.len() as u64 + 1, number].map(u64::to_le_bytes).concat();
-            let mut file =
-                [b"QUORWAL\n\x01\0\0\0", &crc32c::crc32c(&fields).to_le_bytes()[..], &fields].concat();
+            let mut file = [
+                b"QUORWAL\n\x01\0\0\0",
+                &crc32c::crc32c_append(crc32c::crc32c(&[1, 0, 0, 0]), &fields).to_le_bytes()[..],
+                &fields,
+            ]
+            .concat();
             file.resize(BLOCK_LEN_BYTES, 0);
             files.push(file);
         }
         let sequence = files.len() as u64;
         let file = files.last_mut().expect("one was added");
-        let len = (records.len() as u32).to_le_bytes();
+        let len = (records.len().saturating_sub(OUTLINE_FIELDS_LEN_BYTES) as u32).to_le_bytes();
         let covered = [&number.to_le_bytes()[..], &previous.to_le_bytes(), &len, records].concat();
         let position = [sequence, file.len() as u64].map(u64::to_le_bytes).concat();
         previous = crc32c::crc32c_append(crc32c::crc32c(&position), &covered);
@@ -83,7 +93,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     for file in repository::files("store/disk/storage/fixtures/log-2", "") {
         let batches = file.chunks(BLOCK_LEN_BYTES).filter(|block| block.starts_with(b"BTCH"));
         for (place, batch) in batches.enumerate() {
-            let len = batch[BATCH_HEADER_LEN_BYTES - 4];
+            let len = batch[BATCH_HEADER_LEN_BYTES - 4].saturating_add(OUTLINE_FIELDS_LEN_BYTES as u8);
             seed.extend([if place == 0 { NEW_FILE } else { 0 }, len]);
             seed.extend(&batch[BATCH_HEADER_LEN_BYTES..][..usize::from(len)]);
         }

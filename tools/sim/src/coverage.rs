@@ -86,6 +86,12 @@ pub fn needs_splits(name: &str) -> bool {
     name.starts_with("split: ")
 }
 
+/// Whether only a campaign with healing disks reaches this coverage point.
+#[must_use]
+pub fn needs_healing(name: &str) -> bool {
+    name.starts_with("healing: ")
+}
+
 /// Whether only a campaign with jobs reaches this coverage point.
 #[must_use]
 pub fn needs_jobs(name: &str) -> bool {

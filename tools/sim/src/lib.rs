@@ -51,7 +51,7 @@ pub mod violation;
 mod world;
 
 pub use coverage::{
-    BEYOND, COVERAGE_POINTS, RARE, needs_jobs, needs_splits, of_shards as coverage_of_shards,
+    BEYOND, COVERAGE_POINTS, RARE, needs_healing, needs_jobs, needs_splits, of_shards as coverage_of_shards,
 };
 pub use outcome::{Counts, Outcome};
 pub use run::run;

@@ -535,6 +535,7 @@ fn every_known_bug_is_hunted() {
                 .concat()
                 .iter()
                 .any(|(found, _)| found == bug)
+            || crate::healing::BUGS.iter().any(|(found, _)| found == bug)
             || ELSEWHERE.contains(bug)
     };
     assert_eq!(bugs::all().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), []);

@@ -5,6 +5,7 @@ mod clients;
 mod determinism;
 mod draw;
 mod found;
+mod healing;
 mod injected_bugs;
 mod jobs;
 mod links;

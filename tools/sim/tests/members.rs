@@ -189,7 +189,7 @@ fn check_write_response(on: &[u64], expect: Option<Invariant>) {
         node.add(Time(0), Shard::Raft(Box::new(group)), &mut Vec::new());
         oracle.on_started(Time(0), id, &node, kv().applied().0, &kv().view());
         if on.contains(&id.0) {
-            let write = LogWrite { reset: None, hard_state: None, entries: vec![entry.clone()] };
+            let write = LogWrite { loss: None, reset: None, hard_state: None, entries: vec![entry.clone()] };
             oracle.on_persisted(Time(0), id, &write);
         }
     }

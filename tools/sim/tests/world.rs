@@ -115,7 +115,7 @@ fn missing_and_damaged_data_is_detected() {
     let gone = kept(FaultKind::Wipe { target: TWO, what: Wiped::All }, 100);
     assert_eq!((starts(&gone, 2), refusals(&gone, 2)), (1, 1), "the other nodes know its earlier directory");
     let noticed = (0..20).map(|place| kept(FaultKind::LatentSectorError { target: TWO, place }, 100));
-    assert!(noticed.map(|outcome| refusals(&outcome, 2)).sum::<usize>() > 0);
+    assert_eq!(noticed.map(|outcome| refusals(&outcome, 2)).sum::<usize>(), 0, "the log is repaired");
 }
 
 #[test]

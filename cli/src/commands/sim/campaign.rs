@@ -163,6 +163,8 @@ impl Campaign<'_> {
             None => false,
             Some(RequiredCoverage::Splits) => quorate_sim::needs_splits(name),
             Some(RequiredCoverage::Jobs) => quorate_sim::needs_jobs(name),
+            Some(RequiredCoverage::Healing) => quorate_sim::needs_healing(name),
+            Some(_) if quorate_sim::needs_healing(name) => false,
             Some(_) if quorate_sim::needs_splits(name) || quorate_sim::needs_jobs(name) => false,
             Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name) && !needs_shards(name),
             Some(RequiredCoverage::Shards) => needs_shards(name),

@@ -13,12 +13,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 10] = [
+const PRODUCT_ONLY: [&str; 11] = [
     "backup",
     "repair",
     "recover",
     "splits",
     "jobs",
+    "healing",
     "new_members",
     "redis",
     "leaderless",
@@ -63,6 +64,9 @@ pub(super) struct Drawn {
     /// Convert and copy keyspaces, replace members, and cancel such jobs while clients work
     #[arg(long, conflicts_with_all = ["recover", "backup"])]
     jobs: bool,
+    /// Damage, empty, roll back and clone the disks of any nodes. All must work again without an operator
+    #[arg(long, conflicts_with_all = ["jobs", "protocol", "repair", "recover", "backup", "splits"])]
+    healing: bool,
     /// Lose two of five nodes, and recover their shards by force
     #[arg(long, conflicts_with_all = ["repair", "nodes", "new_members", "leaderless"])]
     recover: bool,
@@ -159,6 +163,7 @@ impl Drawn {
             repair: self.repair,
             splits: self.splits,
             jobs: self.jobs,
+            healing: self.healing,
             recover: self.recover,
             ..options
         })
@@ -191,6 +196,7 @@ impl Drawn {
             ("--repair", self.repair),
             ("--splits", self.splits),
             ("--jobs", self.jobs),
+            ("--healing", self.healing),
             ("--backup", self.backup),
         ];
         for (flag, _) in modes.into_iter().filter(|(_, is_set)| *is_set) {

@@ -116,6 +116,8 @@ enum RequiredCoverage {
     Shards,
     /// Those that need --splits
     Splits,
+    /// Those that need --healing
+    Healing,
     /// Those that need --jobs
     Jobs,
     /// All of these, and the rare ones.

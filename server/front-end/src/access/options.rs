@@ -237,7 +237,7 @@ mod tests {
         for text in [shared, parted] {
             let options = AuthOptions::new(&text, Duration::from_secs(1), 10).unwrap();
             assert!(matches!(options.tokens, TokenKind::Jwt(_)));
-            let tokens = Tokens::new(&options);
+            let tokens = Tokens::new(quorate_types::ClusterId(1), &options);
             let now = SystemTime::now();
             let token = tokens.issue(&auth, "ann", now).unwrap();
             let caller = tokens.caller(&token, &auth, now).unwrap();

@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use quorate_kv::Auth;
 use quorate_types::codec::{DecodeError, Reader, Write};
-use quorate_types::{Bytes, Lock};
+use quorate_types::{Bytes, ClusterId, Lock};
 use ring::hmac;
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -48,25 +48,26 @@ struct Parts {
 }
 
 pub(crate) struct SimpleTokens {
+    cluster: ClusterId,
     ttl_ms: u64,
     uses: Mutex<HashMap<Tag, u64>>,
 }
 
 impl SimpleTokens {
-    pub(super) fn new(ttl: Duration) -> Self {
+    pub(super) fn new(cluster: ClusterId, ttl: Duration) -> Self {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        SimpleTokens { ttl_ms, uses: Mutex::new(HashMap::new()) }
+        SimpleTokens { cluster, ttl_ms, uses: Mutex::new(HashMap::new()) }
     }
 
     /// Issues a token with this content.
-    pub(super) fn issue(auth: &Auth, content: &TokenContent) -> String {
+    pub(super) fn issue(&self, auth: &Auth, content: &TokenContent) -> String {
         let mut bytes = Vec::with_capacity(64 + content.name.len());
         bytes.put_u8(if content.is_confirmed { CONFIRMED } else { UNCONFIRMED });
         bytes.put_varint(content.issued_ms);
         bytes.put_varint(content.since);
         bytes.put_varint(content.revision);
         bytes.extend_from_slice(content.name.as_bytes());
-        let tag = hmac::sign(&key(auth), &bytes);
+        let tag = hmac::sign(&key(self.cluster, auth), &bytes);
         bytes.extend_from_slice(tag.as_ref());
         BASE64.encode(bytes)
     }
@@ -78,7 +79,7 @@ impl SimpleTokens {
             return None;
         }
         let Parts { content, body, tag } = parts(token)?;
-        hmac::verify(&key(auth), &body, &tag).ok()?;
+        hmac::verify(&key(self.cluster, auth), &body, &tag).ok()?;
         let mut uses = self.uses.hold();
         let last_ms = uses.get(&tag).map_or(content.issued_ms, |used_ms| content.issued_ms.max(*used_ms));
         if now_ms.saturating_sub(last_ms) >= self.ttl_ms {
@@ -100,8 +101,9 @@ impl SimpleTokens {
     }
 }
 
-fn key(auth: &Auth) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, auth.secret())
+/// A cluster from copied disks has the same secret, but must not issue tokens for the original.
+fn key(cluster: ClusterId, auth: &Auth) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, &[&cluster.0.to_le_bytes()[..], auth.secret()].concat())
 }
 
 fn parts(token: &str) -> Option<Parts> {
@@ -121,6 +123,7 @@ mod tests {
     use super::{SimpleTokens, TokenContent};
     use quorate_kv::{Auth, AuthCommand, Command, Kv, ROOT};
     use quorate_table::MemoryTables;
+    use quorate_types::ClusterId;
     use quorate_types::Term;
     use std::time::Duration;
 
@@ -143,8 +146,8 @@ mod tests {
     #[test]
     fn without_a_secret_no_token_is_good() {
         let none = Auth::default();
-        let tokens = SimpleTokens::new(Duration::from_secs(300));
-        assert_eq!(tokens.check(&SimpleTokens::issue(&none, &content()), &none, 1_000_000), None);
+        let tokens = SimpleTokens::new(ClusterId(1), Duration::from_secs(300));
+        assert_eq!(tokens.check(&tokens.issue(&none, &content()), &none, 1_000_000), None);
     }
 
     fn content() -> TokenContent {
@@ -154,8 +157,8 @@ mod tests {
     #[test]
     fn a_token_comes_back_as_it_was_and_a_changed_one_does_not() {
         let auth = auth();
-        let tokens = SimpleTokens::new(Duration::from_secs(300));
-        let token = SimpleTokens::issue(&auth, &content());
+        let tokens = SimpleTokens::new(ClusterId(1), Duration::from_secs(300));
+        let token = tokens.issue(&auth, &content());
         assert_eq!(tokens.check(&token, &auth, 1_000_000), Some(content()));
         assert_eq!(SimpleTokens::revision_hint(&token), Some(300));
         for at in 0..token.len() {
@@ -171,8 +174,8 @@ mod tests {
     fn a_token_runs_out_after_its_last_use() {
         let auth = auth();
         let ttl = Duration::from_millis(100);
-        let tokens = SimpleTokens::new(ttl);
-        let token = SimpleTokens::issue(&auth, &content());
+        let tokens = SimpleTokens::new(ClusterId(1), ttl);
+        let token = tokens.issue(&auth, &content());
         let check = |tokens: &SimpleTokens, now_ms, expect| {
             assert_eq!(tokens.check(&token, &auth, now_ms).is_some(), expect, "at {now_ms}");
         };
@@ -181,7 +184,8 @@ mod tests {
         check(&tokens, 1_000_198, true);
         check(&tokens, 1_000_298, false);
         check(&tokens, 1_000_298, false);
-        check(&SimpleTokens::new(ttl), 1_000_099, true);
-        check(&SimpleTokens::new(ttl), 1_000_100, false);
+        check(&SimpleTokens::new(ClusterId(1), ttl), 1_000_099, true);
+        check(&SimpleTokens::new(ClusterId(2), ttl), 1_000_099, false);
+        check(&SimpleTokens::new(ClusterId(1), ttl), 1_000_100, false);
     }
 }

@@ -16,12 +16,12 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    pub fn new(options: &AuthOptions) -> Self {
+    pub fn new(cluster: quorate_types::ClusterId, options: &AuthOptions) -> Self {
         let jwt = match &options.tokens {
             TokenKind::Simple => None,
             TokenKind::Jwt(keys) => Some(JwtTokens::new(keys.clone())),
         };
-        Tokens { simple: SimpleTokens::new(options.token_ttl), jwt }
+        Tokens { simple: SimpleTokens::new(cluster, options.token_ttl), jwt }
     }
 
     /// Issues a token for an existing user.
@@ -30,14 +30,14 @@ impl Tokens {
     /// If this member has no key to sign with.
     pub(crate) fn issue(&self, auth: &Auth, name: &str, now: SystemTime) -> Result<String, Status> {
         match &self.jwt {
-            None => Ok(simple_token(auth, name, now, true)),
+            None => Ok(simple_token(&self.simple, auth, name, now, true)),
             Some(jwt) => jwt.issue(name, auth.revision(), unix_ms(now) / 1000),
         }
     }
 
     /// Issues a token for a login that no majority has confirmed. Only [`Tokens::unconfirmed_caller`] accepts it.
-    pub(crate) fn issue_unconfirmed(auth: &Auth, name: &str, now: SystemTime) -> String {
-        simple_token(auth, name, now, false)
+    pub(crate) fn issue_unconfirmed(&self, auth: &Auth, name: &str, now: SystemTime) -> String {
+        simple_token(&self.simple, auth, name, now, false)
     }
 
     /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has changed.
@@ -71,12 +71,18 @@ impl Tokens {
     }
 }
 
-fn simple_token(auth: &Auth, name: &str, now: SystemTime, is_confirmed: bool) -> String {
+fn simple_token(
+    tokens: &SimpleTokens,
+    auth: &Auth,
+    name: &str,
+    now: SystemTime,
+    is_confirmed: bool,
+) -> String {
     let since = auth.user(name).map_or(0, |user| user.since);
     let revision = auth.revision();
     let content =
         TokenContent { issued_ms: unix_ms(now), since, revision, name: name.to_owned(), is_confirmed };
-    SimpleTokens::issue(auth, &content)
+    tokens.issue(auth, &content)
 }
 
 fn unix_ms(now: SystemTime) -> u64 {

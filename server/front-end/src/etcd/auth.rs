@@ -7,7 +7,6 @@
 //! must get in during an outage. The user may have been deleted meanwhile, so the token is *unconfirmed*: without a
 //! majority, it shows only the state of the cluster (see `admission`).
 
-use crate::access::Tokens;
 use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Reply, Status};
@@ -119,7 +118,7 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
     }
     let token = match is_newest {
         true => call.server.tokens.issue(auth, &request.name, SystemTime::now())?,
-        false => Tokens::issue_unconfirmed(auth, &request.name, SystemTime::now()),
+        false => call.server.tokens.issue_unconfirmed(auth, &request.name, SystemTime::now()),
     };
     let is_tenant = auth.user(&request.name).is_some_and(quorate_kv::User::is_tenant);
     let revision = if is_tenant { Revision(0) } else { view.revision() };

@@ -1,6 +1,6 @@
 //! Members that do not take part.
 
-use super::{critical_if, names, or_replace};
+use super::{critical_if, names, or_replace, warning_if};
 use crate::cluster::{Cluster, Member, Unreached, alone_ms};
 use crate::finding::{Finding, Kind, Severity};
 use crate::health::NodeState;
@@ -25,6 +25,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     for (name, member) in &cluster.members {
         out.extend(match member.state {
             NodeState::Up => client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member)),
+            _ if member.listed.is_replaced => Some(replaced(keyspaces, name, member)),
             NodeState::Down => lists_down.then(|| down(cluster, keyspaces, name, member)),
             NodeState::Restarting => Some(restarting(cluster, keyspaces, name, member)),
             NodeState::Failed => failed(keyspaces, name, member),
@@ -104,7 +105,10 @@ fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &
     let mut finding = Finding::new(Kind::NodeDown, Severity::Warning, problem)
         .node(name)
         .since(cluster.ago(member.silent_ms))
-        .fix("systemctl restart quorate", format!("on {name}; if it runs, repair its network"));
+        .fix(
+            "systemctl restart quorate",
+            format!("on {name}; if it runs, read its log or repair its network"),
+        );
     if member.listed.is_dead {
         let advice = "if you do not need it any more: it still counts toward the size of the majority";
         finding = finding.fix(format!("quorate member remove {name}"), advice);
@@ -276,4 +280,19 @@ fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<
         .node(name)
         .impact(format!("Redis clients on this machine cannot use {name}."));
     Some(finding.fix("ss -ltnp", format!("on {name}: compare with this address, then check the firewall")))
+}
+
+fn replaced(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
+    let problem = format!("The disk of {name} is lost, and its node has rejoined as a new member.");
+    let finding =
+        Finding::new(Kind::MemberReplaced, warning_if(member.listed.needs_removal), problem).node(name);
+    if !member.listed.needs_removal {
+        return finding
+            .impact("The cluster removes the old member by itself.")
+            .fix("quorate member list", "shows when that is done");
+    }
+    finding.affecting(names(keyspaces, |keyspace| !keyspace.declaration.level.has_leader()))
+.impact("That disk may have writes of causal or eventual keyspaces that no other member has. Until you decide, these keep all tombstones.")
+.fix("systemctl restart quorate", "on that machine, after mounting the old disk, if it still exists")
+.fix(format!("quorate member remove {name} --accept-lost-data --force"), "otherwise: gives these writes up")
 }

@@ -1,6 +1,7 @@
 //! The rules, with their thresholds and sentences. `docs/operating/health.md` describes each one.
 
 mod backups;
+mod damage;
 mod jobs;
 mod members;
 mod network;
@@ -26,10 +27,11 @@ const RECOVER_SHARDS: &str = "quorate recover NAME... --dry-run    # if these no
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
 /// The last rule looks at the findings of the others.
-const RULES: [Rule; 10] = [
+const RULES: [Rule; 11] = [
     members::check,
     network::check,
     resources::check,
+    damage::check,
     replication::check,
     repair::check,
     jobs::check,
@@ -55,7 +57,11 @@ fn recover_instead_of_replacing(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>
                 || shard.nodes().any(|node| finding.subject.node.as_deref().is_none_or(|name| name == node))
         };
         keyspace.declaration.level.has_leader()
-            && keyspace.shards.iter().filter(is_needed).any(|shard| !shard.has_quorum(cluster))
+            && keyspace
+                .shards
+                .iter()
+                .filter(is_needed)
+                .any(|shard| !shard.has_quorum(cluster) || shard.leader.is_none() && !shard.damage.is_empty())
     };
     let blocked = names(keyspaces, is_blocked);
     if !blocked.is_empty() {

@@ -1,6 +1,6 @@
 //! Shards that lack a leader or replicas, and replicas that lack data.
 
-use super::{names, or_replace, warning_if};
+use super::{names, warning_if};
 use crate::cluster::{Cluster, Member};
 use crate::finding::{Finding, Kind, Severity};
 use crate::keyspace::{Behind, Keyspace, Shard};
@@ -23,7 +23,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         out.extend(found.map(|finding| finding.keyspace(keyspace.name)));
     }
     for name in cluster.members.keys() {
-        out.extend(lost_log(keyspaces, name).or_else(|| behind(cluster, keyspaces, name)));
+        out.extend(behind(cluster, keyspaces, name));
     }
     let regions = regions(cluster);
     // A region with only read replicas is not meant to take over.
@@ -110,12 +110,10 @@ fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
             let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)
                 .node(node)
                 .shards(shards)
-                .impact(format!("{node} refuses requests for this data."));
-            found.push(or_replace(
-                finding,
-                node,
-                "keep its data directory until you know which data is right",
-            ));
+                .impact(format!("{node} refuses requests for this data. It may have acknowledged writes that the others have lost."))
+.fix("cp -a /var/lib/quorate /var/lib/quorate-kept", format!("on {node}, after stopping it"))
+.fix("journalctl -u quorate", format!("on {node}: says whether the leader lacks entries; then follow the guide"));
+            found.push(finding);
         }
     }
     let mut histories = keyspace.reports.iter().filter_map(|(_, report)| report.history.as_ref());
@@ -123,24 +121,11 @@ fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
         let problem = format!("The keyspace {} has the alarm CORRUPT.", keyspace.name);
         let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)
             .impact("Writes are refused.")
-            .fix("etcdctl alarm list", "shows the member: replace it")
+            .fix("etcdctl alarm list", "shows the member: follow the guide")
             .fix("etcdctl alarm disarm", "afterward");
         found.push(finding);
     }
     found
-}
-
-fn lost_log(keyspaces: &[Keyspace<'_>], name: &str) -> Option<Finding> {
-    let lost = names(keyspaces, |keyspace| keyspace.shards.iter().any(|shard| shard.has_lost_log(name)));
-    if lost.is_empty() {
-        return None;
-    }
-    let problem = format!("{name} has lost entries of {} that it had acknowledged.", list(&lost));
-    let finding = Finding::new(Kind::TooFewReplicas, Severity::Warning, problem)
-        .node(name)
-        .keyspaces(&lost)
-        .impact("It no longer counts toward a quorum, so fewer failures are tolerated.");
-    Some(or_replace(finding, name, "the new member gets all data"))
 }
 
 /// One finding for all shards in which a member lacks data.

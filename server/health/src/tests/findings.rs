@@ -2,7 +2,8 @@
 
 use super::{GB, NOW_S, PLAYERS, World, name};
 use crate::status::{
-    CatchUp, CertificateStatus, KeyLoad, PauseStatus, RefusalCause, RepairWithheld, SplitStatus,
+    CatchUp, CertificateStatus, FoundDamage, KeyLoad, PauseStatus, RefusalCause, RepairWithheld,
+    ReplicaDamage, SplitStatus,
 };
 use crate::{Kind, Unreached, assess};
 use quorate_node::declaration::MemorySize;
@@ -86,7 +87,25 @@ const CASES: &[Case] = &[
     (|world| catch_up(world, true), "warning member-lags n2 default"),
     (|world| lose_leader(world, 1), ""),
     (|world| lose_leader(world, 4), "critical no-leader players"),
-    (|world| world.replica(1, 0).followers[0].has_lost_log = true, "warning too-few-replicas n2 default"),
+    (|world| world.replica(2, 0).damage = Some(ReplicaDamage::Tables), "warning replica-damaged n2 default"),
+    (|world| world.replica(2, 0).damage = Some(ReplicaDamage::LastBatch), ""),
+    (|world| find_damage(world, &[0]), "note disk-damage n2"),
+    (|world| find_damage(world, &[40, 9, 2]), ""),
+    (|world| find_damage(world, &[20, 9, 2]), "warning disk-damage n2"),
+    (
+        |world| world.node(2).scrub.missing_writes = vec!["players".to_owned()],
+        "warning replica-damaged n2 players",
+    ),
+    (|world| replace(world, false), "note member-replaced n3"),
+    (|world| replace(world, true), "warning member-replaced n3"),
+    (
+        |world| (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::Entries)),
+        "critical no-good-copy default",
+    ),
+    (
+        |world| (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::File)),
+        "warning no-good-copy default",
+    ),
     (|world| *world = World::new(2, &[PLAYERS]), "warning too-few-replicas players"),
     (|world| world.set_regions(&["eu", "us", "ap"]), ""),
     (|world| world.set_regions(&["eu", "eu", "us"]), "note region-holds-majority eu"),
@@ -287,6 +306,23 @@ pub fn worlds() -> impl Iterator<Item = (World, &'static str)> {
         fault(&mut world);
         (world, *expect)
     })
+}
+
+fn find_damage(world: &mut World, days_ago: &[u64]) {
+    let found = |days: &u64| FoundDamage {
+        unix_s: NOW_S - days * DAY_S,
+        description: "a checksum is wrong".to_owned(),
+    };
+    world.node(2).scrub.damage = days_ago.iter().map(found).collect();
+}
+
+fn replace(world: &mut World, needs_removal: bool) {
+    world.kill(3, 5);
+    for node in 1..=2 {
+        let listed = &mut world.node(node).members[2];
+        listed.is_replaced = true;
+        listed.needs_removal = needs_removal;
+    }
 }
 
 #[test]

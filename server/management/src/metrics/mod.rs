@@ -52,6 +52,7 @@ async fn metrics(server: &Arc<Server>) -> Response {
     calls(&mut text, server);
     connections(&mut text, server);
     certificates(&mut text, server);
+    scrub(&mut text, server);
     durations(&mut text, server);
     process::add(&mut text);
     text.into_response()
@@ -276,6 +277,29 @@ fn certificates(text: &mut MetricsText, server: &Server) {
         if let Some(expiry) = acceptor.expires_at() {
             text.sample(name, &[("port", port)], expiry.as_secs());
         }
+    }
+}
+
+fn scrub(text: &mut MetricsText, server: &Server) {
+    let report = server.handle.scrub_report();
+    let (ended_s, read_bytes) = report.last.unwrap_or_default();
+    let found_s = report.damage.last().map_or(0, |(unix_s, _)| *unix_s);
+    for (name, help, value) in [
+        (
+            "quorate_scrub_last_timestamp_seconds",
+            "When the last pass over all data ended; 0 if there was none.",
+            ended_s,
+        ),
+        ("quorate_scrub_last_bytes", "How much that pass has read.", read_bytes),
+        (
+            "quorate_disk_damage_findings",
+            "How often damage was found on this disk, up to 16.",
+            report.damage.len() as u64,
+        ),
+        ("quorate_disk_damage_last_timestamp_seconds", "When damage was last found; 0 if never.", found_s),
+    ] {
+        text.family(name, "gauge", help);
+        text.sample(name, &[], value);
     }
 }
 

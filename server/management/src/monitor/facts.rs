@@ -82,6 +82,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         catalog_version: default.members().catalog.version,
         jobs: jobs(default.members()),
         disk: disk(handle),
+        scrub: crate::scrub::status(handle, handle.scrub_report()),
         memory: memory(server),
         connections: ConnectionStatus {
             open: options.connections.open() as u64,
@@ -128,6 +129,7 @@ fn of_members(
     let links = handle.links();
     let of_member = |member: Member| {
         let link = links.get(&member.id);
+        let is_replaced = member.is_learner && list.is_replaced(member.id);
         let round_trip_us =
             traffic.get(&member.id).map(|traffic| traffic.round_trip_us.load(Ordering::Relaxed));
         MemberStatus {
@@ -141,6 +143,11 @@ fn of_members(
             is_suspected: health.get(&member.id).is_some_and(|health| health.state != MemberState::Alive)
                 || link.is_some_and(|link| link.via.is_none() && link.silent_for >= UNREACHABLE),
             is_dead: list.dead.contains(&member.id),
+            is_replaced,
+            needs_removal: is_replaced
+                && !handle.with_cluster(handle.metadata(), |cluster| {
+                    quorate_control::may_retire(cluster, member.id)
+                }),
             repair_withheld: withheld.get(&member.id).map(|reason| match reason {
                 Withheld::Outage => RepairWithheld::Outage,
                 Withheld::AfterOutage => RepairWithheld::AfterOutage,

@@ -3,11 +3,12 @@
 use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, RedisShard};
 use quorate_health::status::{
-    CatchUp, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, ReplicaStatus, ShardStatus,
-    SplitStatus,
+    CatchUp, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, ReplicaDamage, ReplicaStatus,
+    ShardStatus, SplitStatus,
 };
 use quorate_kv::AlarmKind;
 use quorate_membership::ClusterMetadata;
+use quorate_node::Damage;
 use quorate_node::declaration::Data;
 use quorate_types::{LogIndex, NodeId};
 
@@ -74,6 +75,7 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
         can_evict,
         split_needs_bytes: status.split_needs_bytes,
         has_diverged: shard.diverged().is_some(),
+        damage: damage(shard),
         ..Default::default()
     }
 }
@@ -89,7 +91,6 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
     let follower = |(id, index): &(NodeId, LogIndex)| FollowerStatus {
         name: names.of(*id),
         index: index.0,
-        has_lost_log: status.lost_logs.contains(id),
         catching_up: status.catching_up.iter().find(|transfer| transfer.member == *id).map(|transfer| {
             CatchUp {
                 is_from_snapshot: transfer.snapshot.is_some(),
@@ -157,5 +158,15 @@ fn without_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &
         moving_to,
         replica,
         ..ShardStatus::default()
+    }
+}
+
+fn damage(shard: &Keyspace) -> Option<ReplicaDamage> {
+    let damage = shard.status().borrow().damage;
+    match damage {
+        Some(Damage::Tables) => Some(ReplicaDamage::Tables),
+        Some(Damage::Entries) => Some(ReplicaDamage::Entries),
+        Some(Damage::LastBatch) => Some(ReplicaDamage::LastBatch),
+        None => shard.has_damaged_file().then_some(ReplicaDamage::File),
     }
 }

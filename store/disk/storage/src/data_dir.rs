@@ -4,26 +4,21 @@
 //! that starts with another node's log can vote twice. So a directory is locked while it is open, and a small file with
 //! a checksum identifies its owner. Any other node is rejected before it has changed anything.
 //!
-//! **Invariant:** once written, the identity never changes, except for the bootstrap record.
+//! **Invariant:** a log and tables are used only with the member id that they were written with.
 //!
 //! ```text
-//! identity file     offset  bytes
-//!                        0      8  "QUORDIR\n"
-//!                        8      4  format version, little endian; its meaning never changes
-//!                       12      4  CRC-32C of all bytes from 16 on
-//!                       16      …  cluster id, node id (varints), name (varint length, UTF-8)
-//!                                  the bootstrap record, as `bootstrap_record` has it
+//! identity    [mirrored]: format version (varint; its meaning never changes) | the fields of `Identity`
 //! ```
 
 use crate::bootstrap_record::BootstrapRecord;
-use crate::disk::{Disk, DiskError, DiskLock, read_file, replace_file};
-use quorate_table::REPLACE_MEMBER;
-use quorate_types::codec::{Codec, DecodeError, Reader};
-use quorate_types::{Bytes, ClusterId, NodeId};
+use crate::disk::{Disk, DiskError, DiskLock};
+use crate::history::History;
+use crate::mirrored::{self, Content};
+use crate::set_aside::set_aside;
+use quorate_types::codec::{Codec, Reader};
+use quorate_types::{Bytes, ClusterId, NodeId, layout};
 use std::path::{Path, PathBuf};
 
-const MAGIC: &[u8; 8] = b"QUORDIR\n";
-const HEADER_BYTES: usize = 16;
 const IDENTITY_FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
 /// Files that a node writes only after its identity.
@@ -46,7 +41,10 @@ pub struct Identity {
     pub name: String,
     /// The progress of the cluster's first start.
     pub bootstrap: BootstrapRecord,
+    pub history: History,
 }
+
+layout! { struct Identity { cluster, node, name, bootstrap, history } }
 
 /// An open data directory. It is locked until this is dropped.
 #[derive(Debug)]
@@ -62,20 +60,49 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError`]; at most an empty directory and a lock file were created.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<DataDir, DataDirError> {
-        let dir = || path.to_path_buf();
-        disk.create_dir(path)?;
-        let lock = disk.lock(&path.join(LOCK_FILE))?.ok_or_else(|| DataDirError::InUse { dir: dir() })?;
-        let identity = match read_file(disk, &path.join(IDENTITY_FILE))? {
-            Some(content) => Some(decode(path, &content)?),
-            None => {
-                let known = |name: &String| FILES_OF_A_NEW_DIR.contains(&name.as_str());
-                if let Some(found) = disk.list(path)?.into_iter().find(|name| !known(name)) {
-                    return Err(DataDirError::Foreign { dir: dir(), found });
+        let mut data_dir = DataDir::lock(disk, path)?;
+        match mirrored::read(disk, &path.join(IDENTITY_FILE))? {
+            Content::Valid(content) => data_dir.identity = Some(decode(path, content)?),
+            Content::Damaged => return Err(DataDirError::IdentityLost { dir: data_dir.path }),
+            Content::Missing => {
+                let names = disk.list(path)?;
+                if LATER_FILES.iter().all(|later| names.iter().any(|name| name.starts_with(later))) {
+                    return Err(DataDirError::IdentityLost { dir: data_dir.path });
                 }
-                None
+                if let Some(found) =
+                    names.into_iter().find(|name| !FILES_OF_A_NEW_DIR.contains(&name.as_str()))
+                {
+                    return Err(DataDirError::Foreign { dir: data_dir.path, found });
+                }
             }
-        };
-        Ok(DataDir { path: dir(), identity, _lock: lock })
+        }
+        Ok(data_dir)
+    }
+
+    fn lock(disk: &dyn Disk, path: &Path) -> Result<DataDir, DataDirError> {
+        disk.create_dir(path)?;
+        let lock =
+            disk.lock(&path.join(LOCK_FILE))?.ok_or_else(|| DataDirError::InUse { dir: path.to_owned() })?;
+        Ok(DataDir { path: path.to_owned(), identity: None, _lock: lock })
+    }
+
+    /// Gives a directory to a new member. The log and the tables of the earlier one are set aside.
+    ///
+    /// # Errors
+    /// [`DataDirError`]; the call can be repeated.
+    pub fn hand_over(disk: &dyn Disk, path: &Path, identity: Identity) -> Result<(), DataDirError> {
+        let mut data_dir = DataDir::lock(disk, path)?;
+        for part in DataDir::parts(path) {
+            set_aside(disk, &part, &|_| true)?;
+        }
+        set_aside(disk, path, &|name| name.starts_with(LATER_FILES[0]))?;
+        data_dir.write(disk, identity)
+    }
+
+    /// The [mirrored] files of the data directory `path`.
+    #[must_use]
+    pub fn mirrored_files(path: &Path) -> [PathBuf; 3] {
+        [path.join(IDENTITY_FILE), path.join(LATER_FILES[0]), path.join(LOG_DIR).join("extent")]
     }
 
     /// The identity; `None` for a new directory.
@@ -105,16 +132,21 @@ impl DataDir {
         Ok(())
     }
 
-    /// Replaces the bootstrap record, durably.
+    /// Changes the bootstrap record or the history, durably.
     ///
     /// # Errors
     /// [`DataDirError`]; the directory has the old or the new one.
     ///
     /// # Panics
     /// If the directory has no identity yet.
-    pub fn set_bootstrap(&mut self, disk: &dyn Disk, bootstrap: BootstrapRecord) -> Result<(), DataDirError> {
-        let own = self.identity.clone().expect("an established directory");
-        self.write(disk, Identity { bootstrap, ..own })
+    pub fn update(
+        &mut self,
+        disk: &dyn Disk,
+        change: impl FnOnce(&mut Identity),
+    ) -> Result<(), DataDirError> {
+        let mut identity = self.identity.clone().expect("an established directory");
+        change(&mut identity);
+        self.write(disk, identity)
     }
 
     /// The directories of the log and the tables in the data directory `path`. Each may be on its own disk.
@@ -136,48 +168,29 @@ impl DataDir {
     }
 
     fn write(&mut self, disk: &dyn Disk, identity: Identity) -> Result<(), DataDirError> {
-        replace_file(disk, &self.path.join(IDENTITY_FILE), &encode(&identity))?;
-        self.identity = Some(identity);
-        Ok(())
+        let mut content = FORMAT_VERSION.encoded();
+        identity.encode(&mut content);
+        let file = self.path.join(IDENTITY_FILE);
+        let written = mirrored::write(disk, &file, &content);
+        // A full disk can have had room for one copy, which the next start then reads.
+        let is_read = || matches!(mirrored::read(disk, &file), Ok(Content::Valid(found)) if found == content);
+        if written.is_ok() || matches!(written, Err(DiskError::Full { .. })) && is_read() {
+            self.identity = Some(identity);
+        }
+        Ok(written?)
     }
 }
 
-fn encode(identity: &Identity) -> Vec<u8> {
-    let mut file = vec![0; HEADER_BYTES];
-    (identity.cluster, identity.node).encode(&mut file);
-    identity.name.encode(&mut file);
-    identity.bootstrap.encode(&mut file);
-    let crc = crc32c::crc32c(&file[HEADER_BYTES..]);
-    file[..8].copy_from_slice(MAGIC);
-    file[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
-    file[12..16].copy_from_slice(&crc.to_le_bytes());
-    file
-}
-
-fn decode(dir: &Path, file: &[u8]) -> Result<Identity, DataDirError> {
-    let damaged = |reason| DataDirError::Damaged { file: dir.join(IDENTITY_FILE), reason };
-    let (header, body) =
-        file.split_at_checked(HEADER_BYTES).ok_or_else(|| damaged("the file is too short"))?;
-    if &header[..8] != MAGIC {
-        return Err(damaged("it does not start like an identity file"));
+fn decode(dir: &Path, content: Bytes) -> Result<Identity, DataDirError> {
+    let damaged =
+        |_| DataDirError::Damaged { file: dir.join(IDENTITY_FILE), reason: "its fields are inconsistent" };
+    let mut reader = Reader::new(content);
+    let found = reader.read().map_err(damaged)?;
+    if found > FORMAT_VERSION {
+        return Err(DataDirError::Newer { dir: dir.to_path_buf(), found });
     }
-    let number = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
-    if number(8) > FORMAT_VERSION {
-        return Err(DataDirError::Newer { dir: dir.to_path_buf(), found: number(8) });
-    }
-    if number(8) == 0 || number(12) != crc32c::crc32c(body) {
-        return Err(damaged("its checksum is wrong"));
-    }
-    decode_body(Bytes::copy_from_slice(body)).map_err(|_| damaged("its fields are inconsistent"))
-}
-
-fn decode_body(body: Bytes) -> Result<Identity, DecodeError> {
-    let mut reader = Reader::new(body);
-    let (cluster, node) = reader.read()?;
-    let name = reader.read()?;
-    let bootstrap = reader.read()?;
-    reader.finish()?;
-    Ok(Identity { cluster, node, name, bootstrap })
+    let identity = reader.read().map_err(damaged)?;
+    reader.finish().map(|()| identity).map_err(damaged)
 }
 
 /// Why a data directory cannot be used.
@@ -213,8 +226,11 @@ pub enum DataDirError {
          start a newer version"
     )]
     Newer { dir: PathBuf, found: u32 },
-    /// The identity file is damaged.
-    #[error("{file} is damaged ({reason}); {REPLACE_MEMBER}")]
+    /// Both copies of the identity are damaged or missing.
+    #[error("the data directory {dir} has lost its file `{IDENTITY_FILE}`")]
+    IdentityLost { dir: PathBuf },
+    /// A small file is invalid.
+    #[error("{file} is damaged ({reason}): start the node with an empty data directory, so that it rejoins")]
     Damaged {
         file: PathBuf,
         /// The kind of damage.
@@ -229,7 +245,7 @@ fn foreign(dir: &Path, found: &str) -> String {
     let dir = dir.display();
     if LATER_FILES.contains(&found) {
         format!(
-            "the data directory {dir} has lost its file `{IDENTITY_FILE}`; {REPLACE_MEMBER}. If `quorate snapshot \
+            "the data directory {dir} has no file `{IDENTITY_FILE}`. If `quorate snapshot \
              restore` was interrupted, delete the directory and restore again"
         )
     } else {

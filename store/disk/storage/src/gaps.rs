@@ -8,11 +8,12 @@
 //! The file also has the version of the catalog, so that a node notices if its tables have lost it.
 //!
 //! ```text
-//! gaps file   `runs` or `ended`, then one line `GROUP TERM memory` or `GROUP TERM disk` for each such log,
+//! gaps file   [mirrored]: `runs` or `ended`, then one line `GROUP TERM memory` or `GROUP TERM disk` for each such log,
 //!             then the line `catalog VERSION`, unless the version is 0
 //! ```
 
-use crate::disk::{Disk, DiskError, read_file, replace_file};
+use crate::disk::{Disk, DiskError};
+use crate::mirrored::{self, Content};
 use quorate_types::{GroupId, Term};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -50,10 +51,13 @@ impl Gaps {
     /// # Errors
     /// [`DiskError`].
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Gaps>, DiskError> {
-        let content = read_file(disk, &dir.join(GAPS_FILE))?;
         // The version in a damaged file is not known. Tables without any catalog may have lost one.
         let damaged = Gaps { catalog_version: 1, ..Gaps::default() };
-        Ok(content.map(|content| str::from_utf8(&content).ok().and_then(parse).unwrap_or(damaged)))
+        Ok(match mirrored::read(disk, &dir.join(GAPS_FILE))? {
+            Content::Missing => None,
+            Content::Damaged => Some(damaged),
+            Content::Valid(content) => Some(str::from_utf8(&content).ok().and_then(parse).unwrap_or(damaged)),
+        })
     }
 
     /// Replaces the record in `dir`, durably.
@@ -69,7 +73,7 @@ impl Gaps {
         if self.catalog_version > 0 {
             let _ = write!(text, "{CATALOG}{}", self.catalog_version);
         }
-        replace_file(disk, &dir.join(GAPS_FILE), text.as_bytes())
+        mirrored::write(disk, &dir.join(GAPS_FILE), text.as_bytes())
     }
 }
 
@@ -108,6 +112,8 @@ mod tests {
             assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(gaps));
         }
         disk.install(&dir.join(GAPS_FILE), b"ended\n7 5 mem");
+        assert_eq!(Gaps::read(&disk, dir).unwrap().unwrap().catalog_version, 7, "from the other copy");
+        disk.install(&dir.join("gaps.copy"), b"");
         assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(Gaps { catalog_version: 1, ..Gaps::default() }));
     }
 }

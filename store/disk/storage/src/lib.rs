@@ -5,8 +5,8 @@
 //! the [tables](DiskEngine) of the state machines, which lag behind the log and catch up from it.
 //! `docs/operating/data.md` shows the formats.
 //!
-//! **Invariant:** once [`Wal::sync`] has returned, [`Wal::open`] finds the data again, complete and in order, or fails
-//! with the reason. Damage is never repaired silently.
+//! **Invariant:** once [`Wal::sync`] has returned, [`Wal::open`] finds the data again, complete and in order, or says
+//! what is lost. Damage is never repaired silently.
 //!
 //! **Boundary:** log and identity access the disk only through [`Disk`], so that [`FaultyDisk`] can replace the file
 //! system. The files of the tables use the `lsm-tree` crate, which accesses the file system itself.
@@ -19,6 +19,9 @@ mod data_dir;
 pub mod disk;
 mod free_space;
 mod gaps;
+mod history;
+pub mod mirrored;
+mod set_aside;
 mod tables;
 pub mod wal;
 
@@ -27,7 +30,8 @@ pub use data_dir::{DataDir, DataDirError, Identity};
 pub use disk::{Disk, DiskError, DiskFile, DiskLock, FaultyDisk, RealDisk};
 pub use free_space::FreeSpace;
 pub use gaps::{Gap, Gaps};
-pub use quorate_table::REPLACE_MEMBER;
+pub use history::{History, Run};
+pub use set_aside::is_set_aside;
 pub use tables::{DiskEngine, TableOptions};
 pub use wal::{
     COVERAGE_POINTS, Location, Recovered, RecoveredGroup, RetentionLimits, Wal, WalError, WalOptions,

@@ -16,6 +16,7 @@ fn identity() -> Identity {
         node: NodeId(3),
         name: "berlin-1".to_owned(),
         bootstrap: BootstrapRecord::new(DirectoryId(7), [NodeId(4), NodeId(5)]),
+        history: Default::default(),
     }
 }
 
@@ -92,7 +93,7 @@ fn a_directory_of_something_else_is_refused() {
         assert!(refused.contains(expect), "{refused}");
     };
     check("thesis.tex", "is not a data directory of Quorate, and it contains `thesis.tex`: choose");
-    check("log", "has lost its file `identity`; replace this member: run");
+    check("log", "has no file `identity`. If `quorate snapshot restore` was interrupted");
 }
 
 #[test]
@@ -122,12 +123,18 @@ fn damage_and_newer_formats_are_refused() {
         let mut flipped = content.clone();
         flipped[byte] ^= 1 << (byte % 8);
         let refused = open(&flipped).expect_err("a bit is wrong");
-        let expected = matches!(refused, DataDirError::Damaged { .. } | DataDirError::Newer { .. });
+        let expected = matches!(refused, DataDirError::IdentityLost { .. });
         assert!(expected, "byte {byte}: {refused}");
         assert!(open(&content[..byte]).is_err(), "cut at {byte}");
+        whole.install(&file, &flipped);
+        assert_eq!(
+            DataDir::open(&whole, Path::new(DIR)).expect("it has a copy").identity(),
+            Some(&identity())
+        );
+        assert_eq!(whole.content(&file).as_ref(), Some(&content), "it is repaired");
     }
-    let mut newer = content;
-    newer[8] = 2;
+    quorate_storage::mirrored::write(&whole, &file, &[2]).expect("the disk works");
+    let newer = whole.content(&file).expect("it is there");
     let refused = open(&newer).expect_err("a newer build wrote it").to_string();
     assert!(
         refused.ends_with("has format 2, but this version reads formats up to 1: start a newer version"),

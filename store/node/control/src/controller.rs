@@ -115,6 +115,9 @@ impl Controller {
             self.upkeep_at = now + INTERVAL;
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
+            out.extend(
+                crate::rejoin::next_removal(cluster).map(|command| Effect::Propose { command, notice: None }),
+            );
             if self.purges.step(now, cluster, &Survey::new(), out) && now >= self.check_backup_at {
                 self.check_backup_at = now + BACKUP_INTERVAL;
                 self.begin_survey(now, out);
@@ -149,7 +152,7 @@ impl Controller {
     fn announce(&mut self, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
         let Some(own) = &self.unannounced else { return };
         let Some(listed) = cluster.metadata.present.get(&cluster.me) else { return };
-        match MemberCommand::to_update(listed, own) {
+        match MemberCommand::to_update(listed, own).filter(|_| !cluster.metadata.is_replaced(cluster.me)) {
             Some(command) => out.push(Effect::Propose { command, notice: None }),
             None => self.unannounced = None,
         }

@@ -23,6 +23,8 @@ pub mod jobs;
 mod liveness;
 pub mod monitor;
 mod purge;
+mod refetch;
+mod rejoin;
 mod removal;
 mod room;
 
@@ -30,5 +32,7 @@ pub use controller::{Controller, Options};
 pub use coverage_points::COVERAGE_POINTS;
 pub use interface::{CallId, Cluster, Effect, Input, Notice, Outcome, Report, Survey, Work};
 pub use liveness::Liveness;
+pub use refetch::{Copies, next_refetch};
+pub use rejoin::{Admission, may_retire};
 pub use removal::{Removal, RemovalRefusal};
 pub use room::room_bytes;

@@ -42,7 +42,10 @@ impl Handle {
     /// The settings of the continuous backup as this node knows them, if there is one.
     #[must_use]
     pub fn backup_settings(&self) -> Option<Settings> {
-        serde_json::from_slice(&self.default_keyspace().local_view().backup_settings().ok()?).ok()
+        let settings: Settings =
+            serde_json::from_slice(&self.default_keyspace().local_view().backup_settings().ok()?).ok()?;
+        // A cluster that was made from copied disks must not write to the bucket of the original.
+        (settings.cluster == self.cluster_id().0).then_some(settings)
     }
 
     /// `None` if this node runs no continuous backup.

@@ -4,7 +4,7 @@
 //! and rejects those of peers. [`quorate_recovery::Bootstrap`] makes the decisions.
 
 use quorate_recovery::{Bootstrap, Registration};
-use quorate_storage::DataDirError;
+use quorate_storage::{DataDirError, History};
 use quorate_types::{DirectoryId, Lock, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -33,6 +33,10 @@ impl Bootstrapping {
 
     /// The directory of this node, and the members that have not yet confirmed that they recorded it.
     pub fn unconfirmed(&self) -> (DirectoryId, BTreeSet<NodeId>) {
+        // The lock can wait for the disk.
+        if !self.is_pending() {
+            return Default::default();
+        }
         self.state
             .hold()
             .as_ref()
@@ -60,6 +64,16 @@ impl Bootstrapping {
             self.changed.notify_waiters();
         }
         outcome.inspect_err(|error| tracing::error!(%error, "cannot record the initial members")).ok()
+    }
+
+    /// What the data directory remembers.
+    pub fn history(&self) -> History {
+        self.state.hold().as_ref().map(Bootstrap::history).unwrap_or_default()
+    }
+
+    /// Replaces the history, durably.
+    pub fn remember(&self, history: History) -> Result<(), DataDirError> {
+        self.state.hold().as_mut().map_or(Ok(()), |state| state.remember(|saved| *saved = history))
     }
 
     /// Returns after a possible change.

@@ -30,6 +30,15 @@ pub struct NodeConfig {
     /// listeners. The cluster must already have this node in its list of members, with the address in `members`.
     /// Restarts can use the same value; the node then contacts nobody for it.
     pub join: Vec<String>,
+    /// Whether the cluster is known to exist. Then the node never founds one.
+    pub cluster_exists: bool,
+    /// A file that the node writes once it belongs to a cluster. If it exists, that counts like `cluster_exists`. It
+    /// must not be on the disk of the data directory.
+    pub members_file: Option<PathBuf>,
+    /// Whether the node refuses to start at a new peer address, unless the cluster lists it there or
+    /// [`crate::allow_move`] has allowed that. Without it, a copy of the data directory can take the place of the
+    /// member.
+    pub guards_address: bool,
     /// The data directory. `None` keeps all data in memory, and it is lost when the node stops.
     pub data_dir: Option<PathBuf>,
     /// The addresses on which the node listens for peers, as comma-separated `host:port`. `None` in a cluster of one.
@@ -95,11 +104,18 @@ pub struct StorageOptions {
     pub segment_bytes: u64,
     /// How large the log may become while it keeps entries for a member that catches up.
     pub log_retention_bytes: u64,
+    /// The time between two passes over all data. `None`: only on request.
+    pub scrub_interval: Option<Duration>,
 }
 
 impl Default for StorageOptions {
     fn default() -> Self {
-        StorageOptions { reserve_bytes: None, segment_bytes: 16 << 20, log_retention_bytes: 4 << 30 }
+        StorageOptions {
+            reserve_bytes: None,
+            segment_bytes: 16 << 20,
+            log_retention_bytes: 4 << 30,
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::crash_file::CrashFile;
 use crate::start_error::StartError;
 use quorate_node::declaration::{Declarations, Keyspace};
 use quorate_node::{CrashRecovery, EntryId, EntryRecorder};
-use quorate_storage::disk::{read_file, replace_file};
+use quorate_storage::mirrored::{self, Content};
 use quorate_storage::{DataDirError, Disk};
 use std::path::Path;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub fn record_skipped(
         return Ok(());
     };
     let lines: Vec<String> = recovery.skipped.iter().map(EntryId::to_string).collect();
-    replace_file(disk, &dir.join(SKIPPED_FILE), lines.join("\n").as_bytes())
+    mirrored::write(disk, &dir.join(SKIPPED_FILE), lines.join("\n").as_bytes())
         .map_err(|error| failed(error.into()))?;
     for entry in &recovery.newly_skipped {
         tracing::warn!(%entry, "this node skips a log entry from now on; all other members must skip it, too");
@@ -81,7 +81,11 @@ pub fn record_skipped(
 
 fn read_skipped(disk: &dyn Disk, dir: &Path) -> Result<Vec<EntryId>, DataDirError> {
     let file = dir.join(SKIPPED_FILE);
-    let content = read_file(disk, &file)?.unwrap_or_default();
+    let content = match mirrored::read(disk, &file)? {
+        Content::Missing => return Ok(Vec::new()),
+        Content::Damaged => return Err(DataDirError::Damaged { file, reason: "its checksum is wrong" }),
+        Content::Valid(content) => content,
+    };
     let entries: Result<_, _> = String::from_utf8_lossy(&content).lines().map(str::parse).collect();
     entries.map_err(|_| DataDirError::Damaged { file, reason: "a line is not the id of a log entry" })
 }

@@ -278,6 +278,10 @@ impl Executor {
                 self.runtime.spawn(node.on_recovery_survey(from, survey, lists_prepared));
                 None
             }
+            monitoring::Message::Scrub { request } => {
+                handle::Handle { inner: self.node.clone() }.request_scrub(&[self.node.me].into(), request);
+                None
+            }
             monitoring::Message::Recover { order } => {
                 handle::Handle { inner: self.node.clone() }.order_recovery(order);
                 None

@@ -62,7 +62,7 @@ impl Host {
         let list = default.local_view().members().clone();
         let tables = default.shard().group.persist_handle();
         follower
-            .set_backed_up(default.local_view().backup_settings().is_ok_and(|settings| !settings.is_empty()));
+            .set_backed_up(crate::handle::Handle { inner: self.node.clone() }.backup_settings().is_some());
         let update = follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
         if let Some(update) = update {
             let done = self.install(update);

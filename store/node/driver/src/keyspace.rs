@@ -214,6 +214,12 @@ impl Keyspace {
         self.shard().group.diverged()
     }
 
+    /// Whether this node has found damage in the tables of the keyspace, and still uses them.
+    #[must_use]
+    pub fn has_damaged_file(&self) -> bool {
+        self.node.shared.integrity.damaged_tables().contains_key(&self.id())
+    }
+
     /// The number of watchers on this node that have not received all past events.
     #[must_use]
     pub fn slow_watchers(&self) -> u64 {
@@ -328,6 +334,10 @@ impl Keyspace {
     ) -> Result<Arc<View>, RequestFailure> {
         self.check_serving()?;
         match freshness {
+            // Lost tables look like an empty keyspace.
+            _ if self.shard().group.status.borrow().damage == Some(quorate_node::Damage::Tables) => {
+                Err(RequestFailure::Loading)
+            }
             Freshness::Local => Ok(self.local_view()),
             Freshness::Session(at_least) => self.view_at(at_least, options).await,
             Freshness::Linearizable => self.recent_view(Duration::ZERO, options).await,

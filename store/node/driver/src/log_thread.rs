@@ -42,6 +42,10 @@ pub enum LogJob {
     Locate { group: GroupId, first: LogIndex, last: LogIndex, found: oneshot::Sender<Option<Location>> },
     /// Sets how much space the entries for other members may take.
     Limit(RetentionLimits),
+    /// Requests [`quorate_storage::Wal::segments`].
+    Segments { found: std::sync::mpsc::SyncSender<Vec<(u64, u64)>> },
+    /// Runs [`quorate_storage::Wal::replace_segments`].
+    ReplaceSegments,
     /// A group will write to the log.
     Open { group: GroupId, exit: Exit },
     /// Done when the earlier work is synced. The log then forgets `closed`, if it is set.
@@ -219,6 +223,13 @@ impl LogWriter {
                     changes.extend(closed.map(|group| LogChange::Forget { group }));
                     self.barriers.push((closed, done));
                 }
+                LogJob::Segments { found } => {
+                    drop(found.try_send(self.log.wal().map(|wal| wal.segments()).unwrap_or_default()));
+                }
+                LogJob::ReplaceSegments => {
+                    self.log.wal().map_or(Ok(()), quorate_storage::Wal::replace_segments)?;
+                    self.publish_sizes();
+                }
                 LogJob::Stop => self.must_stop = true,
             }
         }
@@ -249,6 +260,8 @@ impl LogWriter {
         self.shared.log_len_bytes.store(self.log.appended_len_bytes(), Ordering::Relaxed);
         if let Some(wal) = self.log.wal() {
             self.shared.log_written_bytes.store(wal.written_bytes(), Ordering::Relaxed);
+            self.shared.integrity.next_batch.store(wal.next_batch(), Ordering::Relaxed);
+            self.shared.integrity.has_damaged_segments.store(wal.has_damaged_segments(), Ordering::Relaxed);
             self.shared.log_disk_bytes.store(wal.len_bytes(), Ordering::Relaxed);
         }
     }

@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 
 /// Tables are made durable when the log has grown by a segment, or after this time if anything has changed.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
+/// The same while the log has a damaged segment.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the limits of the log are computed.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
 /// A snapshot is released if nobody has read from it for this time, or up to twice as long.
@@ -142,7 +144,11 @@ impl Maintenance {
         let shared = &self.node.shared;
         let elapsed = self.persisted.0.elapsed();
         let written_bytes = shared.log_written_bytes.load(Ordering::Relaxed);
-        let has_grown = written_bytes - self.persisted.1 >= self.node.config.storage.segment_bytes;
+        // The log can delete a damaged segment only when the tables have its entries.
+        let has_damage =
+            shared.integrity.has_damaged_segments.load(Ordering::Relaxed) && elapsed >= REPAIR_INTERVAL;
+        let has_grown =
+            has_damage || written_bytes - self.persisted.1 >= self.node.config.storage.segment_bytes;
         let is_awaited = shared.disk_space.awaits_flush() && elapsed >= CHECK_INTERVAL;
         if !(has_grown || is_awaited || elapsed >= PERSIST_INTERVAL) {
             return Ok(());

@@ -53,6 +53,10 @@ pub enum Message {
     Recover {
         order: Order,
     },
+    /// Requests a pass over all data.
+    Scrub {
+        request: u64,
+    },
 }
 
 layout! {
@@ -67,6 +71,7 @@ layout! {
         16 = RecoverySurvey { survey, lists_prepared },
         17 = RecoveryReport { survey, report },
         18 = Recover { order },
+        19 = Scrub { request },
     }
 }
 
@@ -139,6 +144,7 @@ impl Monitoring {
             }
             Message::RecoverySurvey { .. }
             | Message::Recover { .. }
+            | Message::Scrub { .. }
             | Message::HistoryRequest { .. }
             | Message::History { .. } => {}
         }

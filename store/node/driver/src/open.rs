@@ -25,8 +25,8 @@ pub fn open(
     own: &NodeIdentity,
     clock: Clock,
     crash_recovery: CrashRecovery,
-    seed: impl FnMut() -> u64,
-) -> Result<Opened, OpenError> {
+    mut seed: impl FnMut() -> u64,
+) -> Result<(Opened, Option<Arc<DiskEngine>>), OpenError> {
     let others = own.initial_voters.iter().copied().filter(|voter| *voter != own.me);
     let bootstrap = quorate_storage::BootstrapRecord::new(own.directory, others);
     let min_incarnation = u32::try_from(clock.unix().0 / 1000).unwrap_or_default();
@@ -34,13 +34,33 @@ pub fn open(
         bootstrap,
         min_incarnation,
         crash_recovery,
+        run_token: seed(),
         ..plan(config, own.cluster, own.me, &own.initial_voters)
     };
     let now = || clock.now();
-    match &config.data_dir {
-        Some(path) => quorate_recovery::open(&plan, disk, path, |dir| open_engine(config, dir), now, seed),
+    let mut engine = None;
+    let open_tables = |dir: &Path| Ok(engine.insert(open_engine(config, dir)?).clone() as Arc<dyn Engine>);
+    let opened = match &config.data_dir {
+        Some(path) => quorate_recovery::open(&plan, disk, path, open_tables, now, seed),
         None => quorate_recovery::open_ephemeral(&plan, now, seed),
-    }
+    };
+    Ok((opened?, engine))
+}
+
+/// Runs [`quorate_recovery::allow_move`] on the data directory of a stopped node.
+///
+/// # Errors
+/// [`OpenError`]; the call can be repeated.
+pub fn allow_move(path: &Path) -> Result<String, OpenError> {
+    quorate_recovery::allow_move(&RealDisk, path)
+}
+
+/// Runs [`quorate_recovery::fork`] on a copy of a data directory.
+///
+/// # Errors
+/// [`OpenError`]; the call can be repeated.
+pub fn fork(path: &Path, name: &str) -> Result<(String, ClusterId), OpenError> {
+    quorate_recovery::fork(&(Arc::new(RealDisk) as Arc<dyn Disk>), path, name)
 }
 
 /// Creates the data directory in `config`, with its declarations. `fill` writes the content of the `keyspaces`
@@ -67,7 +87,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
         keyspaces,
         &disk,
         path,
-        |dir| open_engine(config, dir),
+        |dir| Ok(open_engine(config, dir)?),
         fill,
     )
 }
@@ -84,6 +104,7 @@ fn plan(config: &NodeConfig, cluster: ClusterId, me: NodeId, members: &[NodeId])
         members: members.to_vec(),
         bootstrap: quorate_storage::BootstrapRecord::default(),
         min_incarnation: 0,
+        run_token: 0,
         raft: raft_config(config, me),
         leaderless: quorate_leaderless::Config::new(me),
         hub: hub_options(config),
@@ -100,7 +121,7 @@ fn hub_options(config: &NodeConfig) -> HubOptions {
     HubOptions { progress_interval, ..default }
 }
 
-fn open_engine(config: &NodeConfig, dir: &Path) -> Result<Arc<dyn Engine>, TableError> {
+fn open_engine(config: &NodeConfig, dir: &Path) -> Result<Arc<DiskEngine>, TableError> {
     let StorageOptions { segment_bytes: memtable_bytes, reserve_bytes, .. } = config.storage;
     let max_open_files = config.table_files_max(TableOptions::default().max_open_files);
     let options = TableOptions { memtable_bytes, reserve_bytes, max_open_files, ..TableOptions::default() };

@@ -4,11 +4,13 @@
 use crate::bootstrapping::Bootstrapping;
 use crate::config::NodeConfig;
 use quorate_membership::{ClusterMetadata, GroupNeeds, KnownMembers, Member};
+use quorate_recovery::PeerRuns;
+use quorate_storage::{History, Run};
 use quorate_types::{ClusterId, CollectMap, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Maximum number of known addresses of other nodes. At the limit, those of non-members are removed. Such nodes
 /// report their addresses again when they connect.
@@ -21,6 +23,12 @@ pub struct PeerDirectory {
     /// The id of the cluster according to the start options. A cluster that was restored from a backup has a different
     /// one.
     pub configured_cluster: ClusterId,
+    /// The runs of this node's data directory, the current one last, and how far its log has got.
+    pub own_runs: Vec<Run>,
+    pub next_batch: Arc<AtomicU64>,
+    pub runs: Mutex<PeerRuns>,
+    /// Why this process is not the member, once a peer has said so.
+    pub superseded: watch::Sender<Option<String>>,
     state: Mutex<Peers>,
     /// Grows whenever the set of accepted nodes may have changed.
     changes: AtomicU64,
@@ -98,6 +106,10 @@ impl PeerDirectory {
             me,
             bootstrapping: Bootstrapping::default(),
             configured_cluster: ClusterId(0),
+            own_runs: vec![Run::default()],
+            next_batch: Arc::default(),
+            runs: Mutex::default(),
+            superseded: watch::Sender::new(None),
             state: Mutex::new(state),
             changes: AtomicU64::new(0),
             visits: Notify::new(),
@@ -112,6 +124,20 @@ impl PeerDirectory {
         let redis_address = config.redis_address.clone();
         self.introduce(self.me, AdvertisedAddresses { redis_address, ..AdvertisedAddresses::default() });
         PeerDirectory { configured_cluster: config.cluster_id(), ..self }
+    }
+
+    /// Adds what the data directory remembers. A node in memory has no runs.
+    #[must_use]
+    pub fn with_history(mut self, history: History, next_batch: Arc<AtomicU64>) -> Self {
+        if !history.runs.is_empty() {
+            self.own_runs = history.runs;
+        }
+        PeerDirectory { runs: Mutex::new(PeerRuns::new(history.seen)), next_batch, ..self }
+    }
+
+    /// A peer knows another data directory or process of this member.
+    pub fn on_superseded(&self, reason: String) {
+        self.superseded.send_replace(Some(reason));
     }
 
     /// Accesses the known members. Must not change the set of accepted nodes.

@@ -6,7 +6,6 @@ use crate::inbox::Event;
 use crate::keyspace::Keyspace;
 use crate::membership::MembersChanged;
 use crate::peer_directory::REDIS_SCHEME;
-use crate::shared::NodeFailure;
 use crate::start_error::StartError;
 use crate::transport::{
     Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, PlainConnection, REPLICAS_LANE,
@@ -67,6 +66,7 @@ pub fn introduction(node: &HandleInner) -> Hello {
         bootstrap_id: 0,
         cluster_version: ClusterVersion(0),
         lane: 0,
+        runs: node.peer_directory.own_runs.clone(),
         peer_address: own.peer_address().to_owned(),
         client_urls: me.client_urls.into_iter().chain(redis_url).collect::<Vec<_>>().join(","),
     }
@@ -365,10 +365,13 @@ pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security:
     }
 }
 
-/// Completes the bootstrap. After that, the executors connect with the peers. The node fails if it was started before.
+/// Completes the bootstrap. After that, the executors connect with the peers. The node rejoins if it was started
+/// before.
 pub async fn bootstrap(hello: Hello, security: PeerSecurity, node: MembersChanged) {
     if let Err(by) = register_with_all(&hello, &security, &node.peer_directory).await {
-        return node.shared.fail(NodeFailure::StartedBefore { by: by.into() });
+        return node.peer_directory.on_superseded(format!(
+            "it has been started before, according to {by}, and has lost that data directory"
+        ));
     }
     tracing::info!("all initial members have started");
     node.relink();

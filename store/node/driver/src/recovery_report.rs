@@ -20,6 +20,10 @@ pub struct RecoveryReport {
     pub prepared: BTreeMap<GroupId, Vec<PreparedTransaction>>,
     /// As [`quorate_control::Report::archived`].
     pub archived: BTreeSet<GroupId>,
+    /// Whether a replica is damaged, and not repaired yet.
+    pub is_damaged: bool,
+    pub copies: quorate_control::Copies,
+    pub scrub: crate::integrity::ScrubReport,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +35,7 @@ pub struct PreparedTransaction {
 }
 
 layout! {
-    struct RecoveryReport { capacity, groups, keys, prepared, archived }
+    struct RecoveryReport { capacity, groups, keys, prepared, archived, is_damaged, copies, scrub }
     struct PreparedTransaction { coordinator, keys }
 }
 

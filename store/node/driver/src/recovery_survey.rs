@@ -11,6 +11,7 @@ use quorate_node::forced_recovery::Order;
 use quorate_node::{Input, MachineInput};
 use quorate_types::{Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -78,8 +79,16 @@ impl Handle {
         let registry = self.inner.registry.load_full();
         let archived = self.backup_progress().unwrap_or_default().archived;
         let mut report = RecoveryReport { capacity: self.capacity(), archived, ..RecoveryReport::default() };
+        report.scrub = self.inner.shared.integrity.report.hold().clone();
+        report.copies.damaged = self.inner.shared.integrity.damaged_tables().into_keys().collect();
+        report.is_damaged = !report.copies.damaged.is_empty()
+            || !report.scrub.missing.is_empty()
+            || self.inner.shared.integrity.has_damaged_segments.load(Ordering::Relaxed)
+            || registry.shards.values().any(|shard| shard.group.status.borrow().damage.is_some());
         let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
+            let has_replica = shard.group.redis().replica.as_ref().is_some_and(|replica| replica.has_data);
+            report.copies.shards.extend(has_replica.then_some(*group));
             let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };
             if lists_prepared && own.is_redis && own.has_copy && (own.leads || own.is_stranded) {
                 shard.group.redis().lists_prepared = true;
@@ -87,6 +96,10 @@ impl Handle {
                 listing.push((*group, shard));
             }
             report.keys.insert(*group, shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum());
+            report
+                .copies
+                .shards
+                .extend((own.has_copy && own.members.contains(self.inner.me)).then_some(*group));
             report.groups.insert(*group, own);
         }
         let deadline = Instant::now() + MACHINES_TIMEOUT;

@@ -4,16 +4,14 @@ use crate::peer_directory::PeerDirectory;
 use crate::shared::GroupShared;
 use quorate_consensus::raft::CatchUp;
 use quorate_node::ShardStatus;
-use quorate_storage::REPLACE_MEMBER;
 
 pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory: &PeerDirectory) {
     shared.status.send_if_modified(|old| {
-        for member in status.lost_logs.iter().filter(|member| !old.lost_logs.contains(member)) {
-            tracing::error!(
+        if old.damage.is_some() && status.damage.is_none() {
+            tracing::info!(
                 keyspace = shared.name(),
-                %member,
-                "a member has lost entries that it had acknowledged, and no longer counts toward a quorum: \
-                 {REPLACE_MEMBER}"
+                shard = status.group.number(),
+                "this replica is repaired"
             );
         }
         let keyspace = if old.catching_up == status.catching_up { String::new() } else { shared.name() };

@@ -5,6 +5,7 @@ use crate::clock::Clock;
 use crate::config::NodeConfig;
 use crate::disk_space::DiskSpace;
 use crate::history::{History, Outcomes};
+use crate::integrity::Integrity;
 use crate::meters::{Activity, Meters};
 use crate::monitoring::Monitoring;
 use crate::peer_monitor::PeerMonitor;
@@ -19,7 +20,6 @@ use quorate_membership::{ClusterMetadata, TooOld, Withheld};
 use quorate_node::declaration::{Data, Keyspace};
 use quorate_node::{Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState};
 use quorate_redis_data::DatabaseSize;
-use quorate_storage::REPLACE_MEMBER;
 use quorate_table::{MemoryTables, Persist, Tables};
 use quorate_trace::Tracer;
 use quorate_types::{GroupId, Lock, LogIndex, NodeId, Rng, StateHash, Time};
@@ -335,6 +335,7 @@ pub struct NodeShared {
     /// The space that these writes have taken on the disk, and the size of the log there now.
     pub log_written_bytes: AtomicU64,
     pub log_disk_bytes: AtomicU64,
+    pub integrity: Integrity,
     /// Syncs of the write-ahead log since the start.
     pub log_syncs: AtomicU64,
     /// Checks the free space on the disk.
@@ -384,6 +385,7 @@ impl NodeShared {
             log_len_bytes: AtomicU64::new(0),
             log_written_bytes: AtomicU64::new(0),
             log_disk_bytes: AtomicU64::new(0),
+            integrity: Integrity::default(),
             log_syncs: AtomicU64::new(0),
             disk_space: DiskSpace::new(config.data_dir.as_deref(), config.storage, monitor.clone()),
             defragmenting: Arc::default(),
@@ -406,13 +408,15 @@ impl NodeShared {
     }
 
     /// Records a failure, after which the node must stop serving requests. Only the first failure counts, with one
-    /// exception: a node that continues with reduced function still stops when it is removed.
+    /// exception: a node that continues with reduced function still stops when it is removed, or repairs its log.
     pub fn fail(&self, failure: NodeFailure) {
         let is_log = matches!(failure, NodeFailure::Log { .. } | NodeFailure::Panicked { .. });
         self.has_log_failed.fetch_or(is_log, Ordering::SeqCst);
         self.failure.send_if_modified(|known| {
             let goes_on = matches!(known, Some(NodeFailure::Log { .. } | NodeFailure::Diverged { .. }));
-            let is_news = known.is_none() || goes_on && matches!(failure, NodeFailure::Removed);
+            let is_repair =
+                matches!((&*known, &failure), (Some(NodeFailure::Log { .. }), NodeFailure::Restart { .. }));
+            let is_news = known.is_none() || is_repair || goes_on && matches!(failure, NodeFailure::Removed);
             if is_news {
                 tracing::error!("{failure}");
                 *known = Some(failure);
@@ -446,21 +450,13 @@ pub enum NodeFailure {
          with an empty data directory"
     )]
     Removed,
-    /// Another initial member has recorded a different data directory of this node. The node does not participate in
-    /// the cluster.
-    #[error(
-        "this member has been started before, according to {by}, but this data directory does not contain \
-         its data. An empty member must not vote in its place; {REPLACE_MEMBER}. If the cluster has never \
-         worked, delete the data directories of all members instead, and start them again"
-    )]
-    StartedBefore {
-        /// The member that recorded it.
-        by: Arc<str>,
-    },
+    /// The node must be stopped and started again with the same settings. It then repairs itself.
+    #[error("this node must start again to repair itself: {reason}")]
+    Restart { reason: Arc<str> },
     /// A replica differs from its leader. The node no longer serves that keyspace.
     #[error(
         "the data of keyspace {keyspace} on this node differs from the leader's at log index {index}. Keep a copy of its \
-         data directory until you know which data is complete; {REPLACE_MEMBER}"
+         data directory until you know which data is complete; see docs/operating/health.md#replica-differs"
     )]
     Diverged { keyspace: Arc<str>, index: LogIndex },
     /// All other members were upgraded, and this one was not.

@@ -11,26 +11,29 @@ use crate::executor::DiskThreads;
 use crate::executors::Executors;
 use crate::handle::{Handle, HandleInner};
 use crate::host::Host;
+use crate::integrity::ScrubReport;
 use crate::keepalive::send_keepalives;
 use crate::log_thread::{LogSender, LogWriter, SharedLog};
 use crate::maintenance::Maintenance;
 use crate::maintenance_job::{self, MaintenanceJob};
 use crate::membership::MembersChanged;
-use crate::node_identity::NodeIdentity;
+use crate::node_identity::{NodeIdentity, check_address};
 use crate::notifications_file::NotificationsFile;
 use crate::open::open;
 use crate::peer_directory::PeerDirectory;
 use crate::peers::{bootstrap, introduction, protect};
 use crate::pool::Pool;
-use crate::shared::NodeShared;
+use crate::scrub::Scrubber;
+use crate::shared::{NodeFailure, NodeShared};
 use crate::start_error::StartError;
 use crate::threads::Threads;
 use crate::transport::PeerSecurity;
+use crate::{healing, members_file};
 use futures_util::future::join_all;
-use quorate_membership::Bootstrapper;
+use quorate_membership::{Bootstrapper, Member};
 use quorate_node::{CrashRecovery, Machine};
-use quorate_recovery::{CatalogFollower, CatalogUpdate, Log, Opened};
-use quorate_storage::{Disk, RealDisk};
+use quorate_recovery::{CatalogFollower, CatalogUpdate, Log, OpenError, Opened};
+use quorate_storage::{Disk, History, RealDisk, WalReader};
 use quorate_types::{DirectoryId, Lock, Rng};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -87,22 +90,77 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     let config = config.clone().with_schemes();
     check_members(&config)?;
     let security = protect(&config)?;
-    let random =
-        || getrandom::u64().map_err(|error| StartError::System(std::io::Error::other(error.to_string())));
     let directory = DirectoryId(random()?.max(1));
     if let Some(dir) = &config.data_dir {
         release_ballast(dir, &config.storage);
     }
-    let own = NodeIdentity::find(&config, disk.as_ref(), &security, directory)?;
+    let start = |identity| start_as(&identity, config.clone(), disk, security.clone());
+    match NodeIdentity::find(&config, disk.as_ref(), &security, directory).and_then(start) {
+        Err(StartError::Open(cause)) if cause.needs_new_member() => {
+            NodeIdentity::rejoin(&config, disk.as_ref(), &security, directory, cause).and_then(start)
+        }
+        started => started,
+    }
+}
+
+fn random() -> Result<u64, StartError> {
+    getrandom::u64().map_err(|error| StartError::System(std::io::Error::other(error.to_string())))
+}
+
+/// Checks and records the address of the node, and that it belongs to a cluster. Returns the history of its directory.
+fn take_place(
+    config: &NodeConfig,
+    own: &NodeIdentity,
+    opened: &mut Opened,
+    security: &PeerSecurity,
+) -> Result<History, StartError> {
+    let history = opened.bootstrap.history();
+    let Machine::Keys(default) = &opened.groups[0].machine else {
+        unreachable!("the default keyspace has keys")
+    };
+    check_address(config, own, &history, default.view().members().present.get(&own.me), security)?;
+    if let Some(address) =
+        config.me().map(Member::peer_address).filter(|new| !new.is_empty() && *new != history.peer_address)
+    {
+        opened
+            .bootstrap
+            .remember(|history| address.clone_into(&mut history.peer_address))
+            .map_err(OpenError::from)?;
+    }
+    if !opened.bootstrap.is_pending()
+        && members_file::read(config).map_err(StartError::MembersFile)?.is_none()
+    {
+        members_file::write(config, &history.peers).map_err(StartError::MembersFile)?;
+    }
+    Ok(history)
+}
+
+fn start_as(
+    own: &NodeIdentity,
+    config: NodeConfig,
+    disk: &Arc<dyn Disk>,
+    security: PeerSecurity,
+) -> Result<Running, StartError> {
     let listeners = listen(&config)?;
     let clock = Clock::start();
     let mut seeds = Rng::new(random()?);
     let now_s = u64::try_from(clock.unix().0 / 1000).unwrap_or_default();
     let (crash_recovery, crash_file) = crash_loop::prepare(&config, disk.as_ref(), now_s)?;
-    let load = || open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64());
-    let mut opened = on_own_thread(load).map_err(StartError::System)??;
-    crash_loop::record_skipped(&config, opened.catalog.declarations(), disk.as_ref(), &crash_recovery)?;
+    let load = || open(&config, disk, own, clock, crash_recovery.clone(), || seeds.next_u64());
+    let (mut opened, engine) = on_own_thread(load).map_err(StartError::System)??;
+    let history = take_place(&config, own, &mut opened, &security)?;
+    if opened.catalog.awaited().is_none() {
+        crash_loop::record_skipped(&config, opened.catalog.declarations(), disk.as_ref(), &crash_recovery)?;
+    }
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
+    engine.into_iter().for_each(|engine| drop(shared.integrity.engine.set(engine)));
+    *shared.integrity.report.hold() = ScrubReport {
+        last: history.scrubbed,
+        damage: history.damage.clone(),
+        missing: history.missing.clone(),
+        ..ScrubReport::default()
+    };
+    opened.damage.iter().for_each(|damage| shared.integrity.on_damage(now_s, damage));
     let notifications = NotificationsFile::open(disk.clone(), config.data_dir.as_deref());
     shared.pubsub.restore(&notifications);
     // A restored member may also have addresses to join, but there is no list yet that it could get there.
@@ -111,13 +169,16 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
         let (keyspaces, _) = opened.catalog.declarations().seed(&config.declarations, own.me);
         default.set_bootstrapper(Bootstrapper::new(initial.to_vec(), random()?.max(1), keyspaces));
     }
-    let peer_directory = Arc::new(PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config));
+    let cluster = history.fork.unwrap_or(own.cluster);
+    let peer_directory = PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config);
+    let peer_directory = Arc::new(peer_directory.with_history(history, shared.integrity.next_batch.clone()));
     let is_alone = own.initial_voters.len() == 1 && own.is_new;
-    let handle = Handle {
-        inner: Arc::new(HandleInner::new(config, own.cluster, own.me, peer_directory, clock, shared)),
-    };
+    let handle =
+        Handle { inner: Arc::new(HandleInner::new(config, cluster, own.me, peer_directory, clock, shared)) };
     let surroundings = Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds };
-    let running = Running::start(handle, opened, surroundings)?;
+    let reader = opened.log.wal().map(|wal| wal.reader()).filter(|_| opened.catalog.awaited().is_none());
+    let mut running = Running::start(handle, opened, surroundings)?;
+    reader.map_or(Ok(()), |reader| running.start_scrubber(disk.clone(), reader))?;
     let node = running.handle();
     let deadline = Instant::now() + running.handle.timing().request_timeout();
     while is_alone
@@ -178,7 +239,11 @@ fn follow_catalog(host: &Mutex<Option<(Host, CatalogFollower)>>, changes: &mpsc:
 }
 
 /// Adds the tasks that check the configuration of this member, and run its controller.
-fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle) {
+fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle, catalog: &CatalogFollower) {
+    executors.add_task(Box::pin(healing::run(handle.clone())));
+    if let Some(awaited) = catalog.awaited() {
+        return executors.add_task(Box::pin(healing::await_catalog(handle.clone(), awaited.clone())));
+    }
     executors.add_task(Box::pin(report_differences(handle.clone())));
     // The numbers of requests begin at a random one.
     let seed = handle.inner.shared.waiters.first();
@@ -189,7 +254,7 @@ impl Running {
     fn start(handle: Handle, opened: Opened, surroundings: Surroundings) -> Result<Running, StartError> {
         let Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds } =
             surroundings;
-        let Opened { groups, replicas, log, bootstrap: first_start, catalog } = opened;
+        let Opened { groups, replicas, log, bootstrap: first_start, catalog, .. } = opened;
         let node = handle.inner.clone();
         let shared = handle.inner.shared.clone();
         node.peer_directory.bootstrapping.begin(first_start);
@@ -230,7 +295,7 @@ impl Running {
                 host.members_changed.clone(),
             )));
         }
-        add_upkeep_tasks(&mut host.executors, &handle);
+        add_upkeep_tasks(&mut host.executors, &handle, &catalog);
         let inbox = host.executors.first().clone();
         let monitors = host.executors.monitors();
         let host = Arc::new(Mutex::new(Some((host, catalog))));
@@ -267,7 +332,7 @@ impl Running {
         let shared = self.handle.inner.shared.clone();
         let maintenance =
             Maintenance::new(node.clone(), self.disk.log.clone(), log.wal().map(|wal| wal.reader()));
-        if let Some(reader) = log.wal().map(|wal| wal.reader()) {
+        if let Some(reader) = log.wal().map(|wal| wal.reader()).filter(|_| self.may_serve()) {
             let handle = self.handle.clone();
             let sender = self.disk.log.clone();
             let stop = self.stop_backup.clone();
@@ -292,6 +357,34 @@ impl Running {
             })?;
         }
         Ok(())
+    }
+
+    fn start_scrubber(&mut self, disk: Arc<dyn Disk>, reader: WalReader) -> std::io::Result<()> {
+        let host = self.host.clone();
+        let rewrite_gaps = Box::new(move || {
+            if let Some(Err(error)) = host.hold().as_mut().map(|(_, catalog)| catalog.rewrite_record()) {
+                tracing::error!(%error, "cannot repair the record of this run");
+            }
+        });
+        let node = self.handle.clone();
+        let dir = node.inner.config.data_dir.clone().expect("a log has a data directory");
+        let scrubber = Scrubber {
+            node,
+            disk,
+            dir,
+            log: self.disk.log.clone(),
+            reader,
+            rewrite_gaps,
+            stopped: self.stop_signal(),
+        };
+        self.threads.spawn("scrub", move || scrubber.run())
+    }
+
+    /// False while the node fetches the tables of its default keyspace. It knows no users and no other keyspaces then,
+    /// and ends with [`NodeFailure::Restart`].
+    #[must_use]
+    pub fn may_serve(&self) -> bool {
+        self.host.hold().as_ref().is_some_and(|(_, catalog)| catalog.awaited().is_none())
     }
 
     /// Is disconnected when the node stops.
@@ -366,7 +459,9 @@ impl Drop for Running {
         self.stops.clear();
         self.threads.join();
         node.shared.waiters.close();
-        if node.shared.failure.borrow().is_none() {
+        self.handle.save_history(true);
+        let has_failed = !matches!(*node.shared.failure.borrow(), None | Some(NodeFailure::Restart { .. }));
+        if !has_failed && !node.shared.has_log_failed() {
             self.crash_file.iter().for_each(|file| file.end());
             if let Err(error) = catalog.end() {
                 tracing::warn!(%error, "cannot record that the node shut down cleanly");

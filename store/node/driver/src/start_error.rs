@@ -2,6 +2,7 @@ use crate::transport::DiscoveryError;
 use quorate_node::EntryId;
 use quorate_recovery::OpenError;
 use quorate_tls::TlsError;
+use std::path::PathBuf;
 
 /// Why a node could not start.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +40,26 @@ pub enum StartError {
     /// The node could not find itself in the cluster to join.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
+    /// The node needs a new member id, and no majority has given it one. Starting again can help.
+    #[error(
+        "{cause}. This node rejoins as a new member as soon as a majority of the others runs, but {source}. If a majority was reset to older disks, start these nodes once with --accept-lost-writes. If it has empty ones, restore the cluster. See docs/operating/disks.md"
+    )]
+    Rejoining { cause: String, source: DiscoveryError },
+    /// The cluster exists, but this node has no data and knows no other member.
+    #[error(
+        "{dir} contains no data, and there is no other member to join. Mount the disk, restore a backup, or name a member with --join. To start a new, empty cluster, {undo}"
+    )]
+    Founded { dir: PathBuf, undo: String },
+    #[error("--members-file: {0}")]
+    MembersFile(quorate_storage::DiskError),
+    /// The peer address has changed, and the cluster has not confirmed that.
+    #[error(
+        "this data directory belongs to the member at {old}, but the settings have {new}, and no member confirms that.\n\
+         If the member has moved:             quorate member move --data {dir}\n\
+         If this is a copy, as for staging:   quorate member fork staging --data {dir}\n\
+         See docs/operating/members.md"
+    )]
+    Moved { old: String, new: String, dir: PathBuf },
     /// An entry to skip or to fetch belongs to no declared keyspace.
     #[error(
         "log entry {id} belongs to no keyspace of this node: copy its id from the message of the node that crashed"

@@ -106,6 +106,6 @@ impl TracedRequests {
 pub fn traced(entries: &[Entry]) -> impl Iterator<Item = (&Entry, TraceContext)> {
     entries.iter().filter_map(|entry| match &entry.payload {
         Payload::Command(bytes) => Some((entry, envelope::trace_context(bytes)?)),
-        Payload::NoOp | Payload::Configuration(_) => None,
+        Payload::NoOp | Payload::Configuration(_) | Payload::Damaged => None,
     })
 }

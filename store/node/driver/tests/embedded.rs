@@ -108,11 +108,11 @@ async fn a_lost_log_is_detected() {
     std::fs::remove_dir_all(dir.path().join("log")).expect("removed");
     for _ in 0..2 {
         let error = Quorate::open(dir.path()).err().expect("refused").to_string();
-        assert!(error.contains("its log is missing"), "{error}");
+        assert!(error.contains("the log is missing"), "{error}");
     }
     std::fs::remove_dir_all(dir.path().join("tables")).expect("removed");
     let error = Quorate::open(dir.path()).err().expect("refused").to_string();
-    assert!(error.contains("its log is missing"), "the log is also required without tables: {error}");
+    assert!(error.contains("the log is missing"), "the log is also required without tables: {error}");
 }
 
 /// Every kind of keyspace keeps its data without the file, and while it is dropped. A purge deletes its files.

@@ -47,7 +47,7 @@ pub use crash_loop::entry_id::{EntryId, InvalidEntryId};
 pub use crash_loop::summary::EntrySummary;
 pub use crash_loop::{CrashRecovery, EntryGuard, EntryRecorder};
 pub use group::Group;
-pub use group::restore::{RecoveredLog, TablesBehindLog, restore};
+pub use group::restore::{RecoveredLog, restore};
 pub use input::{
     ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
 };
@@ -78,6 +78,6 @@ pub use restored::{RestoredRedis, RestoredRedisError};
 pub use shard::Shard;
 pub use staleness::Staleness;
 pub use stall::StallDetector;
-pub use status::{RefusalCause, ShardStatus};
+pub use status::{Damage, RefusalCause, ShardStatus};
 pub use stored_configuration::kept_configuration;
 pub use wall_clocks::WallClocks;

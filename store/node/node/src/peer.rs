@@ -63,9 +63,10 @@ impl PeerMessage {
     pub fn lane(&self) -> Lane {
         match self {
             PeerMessage::Raft(message) => match &message.body {
-                raft::Body::Append { .. } | raft::Body::SnapshotChunk { .. } | raft::Body::Forward { .. } => {
-                    Lane::Bulk
-                }
+                raft::Body::Append { .. }
+                | raft::Body::SnapshotChunk { .. }
+                | raft::Body::Forward { .. }
+                | raft::Body::RepairResponse { .. } => Lane::Bulk,
                 _ => Lane::Urgent,
             },
             PeerMessage::Checkpoint { .. }

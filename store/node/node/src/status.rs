@@ -46,8 +46,8 @@ pub struct ShardStatus {
     pub caught_up: Vec<NodeId>,
     /// The other members, and the last log index that each of them has. Only known to the leader.
     pub followers: Vec<(NodeId, LogIndex)>,
-    /// Members that have lost acknowledged entries. Only known to the leader.
-    pub lost_logs: Vec<NodeId>,
+    /// What this replica still needs from others, because its disk was damaged.
+    pub damage: Option<Damage>,
     /// Members that receive a snapshot, or entries from the disk. Only known to the leader.
     pub catching_up: Vec<CatchUp>,
     /// `None` if the shard has no leader.
@@ -77,9 +77,20 @@ impl ShardStatus {
             members: Configuration::of_voters(replica.core().replicas().nodes().collect()),
             caught_up: Vec::new(),
             followers: Vec::new(),
-            lost_logs: Vec::new(),
+            damage: replica.status().is_damaged.then_some(Damage::Entries),
             catching_up: Vec::new(),
             recovery: None,
         }
     }
+}
+
+/// What a disk has lost of a replica.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Damage {
+    /// Perhaps the last batch of the log, which a power failure can also have interrupted.
+    LastBatch,
+    /// Acknowledged entries of the log, or writes of a keyspace without a leader.
+    Entries,
+    /// The tables.
+    Tables,
 }

@@ -54,6 +54,7 @@ fn open(protocol: Config, engine: &MemoryEngine, entries: Vec<Entry>, now: Time,
     Replica::open(
         options,
         RecoveredReplica {
+            is_damaged: false,
             tables,
             entries,
             may_lack_entries: !is_clean,
@@ -73,6 +74,7 @@ fn a_replica_without_the_merged_rows_in_its_log_is_rejected() {
     let named = Entry { term: Term(1), index: LogIndex(1), payload: Payload::Command(record.into()) };
     let tables = MemoryEngine::default().open("carts").expect("memory");
     let recovered = RecoveredReplica {
+        is_damaged: false,
         tables,
         entries: vec![named],
         may_lack_entries: false,

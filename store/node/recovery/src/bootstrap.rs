@@ -12,7 +12,7 @@
 //!
 //! Until then, the node neither accepts nor opens connections to its peers, so its vote reaches no other member.
 
-use quorate_storage::{BootstrapRecord, DataDir, DataDirError, Disk};
+use quorate_storage::{BootstrapRecord, DataDir, DataDirError, Disk, History};
 use quorate_types::{DirectoryId, NodeId, bug};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +55,22 @@ impl Bootstrap {
     #[must_use]
     pub fn directory(&self) -> DirectoryId {
         self.record.directory
+    }
+
+    /// What the directory remembers. Empty for a node in memory.
+    #[must_use]
+    pub fn history(&self) -> History {
+        let identity = self.store.as_ref().and_then(|(_, data_dir)| data_dir.identity());
+        identity.map(|identity| identity.history.clone()).unwrap_or_default()
+    }
+
+    /// Changes the history, durably.
+    ///
+    /// # Errors
+    /// [`DataDirError`]; the call can be repeated.
+    pub fn remember(&mut self, change: impl FnOnce(&mut History)) -> Result<(), DataDirError> {
+        let Some((disk, data_dir)) = &mut self.store else { return Ok(()) };
+        data_dir.update(disk.as_ref(), |identity| change(&mut identity.history))
     }
 
     /// Whether the node must not participate in the cluster yet.
@@ -103,7 +119,7 @@ impl Bootstrap {
         record.is_pending = !(knows_all && self.unconfirmed.is_empty());
         if record != self.record {
             if let Some((disk, data_dir)) = &mut self.store {
-                data_dir.set_bootstrap(disk.as_ref(), record.clone())?;
+                data_dir.update(disk.as_ref(), |identity| identity.bootstrap = record.clone())?;
             }
             self.record = record;
         }

@@ -11,4 +11,7 @@ quorate_types::bugs! {
     PURGED_TABLES_KEPT, "purged-tables-kept", "A node keeps the tables of a purged keyspace.";
     // Splits.
     CHILD_NOT_OPENED, "child-not-opened", "A node opens a new shard only if it has a replica of it.";
+    // Copies and damaged disks.
+    SECOND_PROCESS_ACCEPTED, "second-process-accepted", "Peers accept a copy of a member that is still connected.";
+    OLDER_DISK_ACCEPTED, "older-disk-accepted", "Peers accept an old copy of a member's disk, although they know a later state of it.";
 }

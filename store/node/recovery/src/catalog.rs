@@ -15,7 +15,7 @@ use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Durability, Keyspace};
 use quorate_storage::{DataDirError, Disk, DiskError, Gaps};
 use quorate_table::Persist;
-use quorate_types::{CollectMap, GroupId, Time, bug};
+use quorate_types::{CollectMap, GroupId, LogIndex, Time, bug};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,6 +33,28 @@ pub struct CatalogFollower {
     in_force: u64,
     /// Whether the last update still needs its last step.
     is_unfinished: bool,
+    awaited: Option<AwaitedCatalog>,
+}
+
+/// What the default keyspace must have again, after its tables were lost, before the node can open other keyspaces.
+#[derive(Clone, Debug)]
+pub struct AwaitedCatalog {
+    pub(crate) index: LogIndex,
+    pub(crate) version: u64,
+    /// The shards in the log.
+    pub(crate) groups: Vec<GroupId>,
+}
+
+impl AwaitedCatalog {
+    pub(crate) fn is_in(&self, list: &ClusterMetadata) -> bool {
+        list.catalog.version >= self.version && self.groups.iter().all(|group| list.catalog.has_had(*group))
+    }
+
+    /// Whether the node can start again, once the tables with this view are durable.
+    #[must_use]
+    pub fn has_arrived(&self, view: &quorate_kv::View) -> bool {
+        view.applied().0 >= self.index && self.is_in(view.members())
+    }
 }
 
 /// The differences between two versions of the catalog.
@@ -56,10 +78,47 @@ impl CatalogFollower {
     ) -> Result<CatalogFollower, OpenError> {
         let declarations = Arc::new(declarations);
         let in_force = opener.gaps.catalog_version;
-        let mut follower =
-            CatalogFollower { opener, dir, gaps: None, declarations, list, in_force, is_unfinished: true };
+        let mut follower = CatalogFollower {
+            opener,
+            dir,
+            gaps: None,
+            declarations,
+            list,
+            in_force,
+            is_unfinished: true,
+            awaited: None,
+        };
         follower.try_finish()?;
         Ok(follower)
+    }
+
+    /// A follower that opens nothing, and leaves the record of the last run as it is.
+    pub(crate) fn awaiting(opener: Opener, awaited: AwaitedCatalog) -> CatalogFollower {
+        CatalogFollower {
+            opener,
+            dir: None,
+            gaps: None,
+            declarations: Arc::default(),
+            list: Arc::default(),
+            in_force: 0,
+            is_unfinished: false,
+            awaited: Some(awaited),
+        }
+    }
+
+    /// If there is one, the node runs only the default keyspace, and must serve no client.
+    #[must_use]
+    pub fn awaited(&self) -> Option<&AwaitedCatalog> {
+        self.awaited.as_ref()
+    }
+
+    /// Writes the record of this run again, because one of its copies is damaged.
+    ///
+    /// # Errors
+    /// [`OpenError::DataDir`]; the call can be repeated.
+    pub fn rewrite_record(&mut self) -> Result<(), OpenError> {
+        self.gaps = None;
+        self.record(false, &self.declarations.clone()).map(drop)
     }
 
     /// The declarations of the keyspaces that were opened.
@@ -92,7 +151,7 @@ impl CatalogFollower {
         mut now: impl FnMut() -> Time,
         mut seed: impl FnMut() -> u64,
     ) -> Result<Option<CatalogUpdate>, OpenError> {
-        if !self.is_news(list) || !list.is_followed_by(self.opener.plan.me) {
+        if self.awaited.is_some() || !self.is_news(list) || !list.is_followed_by(self.opener.plan.me) {
             return Ok(None);
         }
         let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);
@@ -208,8 +267,7 @@ impl CatalogFollower {
 
     /// Returns the error of a full disk if the node can run without the record.
     fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<Option<DiskError>, OpenError> {
-        // A node that replays its log finds no catalog before the first one.
-        let mut catalog_version = if declarations.version() > 1 { declarations.version() } else { 0 };
+        let mut catalog_version = declarations.version();
         bug!(CATALOG_VERSION_UNRECORDED, catalog_version = 0);
         let gaps = Gaps { ended, logs: self.opener.logs.clone(), catalog_version };
         if let Some((disk, dir)) = self.dir.as_ref().filter(|_| self.gaps.as_ref() != Some(&gaps)) {

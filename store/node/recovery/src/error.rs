@@ -1,8 +1,9 @@
 use quorate_consensus::raft::InvalidConfig;
 use quorate_membership::TooOld;
-use quorate_node::{EntryId, TablesBehindLog};
-use quorate_storage::{DataDirError, REPLACE_MEMBER, WalError};
+use quorate_node::EntryId;
+use quorate_storage::{DataDirError, WalError};
 use quorate_table::TableError;
+use std::path::PathBuf;
 
 /// Why the data of a node could not be opened. The content of the directory was neither lost nor replaced.
 #[derive(Debug, thiserror::Error)]
@@ -19,33 +20,29 @@ pub enum OpenError {
     /// The rows of a keyspace are not valid for its state machine.
     #[error("keyspace {keyspace}: {source}")]
     Machine { keyspace: String, source: quorate_kv::OpenError },
-    /// The tables of a keyspace are older than the start of its log.
-    #[error("keyspace {keyspace}: {source}: parts of the data directory are missing; {REPLACE_MEMBER}")]
-    TablesBehindLog { keyspace: String, source: TablesBehindLog },
-    /// A keyspace has data here but no log.
+    /// The directory has data but no log.
+    #[error("the log is missing, and with it the votes and entries that this node acknowledged")]
+    LogMissing,
+    /// A peer has refused this directory.
+    #[error("the other members know a later data directory of this member: this one is new, or an old copy")]
+    Superseded,
+    /// The only member has lost a part of the default keyspace.
     #[error(
-        "keyspace {keyspace}: its log is missing, and with it the votes and entries that this node \
-         acknowledged; {REPLACE_MEMBER}"
+        "the disk has lost {lost} of the default keyspace, and no other member has a copy. Nothing was deleted. {advice}; see docs/operating/disks.md"
     )]
-    LogMissing { keyspace: String },
-    /// The log has a shard that the catalog on this node has never had.
+    NoCopy { lost: &'static str, advice: &'static str },
+    #[error("{dir} contains no data of a node")]
+    Empty { dir: PathBuf },
     #[error(
-        "the log has entries of group {group}, which the catalog does not list: parts of the data directory are \
-         missing; {REPLACE_MEMBER}"
+        "this directory has already run in a cluster called {name:?}; nothing was changed. To separate a copy from that cluster, choose another name"
     )]
-    CatalogBehindLog { group: quorate_types::GroupId },
-    /// The tables have an older catalog than the one that this node has put in force.
-    #[error(
-        "this node has served version {version} of the catalog, but its tables do not have it: parts of the data \
-         directory are missing; {REPLACE_MEMBER}"
-    )]
-    CatalogLost { version: u64 },
+    ForkInUse { name: String },
     #[error(transparent)]
     Catalog(#[from] quorate_node::declaration::UnreadableCatalog),
     /// The node should skip an entry that its tables contain.
     #[error(
         "keyspace {keyspace}: this node cannot skip log entry {id}, because it has already applied it. If other members \
-         skip the entry, keep this one stopped, and {REPLACE_MEMBER}. See docs/operating/crash-loops.md"
+         skip the entry, start this one with an empty data directory. See docs/operating/crash-loops.md"
     )]
     EntryApplied { keyspace: String, id: EntryId },
     /// The cluster was upgraded, and this version is older.
@@ -53,4 +50,30 @@ pub enum OpenError {
     TooOld(#[from] TooOld),
     #[error("timing: {0}")]
     Timing(#[from] InvalidConfig),
+}
+
+impl OpenError {
+    /// Whether the node has forgotten its votes. It can then continue only as a new member.
+    #[must_use]
+    pub fn needs_new_member(&self) -> bool {
+        matches!(
+            self,
+            OpenError::LogMissing
+                | OpenError::Superseded
+                | OpenError::Log(WalError::Corrupt { .. })
+                | OpenError::DataDir(DataDirError::IdentityLost { .. })
+        )
+    }
+
+    /// The description of damaged tables.
+    pub(crate) fn table_damage(&self) -> Option<String> {
+        match self {
+            OpenError::Tables { source: TableError::Corrupt { detail }, .. }
+            | OpenError::Machine {
+                source: quorate_kv::OpenError::Tables(TableError::Corrupt { detail }),
+                ..
+            } => Some(detail.to_string()),
+            _ => None,
+        }
+    }
 }

@@ -1,18 +1,22 @@
 //! Opens the data of a node according to a plan.
 
 use crate::bootstrap::Bootstrap;
-use crate::catalog::CatalogFollower;
+use crate::catalog::{AwaitedCatalog, CatalogFollower};
 use crate::error::OpenError;
 use crate::log::Log;
 use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::opener::{Opener, Shards};
 use crate::plan::Plan;
-use crate::skipped;
+use crate::{runs, skipped};
+use quorate_consensus::raft::Raft;
 use quorate_node::Machine;
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations};
-use quorate_storage::{DataDir, DataDirError, Disk, Gaps, Identity, Recovered, Wal, WalOptions};
+use quorate_storage::wal::UNKNOWN_GROUPS;
+use quorate_storage::{
+    DataDir, DataDirError, Disk, DiskError, Gaps, History, Identity, Recovered, Wal, WalOptions,
+};
 use quorate_table::{Engine, MemoryEngine, TableError};
-use quorate_types::Time;
+use quorate_types::{Lock, Time};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,6 +30,8 @@ pub struct Opened {
     pub bootstrap: Bootstrap,
     /// Opens and closes keyspaces from now on.
     pub catalog: CatalogFollower,
+    /// Describes what this start has found damaged, and has set aside.
+    pub damage: Vec<String>,
 }
 
 /// Opens or creates the default keyspace, and opens the keyspaces in its catalog, in the directory `path` of `disk`.
@@ -48,21 +54,46 @@ pub fn open(
     let node = plan.me;
     let name = plan.name.clone();
     let bootstrap = plan.bootstrap.clone();
-    data_dir.establish(disk.as_ref(), &Identity { cluster, node, name, bootstrap })?;
+    data_dir.establish(
+        disk.as_ref(),
+        &Identity { cluster, node, name, bootstrap, history: History::default() },
+    )?;
+    let identity = data_dir.identity().expect("it is established");
+    let is_superseded = identity.history.is_superseded;
+    if is_superseded && (identity.bootstrap.is_pending || !plan.allows_data_loss) {
+        return Err(OpenError::Superseded);
+    }
     plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.start());
     let options = WalOptions { cluster, node, segment_bytes: plan.segment_bytes };
-    let (wal, recovered) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
-    if let Some(torn) = &recovered.truncated_tail {
-        tracing::info!(?torn, "recovery removed an unfinished write from the end of the log");
+    let (mut wal, mut recovered) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
+    if let Some(place) = &recovered.doubtful {
+        tracing::warn!(%place, "dropped the last batch of the log: a power failure has interrupted it, or the disk has damaged it. If it was acknowledged, only other members have its writes");
     }
     // Each run writes this record once the log of the default keyspace is durable. If that is missing now, it was lost.
     let gaps = Gaps::read(disk.as_ref(), path).map_err(DataDirError::from)?;
-    if gaps.is_some() && !recovered.groups.contains_key(&DEFAULT_GROUP) {
-        return Err(OpenError::LogMissing { keyspace: DEFAULT_KEYSPACE.to_owned() });
+    if gaps.is_some() && recovered.groups.is_empty() {
+        return Err(OpenError::LogMissing);
+    }
+    let mut plan = plan.clone();
+    if is_superseded {
+        // The operator accepts this directory. That need not cost the writes that other members have.
+        plan.allows_data_loss = false;
+        crate::copies::doubt_all(&mut wal, &mut recovered)?;
+    }
+    let begun = data_dir.update(disk.as_ref(), |Identity { history, .. }| {
+        if std::mem::take(&mut history.is_superseded) {
+            runs::override_peers(&mut history.runs, plan.min_incarnation);
+        }
+        runs::begin(&mut history.runs, plan.run_token, wal.next_batch());
+    });
+    match begun {
+        // A node must start on a full disk. It continues its last run then.
+        Err(DataDirError::Disk(DiskError::Full { .. })) if gaps.is_some() => {}
+        begun => begun?,
     }
     let engine = open_engine(&data_dir.tables_dir())
         .map_err(|source| OpenError::Tables { keyspace: "all".to_owned(), source })?;
-    let opener = Opener::new(plan.clone(), engine, recovered, gaps.unwrap_or_default());
+    let opener = Opener::new(plan, engine, recovered, gaps.unwrap_or_default());
     let bootstrap = Bootstrap::durable(disk.clone(), data_dir);
     let dir = (disk.clone(), path.to_path_buf());
     open_keyspaces(opener, Log::durable(wal), bootstrap, Some(dir), now, seed)
@@ -85,7 +116,7 @@ pub fn open_ephemeral(
 fn open_keyspaces(
     mut opener: Opener,
     mut log: Log,
-    bootstrap: Bootstrap,
+    mut bootstrap: Bootstrap,
     dir: Option<(Arc<dyn Disk>, PathBuf)>,
     mut now: impl FnMut() -> Time,
     mut seed: impl FnMut() -> u64,
@@ -96,8 +127,22 @@ fn open_keyspaces(
         opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed)?;
     }
     let default = &mut shards.groups[0];
+    check_sole_copy(default.group.raft())?;
     let Machine::Keys(machine) = &mut default.machine else { unreachable!("the default keyspace has keys") };
     let list = machine.view().members().clone();
+    let raft = default.group.raft();
+    let awaited = AwaitedCatalog {
+        index: raft.commit(),
+        version: opener.gaps.catalog_version,
+        groups: opener.unopened_logs().collect(),
+    };
+    if raft.has_lost_state() || !awaited.is_in(&list) {
+        // The node would serve levels and keyspaces whose end it has confirmed, and would know no users.
+        log.sync()?;
+        let damage = std::mem::take(&mut opener.damage);
+        let catalog = CatalogFollower::awaiting(opener, awaited);
+        return Ok(Opened { groups: shards.groups, replicas: Vec::new(), log, bootstrap, catalog, damage });
+    }
     if list.catalog.version > 0 && list.is_followed_by(opener.plan.me) {
         // After a process was killed, its tables can have rows that are not durable.
         let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };
@@ -107,13 +152,6 @@ fn open_keyspaces(
         machine.declare(&default.keyspace);
         default.group.set_up(&default.keyspace, opener.turns.clone());
     }
-    if let Some(group) = opener.unopened_logs().find(|group| !list.catalog.has_had(*group)) {
-        return Err(OpenError::CatalogBehindLog { group });
-    }
-    if list.catalog.version < opener.gaps.catalog_version {
-        // It would replay its log, and serve levels and keyspaces whose end it has confirmed.
-        return Err(OpenError::CatalogLost { version: opener.gaps.catalog_version });
-    }
     for keyspace in declarations.hosted().filter(|keyspace| keyspace.id != DEFAULT_GROUP) {
         opener.open(keyspace, &mut log, &mut shards, &mut now, &mut seed)?;
     }
@@ -122,7 +160,37 @@ fn open_keyspaces(
     for group in opener.unopened_logs().filter(|group| list.catalog.is_purged(*group)) {
         log.forget(group)?;
     }
+    remember_missing(&opener, &mut bootstrap)?;
+    log.forget(UNKNOWN_GROUPS)?;
+    opener.unknown = None;
+    let damage = std::mem::take(&mut opener.damage);
     log.sync()?;
     let catalog = CatalogFollower::start(opener, dir, declarations, list)?;
-    Ok(Opened { groups, replicas, log, bootstrap, catalog })
+    Ok(Opened { groups, replicas, log, bootstrap, catalog, damage })
+}
+
+/// Refuses to wait for a repair of the default keyspace if there is no other member.
+fn check_sole_copy(raft: &Raft) -> Result<(), OpenError> {
+    if !raft.configuration().members().eq([raft.id()]) {
+        Ok(())
+    } else if raft.has_lost_state() {
+        Err(OpenError::NoCopy { lost: "the tables", advice: "Restore a backup" })
+    } else if raft.is_damaged() || raft.loss().is_some_and(|loss| loss.is_certain) {
+        let advice =
+            "Restore a backup, or start once with --accept-lost-writes to continue from before the damage";
+        Err(OpenError::NoCopy { lost: "log entries", advice })
+    } else {
+        Ok(())
+    }
+}
+
+/// Adds to [`History::missing`], or clears it if the operator accepts the loss.
+fn remember_missing(opener: &Opener, bootstrap: &mut Bootstrap) -> Result<(), DataDirError> {
+    let known = bootstrap.history().missing;
+    let mut missing = known.clone();
+    for (shard, had) in opener.missing.hold().iter() {
+        missing.entry(*shard).or_default().merge(had);
+    }
+    missing.retain(|_, had| !had.is_empty() && !opener.plan.allows_data_loss);
+    if missing == known { Ok(()) } else { bootstrap.remember(|history| history.missing = missing) }
 }

@@ -6,7 +6,7 @@ use crate::opened::{OpenedGroup, OpenedReplica};
 use crate::plan::Plan;
 use crate::shard_tables;
 use quorate_consensus::raft::{
-    CompactedTerms, Configuration, HardState, LogWrite, Raft, Restored, SnapshotMeta,
+    CompactedTerms, Configuration, HardState, LogWrite, Loss, Payload, Raft, Restored, SnapshotMeta,
 };
 use quorate_kv::Kv;
 use quorate_kv::watch::WatchHub;
@@ -14,14 +14,15 @@ use quorate_membership::HandoverTurns;
 use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Data, Durability, Keyspace};
 use quorate_node::{
     EntryId, Group, KeysMachine, Machine, Offers, RangeEnd, RecoveredLog, RecoveredReplica, RedisMachine,
-    RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace, TablesBehindLog,
+    RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace,
 };
+use quorate_storage::wal::UNKNOWN_GROUPS;
 use quorate_storage::{Gap, Gaps, Recovered, RecoveredGroup};
-use quorate_table::{Engine, ShardEngine, ShardedTables, Tables};
-use quorate_types::{GroupId, LogIndex, Rng, Term, Time};
+use quorate_table::{Engine, Salvage, ShardEngine, ShardedTables, TableError, Tables};
+use quorate_types::{GroupId, Lock, LogIndex, Rng, Term, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 #[derive(Default)]
 pub(crate) struct Shards {
@@ -29,7 +30,16 @@ pub(crate) struct Shards {
     pub(crate) replicas: Vec<OpenedReplica>,
 }
 
-/// All shards share one log, which is known to be complete. So a shard without a log has never synced a write.
+/// A state machine, and what it shares with its group.
+struct OpenedMachine {
+    machine: Machine,
+    seed: u64,
+    redis_seed: u64,
+    sole_leader: SoleLeader,
+    range_end: RangeEnd,
+}
+
+/// All shards share one log, which knows what it has lost. So a shard without a log or a loss has never synced a write.
 pub(crate) struct Opener {
     pub(crate) plan: Plan,
     pub(crate) engine: Arc<dyn Engine>,
@@ -45,12 +55,19 @@ pub(crate) struct Opener {
     pub(crate) spaces: BTreeMap<GroupId, (ShardedTables, Offers)>,
     /// Whether the cluster has a continuous backup, as far as this node knows.
     pub(crate) is_backed_up: bool,
+    /// The log of a shard whose records are all lost, if there can be one.
+    pub(crate) unknown: Option<RecoveredGroup>,
+    pub(crate) damage: Vec<String>,
+    /// The updates that damaged replicas have had. Functions that read tables add to it.
+    pub(crate) missing: Arc<Mutex<BTreeMap<GroupId, VersionVector>>>,
 }
 
 impl Opener {
     pub(crate) fn new(plan: Plan, engine: Arc<dyn Engine>, recovered: Recovered, gaps: Gaps) -> Opener {
-        let Recovered { groups: recovered, compacted_terms, .. } = recovered;
+        let Recovered { groups: mut recovered, compacted_terms, damage, .. } = recovered;
         Opener {
+            unknown: recovered.remove(&UNKNOWN_GROUPS),
+            damage: damage.iter().map(ToString::to_string).collect(),
             plan,
             engine,
             recovered,
@@ -60,6 +77,7 @@ impl Opener {
             turns: HandoverTurns::default(),
             spaces: BTreeMap::new(),
             is_backed_up: false,
+            missing: Arc::default(),
         }
     }
 
@@ -77,56 +95,111 @@ impl Opener {
         seed: &mut impl FnMut() -> u64,
     ) -> Result<(), OpenError> {
         self.plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.on_open(keyspace));
-        let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+        let ids = keyspace.shards();
+        if let Some(unknown) = &self.unknown {
+            for id in &ids {
+                if let Entry::Vacant(vacant) = self.recovered.entry(*id) {
+                    log.append(*id, &vacant.insert(unknown.clone()).promises())?;
+                }
+            }
+        }
         if keyspace.level.has_leader() {
-            for shard in keyspace.shards() {
-                shards.groups.push(self.group(keyspace, shard, log, now, seed())?);
+            let seeds: Vec<u64> = ids.iter().map(|_| seed()).collect();
+            let machines = self.with_repair(keyspace, &mut |this| {
+                ids.iter().zip(&seeds).map(|(id, seed)| this.machine(keyspace, *id, now, *seed)).collect()
+            })?;
+            for (id, machine) in ids.into_iter().zip(machines) {
+                shards.groups.push(self.group_of(keyspace, id, machine, log, now)?);
             }
-        } else {
-            for (shard, tables) in keyspace
-                .shards()
-                .into_iter()
-                .zip(shard_tables::opened(&self.engine, keyspace).map_err(failed)?)
-            {
-                shards.replicas.push(self.replica(keyspace, shard, tables, log, now, seed())?);
+            return Ok(());
+        }
+        let replicas = self.with_repair(keyspace, &mut |this| {
+            let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+            let tables = shard_tables::opened(&this.engine, keyspace).map_err(failed)?;
+            ids.iter()
+                .zip(tables)
+                .map(|(id, tables)| this.replica(keyspace, *id, tables, now, seed()).map_err(failed))
+                .collect()
+        })?;
+        for (replica, write) in replicas {
+            self.recovered.remove(&replica.id());
+            if write != LogWrite::default() {
+                log.append(replica.id(), &write)?;
             }
+            shards.replicas.push(OpenedReplica { keyspace: keyspace.clone(), replica });
         }
         Ok(())
     }
 
-    fn replica(
+    /// Calls `open`. If that meets damage, keeps only the shards whose rows can be read, and then none.
+    fn with_repair<T>(
         &mut self,
+        keyspace: &Keyspace,
+        open: &mut dyn FnMut(&mut Opener) -> Result<Vec<T>, OpenError>,
+    ) -> Result<Vec<T>, OpenError> {
+        let missing = self.missing.clone();
+        let on_lost = |shard, rows: &dyn Tables| {
+            if !keyspace.level.has_leader() {
+                missing.hold().entry(shard).or_default().merge(&Replica::traces(rows, &[]));
+            }
+        };
+        let salvages: [Salvage<'_>; 2] =
+            [&|old, new| shard_tables::copy_readable(keyspace, old, new, &on_lost), &|_, _| Ok(())];
+        for salvage in salvages {
+            let opened = open(self);
+            let Some(damage) = opened.as_ref().err().and_then(OpenError::table_damage) else { return opened };
+            self.damage.push(damage);
+            self.spaces.remove(&keyspace.id);
+            let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
+            self.engine.set_aside(&keyspace.id.0.to_string(), salvage).map_err(failed)?;
+        }
+        open(self)
+    }
+
+    /// The replica, and what its log needs before it runs.
+    fn replica(
+        &self,
         keyspace: &Keyspace,
         id: GroupId,
         tables: Box<dyn Tables>,
-        log: &mut Log,
         now: &mut impl FnMut() -> Time,
         seed: u64,
-    ) -> Result<OpenedReplica, OpenError> {
-        let name = || keyspace.name.clone();
-        let failed = |source| OpenError::Tables { keyspace: name(), source };
-        let stored = Replica::secure_rows(&*tables).map_err(failed)?;
-        let RecoveredGroup { snapshot, entries, .. } = self.recovered.remove(&id).unwrap_or_default();
-        if stored < snapshot.index {
-            let source = TablesBehindLog { applied: stored, start: snapshot.index };
-            return Err(OpenError::TablesBehindLog { keyspace: name(), source });
+    ) -> Result<(Replica, LogWrite), TableError> {
+        let stored = Replica::secure_rows(&*tables)?;
+        let recovered = self.recovered.get(&id).cloned().unwrap_or_default();
+        let (_, last) = recovered.last();
+        let RecoveredGroup { snapshot, mut entries, loss, .. } = recovered;
+        let usable = if stored < snapshot.index { 0 } else { Replica::usable_entries(&*tables, &entries)? };
+        let is_cut = stored < snapshot.index || usable < entries.len();
+        if is_cut {
+            self.missing.hold().entry(id).or_default().merge(&Replica::traces(&*tables, &entries));
         }
-        if stored > entries.last().map_or(snapshot.index, |entry| entry.index) {
-            // The rows contain entries that the log has lost in a crash. The log continues after them.
-            reset(log, id, SnapshotMeta { index: stored, ..SnapshotMeta::default() })?;
+        entries.truncate(usable);
+        entries.retain(|entry| entry.index > stored);
+        let mut write = LogWrite::default();
+        // The rows can also contain entries that the log has lost in a crash. The log continues after them.
+        if is_cut || stored > last {
+            write.reset = Some(SnapshotMeta { index: stored, ..SnapshotMeta::default() });
+            write.entries.clone_from(&entries);
         }
+        // Other replicas send the updates of a doubtful last batch, if they were acknowledged.
+        let has_lost = is_cut || loss.is_certain && loss.upto.1 > stored.max(last);
+        let is_damaged = has_lost && !self.plan.allows_data_loss;
+        write.loss = Some(if is_damaged { Loss::of_terms(Term(1), true) } else { Loss::default() })
+            .filter(|new| *new != loss);
         tracing::debug!(keyspace = keyspace.name, shard = %id, entries = entries.len(), "opened");
         let mut protocol = keyspace.protocol(&self.plan.leaderless);
         protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards
         let options = ReplicaOptions { id, level: keyspace.level.name(), databases: DATABASES_MAX, protocol };
-        let may_lack_entries = !self.gaps.ended;
+        let may_lack_entries = !self.gaps.ended || has_lost;
         let min_incarnation = self.plan.min_incarnation;
-        let replayed = entries.iter().filter(|entry| entry.index > stored).count();
-        let guard = self.plan.crash_recovery.guard(id, replayed as u64);
-        let recovered = RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, guard };
-        let mut replica = Replica::open(options, recovered, now(), seed).map_err(failed)?;
+
+        let guard = self.plan.crash_recovery.guard(id, entries.len() as u64);
+        let recovered =
+            RecoveredReplica { tables, entries, may_lack_entries, is_damaged, min_incarnation, guard };
+        let mut replica = Replica::open(options, recovered, now(), seed)?;
         replica.follow_gate(keyspace);
-        Ok(OpenedReplica { keyspace: keyspace.clone(), replica })
+        Ok((replica, write))
     }
 
     pub(crate) fn group(
@@ -137,14 +210,37 @@ impl Opener {
         now: &mut impl FnMut() -> Time,
         seed: u64,
     ) -> Result<OpenedGroup, OpenError> {
+        let machine = self.machine(keyspace, id, now, seed)?;
+        self.group_of(keyspace, id, machine, log, now)
+    }
+
+    fn machine(
+        &mut self,
+        keyspace: &Keyspace,
+        id: GroupId,
+        now: &mut impl FnMut() -> Time,
+        seed: u64,
+    ) -> Result<OpenedMachine, OpenError> {
         let mut rng = Rng::new(seed).fork();
         let redis_seed = rng.next_u64();
         let sole_leader = SoleLeader::default();
         let range_end = RangeEnd::default();
-        let mut machine = match keyspace.data {
+        let machine = match keyspace.data {
             Data::Keys => self.keys_machine(keyspace, id, now, seed)?,
             Data::Redis => self.redis_machine(keyspace, id, sole_leader.clone(), range_end.clone(), rng)?,
         };
+        Ok(OpenedMachine { machine, seed, redis_seed, sole_leader, range_end })
+    }
+
+    fn group_of(
+        &mut self,
+        keyspace: &Keyspace,
+        id: GroupId,
+        machine: OpenedMachine,
+        log: &mut Log,
+        now: &mut impl FnMut() -> Time,
+    ) -> Result<OpenedGroup, OpenError> {
+        let OpenedMachine { mut machine, seed, redis_seed, sole_leader, range_end } = machine;
         let had_log = self.recovered.contains_key(&id);
         let mut restored = self.restore(keyspace, id, &machine, log)?;
         if let Machine::Redis(redis) = &mut machine {
@@ -240,22 +336,33 @@ impl Opener {
         let group = self.recovered.remove(&id);
         if group.is_none() && id == DEFAULT_GROUP {
             if at.index > LogIndex(0) {
-                return Err(OpenError::LogMissing { keyspace: keyspace.name.clone() });
+                return Err(OpenError::LogMissing);
             }
             let configuration = Configuration::of_voters(self.plan.members.clone());
             let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
             reset(log, id, snapshot.clone())?;
             return Ok(Restored { snapshot, ..Restored::default() });
         }
-        let RecoveredGroup { hard_state, snapshot, entries, commit } = group.unwrap_or_default();
-        let behind = |source| OpenError::TablesBehindLog { keyspace: keyspace.name.clone(), source };
-        let (restored, reset) =
-            quorate_node::restore(RecoveredLog { hard_state, snapshot, entries, commit }, at)
-                .map_err(behind)?;
+        let RecoveredGroup { hard_state, mut snapshot, entries, commit, loss } = group.unwrap_or_default();
+        if id == DEFAULT_GROUP
+            && snapshot == SnapshotMeta::default()
+            && entries.is_empty()
+            && !self.plan.members.is_empty()
+        {
+            // The first batch with the initial members was interrupted or is lost.
+            snapshot.configuration = Configuration::of_voters(self.plan.members.clone());
+            reset(log, id, snapshot.clone())?;
+        }
+        let (mut restored, reset) =
+            quorate_node::restore(RecoveredLog { hard_state, snapshot, entries, commit }, at);
+        restored.loss = loss;
         if let Some(write) = reset {
             let tables = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
             machine.persist_handle().persist().map_err(tables)?;
             log.append(id, &write)?;
+        }
+        if self.plan.allows_data_loss {
+            accept_loss(keyspace, id, &mut restored, log)?;
         }
         Ok(restored)
     }
@@ -303,4 +410,37 @@ impl Opener {
 
 fn reset(log: &mut Log, group: GroupId, snapshot: SnapshotMeta) -> Result<(), OpenError> {
     Ok(log.append(group, &LogWrite { reset: Some(snapshot), ..LogWrite::default() })?)
+}
+
+/// Ends the log before its first damaged entry that is not applied, and forgets that it was longer.
+fn accept_loss(
+    keyspace: &Keyspace,
+    id: GroupId,
+    restored: &mut Restored,
+    log: &mut Log,
+) -> Result<(), OpenError> {
+    if std::mem::take(&mut restored.loss) != Loss::default() {
+        log.append(id, &LogWrite { loss: Some(Loss::default()), ..LogWrite::default() })?;
+    }
+    let Restored { entries, applied, hard_state, committed, snapshot, .. } = restored;
+    let Some(kept) =
+        entries.iter().position(|entry| entry.index > *applied && entry.payload == Payload::Damaged)
+    else {
+        return Ok(());
+    };
+    tracing::warn!(
+        keyspace = keyspace.name,
+        entries = entries.len() - kept,
+        "giving up the log from a damaged entry on"
+    );
+    *committed = entries[kept].index.previous().min(*committed);
+    *hard_state = HardState { term: hard_state.term.next(), vote: None };
+    entries.truncate(kept);
+    let write = LogWrite {
+        reset: Some(snapshot.clone()),
+        hard_state: Some(*hard_state),
+        loss: None,
+        entries: entries.clone(),
+    };
+    Ok(log.append(id, &write)?)
 }

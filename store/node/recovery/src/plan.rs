@@ -24,6 +24,8 @@ pub struct Plan {
     /// The lowest incarnation number for a replica without a leader. It must grow with each start, like the Unix time
     /// in seconds.
     pub min_incarnation: u32,
+    /// A random number that identifies this [run](quorate_storage::Run).
+    pub run_token: u64,
     /// The settings of the Raft cores.
     pub raft: Config,
     /// The settings of replicas without a leader, except for what their keyspaces declare.
@@ -34,8 +36,8 @@ pub struct Plan {
     pub machine: KvOptions,
     /// The maximum size of a segment of the log.
     pub segment_bytes: u64,
-    /// Whether this node votes as if it had lost nothing, although a crash may have lost unsynced entries that it had
-    /// acknowledged. An operator sets this if the members that may still have these entries will never return.
+    /// Whether this node votes as if it had lost nothing, although a crash or its disk may have lost entries that it
+    /// had acknowledged. An operator sets this if the members that may still have these entries will never return.
     pub allows_data_loss: bool,
     /// How the node handles log entries at which it may die.
     pub crash_recovery: CrashRecovery,

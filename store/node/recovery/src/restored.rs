@@ -111,6 +111,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let (index, term) = RESTORED;
     let configuration = Configuration::of_voters(plan.members.clone());
     let write = LogWrite {
+        loss: None,
         reset: Some(SnapshotMeta { index, term, configuration }),
         hard_state: Some(HardState { term, vote: None }),
         entries: Vec::new(),
@@ -125,7 +126,8 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let name = plan.name.clone();
     // A restored member has data, so it needs no bootstrap.
     let bootstrap = quorate_storage::BootstrapRecord::default();
-    let identity = Identity { cluster, node: plan.me, name, bootstrap };
+    let identity =
+        Identity { cluster, node: plan.me, name, bootstrap, history: quorate_storage::History::default() };
     data_dir.establish(disk.as_ref(), &identity)?;
     Ok(filled)
 }

@@ -57,6 +57,7 @@ impl Cluster {
             let mut data_dir = DataDir::open(&member.disk, Path::new("/data")).unwrap();
             let others = (0..MEMBERS).filter(|other| *other != at).map(id);
             let identity = Identity {
+                history: Default::default(),
                 cluster: ClusterId(1),
                 node: id(at),
                 name: at.to_string(),

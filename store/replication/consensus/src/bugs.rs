@@ -48,4 +48,7 @@ quorate_types::bugs! {
     FORMER_MEMBER_IGNORED, "former-member-ignored", "A removed member that did not get the entry about its removal never learns of it.";
     // Repair.
     LEADER_REMOVES_ITSELF, "leader-removes-itself", "A leader leaves a moving shard without a handover, so its clients get unknown outcomes.";
+    // Damaged disks.
+    SHORTENED_LOG_VOTES, "shortened-log-votes", "A member whose disk has lost the end of its log votes as if it had never had it.";
+    DAMAGED_NEVER_LEADS, "damaged-never-leads", "Damaged members never pass their longer log on to the member that could repair them.";
 }

@@ -4,8 +4,8 @@
 use crate::support::lone::Lone;
 use crate::support::{Cluster, id};
 use quorate_consensus::raft::{
-    Body, Configuration, Contradiction, Effect, ForwardId, HardState, Input, Message, Proposal, ProposalId,
-    ReadId, Rejection, Restored, Role, SnapshotMeta,
+    Body, Configuration, Contradiction, Effect, ForwardId, HardState, Input, Message, Payload, Proposal,
+    ProposalId, ReadId, Rejection, Restored, Role, SnapshotMeta,
 };
 use quorate_types::{Bytes, LogIndex, Term};
 use std::time::Duration;
@@ -465,15 +465,18 @@ fn a_follower_that_lost_its_log_counts_for_no_commit() {
     leader.hear(2, accepted.clone());
     leader.hear(2, denied.clone());
     leader.hear(2, denied.clone());
-    assert!(leader.raft.lost_logs().is_empty(), "these may be old messages");
+    assert_eq!(leader.raft.followers()[0], (id(2), LogIndex(4)), "these may be old messages");
     leader.hear(2, denied);
-    assert_eq!(leader.raft.lost_logs(), [id(2)]);
+    assert!(
+        matches!(leader.sent_to(2).last(), Some(Body::Append { previous_index: LogIndex(0), .. })),
+        "it gets the log again"
+    );
     leader.persist();
     assert!(leader.raft.commit() < LogIndex(4), "only the leader has the entry");
     leader.hear(3, accepted.clone());
     assert_eq!(leader.raft.commit(), LogIndex(4));
     leader.hear(2, accepted);
-    assert!(leader.raft.lost_logs().is_empty(), "the follower has the log again");
+    assert_eq!(leader.raft.followers()[0], (id(2), LogIndex(4)), "the follower has the log again");
 }
 
 /// Not from the papers: a member that forgot its log may elect a leader without committed entries. A member that has
@@ -516,4 +519,20 @@ fn nobody_follows_a_leader_that_lacks_committed_entries() {
     let accepted = Body::AppendAccepted { matched: LogIndex(4) };
     let term = leader.raft.term().0;
     check(&mut leader, term, accepted, Some(Contradiction::Acknowledged(LogIndex(4))));
+}
+
+/// Alagappan et al., §3.4: index and term identify an entry, so any member can send it.
+#[test]
+fn a_damaged_entry_is_repaired_only_by_one_of_its_term() {
+    let mut entries = crate::support::entries(&[1, 2]);
+    entries[1].payload = Payload::Damaged;
+    let configuration = Configuration::of_voters((1..=3).map(id).collect());
+    let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+    let hard_state = HardState { term: Term(2), vote: None };
+    let mut member = Lone::new(Restored { hard_state, snapshot, entries, ..Restored::default() });
+    for (term, stays_damaged) in [(1, true), (2, false)] {
+        member.hear(2, Body::RepairResponse { entries: crate::support::entries(&[1, term]).split_off(1) });
+        member.persist();
+        assert_eq!(member.raft.is_damaged(), stays_damaged, "after an entry of term {term}");
+    }
 }

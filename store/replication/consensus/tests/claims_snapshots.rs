@@ -74,7 +74,7 @@ fn raft_7_a_snapshot_replaces_a_different_log() {
         _ => None,
     });
     let (log, then) = write.expect("the log on disk is reset");
-    assert_eq!(log, LogWrite { reset: Some(meta), hard_state: None, entries: Vec::new() });
+    assert_eq!(log, LogWrite { loss: None, reset: Some(meta), hard_state: None, entries: Vec::new() });
     let installed = Body::SnapshotProgress { index: LogIndex(2), next: u64::MAX };
     assert_eq!(
         then,
@@ -92,6 +92,7 @@ fn a_machine_ahead_of_its_log_applies_no_entry_twice() {
     let hard_state = HardState { term: Term(2), vote: None };
     let restored = Restored {
         lacks_data: false,
+        loss: Default::default(),
         compacted_terms: Default::default(),
         hard_state,
         snapshot,
@@ -141,6 +142,7 @@ fn a_log_that_does_not_contain_the_snapshot_is_reset() {
         let hard_state = HardState { term: Term(6), vote: None };
         let restored = Restored {
             lacks_data: false,
+            loss: Default::default(),
             compacted_terms: Default::default(),
             hard_state,
             snapshot: meta,

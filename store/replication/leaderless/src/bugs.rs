@@ -29,4 +29,5 @@ quorate_types::bugs! {
     NEW_REPLICA_TAKES_UPDATES, "new-replica-takes-updates", "A new replica delivers updates before it has the data that they change.";
     ARRIVED_FROM_ONE, "arrived-from-one", "A new replica takes its place once it has what one old replica had.";
     REQUEST_NUMBERS_RESTARTED, "request-numbers-restarted", "A replica numbers its requests from 1 after each restart.";
+    DAMAGED_REPLICA_SERVES, "damaged-replica-serves", "A replica whose disk has lost updates serves clients without them.";
 }

@@ -108,6 +108,26 @@ impl Leaderless {
         self.data == Data::Outdated
     }
 
+    /// The disk has lost updates or rows. Like an outdated replica, this one replaces its state before it serves
+    /// clients.
+    pub fn on_damaged(&mut self) {
+        bug!(DAMAGED_REPLICA_SERVES, return);
+        self.data = Data::Outdated;
+    }
+
+    /// Whether this node has made updates that no other replica is known to have on its disk.
+    #[must_use]
+    pub fn has_lone_writes(&self) -> bool {
+        let mut own = self
+            .log
+            .version()
+            .iter()
+            .filter(|(origin, sequence)| origin.node == self.replica.node && *sequence > 0);
+        own.any(|(origin, sequence)| {
+            self.peers.values().all(|peer| peer.durable.get(origin) < Some(sequence))
+        })
+    }
+
     /// Tells a replica that lacks stable updates which ones there are, instead of sending what it lacks.
     pub(crate) fn stable_here(&self, request: RequestId) -> Acknowledgment {
         let version = self.stable_updates.version().clone();

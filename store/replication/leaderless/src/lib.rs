@@ -204,6 +204,8 @@ impl Leaderless {
                 Body::Acknowledge(has) if self.fetcher.is_open(has.request) => {
                     self.stable_updates.raise(&has.version);
                 }
+                // Others ignore this replica if they know a later incarnation, which its disk has lost.
+                Body::Acknowledge(has) if self.is_outdated() => _ = self.has_lost_data(&has.version, out),
                 _ => {}
             }
             return;

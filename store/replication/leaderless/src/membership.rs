@@ -60,6 +60,10 @@ impl Leaderless {
         // one.
         let is_old =
             replicas.epoch < self.replicas.epoch || is_known && replicas.epoch == self.replicas.epoch;
+        if !is_old && !is_known && since.is_none() {
+            // A damaged disk has lost nothing that this node should have.
+            self.data = Data::Missing;
+        }
         if is_old || !is_known && since.is_none() {
             return;
         }

@@ -1,7 +1,7 @@
 //! How changes of the list are encoded in the log.
 //!
 //! ```text
-//! attributes  =  name | count, peer URL* | count, client URL* | is learner bool | version | region | weight
+//! attributes  =  name | count, peer URL* | count, client URL* | is learner bool | version | region | weight | replaces
 //! ```
 
 use crate::catalog::{CatalogChange, CatalogEntry, KeyspaceState};
@@ -70,6 +70,7 @@ pub(crate) fn put_attributes(out: &mut Vec<u8>, member: &Member) {
     (member.is_learner, member.version).encode(out);
     member.region.encode(out);
     member.weight.encode(out);
+    member.replaces.encode(out);
 }
 
 pub(crate) fn attributes(id: NodeId, input: &mut Reader) -> Result<Member, DecodeError> {
@@ -80,7 +81,8 @@ pub(crate) fn attributes(id: NodeId, input: &mut Reader) -> Result<Member, Decod
     let version = input.read()?;
     let region = input.read()?;
     let weight = input.read()?;
-    Ok(Member { id, name, peer_urls, client_urls, is_learner, version, region, weight })
+    let replaces = input.read()?;
+    Ok(Member { id, name, peer_urls, client_urls, is_learner, version, region, weight, replaces })
 }
 
 #[cfg(test)]
@@ -109,7 +111,7 @@ mod tests {
             version: ClusterVersion(3),
             ..Member::default()
         };
-        let encoded = [0xac, 0x02, 1, b'n', 1, 1, b'u', 0, 1, 3, 0, 0];
+        let encoded = [0xac, 0x02, 1, b'n', 1, 1, b'u', 0, 1, 3, 0, 0, 0];
         let entry = CatalogEntry {
             splits: quorate_types::ShardSet::default(),
             splitting: None,

@@ -115,7 +115,8 @@ impl MemberCommand {
         }
         let client_urls = or(&own.client_urls, &listed.client_urls);
         let is_learner = listed.is_learner;
-        let member = Member { id, peer_urls, client_urls, is_learner, ..own.clone() };
+        let member =
+            Member { id, peer_urls, replaces: listed.replaces, client_urls, is_learner, ..own.clone() };
         (*listed != member).then(|| MemberCommand::Publish {
             member: Member { peer_urls: Vec::new(), is_learner: false, ..member },
         })

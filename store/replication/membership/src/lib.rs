@@ -48,6 +48,7 @@ mod removal;
 mod repair;
 mod row;
 mod rules;
+mod successor;
 mod usage;
 mod usage_rules;
 mod version;

@@ -24,6 +24,8 @@ pub struct Member {
     pub region: String,
     /// Its share of the data, relative to other members; 0 counts as 1.
     pub weight: u16,
+    /// The member that had this address until it lost its disk.
+    pub replaces: Option<NodeId>,
 }
 
 impl Member {
@@ -32,7 +34,7 @@ impl Member {
         let id = self.id;
         let peer_urls = std::mem::take(&mut self.peer_urls);
         let is_learner = self.is_learner;
-        *self = Member { id, peer_urls, is_learner, ..own.clone() };
+        *self = Member { id, peer_urls, replaces: self.replaces, is_learner, ..own.clone() };
     }
 
     /// Whether it has ever been started, and a new node cannot take its place.

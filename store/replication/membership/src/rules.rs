@@ -1,6 +1,7 @@
 //! Applies commands to the list.
 //!
 //! **Invariant:** no two members share an id or a peer address, a removed id never comes back, and one voter remains.
+//! Only a [successor](Member::replaces) that has not started shares its address.
 //!
 //! Only running nodes know which members are alive. So the proposer must refuse a change that would cost the cluster
 //! its quorum.
@@ -64,10 +65,7 @@ impl ClusterMetadata {
                 return Ok(list);
             }
             MemberCommand::Rebalance => list.move_groups(Movable::All),
-            MemberCommand::Add { member } => {
-                self.check_new(member)?;
-                list.present.insert(member.id, member.clone());
-            }
+            MemberCommand::Add { member } => list.add(member)?,
             MemberCommand::Remove { id } => list.remove(*id)?,
             MemberCommand::Abandon { id } => {
                 list.member(*id)?;
@@ -83,10 +81,19 @@ impl ClusterMetadata {
                 self.check_urls(*id, peer_urls)?;
             }
             MemberCommand::Promote { id } => list.promote(*id)?,
-            MemberCommand::Publish { member } => list.member(member.id)?.publish(member),
+            MemberCommand::Publish { member } => list.publish(member)?,
         }
         list.settle();
         Ok(list)
+    }
+
+    fn add(&mut self, member: &Member) -> Result<(), MemberRefusal> {
+        if let Some(old) = member.replaces {
+            return self.add_successor(old, member);
+        }
+        self.check_new(member)?;
+        self.present.insert(member.id, member.clone());
+        Ok(())
     }
 
     /// Derives the version and the placement from the members and keyspaces.
@@ -163,7 +170,7 @@ impl ClusterMetadata {
         if ids.iter().any(is_refused) { Err(MemberRefusal::LastReplica) } else { Ok(()) }
     }
 
-    fn member(&mut self, id: NodeId) -> Result<&mut Member, MemberRefusal> {
+    pub(crate) fn member(&mut self, id: NodeId) -> Result<&mut Member, MemberRefusal> {
         self.present.get_mut(&id).ok_or(MemberRefusal::NotFound)
     }
 

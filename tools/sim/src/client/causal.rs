@@ -6,7 +6,7 @@
 
 use super::command;
 use super::state::{End, Why, number};
-use crate::scenario::{ApiCall, FaultKind, Keyspace, Scenario};
+use crate::scenario::{ApiCall, Keyspace, Scenario};
 use quorate_check::history::{Builder, History, Invoke, Order, Return, Stamp, Value};
 use quorate_node::declaration::Level;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ impl MergedRegisters {
     /// what clients have seen.
     pub(super) fn new(scenario: &Scenario, keyspace: Keyspace) -> Option<Self> {
         let settings = scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace)?;
-        let loses_disks = scenario.faults.iter().any(|fault| matches!(fault.kind, FaultKind::OldCopy { .. }));
+        let loses_disks = scenario.faults.iter().any(|fault| fault.kind.loses_data());
         if scenario.may_have_level(keyspace, Level::Eventual)
             || scenario.may_be_in_memory(keyspace)
             || loses_disks

@@ -54,7 +54,7 @@ impl FaultClass {
             FaultKind::MisdirectedWrite { .. }
             | FaultKind::FlipBit { .. }
             | FaultKind::LatentSectorError { .. } => FaultClass::Damage,
-            FaultKind::Wipe { .. } => FaultClass::Wipe,
+            FaultKind::Wipe { .. } | FaultKind::CopyDisk { .. } => FaultClass::Wipe,
             FaultKind::FailTables { .. } => FaultClass::Tables,
             FaultKind::ClockJump { .. } | FaultKind::ClockDrift { .. } | FaultKind::ClockStrobe { .. } => {
                 FaultClass::Clock

@@ -36,6 +36,7 @@ mod classes;
 mod detection;
 mod exchange;
 mod faults;
+mod healing;
 mod jobs;
 mod leaderless;
 mod links;
@@ -112,6 +113,8 @@ pub struct DrawOptions {
     pub splits: bool,
     /// Whether jobs convert and copy keyspaces, while members and shards change. No seed has that by itself.
     pub jobs: bool,
+    /// Whether the disks of any nodes are damaged, and must heal.
+    pub healing: bool,
     /// Whether two of five nodes are lost, and their shards are recovered by force. No seed has that by itself.
     pub recover: bool,
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that many by itself.
@@ -147,6 +150,7 @@ impl Default for DrawOptions {
             repair: false,
             splits: false,
             jobs: false,
+            healing: false,
             recover: false,
             stale_reads: false,
             faults: FaultClass::ALL.into(),
@@ -168,6 +172,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.faulty_ms != Some(0), "a run needs a duration");
     match options.protocol {
         Some(protocol) => protocol::draw(seed, protocol, options),
+        None if options.healing => healing::add(seed, draw(seed, &healing::options(seed, options))),
         None if options.jobs => jobs::add(seed, draw(seed, &jobs::options(seed, options))),
         None if options.recover => repair::lose_two(seed, draw(seed, &repair::options_for_loss(options))),
         None if options.repair => repair::add(seed, draw(seed, &repair::options(seed, options))),

@@ -61,6 +61,8 @@ pub fn describe_fault(kind: &FaultKind) -> String {
         FaultKind::Wipe { target, what } => {
             format!("{} loses {} while it is down", whom(*target), describe_wiped(*what))
         }
+        FaultKind::CopyDisk { target, beside: true } => format!("the disk of {} is cloned", whom(*target)),
+        FaultKind::CopyDisk { target, .. } => format!("the disk of {} is rolled back to now", whom(*target)),
         FaultKind::OldCopy { target } => {
             format!(
                 "the leaderless replicas of {} are copied, and start from this copy afterwards",
@@ -107,6 +109,9 @@ fn describe_wiped(what: Wiped) -> &'static str {
     match what {
         Wiped::All => "everything on its disk",
         Wiped::Log => "its log",
+        Wiped::Row => "a row of its tables",
+        Wiped::Segment => "the end of a segment of its log",
+        Wiped::LastBatch => "a bit of the last batch of its log",
         Wiped::Tables => "its tables",
     }
 }

@@ -19,7 +19,7 @@ use super::terms::Terms;
 use crate::violation::Invariant;
 use quorate_consensus::raft::{Body, Configuration, HardState, LogWrite, Message, Raft, Role};
 use quorate_types::{LogIndex, NodeId, Term};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 struct Disk {
     hard_state: HardState,
@@ -45,6 +45,8 @@ pub(super) struct Disks {
     /// The configuration that applies to all other entries.
     configuration: Configuration,
     from_memory: bool,
+    /// Damage can come before the first start.
+    harmed: BTreeSet<NodeId>,
 }
 
 struct GroupState {
@@ -72,7 +74,7 @@ impl Disks {
         if let Some(disk) = self.disks.get(&node) {
             disk.check_start(raft, stored, !self.from_memory).or_else(|description| {
                 let should = if disk.harmed {
-                    "Its disk is damaged, so it must refuse to start if data is missing."
+                    "Its disk is damaged, so it must know what is missing."
                 } else {
                     "Its disk is undamaged."
                 };
@@ -84,8 +86,12 @@ impl Disks {
         (start.0 + 1..=raft.last_index().0)
             .filter_map(|index| raft.term_at(LogIndex(index)))
             .for_each(|term| terms.push(term));
-        let harmed = self.disks.get(&node).is_some_and(|disk| disk.harmed);
-        let before = self.disks.remove(&node).filter(|_| self.from_memory).map(|disk| disk.terms);
+        let harmed = self.harmed.contains(&node);
+        let earlier = self.disks.remove(&node).filter(|_| self.from_memory || harmed);
+        // What damage has destroyed still counts after a second start, until the node has it again.
+        let is_unrepaired =
+            |before: &Terms| raft.loss().is_some() && before.at(raft.last_index().next()).is_some();
+        let before = earlier.map(|disk| disk.before.filter(is_unrepaired).unwrap_or(disk.terms));
         let synced = terms.clone();
         let disk = Disk {
             hard_state: raft.hard_state(),
@@ -105,6 +111,7 @@ impl Disks {
     }
 
     pub(super) fn on_harmed(&mut self, node: NodeId) {
+        self.harmed.insert(node);
         if let Some(disk) = self.disks.get_mut(&node) {
             disk.harmed = true;
         }
@@ -290,7 +297,7 @@ impl Disk {
             return Err(format!("with the vote {is:?} in term {term}, but had synced the vote {was:?}"));
         }
         let start = raft.first_index().previous();
-        if stored < start {
+        if stored < start && !(self.harmed && raft.has_lost_state()) {
             return Err(format!("with tables at {stored}, but its log begins after {start}"));
         }
         if !keeps_entries {
@@ -306,6 +313,8 @@ impl Disk {
         for (index, term) in synced.filter(|(index, _)| *index > start) {
             match raft.term_at(index) {
                 Some(found) if found == term => {}
+                // The votes of the node say that it may have had this entry.
+                _ if self.harmed && raft.loss().is_some_and(|loss| (term, index) <= loss.upto) => {}
                 Some(found) => {
                     return Err(format!(
                         "with an entry of term {found} at {index}, but had synced one of term {term}"

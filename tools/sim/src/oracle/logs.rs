@@ -246,7 +246,8 @@ fn note(
         return broken(Invariant::LogMatching, description);
     }
     known.previous = known.previous.or(previous);
-    match (&known.payload, payload) {
+    // A repair also writes the later entries again, whose commands may not be known yet.
+    match (&known.payload, payload.filter(|payload| **payload != Payload::Damaged)) {
         (Some(theirs), Some(ours)) if theirs != ours => {
             let description = format!(
                 "Nodes {} and {node} have different entries of term {term} at log index {index}.",

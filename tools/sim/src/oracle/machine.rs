@@ -161,7 +161,7 @@ impl Machines {
                     return broken(Invariant::StateMachineSafety, description);
                 }
             },
-            Payload::NoOp | Payload::Configuration(_) => None,
+            Payload::NoOp | Payload::Configuration(_) | Payload::Damaged => None,
         };
         let failed = |error: quorate_table::TableError| {
             let description = format!("The oracle's own state machine cannot apply entry {index}: {error}.");

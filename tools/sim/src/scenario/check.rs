@@ -422,6 +422,7 @@ impl FaultKind {
             | FaultKind::LatentSectorError { target, .. }
             | FaultKind::Wipe { target, .. }
             | FaultKind::OldCopy { target }
+            | FaultKind::CopyDisk { target, .. }
             | FaultKind::FailTables { target }
             | FaultKind::ClockJump { target, .. }
             | FaultKind::ClockDrift { target, .. }

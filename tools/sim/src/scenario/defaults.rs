@@ -31,6 +31,7 @@ impl Default for Settings {
             failure_detector: false,
             detours: false,
             backup: false,
+            healing: false,
             repair_after_ms: 0,
             full_nodes: Vec::new(),
             lost_nodes: Vec::new(),

@@ -55,29 +55,31 @@ pub enum FaultKind {
     FailSync { target: Target },
     /// A node's disk is full. Afterwards an operator frees space and restarts the node.
     FullDisk { target: Target },
-    /// A write of a node's log goes to the wrong place. Then the power fails. Afterwards the node starts or refuses to.
+    /// A write of a node's log goes to the wrong place. Then the power fails.
     MisdirectedWrite {
         target: Target,
         /// Determines where.
         place: u64,
     },
-    /// A bit of a node's log flips while the node is down. Afterwards the node starts or refuses to.
+    /// A bit of a node's log flips while the node is down.
     FlipBit {
         target: Target,
         /// Determines where, before the last batch.
         place: u64,
     },
-    /// A sector of a node's log becomes unreadable while the node is down. Afterwards the node starts or refuses to.
+    /// A sector of a node's log becomes unreadable while the node is down.
     LatentSectorError {
         target: Target,
         /// Determines where.
         place: u64,
     },
-    /// A node loses all or part of its disk while it is down. It starts again only if it can tell that nothing is
-    /// missing.
+    /// A node loses all or part of its disk while it is down.
     Wipe { target: Target, what: Wiped },
     /// The leaderless replicas on a node's disk are copied. Afterwards the node stops, and starts from this copy.
     OldCopy { target: Target },
+    /// The whole disk of a node is copied. Afterwards the copy starts in its place, or with `beside` on another
+    /// machine.
+    CopyDisk { target: Target, beside: bool },
     /// The next commit of a node's tables fails. An operator restarts the node afterwards.
     FailTables { target: Target },
     ClockJump {
@@ -142,10 +144,16 @@ pub enum Shape {
 pub enum Wiped {
     /// Everything. The node starts with its old flags and must not vote, because it does not know its earlier votes.
     All,
-    /// The log. The node must refuse to start.
+    /// The log, and with it the votes.
     Log,
-    /// The tables. The node starts only if its log is still complete. Otherwise it must refuse.
+    /// All tables.
     Tables,
+    /// One row of the tables.
+    Row,
+    /// A part of one segment of the log, up to its end.
+    Segment,
+    /// A bit of the last batch of the log, and the evidence that it was synced.
+    LastBatch,
 }
 
 impl FaultKind {
@@ -167,12 +175,27 @@ impl FaultKind {
             FaultKind::LatentSectorError { .. } => "latent-sector-error",
             FaultKind::Wipe { .. } => "wipe",
             FaultKind::OldCopy { .. } => "old-copy",
+            FaultKind::CopyDisk { .. } => "copy-disk",
             FaultKind::FailTables { .. } => "fail-tables",
             FaultKind::ClockJump { .. } => "clock-jump",
             FaultKind::ClockDrift { .. } => "clock-drift",
             FaultKind::ClockStrobe { .. } => "clock-strobe",
             FaultKind::Transfer { .. } => "transfer",
         }
+    }
+
+    /// Whether a node can run without data that it has synced.
+    #[must_use]
+    pub fn loses_data(&self) -> bool {
+        matches!(
+            self,
+            FaultKind::MisdirectedWrite { .. }
+                | FaultKind::FlipBit { .. }
+                | FaultKind::LatentSectorError { .. }
+                | FaultKind::Wipe { .. }
+                | FaultKind::OldCopy { .. }
+                | FaultKind::CopyDisk { .. }
+        )
     }
 
     /// The links that the fault cuts, if it affects `node`, among these nodes.

@@ -57,6 +57,7 @@ impl FaultKind {
             FaultKind::FailSync { .. }
                 | FaultKind::FullDisk { .. }
                 | FaultKind::OldCopy { .. }
+                | FaultKind::CopyDisk { .. }
                 | FaultKind::FailTables { .. }
                 | FaultKind::Transfer { .. }
         )

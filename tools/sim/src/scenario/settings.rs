@@ -49,6 +49,9 @@ pub struct Settings {
     /// Whether the cluster has a continuous backup, in a bucket that fails from time to time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
+    /// Whether damage stays within the fault model of repairs, and new hosts rejoin in place of those without votes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub healing: bool,
     /// A member that is silent for this long is marked as dead. 0: never. It needs the failure detector.
     #[serde(skip_serializing_if = "is_zero")]
     pub repair_after_ms: u64,

@@ -116,7 +116,7 @@ impl World {
         })
     }
 
-    fn are_connected(&self, id: NodeId, other: NodeId) -> bool {
+    pub(super) fn are_connected(&self, id: NodeId, other: NodeId) -> bool {
         let is_blocked = self.network.is_blocked((id.0, other.0)) || self.network.is_blocked((other.0, id.0));
         self.hosts.is_up(other) && !is_blocked
     }

@@ -32,4 +32,10 @@ quorate_types::coverage_points! {
     WRITE_DURING_DROP, "sim: a write was not acknowledged because its keyspace was dropped meanwhile";
     REQUEST_CONTINUED, "fence: a request continued in the keyspace that had replaced its own";
     LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";
+    SEVERAL_DAMAGED, "healing: a disk was damaged while another node was not repaired yet";
+    ALL_DAMAGED, "healing: all members were damaged at once";
+    CATALOG_FETCHED, "healing: a node fetched its default keyspace, and started again";
+    REJOINED, "healing: a node got a new member id";
+    OLDER_DISK_REFUSED, "healing: a peer refused a disk that was rolled back";
+    CLONE_REFUSED, "healing: a peer refused a clone";
 }

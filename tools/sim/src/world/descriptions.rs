@@ -60,6 +60,8 @@ pub fn raft_kind(body: &Body) -> &'static str {
         Body::ReadIndex { .. } => "ReadIndex",
         Body::ReadIndexReply { .. } => "ReadIndexReply",
         Body::Retain { .. } => "Retain",
+        Body::RepairRequest { .. } => "RepairRequest",
+        Body::RepairResponse { .. } => "RepairResponse",
         Body::TimeoutNow => "TimeoutNow",
     }
 }
@@ -121,7 +123,12 @@ pub fn raft_message(body: &Body) -> String {
         Body::SnapshotProgress { index, next } => format!("{index}, next chunk: {next}"),
         Body::Forward { proposals, .. } => format!("{} proposals", proposals.len()),
         Body::ForwardRejected { ids, reason, .. } => format!("{} proposals: {reason:?}", ids.len()),
-        Body::ReadIndex { .. } | Body::Retain { .. } | Body::TimeoutNow => String::new(),
+        Body::RepairRequest { first, last, has_lost_state } => {
+            format!(", entries {first} to {last}{}", if *has_lost_state { ", tables" } else { "" })
+        }
+        Body::RepairResponse { .. } | Body::ReadIndex { .. } | Body::Retain { .. } | Body::TimeoutNow => {
+            String::new()
+        }
         Body::ReadIndexReply { index: Some(index), .. } => format!("at {index}"),
         Body::ReadIndexReply { index: None, .. } => "not available, try again".to_owned(),
     }

@@ -3,6 +3,7 @@
 //! **Invariant:** the log and the tables fail only because of a planned fault or damage. Anything else is a violation,
 //! so the disk knows the reasons.
 
+use super::damaged_tables::DamagedEngine;
 use crate::scenario::Wiped;
 use quorate_storage::FaultyDisk;
 use quorate_storage::disk::Survivors;
@@ -14,11 +15,14 @@ use std::path::{Path, PathBuf};
 pub const DATA_DIR: &str = "/data";
 /// This many batches after a misdirected write, later data in the log proves that it is missing.
 const ASTRAY_EVIDENCE: u64 = 3;
+/// The alignment of the batches in the log, and the size of a small one.
+const BLOCK_BYTES: usize = 4096;
+const USED_BYTES: u64 = 100;
 
 pub struct HostDisk {
     /// Everything except the tables.
     files: FaultyDisk,
-    tables: LaggingEngine,
+    tables: DamagedEngine,
     /// Whether the disk was damaged. Then the node may refuse to start.
     is_harmed: bool,
     /// Whether a fault makes the tables fail.
@@ -33,6 +37,8 @@ pub struct HostDisk {
     astray: Option<u64>,
     /// The offset from [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
+    /// Whether the last run has written that batch. Otherwise, its start has made the mark after it durable.
+    is_last_batch_new: bool,
 }
 
 impl HostDisk {
@@ -41,7 +47,7 @@ impl HostDisk {
     pub fn new(seed: u64) -> HostDisk {
         HostDisk {
             files: FaultyDisk::new(seed),
-            tables: LaggingEngine::new(),
+            tables: DamagedEngine::default(),
             is_harmed: false,
             tables_fail: false,
             sync_fails: false,
@@ -49,6 +55,7 @@ impl HostDisk {
             full: 0,
             astray: None,
             last_batch: None,
+            is_last_batch_new: false,
         }
     }
 
@@ -59,7 +66,26 @@ impl HostDisk {
 
     #[must_use]
     pub fn tables(&self) -> &LaggingEngine {
+        &self.tables.intact
+    }
+
+    /// The tables with their damage.
+    #[must_use]
+    pub fn engine(&self) -> &DamagedEngine {
         &self.tables
+    }
+
+    /// Another disk with the same content, all of it durable.
+    #[must_use]
+    pub fn copy(&self) -> HostDisk {
+        HostDisk {
+            files: self.files.copy(),
+            tables: self.tables.copy(),
+            is_harmed: true,
+            last_batch: self.last_batch,
+            is_last_batch_new: self.is_last_batch_new,
+            ..HostDisk::new(0)
+        }
     }
 
     /// Extra duration of a sync.
@@ -109,7 +135,7 @@ impl HostDisk {
     }
 
     pub fn fail_tables(&mut self) {
-        self.tables.fail_next_commit();
+        self.tables.intact.fail_next_commit();
         self.tables_fail = true;
     }
 
@@ -150,7 +176,7 @@ impl HostDisk {
 
     fn forget_plans(&mut self) {
         self.files.forget_plans();
-        self.tables.forget_plans();
+        self.tables.intact.forget_plans();
         self.tables_fail = false;
         self.sync_fails = false;
         self.astray = None;
@@ -180,7 +206,7 @@ impl HostDisk {
     /// The processes on the host are killed. Nothing on the disk is lost.
     pub fn kill_processes(&self) {
         self.files.kill_processes();
-        self.tables.restart();
+        self.tables.intact.restart();
     }
 
     /// The power fails. Any part of the unsynced data can be lost.
@@ -191,7 +217,7 @@ impl HostDisk {
             _ => Survivors::Random,
         };
         self.files.power_cycle(survivors);
-        self.tables.lose_power(|unsynced| {
+        self.tables.intact.lose_power(|unsynced| {
             if rng.chance(1, 2) { unsynced } else { rng.below(unsynced as u64 + 1) as usize }
         });
     }
@@ -199,7 +225,7 @@ impl HostDisk {
     /// The power returns after it has failed during a start.
     pub fn restore_power(&self) {
         self.files.power_cycle(Survivors::Random);
-        self.tables.lose_power(|unsynced| unsynced);
+        self.tables.intact.lose_power(|unsynced| unsynced);
     }
 
     /// The power does not fail as planned, because the node has started.
@@ -212,14 +238,28 @@ impl HostDisk {
         self.is_harmed = true;
     }
 
-    pub fn wipe(&mut self, what: Wiped) {
+    /// `space` is that of a [`Wiped::Row`].
+    pub fn wipe(&mut self, what: Wiped, space: &str, rng: &mut Rng) {
         match what {
             Wiped::All => {
                 self.files.wipe(Path::new(DATA_DIR));
-                self.tables.wipe();
+                self.tables.intact.wipe();
             }
             Wiped::Log => self.files.wipe(&Path::new(DATA_DIR).join("log")),
-            Wiped::Tables => self.tables.wipe(),
+            Wiped::Tables => self.tables.intact.wipe(),
+            Wiped::Row => self.tables.damage(space, rng),
+            Wiped::Segment => {
+                let Some((path, len_bytes)) = self.segment(rng.next_u64()) else { return };
+                let content = self.files.content(&path).expect("it is listed");
+                self.files.install(&path, &content[..rng.below(len_bytes) as usize]);
+                // Only this file shows that whole batches are missing. The model lets no power failure revert it, too.
+                let progress = path.with_file_name("progress");
+                self.files
+                    .content(&progress)
+                    .iter()
+                    .for_each(|content| self.files.install(&progress, content));
+            }
+            Wiped::LastBatch => self.damage_last_batch(rng),
         }
     }
 
@@ -227,6 +267,7 @@ impl HostDisk {
     /// always detected. `None` if the segment has only its first batch: the segment is named only after that batch is
     /// durable.
     pub fn set_last_batch(&mut self, offset: Option<u64>) {
+        self.is_last_batch_new = offset != self.last_batch;
         self.last_batch = offset;
     }
 
@@ -235,10 +276,51 @@ impl HostDisk {
         self.last_batch
     }
 
+    fn damage_last_batch(&self, rng: &mut Rng) {
+        let Some(((path, _), offset)) =
+            self.segments().pop().zip(self.last_batch.filter(|_| self.is_last_batch_new))
+        else {
+            return;
+        };
+        let mut content = self.files.content(&path).expect("it is listed");
+        // A mark has an empty outline.
+        let is_mark = |block: &&mut [u8]| block.starts_with(b"BTCH") && block.get(24..28) == Some(&[0; 4]);
+        let blocks = content.chunks_mut(BLOCK_BYTES).skip(offset as usize / BLOCK_BYTES + 1);
+        blocks
+            .take_while(|block| block[0] != 0)
+            .last()
+            .filter(is_mark)
+            .into_iter()
+            .for_each(|mark| mark.fill(0));
+        content
+            .get_mut((offset + rng.below(USED_BYTES)) as usize)
+            .into_iter()
+            .for_each(|byte| *byte ^= 1 << rng.below(8));
+        self.files.install(&path, &content);
+        self.files.install(&path.with_file_name("progress"), &[]);
+    }
+
+    fn segments(&self) -> Vec<(PathBuf, u64)> {
+        let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "wal");
+        self.files.files().into_iter().filter(|(path, _)| is_segment(path)).collect()
+    }
+
     /// Flips a bit of the log. Returns false if there is nothing to damage.
     pub fn flip_bit(&mut self, place: u64, rng: &mut Rng) -> bool {
         let Some((path, len_bytes)) = self.segment(place) else { return false };
-        self.files.flip_bit(&path, rng.below(len_bytes) as usize, rng.below(8) as u8);
+        // Most of a block is padding, and only the last batches have entries that are not applied.
+        let anywhere = rng.below(len_bytes);
+        let block = if rng.chance(1, 2) {
+            anywhere
+        } else {
+            len_bytes.saturating_sub(1 + rng.below(8 * BLOCK_BYTES as u64))
+        };
+        let used = (block - block % BLOCK_BYTES as u64 + rng.below(USED_BYTES)).min(len_bytes - 1);
+        self.files.flip_bit(
+            &path,
+            if rng.chance(1, 4) { anywhere } else { used } as usize,
+            rng.below(8) as u8,
+        );
         true
     }
 
@@ -252,9 +334,7 @@ impl HostDisk {
     /// A segment of the log, with the number of bytes in which damage is always detected. Damage to the last batch
     /// looks like a write that a power failure has interrupted.
     fn segment(&self, place: u64) -> Option<(PathBuf, u64)> {
-        let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "wal");
-        let files = self.files.files().into_iter();
-        let mut segments: Vec<(PathBuf, u64)> = files.filter(|(path, _)| is_segment(path)).collect();
+        let mut segments = self.segments();
         if let (Some((_, len_bytes)), Some(last_batch)) = (segments.last_mut(), self.last_batch) {
             *len_bytes = (*len_bytes).min(last_batch);
         }

@@ -47,6 +47,10 @@ pub enum Event {
     CheckBackup,
     /// The next round of `quorate recover`, or the loss before it.
     Recover,
+    /// A node presents its runs to its peers, and restarts if it has waited for its catalog.
+    Upkeep { node: NodeId, incarnation: u64 },
+    /// The host `new` asks for the place of `old`, whose disk is lost.
+    Rejoin { old: NodeId, new: NodeId },
 }
 
 /// A node between one start and the next.

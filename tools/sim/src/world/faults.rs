@@ -1,5 +1,6 @@
 //! Starts and ends faults, and heals a core of nodes for phase two.
 
+use super::disk::HostDisk;
 use super::host::Host;
 use super::network::Degraded;
 use super::noise::Topic;
@@ -140,15 +141,10 @@ impl World {
                     self.host(id).disk.misdirect_next_write(at);
                 }
             }
-            FaultKind::FlipBit { place, .. } => {
-                let mut rng = self.env.timeline.noise().of(Topic::Damage, id.0, *place);
-                self.damage(id, for_ns, |host| host.disk.flip_bit(*place, &mut rng));
+            FaultKind::FlipBit { .. } | FaultKind::LatentSectorError { .. } | FaultKind::Wipe { .. } => {
+                self.damage(fault, kind, id, for_ns);
             }
-            FaultKind::LatentSectorError { place, .. } => {
-                let mut rng = self.env.timeline.noise().of(Topic::Damage, id.0, *place);
-                self.damage(id, for_ns, |host| host.disk.break_sector(*place, &mut rng));
-            }
-            FaultKind::Wipe { what, .. } => self.wipe(id, *what, for_ns),
+            FaultKind::CopyDisk { .. } => self.copy_disk(fault, id),
             FaultKind::OldCopy { .. } => self.hosts[&id].copy_replicas(&self.env),
             FaultKind::ClockJump { by_ms, .. } => self.hosts[&id].jump_clock(*by_ms, &mut self.env),
             FaultKind::ClockDrift { ppm, .. } => self.hosts[&id].set_drift(Some(*ppm), &mut self.env),
@@ -189,6 +185,7 @@ impl World {
             (FaultKind::ClockDrift { .. }, Some(id)) => self.hosts[&id].set_drift(None, &mut self.env),
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).plan_crash(None),
             (FaultKind::OldCopy { .. }, Some(id)) => self.revert_replicas(id),
+            (FaultKind::CopyDisk { beside, .. }, Some(id)) => self.start_copy(fault, id, *beside),
             _ => {}
         }
     }
@@ -227,23 +224,43 @@ impl World {
     }
 
     /// Stops a node, damages its disk, and restarts it.
-    fn damage(&mut self, id: NodeId, for_ns: u64, how: impl FnOnce(&mut Host) -> bool) {
+    fn damage(&mut self, fault: usize, kind: &FaultKind, id: NodeId, for_ns: u64) {
+        self.note_repairs();
         self.crash(id, false);
-        if how(self.host(id)) {
+        let mut rng =
+            self.env.timeline.noise().of(Topic::Damage, id.0, self.env.scenario.faults[fault].at_us);
+        let keyspaces: Vec<_> =
+            self.env.keyspaces.declarations.iter().map(|keyspace| keyspace.id.0.to_string()).collect();
+        let space = &keyspaces[rng.below(keyspaces.len() as u64) as usize];
+        let apply = |disk: &mut HostDisk| match kind {
+            FaultKind::FlipBit { place, .. } => disk.flip_bit(*place, &mut rng.clone()),
+            FaultKind::LatentSectorError { place, .. } => disk.break_sector(*place, &mut rng.clone()),
+            FaultKind::Wipe { what, .. } => {
+                disk.wipe(*what, space, &mut rng.clone());
+                true
+            }
+            _ => unreachable!("it is damage"),
+        };
+        if self.admits_damage(id, kind, &apply) && apply(&mut self.host(id).disk) {
             self.harm(id);
+            if let FaultKind::Wipe { what, .. } = kind {
+                self.hosts[&id].on_wiped(*what, self.env.scenario.nodes);
+                match what {
+                    Wiped::Tables | Wiped::Row => self.env.checks.on_tables_deleted(id),
+                    // A leaderless replica catches up after a doubtful batch, but does not wait for that.
+                    Wiped::LastBatch => self.env.checks.on_reverted(id),
+                    Wiped::All | Wiped::Log | Wiped::Segment => {}
+                }
+            }
         }
-        self.env.timeline.schedule(for_ns.max(MS), Event::Restart { node: id });
+        self.env.timeline.schedule(for_ns.max(self.clock_lag_ns(id)), Event::Restart { node: id });
     }
 
-    fn wipe(&mut self, id: NodeId, what: Wiped, for_ns: u64) {
-        let initial_members = self.env.scenario.nodes;
-        self.damage(id, for_ns, |host| {
-            host.wipe(what, initial_members);
-            true
-        });
-        if what == Wiped::Tables {
-            self.env.checks.on_tables_deleted(id);
-        }
+    /// After this time, the wall clock of `id` is not behind any timestamp that a leaderless replica has used so far.
+    fn clock_lag_ns(&self, id: NodeId) -> u64 {
+        let ahead_ms = |host: &Host| host.wall_clock.ahead_ms();
+        let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
+        if self.env.checks.has_shards() { (behind_ms.unsigned_abs() + 1) * MS } else { MS }
     }
 
     /// Stops the node, and starts its leaderless replicas from an old copy, as if a virtual machine was reset to a
@@ -259,9 +276,7 @@ impl World {
         }
         coverage_points::OLD_COPY.reach();
         self.env.checks.on_reverted(id);
-        let ahead_ms = |host: &Host| host.wall_clock.ahead_ms();
-        let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
-        self.env.timeline.schedule((behind_ms.unsigned_abs() + 1) * MS, Event::Restart { node: id });
+        self.env.timeline.schedule(self.clock_lag_ns(id), Event::Restart { node: id });
     }
 
     /// Ends all faults in the core. The other nodes stay broken and isolated.
@@ -277,15 +292,21 @@ impl World {
         }
         self.env.timeline.retain(|event| match event {
             Event::BeginFault { .. } | Event::EndFault { .. } | Event::Strobe { .. } => false,
-            Event::Restart { node } => core.contains(node),
+            Event::Restart { node } => core.contains(node) || self.env.scenario.settings.healing,
             _ => true,
         });
+        // A node with an empty disk is not in the core, but its machine is.
+        let core = if self.env.scenario.settings.healing { self.hosts.ids() } else { core };
+        let lacks_hosts = core.len() < self.hosts.len() || !self.env.scenario.settings.lost_nodes.is_empty();
         let numbers: Vec<u64> = core.iter().map(|id| id.0).collect();
         let all: Vec<u64> = self.hosts.ids().iter().map(|id| id.0).collect();
         self.faults.await_change.clear();
         self.network.heal(&numbers, &all);
         self.release_clogged();
         for id in core {
+            if lacks_hosts {
+                self.accept_torn_batch(id);
+            }
             self.heal_host(id);
         }
         let outside: Vec<NodeId> =
@@ -295,6 +316,21 @@ impl World {
             self.requests.abort_at(id, &mut self.env);
             let now = self.env.now();
             self.env.checks.on_crashed(now, id);
+        }
+    }
+
+    /// Only a host that never returns may know whether the last batch of `id` was acknowledged. The operator says no.
+    fn accept_torn_batch(&mut self, id: NodeId) {
+        if self.hosts[&id].disk.is_harmed() || self.env.checks.catalog().in_memory().next().is_some() {
+            return;
+        }
+        self.host(id).accepts_loss = true;
+        if self
+            .hosts
+            .running(id)
+            .is_some_and(|running| running.node.groups().any(|group| group.damage().is_some()))
+        {
+            self.crash(id, false);
         }
     }
 

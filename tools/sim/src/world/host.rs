@@ -55,6 +55,8 @@ pub struct Host {
     crash_after: Option<(u64, bool)>,
     /// The copy from which a fault will restart the leaderless replicas.
     old_copy: Option<OldCopy>,
+    /// Whether an operator starts the node with `--accept-lost-writes`.
+    pub accepts_loss: bool,
 }
 
 /// The leaderless replicas on a disk at one time.
@@ -82,6 +84,7 @@ impl Host {
             has_left: false,
             crash_after: None,
             old_copy: None,
+            accepts_loss: false,
         }
     }
 
@@ -99,6 +102,12 @@ impl Host {
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.running.is_some()
+    }
+
+    /// Whether the node is up, and does not wait for its catalog.
+    #[must_use]
+    pub fn serves(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.catalog.awaited().is_none())
     }
 
     /// Whether the node is up, and has not restarted since `incarnation`.
@@ -335,8 +344,7 @@ impl Host {
         self.reschedule_ticks(env);
     }
 
-    pub fn wipe(&mut self, what: Wiped, initial_members: u64) {
-        self.disk.wipe(what);
+    pub fn on_wiped(&mut self, what: Wiped, initial_members: u64) {
         if what == Wiped::All {
             // The node starts with its old flags and must not vote. It cannot detect the loss if it is the only
             // initial member or joined later. Then it must not return.
@@ -397,7 +405,10 @@ impl Host {
             let configuration = Configuration::of_voters(members.clone());
             let snapshot = SnapshotMeta { index: first, term: Term(1), configuration };
             let hard_state = Some(HardState { term: Term(1), vote: None });
-            log.append(group.id(), &LogWrite { reset: Some(snapshot), hard_state, entries: Vec::new() })?;
+            log.append(
+                group.id(),
+                &LogWrite { loss: None, reset: Some(snapshot), hard_state, entries: Vec::new() },
+            )?;
         }
         log.sync()?;
         drop((log, bootstrap));
@@ -417,7 +428,7 @@ impl Host {
         BootstrapRecord { directory: directory(self.id, 1), is_pending: false, members }
     }
 
-    fn open_log(
+    pub fn open_log(
         &self,
         disk: &FaultyDisk,
         settings: &Settings,
@@ -491,10 +502,11 @@ impl Host {
             },
             machine: settings.machine_options(),
             segment_bytes: settings.disk.segment_kib << 10,
-            allows_data_loss: false,
+            allows_data_loss: self.accepts_loss,
+            run_token: seeds.clone().fork().next_u64(),
             crash_recovery: quorate_node::CrashRecovery::default(),
         };
-        let engine: Arc<dyn Engine> = Arc::new(self.disk.tables().clone());
+        let engine: Arc<dyn Engine> = Arc::new(self.disk.engine().clone());
         let disk: Arc<dyn Disk> = Arc::new(self.disk.files().clone());
         quorate_recovery::open(
             &plan,

@@ -29,7 +29,7 @@ impl<'a> KvFrontEnd<'a> {
     }
 
     pub fn write(&mut self, request: RequestId, mut envelope: Envelope, timeout: Duration) {
-        if !self.host.is_up() {
+        if !self.host.serves() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let now = self.env.now();
@@ -52,7 +52,7 @@ impl<'a> KvFrontEnd<'a> {
     }
 
     pub fn read(&mut self, request: RequestId, timeout: Duration, max_staleness: Duration) {
-        if !self.host.is_up() {
+        if !self.host.serves() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let now = self.env.now();
@@ -77,7 +77,7 @@ impl<'a> KvFrontEnd<'a> {
     }
 
     pub fn poll(&mut self, request: RequestId) {
-        if !self.host.is_up() || self.host.is_paused() {
+        if !self.host.serves() || self.host.is_paused() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let now = self.env.now();
@@ -125,7 +125,7 @@ impl<'a> KvFrontEnd<'a> {
     }
 
     pub fn open_stream(&mut self, client: u64) {
-        if !self.host.is_up() {
+        if !self.host.serves() {
             return self.requests.notify_stream(client, StreamEvent::Gone, self.env);
         }
         let stream = self.host.up().connections.open_stream(client, self.env.now());

@@ -33,13 +33,18 @@ impl World {
                 self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
             Ok(opened) if opened.bootstrap.is_pending() => self.on_pending(id, &opened.bootstrap),
+            Ok(opened) if self.healing.is_rolled_back(id) => self.on_rolled_back(id, opened),
             Ok(opened) => self.on_opened(id, opened),
+            Err(error) if error.needs_new_member() => self.on_refused(id, error.to_string()),
+            Err(error @ quorate_recovery::OpenError::NoCopy { .. }) => self.on_refused(id, error.to_string()),
             // An operator frees space and then restarts the node.
             Err(_) if self.hosts[&id].disk.is_full() => {
                 self.host(id).disk.kill_processes();
                 self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
-            Err(error) => self.on_refused(id, error.to_string()),
+            Err(error) => {
+                self.env.report_violation(Invariant::Restart, format!("node {id} refuses to start: {error}"));
+            }
         }
     }
 
@@ -66,10 +71,12 @@ impl World {
         self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
     }
 
-    fn on_opened(&mut self, id: NodeId, opened: Opened) {
+    pub(super) fn on_opened(&mut self, id: NodeId, opened: Opened) {
         let now = self.env.now();
         let known = self.known_at_start(id);
-        let Opened { groups, replicas, log, bootstrap, catalog } = opened;
+        self.check_damage(id, &opened);
+        let Opened { groups, replicas, log, bootstrap, catalog, .. } = opened;
+        let is_complete = catalog.awaited().is_none();
         let (keyspaces, _) = catalog.declarations().seed(&self.env.keyspaces.declarations, id);
         let monitor = self.new_monitor(id);
         let last_batch = self.hosts[&id].disk.last_batch();
@@ -94,12 +101,17 @@ impl World {
         }
         self.host(id).running = Some(running);
         self.start_caches(id);
-        self.start_backup(id);
-        self.start_controller(id);
+        if is_complete {
+            self.start_backup(id);
+            self.start_controller(id);
+        }
+        self.start_upkeep(id);
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });
-        self.check_in_force(id);
+        if is_complete {
+            self.check_in_force(id);
+        }
         if self.host(id).up().catalog.is_unfinished() {
             self.wake_catalog(id, u64::MAX);
         }
@@ -121,11 +133,34 @@ impl World {
         }
     }
 
+    fn check_damage(&mut self, id: NodeId, opened: &Opened) {
+        if self.hosts[&id].disk.is_harmed() {
+            for replica in opened
+                .replicas
+                .iter()
+                .map(|opened| &opened.replica)
+                .filter(|replica| replica.status().is_damaged)
+            {
+                self.env
+                    .checks
+                    .leaderless_shard(replica.id())
+                    .into_iter()
+                    .for_each(|oracle| oracle.on_reverted(id));
+            }
+        } else if let Some(damage) = opened.damage.first() {
+            self.env.report_violation(
+                Invariant::Restart,
+                format!("node {id} finds damage that no fault has made: {damage}"),
+            );
+        }
+    }
+
     fn on_refused(&mut self, id: NodeId, description: String) {
         self.counts.refused_starts += 1;
         self.host(id).keep_down();
         if self.hosts[&id].disk.is_harmed() {
             coverage_points::START_REFUSED.reach();
+            self.begin_rejoin(id);
         } else {
             self.env.report_violation(
                 Invariant::Restart,
@@ -144,6 +179,7 @@ impl World {
             coverage_points::LAST_RESORT_SPARED.reach();
             self.host(id).up().log.finish_all();
         }
+        self.close_runs(id);
         let streams = self.hosts[&id].stop(power, &mut self.env);
         self.on_crashed(id, power, &streams);
     }

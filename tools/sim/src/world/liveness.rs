@@ -76,6 +76,7 @@ impl<'a> LivenessCheck<'a> {
         if self.world.requests.are_open() {
             self.wait(LAST_CALLS_MS * MS);
         }
+        let lost = lost.or(self.world.healing.lost());
         self.finish_jobs();
         let core = if members_change {
             self.settle_members(lost);
@@ -108,7 +109,8 @@ impl<'a> LivenessCheck<'a> {
             }
         }
         // Watchers read the remaining messages, and all nodes learn what is committed.
-        self.wait(self.settling_ns + replicas_settling_ns);
+        self.wait(self.settling_ns);
+        self.wait_after_last_update(replicas_settling_ns);
         self.check_final_state(&core);
     }
 
@@ -184,7 +186,15 @@ impl<'a> LivenessCheck<'a> {
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();
             }
-            if let (Some(id), Some(leader)) = (lost, hosts.leader_of(DEFAULT_GROUP)) {
+            // The controller removes a member that has a successor, unless it may have had the only copy of a write.
+            let needs_operator = |id: &NodeId| {
+                !env.scenario.settings.healing
+                    || members.is_replaced(*id)
+                        && env.scenario.leaderless.iter().any(|keyspace| {
+                            keyspace.writes == 1 || keyspace.level == quorate_node::declaration::Level::Causal
+                        })
+            };
+            if let (Some(id), Some(leader)) = (lost.filter(needs_operator), hosts.leader_of(DEFAULT_GROUP)) {
                 coverage_points::LOST_MEMBER_REMOVED.reach();
                 self.world.kv(leader).propose(MemberCommand::Remove { id });
             }
@@ -192,11 +202,42 @@ impl<'a> LivenessCheck<'a> {
         }
     }
 
+    /// A key that a lone node with a fast clock has written expires late. Its deletion needs as long as any update.
+    fn wait_after_last_update(&mut self, duration_ns: u64) {
+        const REPEATS_MAX: usize = 3;
+        for _ in 0..REPEATS_MAX {
+            let before = self.made_updates();
+            self.wait(duration_ns);
+            if before == self.made_updates() {
+                return;
+            }
+        }
+    }
+
+    fn made_updates(&self) -> u64 {
+        let mut count = 0;
+        for id in self.world.hosts.ids() {
+            let replicas =
+                self.world.hosts.running(id).into_iter().flat_map(|running| running.node.replicas());
+            let own = replicas
+                .flat_map(|replica| replica.core().version().iter())
+                .filter(|(origin, _)| origin.node == id);
+            count += own.map(|(_, sequence)| sequence).sum::<u64>();
+        }
+        count
+    }
+
     /// Checks that `id` responds to the last requests.
     fn check_serves(&mut self, id: NodeId, core: &[NodeId]) {
         if !self.world.hosts.is_up(id) {
             let description = format!("node {id} is healed but not running");
             return self.world.env.report_violation(Invariant::Liveness, description);
+        }
+        if self.world.env.scenario.settings.healing && !self.world.is_whole(id) {
+            return self
+                .world
+                .env
+                .report_violation(Invariant::Liveness, format!("after healing, node {id} is still damaged"));
         }
         let requests = self.world.probe(id, core, &mut self.next_probe);
         self.wait(self.settling_ns);

@@ -347,6 +347,14 @@ impl LogWorker {
     }
 }
 
+impl LogWorker {
+    /// [`quorate_storage::Wal::next_batch`].
+    #[must_use]
+    pub fn next_batch(&self) -> u64 {
+        if let Some(Log::Durable { wal, .. }) = &self.log { wal.next_batch() } else { 0 }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Incarnation, LogJob, LogWorker};

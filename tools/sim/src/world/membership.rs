@@ -55,7 +55,11 @@ impl World {
         let version = if is_old { self.version_at_start(id) } else { ClusterVersion::SUPPORTED };
         if self.host(id).up().announced.replace(version) != Some(version) {
             let initial = self.initial_list().into_iter().find(|member| member.id == id);
-            let own = Member { version, ..initial.unwrap_or_else(|| member(id.0)) };
+            let mut own = Member { version, ..initial.unwrap_or_else(|| member(id.0)) };
+            if self.env.scenario.settings.healing {
+                // A successor keeps the address that it is listed with.
+                own.peer_urls.clear();
+            }
             self.send_to_controller(id, quorate_control::Input::Announce(Box::new(own)));
         }
     }
@@ -131,7 +135,7 @@ impl World {
             return self.schedule_poll(id);
         }
         self.poll_monitor(id);
-        if self.env.records_members() {
+        if self.env.records_members() && self.hosts[&id].serves() {
             self.announce(id);
             self.check_replication_factors();
         }

@@ -23,12 +23,14 @@ mod connections;
 mod control;
 mod copies;
 pub mod coverage_points;
+mod damaged_tables;
 pub(crate) mod descriptions;
 mod disk;
 mod environment;
 pub(crate) mod event;
 mod executor;
 mod faults;
+mod healing;
 mod host;
 mod hosts;
 mod keyspaces;
@@ -91,6 +93,7 @@ pub struct World {
     backups: restores::Backups,
     undos: undos::Undos,
     recovery: recovery::Progress,
+    healing: healing::Healing,
     healed_at: Option<Time>,
     counts: Counts,
 }
@@ -112,6 +115,7 @@ impl World {
             backups: restores::Backups::default(),
             undos: undos::Undos::default(),
             recovery: recovery::Progress::default(),
+            healing: healing::Healing::default(),
             healed_at: None,
             counts: Counts::default(),
             env,
@@ -218,6 +222,8 @@ impl World {
             Event::Upload { name, content } => _ = self.backups.objects.insert(name, content),
             Event::CheckBackup => self.backups.check(&mut self.env),
             Event::Recover => self.recover(),
+            Event::Upkeep { node, incarnation } => self.on_upkeep(node, incarnation),
+            Event::Rejoin { old, new } => self.rejoin(old, new),
             Event::Clients => self.requests.on_timer(&mut self.env),
         }
     }

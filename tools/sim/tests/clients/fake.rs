@@ -118,6 +118,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         failure_detector: false,
         detours: false,
         backup: false,
+        healing: false,
         repair_after_ms: 0,
         full_nodes: Vec::new(),
         lost_nodes: Vec::new(),

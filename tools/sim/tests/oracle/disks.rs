@@ -24,7 +24,7 @@ fn synced_data_must_survive_a_restart() {
     start(&mut oracle, ONE, &node(ONE, &[1, 2]));
     oracle.on_harmed(Time(0), ONE);
     start(&mut oracle, ONE, &node(ONE, &[1]));
-    assert!(oracle.violation().unwrap().description.contains("must refuse"));
+    assert!(oracle.violation().unwrap().description.contains("must know what is missing"));
 }
 
 #[test]

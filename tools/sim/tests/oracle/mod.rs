@@ -56,6 +56,7 @@ fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> Node
         applied: LogIndex(0),
         complete_since: Term(0),
         lacks_data: false,
+        loss: Default::default(),
         compacted_terms: Default::default(),
         committed: LogIndex(0),
     };
@@ -117,7 +118,7 @@ fn write_and_apply(oracle: &mut Oracle) -> WriteResult {
 
 /// The entries are now durable on the node's disk.
 fn persist(oracle: &mut Oracle, id: NodeId, hard_state: Option<HardState>, entries: Vec<Entry>) {
-    oracle.on_persisted(Time(0), id, &LogWrite { reset: None, hard_state, entries });
+    oracle.on_persisted(Time(0), id, &LogWrite { loss: None, reset: None, hard_state, entries });
 }
 
 #[test]

@@ -133,6 +133,12 @@ pub enum DiskError {
 }
 
 impl DiskError {
+    /// Whether the device cannot return data that it has stored.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, DiskError::Failed { op: "read", .. })
+    }
+
     fn new(op: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_path_buf();
         match source.kind() {

@@ -19,7 +19,7 @@ use quorate_types::codec::Reader;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-const LIST: &str = "list";
+pub(super) const LIST: &str = "list";
 const SUFFIX: &str = ".sst";
 
 pub(super) type Files = FileSet<TableFile>;
@@ -48,6 +48,19 @@ fn file_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number}{SUFFIX}"))
 }
 
+pub(super) fn damaged(path: &Path) -> TableError {
+    TableError::Corrupt { detail: format!("{} is damaged", path.display()).into() }
+}
+
+/// The content of the list, if its checksum is right.
+pub(super) fn read_list(dir: &Path) -> Result<Bytes, TableError> {
+    let path = dir.join(LIST);
+    let list = read_file(&RealDisk, &path).map_err(disk_error)?.ok_or_else(|| missing(&path))?;
+    let checked =
+        list.split_first_chunk().filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest));
+    checked.map(|(_, rest)| Bytes::copy_from_slice(rest)).ok_or_else(|| damaged(&path))
+}
+
 fn save_list(dir: &Path, files: &Files) -> Result<(), TableError> {
     let mut list = vec![0; 4];
     files.encode(&mut list);
@@ -67,16 +80,11 @@ impl Directory {
     pub(super) fn open(dir: &Path, file_len_bytes: u64, caches: &Caches) -> Result<Directory, TableError> {
         let path = dir.join(LIST);
         let caches = caches.for_directory();
-        let list =
-            Bytes::from(read_file(&RealDisk, &path).map_err(disk_error)?.ok_or_else(|| missing(&path))?);
-        let mut failure = TableError::Corrupt { detail: format!("{} is damaged", path.display()).into() };
-        if list.split_first_chunk().is_none_or(|(sum, rest)| u32::from_le_bytes(*sum) != crc32c::crc32c(rest))
-        {
-            return Err(failure);
-        }
+        let list = read_list(dir)?;
+        let mut failure = damaged(&path);
         let mut open =
             |number| TableFile::open(&file_path(dir, number), &caches).map_err(|error| failure = error).ok();
-        let files = Files::decode(&mut Reader::new(list.slice(4..)), file_len_bytes, &mut open);
+        let files = Files::decode(&mut Reader::new(list), file_len_bytes, &mut open);
         let files = files.map_err(|_| failure)?;
         // After a failed sync, the name of this list may not be durable yet. The previous one may need other files.
         RealDisk.sync_dir(dir).map_err(disk_error)?;

@@ -1,5 +1,6 @@
 //! A file with sorted rows, in the format of the `lsm-tree` crate.
 
+use super::findings::Findings;
 use lsm_tree::config::BloomConstructionPolicy;
 use lsm_tree::table::Writer;
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
@@ -31,6 +32,7 @@ pub(super) struct Caches {
     /// Files of different directories have the same numbers, so each directory needs an id here.
     id: u64,
     next_id: Arc<AtomicU64>,
+    pub(super) findings: Findings,
 }
 
 impl Caches {
@@ -42,6 +44,7 @@ impl Caches {
             files: Arc::new(DescriptorTable::new(max_open_files)),
             id: 0,
             next_id: Arc::default(),
+            findings: Findings::default(),
         }
     }
 
@@ -56,6 +59,7 @@ impl Caches {
 pub(super) struct TableFile {
     table: Table,
     no_blocks: Arc<Cache>,
+    findings: Findings,
 }
 
 impl TableFile {
@@ -98,9 +102,26 @@ impl TableFile {
             if has_long_rows { open(&caches.no_blocks) } else { Ok(table) }
         });
         Ok(TableFile {
-            table: table.map_err(|failure| error(path, failure))?,
+            table: table.map_err(|failure| read_error(path, failure))?,
             no_blocks: caches.no_blocks.clone(),
+            findings: caches.findings.clone(),
         })
+    }
+
+    /// Reads all blocks from the disk, and records the first damage.
+    pub(super) fn verify(&self) -> Result<(), TableError> {
+        let path = self.table.path.to_path_buf();
+        let uncached =
+            Table::recover(path, Checksum::from_raw(0), 0, 0, self.no_blocks.clone(), None, true, true);
+        let verified = uncached.and_then(|table| table.iter().try_for_each(|row| row.map(drop)));
+        verified.map_err(|failure| self.failed(failure))
+    }
+
+    /// Every failed read passes here, so damage is known whoever has met it.
+    fn failed(&self, failure: lsm_tree::Error) -> TableError {
+        let error = read_error(&self.table.path, failure);
+        self.findings.add(&self.table.path, &error);
+        error
     }
 
     /// Removes the file when its last reader is done.
@@ -109,8 +130,8 @@ impl TableFile {
     }
 
     fn records(&self, rows: impl Iterator<Item = lsm_tree::Result<InternalValue>> + 'static) -> Records {
-        let table = self.table.clone();
-        Box::new(rows.map(move |row| row.map(record).map_err(|failure| error(&table.path, failure))))
+        let file = self.clone();
+        Box::new(rows.map(move |row| row.map(record).map_err(|failure| file.failed(failure))))
     }
 }
 
@@ -138,7 +159,7 @@ impl SortedFile for TableFile {
 
     fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, TableError> {
         let row = self.table.get(key, SeqNo::MAX, Filter::get_hash(key));
-        Ok(row.map_err(|failure| error(&self.table.path, failure))?.map(|row| record(row).1))
+        Ok(row.map_err(|failure| self.failed(failure))?.map(|row| record(row).1))
     }
 
     fn range(&self, (from, to): Bounds<'_>, direction: Direction) -> Records {
@@ -174,6 +195,20 @@ fn error(path: &Path, error: lsm_tree::Error) -> TableError {
             TableError::Corrupt { detail }
         }
         _ => TableError::Io { detail },
+    }
+}
+
+/// A bad sector gives `EIO`, and a damaged offset or a short file gives an invalid seek.
+fn read_error(path: &Path, failure: lsm_tree::Error) -> TableError {
+    const EIO: i32 = 5;
+    let is_damage = |source: &io::Error| {
+        source.raw_os_error().is_none_or(|code| code == EIO) || source.kind() == io::ErrorKind::InvalidInput
+    };
+    match failure {
+        lsm_tree::Error::Io(source) if is_damage(&source) => {
+            TableError::Corrupt { detail: format!("{}: {source}", path.display()).into() }
+        }
+        other => error(path, other),
     }
 }
 

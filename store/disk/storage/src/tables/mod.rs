@@ -14,8 +14,10 @@
 //! <root>/<space>/<generation>/  the files of all tables, and their list
 //! ```
 
+mod damage;
 mod directory;
 mod file;
+mod findings;
 mod generation;
 mod recent;
 mod state;
@@ -28,7 +30,7 @@ use directory::Directory;
 use file::Caches;
 use generation::Generation;
 use quorate_table::{
-    Batch, Bounds, Direction, Engine, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
+    Batch, Bounds, Direction, Engine, Persist, Read, Rows, Salvage, Snapshot, TableError, TableId, Tables,
 };
 use quorate_types::Bytes;
 use state::CommittedState;
@@ -161,8 +163,13 @@ impl DiskEngine {
 }
 
 impl Engine for DiskEngine {
+    fn set_aside(&self, space: &str, salvage: Salvage<'_>) -> Result<(), TableError> {
+        self.replace_damaged(space, salvage)
+    }
+
     fn open(&self, space: &str) -> Result<Box<dyn Tables>, TableError> {
         let mut spaces = self.spaces.lock().expect("no holder of this lock panics");
+        self.check_unmarked(space)?;
         let current = self.current(space)?;
         let known = spaces.entry(space.to_owned()).or_insert_with(|| Space {
             current,
@@ -364,6 +371,7 @@ fn not_open(space: &str) -> TableError {
 fn disk_error(error: DiskError) -> TableError {
     match error {
         DiskError::Full { .. } => TableError::Full,
+        other if other.is_unreadable() => TableError::Corrupt { detail: other.to_string().into() },
         other => TableError::Io { detail: other.to_string().into() },
     }
 }

@@ -7,7 +7,8 @@ quorate_types::coverage_points! {
     RESET, "wal: a group's log was restarted";
     TAIL_TRUNCATED, "wal: recovery cut off a torn tail";
     LAST_BATCH_REWRITTEN, "wal: recovery wrote the last batch again";
-    DAMAGE_REFUSED, "wal: recovery refused damage";
+    OUTLINE_USED, "healing: recovery used the outline of a damaged batch";
+    ENTRIES_LOST, "healing: recovery found that acknowledged entries are lost";
     STOPPED_FULL, "wal: the log stopped because the disk was full";
     STOPPED_FAILED, "wal: the log stopped because a write or sync failed";
 }

@@ -2,15 +2,14 @@
 
 use super::MAX_BATCH_BYTES;
 use crate::disk::DiskError;
-use quorate_table::REPLACE_MEMBER;
 use quorate_types::{ClusterId, NodeId};
 use std::path::PathBuf;
 
 /// Why the log cannot be opened or written.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WalError {
-    /// Acknowledged data is damaged or missing.
-    #[error("the log is damaged: {reason} ({file} at byte {offset}); {REPLACE_MEMBER}")]
+    /// Acknowledged data is damaged or missing. From [`super::Wal::open`]: the log cannot say what it has lost.
+    #[error("the log is damaged: {reason} ({file} at byte {offset})")]
     Corrupt { file: PathBuf, offset: u64, reason: &'static str },
     /// The log belongs to another node.
     #[error(

@@ -11,7 +11,7 @@
 //! header    offset  bytes
 //!                0      8  "QUORWAL\n"
 //!                8      4  format version; its place and meaning never change
-//!               12      4  CRC-32C of bytes 16 to 48
+//!               12      4  CRC-32C of bytes 8 to 12 and 16 to 48
 //!               16      8  cluster id
 //!               24      8  node id
 //!               32      8  sequence of this segment: 1, 2, 3, …
@@ -21,8 +21,11 @@
 //!                4      4  CRC-32C of: segment sequence (8), offset in the file (8), bytes 8 to the last record's end
 //!                8      8  number of the batch: 1, 2, 3, … over all segments
 //!               16      4  the checksum of the batch before it; 0 for the first
-//!               20      4  length of the records
-//!               24      …  records, then zeros up to the next block
+//!               20      4  length of the outlines and records
+//!               24      4  length of its outline
+//!               28      4  CRC-32C of: segment sequence (8), offset in the file (8), its outline
+//!               32      4  length of the outline of the batch before it
+//!               36      …  both outlines, the records, then zeros up to the next block
 //!
 //! record         type (1), group (varint), then by type
 //!   1 hard state   term and vote
@@ -31,16 +34,23 @@
 //!   4 floor        as reset; entries up to its index are not needed any more, the others stay
 //!   5 forget       nothing: the group no longer exists
 //!   6 commit       an index: the entries up to it are committed
+//!   7 runs         entries without their commands: count (varint), then the first entry and the length of each run
+//!   8 loss         what the end of the log may lack
+//!   9 last         term and index of the last entry
+//!  10 summary      true: the earlier segments are obsolete. false: this batch has described all groups
 //! ```
+//!
+//! The *outline* of a batch is its records without their commands. So a damaged batch loses no vote, and the index and
+//! term of each of its entries stay known.
 //!
 //! Position and segment are part of the checksum. So a batch from an earlier use of a file, or one that the disk wrote
 //! to the wrong place, is invalid where it is found. Each batch also refers to the one before it, so a batch that the
 //! disk never wrote is noticed even if something valid is in its place.
 
 use super::WalOptions;
-use quorate_consensus::raft::{Entry, HardState, LogWrite, SnapshotMeta};
+use quorate_consensus::raft::{Entry, HardState, LogWrite, Loss, Payload, SnapshotMeta};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
-use quorate_types::{Bytes, ClusterId, GroupId, LogIndex, NodeId};
+use quorate_types::{Bytes, ClusterId, GroupId, LogIndex, NodeId, Term};
 use std::ops::Range;
 
 /// The alignment: the largest unit that disks write.
@@ -51,10 +61,13 @@ pub(super) const FORMAT_VERSION: u32 = 1;
 const SEGMENT_MAGIC: &[u8; 8] = b"QUORWAL\n";
 const SEGMENT_HEADER_BYTES: usize = 48;
 const BATCH_MAGIC: &[u8; 4] = b"BTCH";
-pub(super) const BATCH_HEADER_BYTES: usize = 24;
+pub(super) const BATCH_HEADER_BYTES: usize = 36;
 
 /// The first batch of a segment also contains what the groups need from earlier segments.
 const MAX_CLAIM_BYTES: usize = 2 * super::MAX_BATCH_BYTES;
+
+/// An outline of more entries in one record is not used, because a few bytes could claim any number.
+const MAX_OUTLINED_ENTRIES: usize = 1 << 20;
 
 const HARD_STATE: u8 = 1;
 const RESET: u8 = 2;
@@ -62,6 +75,10 @@ const ENTRIES: u8 = 3;
 const FLOOR: u8 = 4;
 const FORGET: u8 = 5;
 const COMMIT: u8 = 6;
+const RUNS: u8 = 7;
+const LOSS: u8 = 8;
+const LAST: u8 = 9;
+const SUMMARY: u8 = 10;
 
 /// `len_bytes` rounded up to whole blocks.
 pub(super) fn padded(len_bytes: usize) -> u64 {
@@ -109,7 +126,7 @@ impl SegmentHeader {
         for field in [self.cluster.0, self.node.0, self.sequence, self.first_batch] {
             block.extend_from_slice(&field.to_le_bytes());
         }
-        let crc = crc32c::crc32c(&block[16..]);
+        let crc = header_crc(&block);
         block[12..16].copy_from_slice(&crc.to_le_bytes());
         block.resize(BLOCK_BYTES as usize, 0);
         block
@@ -119,12 +136,12 @@ impl SegmentHeader {
         if block.len() < SEGMENT_HEADER_BYTES || &block[..8] != SEGMENT_MAGIC {
             return Err(HeaderError::Damaged);
         }
-        let found = u32_at(block, 8);
-        if found > FORMAT_VERSION {
-            return Err(HeaderError::Newer { found });
-        }
-        if found == 0 || u32_at(block, 12) != crc32c::crc32c(&block[16..SEGMENT_HEADER_BYTES]) {
+        if u32_at(block, 12) != header_crc(block) {
             return Err(HeaderError::Damaged);
+        }
+        let found = u32_at(block, 8);
+        if found != FORMAT_VERSION {
+            return Err(HeaderError::Newer { found });
         }
         let cluster = ClusterId(u64_at(block, 16));
         let node = NodeId(u64_at(block, 24));
@@ -132,17 +149,8 @@ impl SegmentHeader {
     }
 }
 
-/// A batch without records; its header is filled in by [`finish_batch`].
-pub(super) fn empty_batch() -> Vec<u8> {
-    vec![0; BATCH_HEADER_BYTES]
-}
-
-pub(super) fn is_empty_batch(batch: &[u8]) -> bool {
-    batch.len() == BATCH_HEADER_BYTES
-}
-
-pub(super) fn clear_batch(batch: &mut Vec<u8>) {
-    batch.truncate(BATCH_HEADER_BYTES);
+fn header_crc(block: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&block[8..12]), &block[16..SEGMENT_HEADER_BYTES])
 }
 
 /// Identifies a batch.
@@ -163,19 +171,115 @@ impl BatchId {
     }
 }
 
-/// Writes the header and pads to whole blocks. The batch is then valid only at `offset` of that segment. Returns the
-/// checksum.
-pub(super) fn finish_batch(batch: &mut Vec<u8>, segment: u64, offset: u64, id: BatchId) -> u32 {
-    let records = u32::try_from(batch.len() - BATCH_HEADER_BYTES).expect("a batch is limited to less");
-    batch[..4].copy_from_slice(BATCH_MAGIC);
-    batch[8..16].copy_from_slice(&id.number.to_le_bytes());
-    batch[16..20].copy_from_slice(&id.previous.to_le_bytes());
-    batch[20..24].copy_from_slice(&records.to_le_bytes());
-    let crc = batch_crc(segment, offset, &batch[8..]);
-    batch[4..8].copy_from_slice(&crc.to_le_bytes());
-    let padded = usize::try_from(padded(batch.len())).expect("a batch fits into memory");
-    batch.resize(padded, 0);
-    crc
+/// The next batch, as far as it was appended.
+#[derive(Default)]
+pub(super) struct Batch {
+    /// The records; after [`Batch::finish`], the whole batch.
+    bytes: Vec<u8>,
+    outline: Vec<u8>,
+    previous_outline: Vec<u8>,
+}
+
+impl Batch {
+    /// An empty batch after the one with this outline.
+    pub(super) fn after(outline: &[u8]) -> Batch {
+        Batch { previous_outline: outline.to_vec(), ..Batch::default() }
+    }
+
+    /// An empty batch for the place of this one.
+    pub(super) fn mark(&self) -> Batch {
+        Batch::after(&self.previous_outline)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// The length of the batch, without its padding.
+    pub(super) fn len_bytes(&self) -> usize {
+        BATCH_HEADER_BYTES + self.outline.len() + self.previous_outline.len() + self.bytes.len()
+    }
+
+    /// Adds the header and pads to whole blocks. The batch is then valid only at `offset` of that segment. Returns it
+    /// with its checksum.
+    pub(super) fn finish(&mut self, segment: u64, offset: u64, id: BatchId) -> (&[u8], u32) {
+        let length = |len_bytes| u32::try_from(len_bytes).expect("a batch is limited to less").to_le_bytes();
+        let head = [
+            &BATCH_MAGIC[..],
+            &[0; 4],
+            &id.number.to_le_bytes(),
+            &id.previous.to_le_bytes(),
+            &length(self.len_bytes() - BATCH_HEADER_BYTES),
+            &length(self.outline.len()),
+            &batch_crc(segment, offset, &self.outline).to_le_bytes(),
+            &length(self.previous_outline.len()),
+            &self.outline,
+            &self.previous_outline,
+        ];
+        self.bytes.splice(0..0, head.concat());
+        let crc = batch_crc(segment, offset, &self.bytes[8..]);
+        self.bytes[4..8].copy_from_slice(&crc.to_le_bytes());
+        self.bytes.resize(padded(self.bytes.len()) as usize, 0);
+        (&self.bytes, crc)
+    }
+
+    /// Begins the batch after this one, and keeps at most `kept_bytes` of its memory.
+    pub(super) fn advance(&mut self, kept_bytes: usize) {
+        std::mem::swap(&mut self.outline, &mut self.previous_outline);
+        self.outline.clear();
+        self.bytes.clear();
+        self.bytes.shrink_to(kept_bytes);
+    }
+
+    /// Adds the records of a write, in the order of its parts.
+    pub(super) fn put_write(&mut self, group: GroupId, write: &LogWrite) {
+        write.reset.iter().for_each(|meta| self.put(RESET, group, meta));
+        write.hard_state.iter().for_each(|hard_state| self.put(HARD_STATE, group, hard_state));
+        write.loss.iter().for_each(|loss| self.put(LOSS, group, loss));
+        if write.entries.is_empty() {
+            return;
+        }
+        put_kind(&mut self.bytes, ENTRIES, group);
+        write.entries.encode(&mut self.bytes);
+        let is_command = |entry: &Entry| matches!(entry.payload, Payload::Command(_) | Payload::Damaged);
+        let runs = || {
+            write.entries.chunk_by(|one, next| one.term == next.term && is_command(one) && is_command(next))
+        };
+        put_kind(&mut self.outline, RUNS, group);
+        self.outline.put_varint(runs().count() as u64);
+        for run in runs() {
+            let payload = if is_command(&run[0]) { Payload::Damaged } else { run[0].payload.clone() };
+            (Entry { payload, ..run[0] }, run.len() as u64).encode(&mut self.outline);
+        }
+    }
+
+    pub(super) fn put_floor(&mut self, group: GroupId, floor: &SnapshotMeta) {
+        self.put(FLOOR, group, floor);
+    }
+
+    pub(super) fn put_commit(&mut self, group: GroupId, index: LogIndex) {
+        self.put(COMMIT, group, &index);
+    }
+
+    pub(super) fn put_last(&mut self, group: GroupId, last: (Term, LogIndex)) {
+        self.put(LAST, group, &last);
+    }
+
+    pub(super) fn put_summary(&mut self, is_first: bool) {
+        self.put(SUMMARY, GroupId(0), &is_first);
+    }
+
+    pub(super) fn put_forget(&mut self, group: GroupId) {
+        put_kind(&mut self.bytes, FORGET, group);
+        put_kind(&mut self.outline, FORGET, group);
+    }
+
+    fn put(&mut self, kind: u8, group: GroupId, value: &impl Codec) {
+        for out in [&mut self.bytes, &mut self.outline] {
+            put_kind(out, kind, group);
+            value.encode(out);
+        }
+    }
 }
 
 fn batch_crc(segment: u64, offset: u64, covered: &[u8]) -> u32 {
@@ -205,41 +309,40 @@ pub(super) fn claim(block: &[u8]) -> Option<BatchClaim> {
 
 /// Whether `batch`, header and records, was written at `offset` of that segment.
 pub(super) fn is_valid(batch: &[u8], segment: u64, offset: u64) -> bool {
-    u32_at(batch, 4) == batch_crc(segment, offset, &batch[8..])
+    u32_at(batch, 4) == batch_crc(segment, offset, &batch[8..]) && outlines(batch)[1].end <= batch.len()
 }
 
-/// Adds the records of a write, in the order of its parts.
-pub(super) fn put_write(batch: &mut Vec<u8>, group: GroupId, write: &LogWrite) {
-    if let Some(meta) = &write.reset {
-        put_kind(batch, RESET, group);
-        meta.encode(batch);
-    }
-    if let Some(hard_state) = write.hard_state {
-        put_hard_state(batch, group, hard_state);
-    }
-    if !write.entries.is_empty() {
-        put_kind(batch, ENTRIES, group);
-        write.entries.encode(batch);
+/// Whether this is the header of batch `id`, even if one of its fields is damaged.
+pub(super) fn resembles(header: &[u8], id: BatchId) -> bool {
+    header.len() == BATCH_HEADER_BYTES && {
+        let matches =
+            [&header[..4] == BATCH_MAGIC, u64_at(header, 8) == id.number, u32_at(header, 16) == id.previous];
+        matches.into_iter().filter(|matches| *matches).count() >= 2
     }
 }
 
-pub(super) fn put_hard_state(batch: &mut Vec<u8>, group: GroupId, hard_state: HardState) {
-    put_kind(batch, HARD_STATE, group);
-    hard_state.encode(batch);
+/// Where the outline of a batch is, and that of the batch before it.
+pub(super) fn outlines(header: &[u8]) -> [Range<usize>; 2] {
+    let middle = BATCH_HEADER_BYTES + u32_at(header, 24) as usize;
+    [BATCH_HEADER_BYTES..middle, middle..middle + u32_at(header, 32) as usize]
 }
 
-pub(super) fn put_floor(batch: &mut Vec<u8>, group: GroupId, floor: &SnapshotMeta) {
-    put_kind(batch, FLOOR, group);
-    floor.encode(batch);
-}
-
-pub(super) fn put_commit(batch: &mut Vec<u8>, group: GroupId, index: LogIndex) {
-    put_kind(batch, COMMIT, group);
-    index.encode(batch);
-}
-
-pub(super) fn put_forget(batch: &mut Vec<u8>, group: GroupId) {
-    put_kind(batch, FORGET, group);
+/// The outline of a damaged batch, if that is intact.
+pub(super) fn own_outline(start: &[u8], segment: u64, offset: u64) -> Option<Bytes> {
+    let [own, _] = outlines(start);
+    // Three fields show that a batch is a mark, so one damaged field does not make it doubtful.
+    let signs = [
+        own.is_empty(),
+        u32_at(start, 28) == batch_crc(segment, offset, &[]),
+        u32_at(start, 20) == u32_at(start, 32),
+    ];
+    if signs.into_iter().filter(|sign| *sign).count() >= 2 {
+        return Some(Bytes::new());
+    }
+    start
+        .get(own)
+        .filter(|outline| u32_at(start, 28) == batch_crc(segment, offset, outline))
+        .map(Bytes::copy_from_slice)
 }
 
 fn put_kind(batch: &mut Vec<u8>, kind: u8, group: GroupId) {
@@ -256,11 +359,22 @@ pub(super) enum Record {
     Floor(SnapshotMeta),
     Forget,
     Commit(LogIndex),
+    Loss(Loss),
+    Last((Term, LogIndex)),
+    Summary { is_first: bool },
 }
 
+/// Records, each with its place.
+pub(super) type Records = Vec<(GroupId, Record, Range<usize>)>;
+
 /// The records of a valid batch, each with its place in the batch. Payloads share the memory of `batch`.
-pub(super) fn records(batch: &Bytes) -> Result<Vec<(GroupId, Record, Range<usize>)>, DecodeError> {
-    let mut reader = Reader::new(batch.slice(BATCH_HEADER_BYTES..));
+pub(super) fn records(batch: &Bytes) -> Result<Records, DecodeError> {
+    records_from(batch, outlines(batch)[1].end.min(batch.len()))
+}
+
+/// The records from `start` to the end of a batch or of an outline.
+pub(super) fn records_from(batch: &Bytes, start: usize) -> Result<Records, DecodeError> {
+    let mut reader = Reader::new(batch.slice(start..));
     let mut records = Vec::new();
     while reader.remaining() > 0 {
         let start = batch.len() - reader.remaining();
@@ -276,7 +390,11 @@ pub(super) fn record(reader: &mut Reader) -> Result<(GroupId, Record), DecodeErr
     let record = match kind {
         HARD_STATE => Record::HardState(reader.read()?),
         RESET => Record::Reset(reader.read()?),
-        ENTRIES => Record::Entries(entries(reader)?),
+        ENTRIES => Record::Entries(contiguous(reader.read()?)?),
+        RUNS => Record::Entries(contiguous(expand(&reader.read::<Vec<_>>()?)?)?),
+        LOSS => Record::Loss(reader.read()?),
+        LAST => Record::Last(reader.read()?),
+        SUMMARY => Record::Summary { is_first: reader.read()? },
         FLOOR => Record::Floor(reader.read()?),
         FORGET => Record::Forget,
         COMMIT => Record::Commit(reader.read()?),
@@ -285,8 +403,18 @@ pub(super) fn record(reader: &mut Reader) -> Result<(GroupId, Record), DecodeErr
     Ok((group, record))
 }
 
-fn entries(reader: &mut Reader) -> Result<Vec<Entry>, DecodeError> {
-    let entries: Vec<Entry> = reader.read()?;
+fn expand(runs: &[(Entry, u64)]) -> Result<Vec<Entry>, DecodeError> {
+    let mut entries = Vec::new();
+    for (first, count) in runs {
+        if *count > (MAX_OUTLINED_ENTRIES - entries.len()) as u64 {
+            return Err(DecodeError::Invalid { field: "runs" });
+        }
+        entries.extend((0..*count).map(|at| Entry { index: LogIndex(first.index.0 + at), ..first.clone() }));
+    }
+    Ok(entries)
+}
+
+fn contiguous(entries: Vec<Entry>) -> Result<Vec<Entry>, DecodeError> {
     let are_contiguous = entries.windows(2).all(|pair| pair[1].index == pair[0].index.next());
     if are_contiguous && !entries.is_empty() {
         Ok(entries)

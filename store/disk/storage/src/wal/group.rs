@@ -4,8 +4,8 @@
 //! **Invariant:** `floor.index <= last`; `terms` contains the first position of each run of equal terms above the
 //! floor, ascending.
 
-use super::recovery::RecoveredGroup;
-use quorate_consensus::raft::{Configuration, Entry, HardState, Payload, SnapshotMeta};
+use super::replay::RecoveredGroup;
+use quorate_consensus::raft::{Configuration, Entry, HardState, Loss, Payload, SnapshotMeta};
 use quorate_types::{LogIndex, Term};
 
 /// The summary of one group's log.
@@ -13,6 +13,7 @@ use quorate_types::{LogIndex, Term};
 pub(super) struct GroupLog {
     pub(super) hard_state: HardState,
     pub(super) commit: LogIndex,
+    pub(super) loss: Loss,
     floor: SnapshotMeta,
     last: LogIndex,
     terms: Vec<(LogIndex, Term)>,
@@ -21,7 +22,7 @@ pub(super) struct GroupLog {
 
 impl GroupLog {
     pub(super) fn restored(group: &RecoveredGroup) -> Self {
-        let mut log = GroupLog { hard_state: group.hard_state, ..GroupLog::default() };
+        let mut log = GroupLog { hard_state: group.hard_state, loss: group.loss, ..GroupLog::default() };
         log.reset(group.snapshot.clone());
         log.append(&group.entries);
         log.commit = group.commit;
@@ -34,6 +35,11 @@ impl GroupLog {
 
     pub(super) fn last(&self) -> LogIndex {
         self.last
+    }
+
+    /// The term and index of the last entry.
+    pub(super) fn end(&self) -> (Term, LogIndex) {
+        (self.terms.last().map_or(self.floor.term, |(_, term)| *term), self.last)
     }
 
     pub(super) fn reset(&mut self, meta: SnapshotMeta) {

@@ -21,27 +21,31 @@ mod error;
 mod extent;
 mod format;
 mod group;
+mod open;
 mod reader;
 pub mod recovery;
+mod replay;
+mod scan;
 mod segment;
 mod usage;
 
 pub use coverage_points::COVERAGE_POINTS;
 pub use error::WalError;
 pub use reader::{Location, RetentionLimits, WalReader};
-pub use recovery::{Recovered, RecoveredGroup, TruncatedTail};
+pub use recovery::{Damage, Recovered};
+pub use replay::{RecoveredGroup, UNKNOWN_GROUPS};
 
 use crate::disk::{Disk, DiskError};
 use extent::Extent;
 use format::{BLOCK_BYTES, BatchId};
 use group::GroupLog;
-use quorate_consensus::raft::{LogWrite, Retention};
-use quorate_types::{ClusterId, GroupId, LogIndex, NodeId};
-use quorate_types::{CollectMap, bug};
+use quorate_consensus::raft::{Entry, LogWrite, Retention};
+use quorate_types::bug;
+use quorate_types::{ClusterId, GroupId, LogIndex, NodeId, Term};
 use segment::Segment;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use usage::Usage;
 
@@ -62,6 +66,8 @@ const MAX_PINNED_SEGMENTS: usize = 6;
 const RETIRED_AT_A_TIME: usize = 8;
 /// A group is idle if this number of newest segments has no entries of it.
 const RECENT_SEGMENTS: usize = 3;
+/// The recorded bound for terms is up to this far ahead, so that few elections wait for its file.
+const TERMS_AHEAD: u64 = 100;
 
 /// Identity and sizes of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,8 +97,7 @@ pub struct Wal {
     /// Offset of the next batch in the active segment.
     end: u64,
     next_batch: BatchId,
-    /// The next batch, as far as it was appended.
-    buffer: Vec<u8>,
+    batch: format::Batch,
     groups: BTreeMap<GroupId, GroupLog>,
     usage: Usage,
     /// The entries of each group that other members need, and how much space they may take.
@@ -104,6 +109,11 @@ pub struct Wal {
     marked: bool,
     /// The last recorded end of the log.
     noted: Extent,
+    progress: extent::Progress,
+    /// The latest term of any group.
+    newest_term: Term,
+    /// The segments up to this one can be damaged.
+    damaged_upto: u64,
     stopped: Option<DiskError>,
 }
 
@@ -117,97 +127,6 @@ impl fmt::Debug for Wal {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, or creates it, and returns its content. All of that is durable, including data that was
-    /// unsynced before a crash. The caller holds the lock of the data directory.
-    ///
-    /// # Errors
-    /// [`WalError`]; the log is unchanged.
-    pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: WalOptions) -> Result<(Wal, Recovered), WalError> {
-        disk.create_dir(dir)?;
-        let corrupt = |file, offset, reason| WalError::Corrupt { file, offset, reason };
-        let noted = Extent::read(disk.as_ref(), dir)?;
-        let noted =
-            noted.ok_or_else(|| corrupt(Extent::path(dir), 0, "the record of its length is damaged"))?;
-        let names = disk.list(dir)?;
-        let sequences: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
-        let Some(newest) = sequences.last().copied() else {
-            if let Some(missing) = noted.missing_in(Extent::default()) {
-                return Err(corrupt(dir.to_path_buf(), 0, missing));
-            }
-            return Ok((
-                Wal::create(disk, dir, options)?,
-                Recovered { created: true, ..Recovered::default() },
-            ));
-        };
-        let replayed = recovery::replay(disk.as_ref(), dir, &options, &sequences)?;
-        let active = Segment::open(disk.as_ref(), dir, newest)?;
-        let len_bytes = active.len_bytes;
-        let next_batch = replayed.next_batch.number;
-        if let Some(missing) = noted.missing_in(Extent { sequence: newest, len_bytes, next_batch }) {
-            coverage_points::DAMAGE_REFUSED.reach();
-            return Err(corrupt(segment::path(dir, newest), replayed.end, missing));
-        }
-        coverage_points::LAST_BATCH_REWRITTEN.reach();
-        // If a sync failed before the restart, the last batch may be only in the page cache, marked as clean: writing
-        // it again makes the kernel write it.
-        active.file.write_at(replayed.last_batch.offset, &replayed.last_batch.bytes)?;
-        segment::sync(active.file.as_ref())?;
-        disk.sync_dir(dir)?;
-        let groups = replayed
-            .recovered
-            .groups
-            .iter()
-            .map(|(id, group)| (*id, GroupLog::restored(group)))
-            .collect_map();
-        let mut wal = Wal {
-            disk,
-            dir: dir.to_path_buf(),
-            options,
-            active,
-            end: replayed.end,
-            next_batch: replayed.next_batch,
-            buffer: format::empty_batch(),
-            groups,
-            usage: replayed.usage,
-            retentions: BTreeMap::new(),
-            limits: RetentionLimits::NONE,
-            written_bytes: 0,
-            marked: false,
-            noted,
-            stopped: None,
-        };
-        wal.note_extent()?;
-        Ok((wal, replayed.recovered))
-    }
-
-    fn create(disk: Arc<dyn Disk>, dir: &Path, options: WalOptions) -> Result<Wal, WalError> {
-        let first = segment::FIRST_SEQUENCE;
-        let mut batch = format::empty_batch();
-        let checksum = format::finish_batch(&mut batch, first, BLOCK_BYTES, BatchId::FIRST);
-        let header = format::SegmentHeader::new(&options, first, BatchId::FIRST);
-        let active = Segment::create(disk.as_ref(), dir, &header, &batch)?;
-        let mut wal = Wal {
-            disk,
-            dir: dir.to_path_buf(),
-            options,
-            active,
-            end: BLOCK_BYTES + batch.len() as u64,
-            next_batch: BatchId::FIRST.next(checksum),
-            buffer: format::empty_batch(),
-            groups: BTreeMap::new(),
-            usage: Usage::starting_at(first),
-            retentions: BTreeMap::new(),
-            limits: RetentionLimits::NONE,
-            written_bytes: 0,
-            marked: false,
-            noted: Extent::default(),
-            stopped: None,
-        };
-        while wal.fill_ahead()? {}
-        wal.note_extent()?;
-        Ok(wal)
-    }
-
     /// Adds a write to the next batch. It is durable once [`Wal::sync`] has returned.
     ///
     /// # Errors
@@ -219,13 +138,11 @@ impl Wal {
     /// group.
     pub fn append(&mut self, group: GroupId, write: &LogWrite) -> Result<(), WalError> {
         self.check_running()?;
-        let start = self.buffer.len();
-        format::put_write(&mut self.buffer, group, write);
-        if self.buffer.len() > MAX_BATCH_BYTES {
-            let len_bytes = self.buffer.len() - start;
-            self.buffer.truncate(start);
+        let len_bytes: usize = write.entries.iter().map(Entry::len_bytes).sum();
+        if self.batch.len_bytes() + len_bytes > MAX_BATCH_BYTES {
             return Err(WalError::BatchTooLarge { len_bytes });
         }
+        self.batch.put_write(group, write);
         let log = self.groups.entry(group).or_default();
         if let Some(meta) = &write.reset {
             coverage_points::RESET.reach();
@@ -234,7 +151,9 @@ impl Wal {
         }
         if let Some(hard_state) = write.hard_state {
             log.hard_state = hard_state;
+            self.newest_term = self.newest_term.max(hard_state.term);
         }
+        log.loss = write.loss.unwrap_or(log.loss);
         if let (Some(first), Some(last)) = (write.entries.first(), write.entries.last()) {
             log.append(&write.entries);
             self.usage.on_entries(group, first.index, last.index);
@@ -250,11 +169,14 @@ impl Wal {
     /// again; earlier data is durable.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check_running()?;
-        if format::is_empty_batch(&self.buffer) {
+        if self.batch.is_empty() {
             return Ok(());
         }
+        if self.newest_term > self.noted.term_max {
+            self.note_extent().map_err(|error| self.stop(error))?;
+        }
         let capacity = self.options.segment_bytes.saturating_sub(self.end);
-        let written = if format::padded(self.buffer.len()) > capacity {
+        let written = if format::padded(self.batch.len_bytes()) > capacity {
             // A log that is never idle must delete its old segments too.
             self.roll().and_then(|()| self.retire_unneeded().map(drop))
         } else {
@@ -271,7 +193,7 @@ impl Wal {
     pub fn compact(&mut self, group: GroupId, upto: LogIndex) -> Result<(), WalError> {
         self.check_running()?;
         if let Some(floor) = self.groups.get_mut(&group).and_then(|log| log.compact(upto)) {
-            format::put_floor(&mut self.buffer, group, floor);
+            self.batch.put_floor(group, floor);
         }
         Ok(())
     }
@@ -288,7 +210,7 @@ impl Wal {
             && index <= log.last()
         {
             log.commit = index;
-            format::put_commit(&mut self.buffer, group, index);
+            self.batch.put_commit(group, index);
         }
         Ok(())
     }
@@ -302,7 +224,7 @@ impl Wal {
         self.check_running()?;
         self.retentions.remove(&group);
         if self.groups.remove(&group).is_some() {
-            format::put_forget(&mut self.buffer, group);
+            self.batch.put_forget(group);
             self.usage.on_forgotten(group);
         }
         Ok(())
@@ -316,7 +238,7 @@ impl Wal {
     /// [`WalError::Stopped`].
     pub fn maintain(&mut self) -> Result<bool, WalError> {
         self.check_running()?;
-        if !format::is_empty_batch(&self.buffer) {
+        if !self.batch.is_empty() {
             // Floors must be durable before segments are deleted.
             self.sync()?;
             return Ok(true);
@@ -330,8 +252,45 @@ impl Wal {
     /// [`WalError::Stopped`], as [`Wal::sync`].
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
-        let marked = self.mark().and_then(|()| self.note_extent().map(drop));
+        let marked = self.mark().and_then(|()| self.try_note_extent().map(drop));
         marked.map_err(|error| self.stop(error))
+    }
+
+    /// Begins a new segment, because one of the files is damaged. The old ones are deleted as soon as this node no
+    /// longer needs their entries, even if other members do.
+    ///
+    /// # Errors
+    /// [`WalError::Stopped`], as [`Wal::sync`].
+    pub fn replace_segments(&mut self) -> Result<(), WalError> {
+        self.sync()?;
+        self.damaged_upto = self.active.sequence;
+        let rolled = self.roll().and_then(|()| self.try_note_extent().map(drop));
+        rolled.map_err(|error| self.stop(error))
+    }
+
+    /// Whether the log still needs a segment that it replaces.
+    #[must_use]
+    pub fn has_damaged_segments(&self) -> bool {
+        self.usage.oldest() <= self.damaged_upto
+    }
+
+    /// The number of the next batch. It grows with each sync, and never returns to a number whose batch was lost.
+    #[must_use]
+    pub fn next_batch(&self) -> u64 {
+        self.next_batch.number
+    }
+
+    /// No group has had a later term on this disk.
+    #[must_use]
+    pub fn term_max(&self) -> Term {
+        self.noted.term_max.max(self.newest_term)
+    }
+
+    /// The sequence of each segment that is not being replaced, and the end of its durable batches.
+    #[must_use]
+    pub fn segments(&self) -> Vec<(u64, u64)> {
+        let sequences = self.usage.oldest().max(self.damaged_upto + 1)..=self.active.sequence;
+        sequences.map(|sequence| (sequence, self.usage.end_of(sequence))).collect()
     }
 
     /// Position of the next batch: the segment, and the offset in it. For observers.
@@ -372,47 +331,52 @@ impl Wal {
     }
 
     fn write_batch(&mut self) -> Result<(), DiskError> {
-        let checksum =
-            format::finish_batch(&mut self.buffer, self.active.sequence, self.end, self.next_batch);
-        self.active.file.write_at(self.end, &self.buffer)?;
+        let (bytes, checksum) = self.batch.finish(self.active.sequence, self.end, self.next_batch);
+        let len_bytes = bytes.len() as u64;
+        self.active.file.write_at(self.end, bytes)?;
         segment::sync(self.active.file.as_ref())?;
-        self.end += self.buffer.len() as u64;
-        self.active.len_bytes = self.active.len_bytes.max(self.end);
-        self.on_batch_durable(checksum);
+        self.on_batch_durable(len_bytes, checksum);
         Ok(())
     }
 
     /// Writes the batch as the first one of a new segment, together with what the groups need from earlier ones.
     fn roll(&mut self) -> Result<(), DiskError> {
         for (group, log) in &self.groups {
-            format::put_floor(&mut self.buffer, *group, log.floor());
+            self.batch.put_floor(*group, log.floor());
+            self.batch.put_last(*group, log.end());
             if log.commit > log.floor().index {
-                format::put_commit(&mut self.buffer, *group, log.commit);
+                self.batch.put_commit(*group, log.commit);
             }
             bug!(ROLL_FORGETS_HARD_STATE, continue);
-            format::put_hard_state(&mut self.buffer, *group, log.hard_state);
+            self.batch.put_write(
+                *group,
+                &LogWrite { hard_state: Some(log.hard_state), loss: Some(log.loss), ..LogWrite::default() },
+            );
         }
+        self.batch.put_summary(false);
         coverage_points::ROLLED.reach();
         let sequence = self.active.sequence + 1;
-        let checksum = format::finish_batch(&mut self.buffer, sequence, BLOCK_BYTES, self.next_batch);
+        let (bytes, checksum) = self.batch.finish(sequence, BLOCK_BYTES, self.next_batch);
+        let len_bytes = bytes.len() as u64;
         let header = format::SegmentHeader::new(&self.options, sequence, self.next_batch);
-        self.active = Segment::create(self.disk.as_ref(), &self.dir, &header, &self.buffer)?;
-        self.end = BLOCK_BYTES + self.buffer.len() as u64;
+        self.active = Segment::create(self.disk.as_ref(), &self.dir, &header, bytes)?;
+        self.end = BLOCK_BYTES;
         self.usage.on_new_segment(sequence);
-        self.on_batch_durable(checksum);
+        self.on_batch_durable(len_bytes, checksum);
+
         Ok(())
     }
 
-    fn on_batch_durable(&mut self, checksum: u32) {
+    fn on_batch_durable(&mut self, len_bytes: u64, checksum: u32) {
+        self.end += len_bytes;
         assert!(self.end.is_multiple_of(BLOCK_BYTES), "batches begin at blocks");
+        self.active.len_bytes = self.active.len_bytes.max(self.end);
         self.usage.on_batch(self.end);
-        self.written_bytes += self.buffer.len() as u64;
+        self.written_bytes += len_bytes;
         self.next_batch = self.next_batch.next(checksum);
+        self.progress.write(self.next_batch.number);
         self.marked = false;
-        format::clear_batch(&mut self.buffer);
-        if self.buffer.capacity() > KEPT_BUFFER_BYTES {
-            self.buffer.shrink_to(KEPT_BUFFER_BYTES);
-        }
+        self.batch.advance(KEPT_BUFFER_BYTES);
     }
 
     fn maintain_step(&mut self) -> Result<bool, DiskError> {
@@ -420,6 +384,7 @@ impl Wal {
             return Ok(true);
         }
         if self.usage.segment_count() > MAX_PINNED_SEGMENTS
+            && self.usage.oldest() > self.damaged_upto
             && let Some((idle, newest)) = self.usage.idle_keepers(RECENT_SEGMENTS, |group| self.floor(group))
         {
             self.move_entries(&idle, newest)?;
@@ -431,7 +396,7 @@ impl Wal {
         // While the recorded length is beyond the end of the log, a file that was truncated anywhere in its used part
         // is shorter.
         let is_grown = self.noted.len_bytes < self.active.len_bytes.min(self.end + FILL_AHEAD_BYTES / 2);
-        if (self.noted.sequence != self.active.sequence || is_grown) && self.note_extent()? {
+        if (self.noted.sequence != self.active.sequence || is_grown) && self.try_note_extent()? {
             return Ok(true);
         }
         self.mark()?;
@@ -441,14 +406,19 @@ impl Wal {
     /// Deletes unneeded segments; returns whether there were any. All floors
     /// are durable, because the buffer is empty.
     fn retire_unneeded(&mut self) -> Result<bool, DiskError> {
-        assert!(format::is_empty_batch(&self.buffer), "floors are durable before they cost a segment");
+        assert!(self.batch.is_empty(), "floors are durable before they cost a segment");
         let before = self.usage.segment_count();
         // Few at a time, because appends wait for this.
         while let Some(oldest) = self.usage.unneeded(|group| self.floor(group))
-            && !self.usage.is_retained(&self.retentions, self.limits)
+            && (oldest <= self.damaged_upto || !self.usage.is_retained(&self.retentions, self.limits))
             && before - self.usage.segment_count() < RETIRED_AT_A_TIME
         {
-            segment::retire(self.disk.as_ref(), &self.dir, oldest, 2 * self.options.segment_bytes)?;
+            let max_spare_bytes =
+                if oldest <= self.damaged_upto { 0 } else { 2 * self.options.segment_bytes };
+            match segment::retire(self.disk.as_ref(), &self.dir, oldest, max_spare_bytes) {
+                Err(DiskError::NotFound { .. }) => {}
+                retired => retired?,
+            }
             self.usage.on_retired(oldest);
             coverage_points::RETIRED.reach();
         }
@@ -459,8 +429,20 @@ impl Wal {
     /// every segment that was written after its last entry.
     fn move_entries(&mut self, idle: &[GroupId], newest: u64) -> Result<(), DiskError> {
         coverage_points::IDLE_MOVED.reach();
-        let segments = self.usage.oldest()..=newest;
-        for (group, mut entries) in recovery::read_entries(self.disk.as_ref(), &self.dir, segments, idle)? {
+        let mut logs = replay::Logs::starting_at(self.usage.oldest());
+        for sequence in self.usage.oldest()..=newest {
+            let apply = |_, batch: &_| format::records(batch).map(|records| logs.apply(sequence, records));
+            let offsets = BLOCK_BYTES..self.usage.end_of(sequence);
+            match scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, offsets, apply) {
+                Err(WalError::Corrupt { .. } | WalError::Disk(DiskError::NotFound { .. })) => {
+                    self.damaged_upto = sequence;
+                    return Ok(());
+                }
+                read => read.map_err(WalError::into_cause)?,
+            }
+            logs.groups.retain(|group, _| idle.contains(group));
+        }
+        for (group, replay::GroupReplay { mut entries, .. }) in logs.groups {
             let floor = self.floor(group);
             entries.retain(|entry| entry.index > floor);
             assert_eq!(
@@ -498,34 +480,41 @@ impl Wal {
 
     /// Records the end of the log, once that is durable. Returns false if the disk is full; then the old record
     /// remains, which is still true.
-    fn note_extent(&mut self) -> Result<bool, DiskError> {
+    fn try_note_extent(&mut self) -> Result<bool, DiskError> {
+        match self.note_extent() {
+            Err(DiskError::Full { .. }) => Ok(false),
+            noted => noted.map(|()| true),
+        }
+    }
+
+    fn note_extent(&mut self) -> Result<(), DiskError> {
         segment::sync(self.active.file.as_ref())?;
-        let sequence = self.active.sequence;
-        let len_bytes = self.active.len_bytes;
-        let extent = Extent { sequence, len_bytes, next_batch: self.next_batch.number };
+        let term_max = self.noted.term_max.max(Term(self.newest_term.0.saturating_add(TERMS_AHEAD)));
+        let Segment { sequence, len_bytes, .. } = self.active;
+        let extent = Extent { sequence, len_bytes, next_batch: self.next_batch.number, term_max };
         if extent != self.noted {
-            match extent.write(self.disk.as_ref(), &self.dir) {
-                Err(DiskError::Full { .. }) => return Ok(false),
-                written => written?,
-            }
+            extent.write(self.disk.as_ref(), &self.dir)?;
             self.noted = extent;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Writes an empty batch where the next one will be, unsynced. If the last batch is damaged later, this proves that
     /// it had been synced.
     fn mark(&mut self) -> Result<(), DiskError> {
-        if !self.marked && self.end + BLOCK_BYTES <= self.options.segment_bytes {
-            let mut mark = format::empty_batch();
-            format::finish_batch(&mut mark, self.active.sequence, self.end, self.next_batch);
-            match self.active.file.write_at(self.end, &mark) {
-                Err(DiskError::Full { .. }) => return Ok(()),
-                written => written?,
-            }
-            self.active.len_bytes = self.active.len_bytes.max(self.end + BLOCK_BYTES);
-            self.marked = true;
+        if self.marked {
+            return Ok(());
         }
+
+        // The last mark of a segment can end after its usual size. Without it, the last batch would have one outline.
+        let mut mark = self.batch.mark();
+        let (bytes, _) = mark.finish(self.active.sequence, self.end, self.next_batch);
+        match self.active.file.write_at(self.end, bytes) {
+            Err(DiskError::Full { .. }) => return Ok(()),
+            written => written?,
+        }
+        self.active.len_bytes = self.active.len_bytes.max(self.end + bytes.len() as u64);
+        self.marked = true;
         Ok(())
     }
 }

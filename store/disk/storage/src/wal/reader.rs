@@ -7,9 +7,9 @@
 //! deleted or reused during a read.
 
 use super::format::{self, BLOCK_BYTES, Record};
-use super::{Wal, WalError, recovery, segment};
+use super::{Wal, WalError, scan, segment};
 use crate::disk::{Disk, DiskError};
-use quorate_consensus::raft::{Entry, Retention};
+use quorate_consensus::raft::{Entry, Payload, Retention};
 use quorate_types::codec::Reader;
 use quorate_types::{Bytes, GroupId, LogIndex};
 use std::collections::{BTreeMap, VecDeque};
@@ -126,7 +126,12 @@ impl Index {
                     });
                 }
                 Record::Reset(_) | Record::Forget => _ = self.groups.remove(&group),
-                Record::HardState(_) | Record::Floor(_) | Record::Commit(_) => {}
+                Record::HardState(_)
+                | Record::Floor(_)
+                | Record::Commit(_)
+                | Record::Loss(_)
+                | Record::Last(_)
+                | Record::Summary { .. } => {}
             }
         }
         self.end = offset + format::padded(batch.len());
@@ -155,6 +160,16 @@ impl WalReader {
         }
     }
 
+    /// Checks all checksums of one of the [`Wal::segments`].
+    ///
+    /// # Errors
+    /// [`WalError`] if it is damaged, or if the log has deleted it meanwhile.
+    pub fn verify(&self, (sequence, end): (u64, u64)) -> Result<(), WalError> {
+        let segment = scan::SegmentReader::open(self.disk.as_ref(), &self.dir, sequence)?;
+        segment.header()?.ok_or_else(|| segment.corrupt(0, "the header of a segment is damaged"))?;
+        scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, BLOCK_BYTES..end, |_, _| Ok(()))
+    }
+
     /// Frees the memory of the indexes.
     pub fn clear(&mut self) {
         self.indexes.clear();
@@ -172,7 +187,7 @@ impl WalReader {
         let mut index = known.and_then(|at| self.indexes.remove(at)).unwrap_or_else(new);
         if index.end < end {
             let offsets = index.end..end;
-            recovery::for_each_batch(self.disk.as_ref(), &self.dir, sequence, offsets, |offset, batch| {
+            scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, offsets, |offset, batch| {
                 index.add(offset, batch)
             })?;
             let mut records: usize = self.indexes.iter().chain([&index]).map(Index::len).sum();
@@ -215,7 +230,7 @@ impl WalReader {
             let last = records.get(at + 1).map_or(last, |next| last.min(next.first.previous()));
             for entry in entries.into_iter().filter(|entry| (first..=last).contains(&entry.index)) {
                 len_bytes += entry.len_bytes();
-                if len_bytes > max_bytes && !found.is_empty() {
+                if len_bytes > max_bytes && !found.is_empty() || entry.payload == Payload::Damaged {
                     return Ok(found);
                 }
                 found.push(entry);

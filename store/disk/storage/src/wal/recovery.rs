@@ -1,429 +1,319 @@
-//! Reads the log after a restart.
+//! Reads the log after a restart, and finds out what the disk has lost.
 //!
-//! The problem is to distinguish a batch that a power failure interrupted, which was never acknowledged and must be
-//! ignored, from damage to an acknowledged one, which must stop the node. A batch is written only after all earlier
-//! ones are durable. Therefore:
+//! A batch is written only after all earlier ones are durable. So a valid batch proves that all batches before it were
+//! acknowledged, and so do the records of the log's length.
 //!
-//! 1. Batches are read in order as long as they are valid and numbered without a gap. The first place where this
-//!    fails is either the end, or damage. If a valid batch refers to a different previous batch than the one that is
-//!    there, that is also damage: the disk lost a write.
-//! 2. In a segment that is not the last, it is the end only if, according to the header of the next segment, that
-//!    segment starts with the next batch. Otherwise, acknowledged batches are missing: damage.
-//! 3. In the last segment, if a valid batch with a higher number starts in any later block, everything before it was
-//!    acknowledged: damage. If there is none, the missing batch was never acknowledged, or it was the last one and
-//!    there is no evidence: the log ends before it. Sectors of an interrupted batch may have reached the disk in any
-//!    order. One checksum covers all of them, so either the whole batch is valid or none of it.
-//! 4. Every file with the name of a segment has a valid header and a valid first batch, because it gets that name
-//!    last.
+//! | what is invalid | what is lost | what the group gets |
+//! |---|---|---|
+//! | one acknowledged batch | its commands, because the next batch has its outline | damaged entries |
+//! | several, before the last segment | entries, because each segment begins with a summary | a [`Loss`] up to its last entry |
+//! | several in the last segment, or the end of the log | anything | a [`Loss`] up to the bound for terms |
+//! | the last batch, without such a proof | nothing, if a power failure has interrupted it | a [`Loss`] that is not certain |
 //!
-//! One case remains: damage to the very last batch looks like an interrupted one. [`super::Wal::maintain`] and
-//! [`super::Wal::close`] solve this: they write an empty batch after it, as evidence.
+//! Sectors of an interrupted batch may have reached the disk in any order. Its bytes need not be erased: the next batch
+//! has the same number and place and overwrites its start, and no part of the rest can look like a batch.
 //!
-//! The bytes of an interrupted batch need not be erased: the next batch has the same number and place and overwrites
-//! its start, and no part of the rest can look like a batch.
+//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.3; ADR 52.
 
-use super::coverage_points;
-use super::format::{self, BLOCK_BYTES, BatchClaim, BatchId, HeaderError, Record, SegmentHeader};
-use super::segment;
+use super::error::WalError;
+use super::extent::Extent;
+use super::format::{self, BATCH_HEADER_BYTES, BLOCK_BYTES, BatchClaim, BatchId, Record, Records};
+use super::replay::{Logs, RecoveredGroup, UNKNOWN_GROUPS};
+use super::scan::{SegmentReader, Window};
 use super::usage::Usage;
-use super::{WalError, WalOptions};
-use crate::disk::{Disk, DiskError, DiskFile};
-use quorate_consensus::raft::{CompactedTerms, Entry, HardState, SnapshotMeta};
-use quorate_types::codec::DecodeError;
-use quorate_types::{Bytes, GroupId, LogIndex};
-use quorate_types::{CollectMap, bug};
+use super::{WalOptions, coverage_points, segment};
+use crate::disk::Disk;
+use quorate_consensus::raft::{CompactedTerms, Loss};
+use quorate_types::{Bytes, GroupId, Term, bug};
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
-
-/// How much to read at a time.
-const WINDOW_BYTES: usize = 1 << 20;
 
 /// The content of the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
-    /// By group, for all groups that were written and not forgotten.
+    /// By group, for all groups that were written and not forgotten. See also [`UNKNOWN_GROUPS`].
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// By group, the terms up to its snapshot, as far as the segments show them.
     pub compacted_terms: BTreeMap<GroupId, CompactedTerms>,
-    /// The batch that the last crash interrupted, if there are traces of one.
-    pub truncated_tail: Option<TruncatedTail>,
-    /// There was no log, and an empty one was created. In a directory that contained data before, this is a loss.
-    pub created: bool,
+    /// The last batch, if it was dropped: a crash has interrupted it, or the disk has damaged it since.
+    pub doubtful: Option<Damage>,
+    /// The first damage to acknowledged data. The log was written again, and its old files were set aside.
+    pub damage: Option<Damage>,
 }
 
-/// The log of one group.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RecoveredGroup {
-    pub hard_state: HardState,
-    /// The snapshot that the log starts after.
-    pub snapshot: SnapshotMeta,
-    /// The entries after the snapshot, without gaps.
-    pub entries: Vec<Entry>,
-    /// The last [recorded commit index](super::Wal::record_commit); 0 unless it is after the snapshot.
-    pub commit: LogIndex,
-}
-
-/// Where the log was truncated.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TruncatedTail {
+/// A place where the log is not what was written.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{reason} ({file} at byte {offset})")]
+pub struct Damage {
     pub file: PathBuf,
-    /// Offset of the batch.
     pub offset: u64,
-    /// Its length, according to its header.
-    pub len_bytes: u64,
+    pub reason: &'static str,
 }
 
 /// Everything that opening needs.
 pub(super) struct Replayed {
     pub(super) recovered: Recovered,
     pub(super) usage: Usage,
-    pub(super) end: u64,
-    pub(super) next_batch: BatchId,
-    pub(super) last_batch: LastBatch,
+    /// `None` only after damage.
+    pub(super) last_batch: Option<LastBatch>,
 }
 
 /// The last valid batch, as in the file.
 pub(super) struct LastBatch {
+    sequence: u64,
     pub(super) offset: u64,
     pub(super) bytes: Bytes,
+    pub(super) next: BatchId,
 }
 
-/// Reads the segments, which are numbered in ascending order.
+impl LastBatch {
+    pub(super) fn end(&self) -> u64 {
+        self.offset + format::padded(self.bytes.len())
+    }
+
+    pub(super) fn outline(&self) -> &[u8] {
+        let [own, _] = format::outlines(&self.bytes);
+        self.bytes.get(own).unwrap_or_default()
+    }
+}
+
+/// What is at the place of the batch after the last valid one.
+enum Tail {
+    Nothing,
+    /// A batch, of which only this outline is valid.
+    Outlined(Records),
+    /// A batch, or a block that cannot be read.
+    Unknown,
+}
+
+struct Replay<'a> {
+    dir: &'a Path,
+    logs: Logs,
+    last: Option<LastBatch>,
+    tail: Tail,
+    damage: Option<Damage>,
+}
+
+/// Reads the segments, which are numbered in ascending order. The log has reached `noted` before.
 pub(super) fn replay(
     disk: &dyn Disk,
     dir: &Path,
     options: &WalOptions,
     sequences: &[u64],
+    noted: Extent,
 ) -> Result<Replayed, WalError> {
-    let oldest = *sequences.first().expect("there is a segment");
-    let mut logs = Logs { groups: BTreeMap::new(), usage: Usage::starting_at(oldest) };
     let mut segments = Vec::new();
-    for (position, sequence) in sequences.iter().enumerate() {
+    for sequence in sequences {
         let reader = SegmentReader::open(disk, dir, *sequence)?;
-        let header = reader.check_header(options)?;
-        if *sequence != oldest + position as u64 {
-            return Err(reader.corrupt(0, "the previous segment is missing"));
+        let header = reader.header()?;
+        if let Some(other) =
+            header.as_ref().filter(|header| (header.cluster, header.node) != (options.cluster, options.node))
+        {
+            return Err(WalError::Foreign { file: reader.path, cluster: other.cluster, node: other.node });
         }
-        segments.push((reader, header.first_batch));
+        segments.push((reader, header.map(|header| header.first_batch)));
     }
-    let mut last: Option<Scanned> = None;
-    let first_of_next: Vec<Option<u64>> =
-        segments.iter().skip(1).map(|(_, first)| Some(*first)).chain([None]).collect();
-    for ((reader, first_batch), end_before) in segments.into_iter().zip(first_of_next) {
-        if last.is_some() {
-            logs.usage.on_new_segment(reader.sequence);
+    let logs = Logs::starting_at(sequences.first().copied().unwrap_or_default());
+    let mut replay = Replay { dir, logs, last: None, tail: Tail::Nothing, damage: None };
+    for (at, (reader, first_batch)) in segments.iter().enumerate() {
+        if at > 0 && sequences[at - 1] + 1 == reader.sequence {
+            replay.logs.usage.on_new_segment(reader.sequence);
+        } else if at > 0 {
+            replay.note(reader.sequence, 0, "the previous segment is missing");
+            replay.logs.usage = Usage::starting_at(reader.sequence);
         }
-        let previous = last.map(|before| before.next_batch.previous);
-        let scanned = reader.scan(Span { first_batch, end_before }, previous, &mut logs)?;
-        if end_before.is_some_and(|end_before| end_before != scanned.next_batch.number) {
-            return Err(scanned.corrupt("acknowledged batches are missing"));
+        replay.scan(reader, segments.get(at + 1).and_then(|(_, first_batch)| *first_batch))?;
+        if first_batch.is_none() {
+            replay.note(reader.sequence, 0, "the header of a segment is damaged");
         }
-        last = Some(scanned);
     }
-    let last = last.expect("there is a segment");
-    let truncated_tail = last.check_tail()?;
-    let terms = |(id, log): (&GroupId, &mut GroupReplay)| (*id, std::mem::take(&mut log.compacted_terms));
-    let compacted_terms = logs.groups.iter_mut().map(terms).collect_map();
-    let groups = logs.finish(&last)?;
-    Ok(Replayed {
-        recovered: Recovered { groups, compacted_terms, truncated_tail, created: false },
-        usage: logs.usage,
-        end: last.end,
-        next_batch: last.next_batch,
-        last_batch: last.last_batch,
-    })
+    let (sequence, len_bytes) =
+        segments.last().map_or((0, 0), |(newest, _)| (newest.sequence, newest.len_bytes));
+    replay.check_end(noted, Extent { sequence, len_bytes, ..noted });
+    replay.finish(noted.term_max)
 }
 
-/// The entries of some groups in some segments, except the active one.
-pub(super) fn read_entries(
-    disk: &dyn Disk,
-    dir: &Path,
-    segments: RangeInclusive<u64>,
-    wanted: &[GroupId],
-) -> Result<BTreeMap<GroupId, Vec<Entry>>, DiskError> {
-    let mut logs = Logs { groups: BTreeMap::new(), usage: Usage::starting_at(*segments.start()) };
-    for sequence in segments {
-        let reader = SegmentReader::open(disk, dir, sequence)?;
-        let header = reader.read_header().map_err(WalError::into_cause)?;
-        let span = Span { first_batch: header.first_batch, end_before: None };
-        reader.scan(span, None, &mut logs).map_err(WalError::into_cause)?;
-        logs.groups.retain(|group, _| wanted.contains(group));
+impl Replay<'_> {
+    fn place(&self, sequence: u64, offset: u64, reason: &'static str) -> Damage {
+        Damage { file: segment::path(self.dir, sequence), offset, reason }
     }
-    Ok(logs.groups.into_iter().map(|(group, log)| (group, log.entries)).collect())
-}
 
-/// Calls `each` with the offset and the bytes of the batches that begin in `offsets` of a segment.
-pub(super) fn for_each_batch(
-    disk: &dyn Disk,
-    dir: &Path,
-    sequence: u64,
-    mut offsets: Range<u64>,
-    mut each: impl FnMut(u64, &Bytes) -> Result<(), DecodeError>,
-) -> Result<(), WalError> {
-    let reader = SegmentReader::open(disk, dir, sequence)?;
-    let mut window = reader.window();
-    while !offsets.is_empty() {
-        let damaged = || reader.corrupt(offsets.start, "an acknowledged batch is damaged");
-        let (_, batch) = reader.batch_at(&mut window, offsets.start)?.ok_or_else(damaged)?;
-        each(offsets.start, &batch).map_err(|_| damaged())?;
-        offsets.start += format::padded(batch.len());
+    fn note(&mut self, sequence: u64, offset: u64, reason: &'static str) {
+        let damage = self.place(sequence, offset, reason);
+        self.damage.get_or_insert(damage);
     }
-    Ok(())
-}
 
-/// The logs of the groups, as far as they were replayed.
-struct Logs {
-    groups: BTreeMap<GroupId, GroupReplay>,
-    usage: Usage,
-}
+    /// The segment and offset after the last valid batch.
+    fn end(&self) -> (u64, u64) {
+        self.last.as_ref().map_or((self.logs.usage.oldest(), BLOCK_BYTES), |last| (last.sequence, last.end()))
+    }
 
-#[derive(Default)]
-struct GroupReplay {
-    hard_state: HardState,
-    floor: SnapshotMeta,
-    compacted_terms: CompactedTerms,
-    entries: Vec<Entry>,
-    commit: LogIndex,
-    /// Everything up to here is not in the existing segments, so the floor must turn out to be at least this.
-    missing_upto: LogIndex,
-}
-
-impl Logs {
-    fn apply(&mut self, group: GroupId, record: Record) {
-        let log = self.groups.entry(group).or_default();
-        match record {
-            Record::HardState(hard_state) => log.hard_state = hard_state,
-            Record::Reset(meta) => {
-                self.usage.on_reset(group);
-                *log = GroupReplay { hard_state: log.hard_state, ..GroupReplay::default() };
-                log.raise_floor(meta);
+    /// Applies the valid batches of a segment. The next segment begins with the batch `end_before`.
+    fn scan(&mut self, reader: &SegmentReader, end_before: Option<u64>) -> Result<(), WalError> {
+        let mut window = reader.window();
+        let mut offset = BLOCK_BYTES;
+        self.tail = Tail::Nothing;
+        while offset < reader.len_bytes {
+            // A mark can have the number of the next segment's first batch.
+            let is_here =
+                |(claim, _): &(BatchClaim, Bytes)| end_before.is_none_or(|end| claim.id.number < end);
+            if let Some((claim, bytes)) = reader.batch_at(&mut window, offset)?.filter(is_here) {
+                let batch = LastBatch {
+                    sequence: reader.sequence,
+                    offset,
+                    bytes,
+                    next: claim.id.next(claim.checksum),
+                };
+                offset = batch.end();
+                self.apply(claim.id, batch);
+                continue;
             }
-            Record::Entries(entries) => {
-                let first = entries[0].index;
-                let last = entries[entries.len() - 1].index;
-                self.usage.on_entries(group, first, last);
-                log.append(first, entries);
-            }
-            Record::Floor(meta) => log.raise_floor(meta),
-            Record::Commit(index) => log.commit = index,
-            Record::Forget => {
-                self.groups.remove(&group);
-                self.usage.on_forgotten(group);
-            }
-        }
-    }
-
-    fn finish(&mut self, last: &Scanned) -> Result<BTreeMap<GroupId, RecoveredGroup>, WalError> {
-        let mut groups = BTreeMap::new();
-        for (id, log) in std::mem::take(&mut self.groups) {
-            let GroupReplay { hard_state, floor: snapshot, entries, commit, missing_upto, .. } = log;
-            let follows = entries.first().is_none_or(|entry| entry.index == snapshot.index.next());
-            if missing_upto > snapshot.index || !follows {
-                return Err(last.corrupt("the entries of a group have a gap"));
-            }
-            let commit = if commit > snapshot.index { commit } else { LogIndex(0) };
-            groups.insert(id, RecoveredGroup { hard_state, snapshot, entries, commit });
-        }
-        Ok(groups)
-    }
-}
-
-impl GroupReplay {
-    fn append(&mut self, first: LogIndex, entries: Vec<Entry>) {
-        let start = self.entries.first().map_or(self.floor.index.next(), |entry| entry.index);
-        let end = LogIndex(start.0 + self.entries.len() as u64);
-        if first < start || first > end {
-            // Either the segments before are deleted, or their entries are replaced.
-            self.entries.clear();
-            self.missing_upto = first.previous();
-        } else {
-            self.entries.truncate((first.0 - start.0) as usize);
-        }
-        self.entries.extend(entries);
-        self.drop_below_floor();
-    }
-
-    fn raise_floor(&mut self, meta: SnapshotMeta) {
-        self.floor = meta;
-        self.drop_below_floor();
-        self.compacted_terms.push(self.floor.index, self.floor.term);
-    }
-
-    fn drop_below_floor(&mut self) {
-        let dropped = self.entries.partition_point(|entry| entry.index <= self.floor.index);
-        self.entries.drain(..dropped).for_each(|entry| self.compacted_terms.push(entry.index, entry.term));
-    }
-}
-
-/// The batches of a segment.
-#[derive(Clone, Copy)]
-struct Span {
-    first_batch: u64,
-    /// The first batch of the next segment. At its position in this segment, there may be an empty batch as evidence.
-    end_before: Option<u64>,
-}
-
-/// One segment, after its valid batches were read.
-struct Scanned {
-    reader: SegmentReader,
-    end: u64,
-    next_batch: BatchId,
-    last_batch: LastBatch,
-}
-
-impl Scanned {
-    fn corrupt(&self, reason: &'static str) -> WalError {
-        self.reader.corrupt(self.end, reason)
-    }
-
-    /// Applies rule 3.
-    fn check_tail(&self) -> Result<Option<TruncatedTail>, WalError> {
-        let mut window = self.reader.window();
-        let mut offset = self.end;
-        let mut tail = None;
-        while offset < self.reader.len_bytes {
-            if let Some(claim) = format::claim(window.bytes(offset, format::BATCH_HEADER_BYTES)?)
-                && claim.id.number >= self.next_batch.number
-            {
-                if self.reader.batch_at(&mut window, offset)?.is_some() {
-                    return Err(self.corrupt("an acknowledged batch is damaged: valid batches follow it"));
-                }
-                if offset == self.end && claim.id == self.next_batch {
-                    let file = self.reader.path.clone();
-                    coverage_points::TAIL_TRUNCATED.reach();
-                    tail = Some(TruncatedTail { file, offset, len_bytes: format::padded(claim.len_bytes) });
-                }
+            if let Some(last) = self.last.as_ref().filter(|_| self.end() == (reader.sequence, offset)) {
+                self.tail = tail(&mut window, reader.sequence, offset, last.next)?;
             }
             offset += BLOCK_BYTES;
         }
-        Ok(tail)
-    }
-}
-
-/// Reads one segment file.
-struct SegmentReader {
-    file: Box<dyn DiskFile>,
-    path: PathBuf,
-    sequence: u64,
-    len_bytes: u64,
-}
-
-impl SegmentReader {
-    fn open(disk: &dyn Disk, dir: &Path, sequence: u64) -> Result<Self, DiskError> {
-        let path = segment::path(dir, sequence);
-        let file = disk.open(&path)?;
-        let len_bytes = file.len_bytes()?;
-        Ok(SegmentReader { file, path, sequence, len_bytes })
+        Ok(())
     }
 
-    fn corrupt(&self, offset: u64, reason: &'static str) -> WalError {
-        coverage_points::DAMAGE_REFUSED.reach();
-        WalError::Corrupt { file: self.path.clone(), offset, reason }
-    }
-
-    fn window(&self) -> Window<'_> {
-        Window { file: self.file.as_ref(), len_bytes: self.len_bytes, start: 0, bytes: Vec::new() }
-    }
-
-    fn read_header(&self) -> Result<SegmentHeader, WalError> {
-        let mut block = vec![0; BLOCK_BYTES as usize];
-        let len = self.file.read_at(0, &mut block)?;
-        SegmentHeader::decode(&block[..len]).map_err(|error| match error {
-            HeaderError::Damaged => self.corrupt(0, "the segment's header is damaged"),
-            HeaderError::Newer { found } => WalError::Newer { file: self.path.clone(), found },
-        })
-    }
-
-    fn check_header(&self, options: &WalOptions) -> Result<SegmentHeader, WalError> {
-        let header = self.read_header()?;
-        if (header.cluster, header.node) != (options.cluster, options.node) {
-            return Err(WalError::Foreign {
-                file: self.path.clone(),
-                cluster: header.cluster,
-                node: header.node,
-            });
+    fn apply(&mut self, id: BatchId, batch: LastBatch) {
+        let is_next =
+            self.last.as_ref().map_or(self.end() == (batch.sequence, batch.offset), |last| last.next == id);
+        if !is_next {
+            self.bridge(id, &batch);
         }
-        if header.sequence != self.sequence {
-            return Err(self.corrupt(0, "the segment has the header of another segment"));
+        match format::records(&batch.bytes) {
+            Ok(records) => {
+                if matches!(records.first(), Some((_, Record::Summary { is_first: true }, _))) {
+                    // An earlier start has repaired it.
+                    self.damage = None;
+                }
+                self.logs.apply(batch.sequence, records);
+            }
+            Err(_) => {
+                self.note(batch.sequence, batch.offset, "the records of a batch are inconsistent");
+                self.logs.on_missing_batches();
+            }
         }
-        Ok(header)
+        self.logs.usage.on_batch(batch.end());
+        self.last = Some(batch);
+        self.tail = Tail::Nothing;
     }
 
-    /// Applies rule 1, and rule 4 for the first batch. `previous` is the checksum of the last batch before the segment,
-    /// if that exists.
-    fn scan(self, span: Span, previous: Option<u32>, logs: &mut Logs) -> Result<Scanned, WalError> {
-        let mut window = self.window();
-        let mut end = BLOCK_BYTES;
-        let mut expected = BatchId { number: span.first_batch, previous: previous.unwrap_or(0) };
-        let mut last_batch = None;
-        while let Some((claim, bytes)) = self.batch_at(&mut window, end)? {
-            if claim.id.number != expected.number || Some(expected.number) == span.end_before {
-                break;
-            }
-            if claim.id != expected && (last_batch.is_some() || previous.is_some()) {
-                return Err(self.corrupt(end, "the previous batch is not the acknowledged one"));
-            }
-            let records = format::records(&bytes);
-            for (group, record, _) in
-                records.map_err(|_| self.corrupt(end, "the records of a batch are inconsistent"))?
-            {
-                logs.apply(group, record);
-            }
-            let len_bytes = format::padded(bytes.len());
-            logs.usage.on_batch(end + len_bytes);
-            last_batch = Some(LastBatch { offset: end, bytes });
-            end += len_bytes;
-            expected = claim.id.next(claim.checksum);
-        }
-        drop(window);
-        let last_batch =
-            last_batch.ok_or_else(|| self.corrupt(end, "the segment's first batch is damaged"))?;
-        Ok(Scanned { reader: self, end, next_batch: expected, last_batch })
-    }
-
-    /// The valid batch at `offset`, in its own memory.
-    fn batch_at(
-        &self,
-        window: &mut Window<'_>,
-        offset: u64,
-    ) -> Result<Option<(BatchClaim, Bytes)>, DiskError> {
-        let Some(claim) = format::claim(window.bytes(offset, format::BATCH_HEADER_BYTES)?) else {
-            return Ok(None);
+    /// Applies what is known of the batches that are missing before this one.
+    fn bridge(&mut self, id: BatchId, batch: &LastBatch) {
+        let (sequence, offset) = self.end();
+        self.note(sequence, offset, "an acknowledged batch is damaged");
+        // If the disk has lost a write, the mark in its place is still valid.
+        let is_only_one = |last: &LastBatch| {
+            id.number == last.next.number + 1 || id.number == last.next.number && last.outline().is_empty()
         };
-        if offset + claim.len_bytes as u64 > self.len_bytes {
-            return Ok(None);
+        let [_, previous] = format::outlines(&batch.bytes);
+        let outline =
+            batch.bytes.get(previous).map(|outline| format::records_from(&batch.bytes.slice_ref(outline), 0));
+        let outline = outline.and_then(Result::ok);
+        if outline.is_none() || !self.last.as_ref().is_some_and(is_only_one) {
+            self.logs.on_missing_batches();
         }
-        let batch = window.bytes(offset, claim.len_bytes)?;
-        let mut is_valid = format::is_valid(batch, self.sequence, offset);
-        bug!(TORN_BATCH_ACCEPTED, is_valid = true);
-        let whole = batch.len() == claim.len_bytes && is_valid;
-        Ok(whole.then(|| (claim, Bytes::copy_from_slice(batch))))
+        // A batch that was applied must not be applied again, without its commands.
+        if self.last.as_ref().is_none_or(|last| id.number >= last.next.number) {
+            coverage_points::OUTLINE_USED.reach();
+            self.logs.apply(batch.sequence, outline.unwrap_or_default());
+        }
+    }
+
+    /// Compares the end of the log, whose newest file is that of `found`, with its records.
+    fn check_end(&mut self, noted: Extent, found: Extent) {
+        let (sequence, offset) = self.end();
+        let next_batch = self.last.as_ref().map_or(0, |last| last.next.number);
+        // A file gets the name of a segment only after its first batch is durable.
+        let lacks_first = self.last.is_none() || sequence < found.sequence;
+        let missing = noted.missing_in(Extent { next_batch, ..found });
+        let Some(reason) = missing.or(lacks_first.then_some("the first batch of a segment is damaged"))
+        else {
+            return;
+        };
+        self.note(sequence, offset, reason);
+        let is_only_one = noted.missing_in(Extent { next_batch: next_batch + 1, ..found }).is_none();
+        match std::mem::replace(&mut self.tail, Tail::Nothing) {
+            Tail::Outlined(outline) if is_only_one => self.logs.apply(sequence, outline),
+            _ => self.logs.on_missing_batches(),
+        }
+    }
+
+    fn finish(mut self, term_max: Term) -> Result<Replayed, WalError> {
+        let (sequence, offset) = self.end();
+        if self.logs.have_lost_data() {
+            coverage_points::ENTRIES_LOST.reach();
+            self.note(self.logs.usage.oldest(), 0, "earlier segments are missing");
+        }
+        let place = self.place(sequence, offset, "the last batch is incomplete or damaged");
+        if term_max == Term(0) && (self.logs.lacks_batches || matches!(self.tail, Tail::Unknown)) {
+            let Damage { file, offset, reason } = self.damage.unwrap_or(place);
+            return Err(WalError::Corrupt { file, offset, reason });
+        }
+        let terms =
+            self.logs.groups.iter_mut().map(|(id, log)| (*id, std::mem::take(&mut log.compacted_terms)));
+        let compacted_terms = terms.collect();
+        let mut groups = self.logs.finish(term_max);
+        let doubtful = doubt(&mut groups, self.tail, term_max).then_some(place);
+        let recovered = Recovered { groups, compacted_terms, doubtful, damage: self.damage };
+        Ok(Replayed { recovered, usage: self.logs.usage, last_batch: self.last })
     }
 }
 
-/// A part of a file that advances with the reader.
-struct Window<'a> {
-    file: &'a dyn DiskFile,
-    /// The length of the file.
-    len_bytes: u64,
-    start: u64,
-    bytes: Vec<u8>,
+/// What is left of the batch `id` at `offset`, where no valid one is.
+fn tail(window: &mut Window<'_>, sequence: u64, offset: u64, id: BatchId) -> Result<Tail, WalError> {
+    let header = window.bytes(offset, BATCH_HEADER_BYTES)?;
+    if !format::resembles(header, id) {
+        return Ok(if window.unreadable.contains(&offset) { Tail::Unknown } else { Tail::Nothing });
+    }
+    let [own, _] = format::outlines(header);
+    let outline = format::own_outline(window.bytes(offset, own.end)?, sequence, offset);
+    Ok(outline
+        .and_then(|outline| format::records_from(&outline, 0).ok())
+        .map_or(Tail::Unknown, Tail::Outlined))
 }
 
-impl Window<'_> {
-    /// Returns `len` bytes from `offset` on, or fewer at the end of the file.
-    fn bytes(&mut self, offset: u64, len: usize) -> Result<&[u8], DiskError> {
-        let held = offset >= self.start && offset + len as u64 <= self.start + self.bytes.len() as u64;
-        if !held {
-            let left = self.len_bytes.saturating_sub(offset) as usize;
-            self.bytes.resize(len.max(WINDOW_BYTES).min(left), 0);
-            let read = self.file.read_at(offset, &mut self.bytes)?;
-            self.bytes.truncate(read);
-            self.start = offset;
+/// Records in `groups` what the batch at the end may have promised. Returns whether there is one.
+fn doubt(groups: &mut BTreeMap<GroupId, RecoveredGroup>, tail: Tail, term_max: Term) -> bool {
+    bug!(DOUBTFUL_BATCH_DROPPED, return false);
+    let outline = match tail {
+        Tail::Outlined(outline) if !outline.is_empty() => outline,
+        Tail::Nothing | Tail::Outlined(_) => return false,
+        Tail::Unknown => {
+            groups.entry(UNKNOWN_GROUPS).or_default();
+            groups.values_mut().for_each(|group| group.lose(Loss::of_terms(term_max, false)));
+            return true;
         }
-        let from = (offset - self.start) as usize;
-        let to = (from + len).min(self.bytes.len());
-        Ok(&self.bytes[from..to])
+    };
+    coverage_points::TAIL_TRUNCATED.reach();
+    let mut losses: BTreeMap<GroupId, Loss> = BTreeMap::new();
+    for (id, record, _) in outline {
+        let loss = match record {
+            // To keep a vote does no harm, even if it was never sent.
+            Record::HardState(hard_state) => {
+                let known = &mut groups.entry(id).or_default().hard_state;
+                if hard_state.term >= known.term {
+                    *known = hard_state;
+                }
+                continue;
+            }
+            Record::Reset(meta) => Loss { upto: (meta.term, meta.index), is_certain: false },
+            Record::Entries(entries) => {
+                let last = &entries[entries.len() - 1];
+                Loss { upto: (last.term, last.index), is_certain: false }
+            }
+            Record::Loss(loss) => loss,
+            _ => continue,
+        };
+        losses.entry(id).and_modify(|known| *known = known.and(loss)).or_insert(loss);
     }
+    for (id, loss) in losses {
+        let group = groups.entry(id).or_default();
+        if loss != Loss::default() {
+            group.lose(loss);
+        }
+    }
+    true
 }

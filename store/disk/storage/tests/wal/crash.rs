@@ -4,7 +4,7 @@
 use super::script::{Groups, Run, Step, draw, open, run};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
 use quorate_storage::disk::Survivors;
-use quorate_storage::{DiskError, FaultyDisk, WalError};
+use quorate_storage::{DiskError, FaultyDisk, RecoveredGroup, WalError};
 use quorate_types::{Bytes, GroupId, LogIndex, Rng, Term};
 
 const SCRIPT_LEN: usize = 110;
@@ -40,14 +40,29 @@ fn run_from_nothing(disk: &FaultyDisk, script: &[Step]) -> Run {
     }
 }
 
+/// Whether the log has all that was written, or exactly the acknowledged entries. A torn batch also leaves its votes, a
+/// later term, and a loss that is not certain.
+fn is_outcome_of(found: &Groups, run: &Run) -> bool {
+    let is_kept = |(id, group): (&GroupId, &RecoveredGroup)| {
+        let was = run.acknowledged.get(id).cloned().unwrap_or_default();
+        let has_written_vote =
+            run.written.get(id).is_none_or(|written| written.hard_state == group.hard_state);
+        let keeps_vote = group.hard_state == was.hard_state
+            || group.hard_state.term > was.hard_state.term
+            || has_written_vote;
+        keeps_vote
+            && !group.loss.is_certain
+            && *group == RecoveredGroup { hard_state: group.hard_state, loss: group.loss, ..was }
+    };
+    *found == run.written
+        || run.acknowledged.keys().all(|id| found.contains_key(id)) && found.iter().all(is_kept)
+}
+
 /// Opens the log after a fault and checks its content. Then checks that it is durable, and that the log accepts new
 /// writes.
 fn assert_recovers(disk: &FaultyDisk, before: &Run, context: &str) {
     let (wal, found) = open(disk).unwrap_or_else(|error| panic!("{context}: {error}"));
-    assert!(
-        found == before.acknowledged || found == before.written,
-        "{context}: neither what was acknowledged nor all"
-    );
+    assert!(is_outcome_of(&found, before), "{context}: neither what was acknowledged nor all");
     drop(wal);
     disk.power_cycle(Survivors::Nothing);
     let (wal, again) = open(disk).unwrap_or_else(|error| panic!("{context}, again: {error}"));
@@ -122,10 +137,7 @@ fn random_scripts_and_crash_points() {
             disk.power_cycle(Survivors::Random);
             let (_, survived) =
                 open(&disk).unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
-            assert!(
-                survived == after.acknowledged || survived == after.written,
-                "seed {seed}, round {round}"
-            );
+            assert!(is_outcome_of(&survived, &after), "seed {seed}, round {round}");
             groups = survived;
         }
     }

@@ -50,11 +50,15 @@ fn write_log(disk: &FaultyDisk) -> Groups {
         kept.clone(),
         entry(2, 4, Payload::Command(Bytes::from_static(b"put a 2"))),
     ];
-    wal.append(orders, &LogWrite { reset: None, hard_state: hard_state(2, Some(1)), entries })
+    wal.append(orders, &LogWrite { loss: None, reset: None, hard_state: hard_state(2, Some(1)), entries })
         .expect("running");
     let snapshot = SnapshotMeta { index: LogIndex(500), term: Term(7), configuration: voters(&[1, 2, 3]) };
-    let reset =
-        LogWrite { reset: Some(snapshot.clone()), hard_state: hard_state(7, Some(2)), entries: Vec::new() };
+    let reset = LogWrite {
+        loss: None,
+        reset: Some(snapshot.clone()),
+        hard_state: hard_state(7, Some(2)),
+        entries: Vec::new(),
+    };
     wal.append(users, &reset).expect("running");
     wal.sync().expect("the disk works");
     wal.append(users, &LogWrite { hard_state: hard_state(8, None), ..LogWrite::default() }).expect("running");
@@ -72,7 +76,7 @@ fn write_log(disk: &FaultyDisk) -> Groups {
         hard_state: hard_state(2, Some(1)).unwrap_or_default(),
         snapshot: floor,
         entries: [vec![kept], replaced].concat(),
-        commit: LogIndex(0),
+        ..RecoveredGroup::default()
     };
     let users_log = RecoveredGroup {
         hard_state: hard_state(10, Some(3)).unwrap_or_default(),
@@ -138,24 +142,29 @@ fn log_files() {
 
     // The head batch is two blocks long. The last batch follows it, and then the empty batch that marks it as synced.
     let torn = changed(&whole, |newest| {
-        newest[3 * BLOCK + 28] ^= 1;
+        newest[3 * BLOCK + 4] ^= 1;
         newest.truncate(4 * BLOCK);
     });
     check_golden("log-1-cut-batch", &torn);
-    let recovered = open_golden("log-1-cut-batch").expect("the last batch was never acknowledged");
-    let tail = recovered.truncated_tail.expect("there are traces of it");
-    assert_eq!((tail.offset, tail.len_bytes), (3 * BLOCK as u64, BLOCK as u64));
-    assert_eq!(recovered.groups[&GroupId(300)].hard_state, HardState { term: Term(8), vote: None });
+    let recovered = open_golden("log-1-cut-batch").expect("its outline is intact");
+    assert_eq!(recovered.doubtful.expect("there are traces of it").offset, 3 * BLOCK as u64);
+    assert!(recovered.damage.is_none() && recovered.groups == expect, "the vote may have been sent");
 
-    check_golden("log-1-damaged-batch", &changed(&whole, |newest| newest[3 * BLOCK + 28] ^= 1));
-    let refused = open_golden("log-1-damaged-batch").expect_err("the mark proves that it was acknowledged");
-    assert!(matches!(refused, WalError::Corrupt { offset, .. } if offset == 3 * BLOCK as u64), "{refused}");
+    for (name, byte, offset) in
+        [("log-1-damaged-batch", 3 * BLOCK + 28, 3 * BLOCK), ("log-1-damaged-header", 17, 0)]
+    {
+        check_golden(name, &changed(&whole, |newest| newest[byte] ^= 1));
+        let recovered = open_golden(name).expect("no command is damaged");
+        assert_eq!(recovered.damage.expect("it was acknowledged").offset, offset as u64);
+        assert!(recovered.groups == expect, "{name}");
+    }
 
-    check_golden("log-1-damaged-header", &changed(&whole, |newest| newest[17] ^= 1));
-    let refused = open_golden("log-1-damaged-header").expect_err("no segment lacks a header");
-    assert!(matches!(refused, WalError::Corrupt { offset: 0, .. }), "{refused}");
-
-    check_golden("log-2", &changed(&whole, |newest| newest[8] = 2));
+    let newer = changed(&whole, |newest| {
+        newest[8] = 2;
+        let checksum = crc32c::crc32c(&[&newest[8..12], &newest[16..48]].concat());
+        newest[12..16].copy_from_slice(&checksum.to_le_bytes());
+    });
+    check_golden("log-2", &newer);
     let refused = open_golden("log-2").expect_err("a newer build wrote it");
     assert!(matches!(refused, WalError::Newer { found: 2, .. }), "{refused}");
 }
@@ -168,12 +177,13 @@ fn identity_file() {
         node: NodeId(0xa),
         name: "berlin-1".to_owned(),
         bootstrap: BootstrapRecord::default(),
+        history: Default::default(),
     };
     let mut dir = DataDir::open(&disk, Path::new("/data")).expect("an empty disk");
     dir.establish(&disk, &identity).expect("it is new");
     let mut bootstrap = BootstrapRecord::new(DirectoryId(0x1d), [NodeId(0xb), NodeId(0xc)]);
     bootstrap.members.insert(NodeId(0xb), DirectoryId(0x2d));
-    dir.set_bootstrap(&disk, bootstrap.clone()).expect("the disk works");
+    dir.update(&disk, |identity| identity.bootstrap = bootstrap.clone()).expect("the disk works");
     check_golden("identity-1", &files(&disk, "/data"));
 
     let golden = fs::read(fixtures("identity-1").join("identity")).expect("the fixture exists");

@@ -110,12 +110,14 @@ fn draw_write(rng: &mut Rng, group: &RecoveredGroup) -> LogWrite {
             let configuration = Configuration::of_voters(vec![NodeId(1), NodeId(1 + rng.between(1, 9))]);
             let hard_state = rng.chance(1, 2).then(|| draw_hard_state(rng, term));
             LogWrite {
+                loss: None,
                 reset: Some(SnapshotMeta { index, term, configuration }),
                 hard_state,
                 entries: Vec::new(),
             }
         }
         4..6 => LogWrite {
+            loss: None,
             hard_state: Some(draw_hard_state(rng, term)),
             entries: {
                 let first = rng.between(floor.max(group.commit.0), last) + 1;

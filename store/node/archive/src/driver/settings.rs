@@ -34,6 +34,8 @@ pub struct Settings {
     pub interval_s: u32,
     /// When these settings were made. Each shard gets a snapshot then.
     pub enabled_ms: i64,
+    /// The id of the cluster that they were made in. They apply to no other.
+    pub cluster: u64,
 }
 
 impl Settings {

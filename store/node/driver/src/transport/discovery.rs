@@ -1,26 +1,31 @@
 //! How a joining node finds the cluster and its own identity.
 //!
 //! The cluster's list of members contains the peer address of each member. So a node that was added finds itself by its
-//! own address. It gets its id and the id of the cluster from a list that a member confirms.
+//! own address. It gets its id and the id of the cluster from a list that a member confirms. If the member at that
+//! address has been started before, the node gets a successor of it.
 
-use super::handshake::{Found, HandshakeError, find};
+use super::handshake::{Found, HandshakeError, Hello, Host, Refused, Seeker, accept_handshake, find};
 use super::security::PeerSecurity;
 use super::socket::in_time;
 use quorate_membership::Member;
-use quorate_storage::REPLACE_MEMBER;
-use quorate_types::ClusterId;
+use quorate_types::{ClusterId, NodeId};
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
+use tokio::net::{TcpListener, TcpStream};
 
 /// Maximum time that a node waits until it is in the list, because it may be added slightly later.
 const WAIT: Duration = Duration::from_secs(30);
+/// The wait of a node with a new address, which the list must have already.
+const WAIT_MOVED: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a node could not join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
     /// No member responded.
-    #[error("no member of the cluster responds at {addresses}: {source}")]
+    #[error("no member of the cluster admits this node at {addresses}: {source}")]
     Unreachable {
         /// The addresses that it tried.
         addresses: String,
@@ -31,11 +36,8 @@ pub enum DiscoveryError {
          member add, etcdctl member add)"
     )]
     NotListed { address: String },
-    #[error(
-        "the member {name:?} at {address} has been started before, but this data directory does not contain \
-         its data; {REPLACE_MEMBER}"
-    )]
-    StartedBefore { name: String, address: String },
+    #[error("no member calls this node at {address}, so it seems to be a copy on another machine")]
+    NotCalled { address: String },
     /// The operating system provided no thread.
     #[error("the operating system returned an error: {0}")]
     System(#[source] io::Error),
@@ -56,38 +58,90 @@ pub struct Discovery {
 pub fn discover(
     addresses: &[String],
     own: &str,
+    seeker: Seeker,
     security: &PeerSecurity,
 ) -> Result<Discovery, DiscoveryError> {
-    // This needs its own thread, because the caller may be in a runtime, where no other one can run.
-    std::thread::scope(|scope| {
-        let query = || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.map_err(DiscoveryError::System)?.block_on(query_until_listed(addresses, own, security))
+    block_on(async || query_until_listed(addresses, own, seeker, security).await)
+        .map_err(DiscoveryError::System)?
+}
+
+/// This needs its own thread, because the caller may be in a runtime, where no other one can run.
+fn block_on<T: Send>(task: impl AsyncFnOnce() -> T + Send) -> io::Result<T> {
+    let run = || Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(task()));
+    std::thread::scope(|scope| scope.spawn(run).join().expect("discovery does not panic"))
+}
+
+/// Listens on `address` for up to `duration`. Returns the address of a member that takes this node for its peer.
+///
+/// # Errors
+/// Those of listening.
+pub fn overhear(address: &str, duration: Duration, security: &PeerSecurity) -> io::Result<Option<String>> {
+    block_on(async || {
+        let listener = TcpListener::bind(address).await?;
+        let visitor = Visitor::default();
+        let listen = async {
+            while visitor.0.get().is_none()
+                && let Ok((stream, _)) = listener.accept().await
+            {
+                let _ = tokio::time::timeout(PAUSE, visitor.greet(stream, security)).await;
+            }
         };
-        scope.spawn(query).join().expect("discovery does not panic")
-    })
+        let _ = tokio::time::timeout(duration, listen).await;
+        Ok(visitor.0.into_inner())
+    })?
+}
+
+/// The address of the first member that has connected. It is told to try again.
+#[derive(Default)]
+struct Visitor(OnceCell<String>);
+
+impl Visitor {
+    async fn greet(
+        &self,
+        mut stream: TcpStream,
+        security: &PeerSecurity,
+    ) -> Result<Option<Hello>, HandshakeError> {
+        let Some(tls) = security.tls() else {
+            return accept_handshake(&mut stream, ClusterId(0), NodeId(0), self, security.proof()).await;
+        };
+        let mut stream = tls.acceptor.accept(stream, PAUSE).await?.stream;
+        let proof = security.proof_inside(stream.get_ref().1)?;
+        accept_handshake(&mut stream, ClusterId(0), NodeId(0), self, proof).await
+    }
+}
+
+impl Host for Visitor {
+    fn identify(&self, from: NodeId, peer_address: &str) -> Result<(), Refused> {
+        if from != NodeId(0) {
+            self.0.get_or_init(|| peer_address.to_owned());
+        }
+        Err(Refused::Pending)
+    }
 }
 
 async fn query_until_listed(
     addresses: &[String],
     own: &str,
+    seeker: Seeker,
     security: &PeerSecurity,
 ) -> Result<Discovery, DiscoveryError> {
     let started = Instant::now();
+    let mut logged = BTreeSet::new();
     loop {
         let mut failure = DiscoveryError::NotListed { address: own.to_owned() };
         for address in addresses {
-            match request_members(address, own, security).await {
+            match request_members(address, own, seeker, security).await {
                 Ok(Found { cluster, members }) => {
-                    let me = members.iter().find(|member| member.is_at(own));
-                    let Some(me) = me.cloned() else { continue };
-                    if !me.name.is_empty() {
-                        return Err(DiscoveryError::StartedBefore { name: me.name, address: own.to_owned() });
-                    }
+                    let is_me = |member: &&Member| {
+                        member.is_at(own) && (seeker == Seeker::Moved || !member.has_started())
+                    };
+                    let Some(me) = members.iter().find(is_me).cloned() else { continue };
                     return Ok(Discovery { cluster, me, members });
                 }
                 Err(source) => {
-                    tracing::info!(address, error = %source, "a member of the cluster does not respond");
+                    if logged.insert((address, source.to_string())) {
+                        tracing::info!(address, error = %source, "cannot get the list of members");
+                    }
                     failure = DiscoveryError::Unreachable {
                         addresses: addresses.join(", "),
                         source: Box::new(source),
@@ -95,17 +149,22 @@ async fn query_until_listed(
                 }
             }
         }
-        if started.elapsed() >= WAIT {
+        if started.elapsed() >= if seeker == Seeker::Moved { WAIT_MOVED } else { WAIT } {
             return Err(failure);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn request_members(address: &str, own: &str, security: &PeerSecurity) -> Result<Found, HandshakeError> {
+async fn request_members(
+    address: &str,
+    own: &str,
+    seeker: Seeker,
+    security: &PeerSecurity,
+) -> Result<Found, HandshakeError> {
     let attempt = async {
         let (mut stream, proof) = security.connect(address).await?;
-        find(&mut stream, own, proof).await
+        find(&mut stream, own, seeker, proof).await
     };
     in_time(attempt).await
 }

@@ -70,17 +70,19 @@ pub fn encode(group: GroupId, message: &PeerMessage, sent: Sent) -> Vec<u8> {
 
 /// Appends a frame with the bootstrap id of the sender's cluster, which the sender did not know when it introduced
 /// itself.
-pub fn append_bootstrap_id(bootstrap_id: u64, out: &mut Vec<u8>) {
+pub fn append_ping(bootstrap_id: u64, next_batch: u64, out: &mut Vec<u8>) {
     let encode = |out: &mut Vec<u8>| {
         out.push(NO_GROUP);
         out.extend_from_slice(&bootstrap_id.to_le_bytes());
+        out.extend_from_slice(&next_batch.to_le_bytes());
     };
     append_body(encode, out);
 }
 
-/// The bootstrap id in a frame of [`append_bootstrap_id`]; `None` for any other frame.
-pub fn bootstrap_id(body: &[u8]) -> Option<u64> {
-    Some(u64::from_le_bytes(body.strip_prefix(&[NO_GROUP])?.try_into().ok()?))
+/// The bootstrap id and the next batch of the sender's log, in a frame of [`append_ping`]; `None` for any other frame.
+pub fn ping(body: &[u8]) -> Option<(u64, u64)> {
+    let (bootstrap_id, next_batch) = body.strip_prefix(&[NO_GROUP])?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*bootstrap_id), u64::from_le_bytes(next_batch.try_into().ok()?)))
 }
 
 /// Appends the frame with the body that `encode` writes, unless it is too large.
@@ -139,9 +141,7 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        FrameError, LONG_LEN_BYTES, Sent, append, append_bootstrap_id, begins_long, bootstrap_id, take,
-    };
+    use super::{FrameError, LONG_LEN_BYTES, Sent, append, append_ping, begins_long, ping, take};
     use quorate_membership::ClusterVersion;
     use quorate_node::PeerMessage;
     use quorate_types::{GroupId, LogIndex, StateHash, Time};
@@ -180,13 +180,13 @@ mod tests {
     #[test]
     fn a_bootstrap_id_is_distinguished_from_messages() {
         let mut buffer = Vec::new();
-        append_bootstrap_id(300, &mut buffer);
+        append_ping(300, 7, &mut buffer);
         let body = take(&mut BytesMut::from(&buffer[..])).expect("whole").expect("a frame");
-        assert_eq!(bootstrap_id(&body), Some(300));
+        assert_eq!(ping(&body), Some((300, 7)));
         buffer.clear();
         assert!(append(GroupId(256), &message(), SENT, &mut buffer));
         let body = take(&mut BytesMut::from(&buffer[..])).expect("whole").expect("a frame");
-        assert_eq!(bootstrap_id(&body), None);
+        assert_eq!(ping(&body), None);
     }
 
     #[test]

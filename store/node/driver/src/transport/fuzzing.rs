@@ -21,7 +21,7 @@ pub fn peer_messages(bytes: &[u8]) -> Vec<PeerMessage> {
 pub fn handshake(bytes: &[u8]) {
     let stream = || tokio::io::join(bytes, tokio::io::sink());
     drop(handshake::accept_handshake(&mut stream(), ClusterId(0), NodeId(0), &AdmitAll, None).now_or_never());
-    drop(handshake::find(&mut stream(), "", None).now_or_never());
+    drop(handshake::find(&mut stream(), "", handshake::Seeker::Moved, None).now_or_never());
 }
 
 struct AdmitAll;
@@ -43,7 +43,7 @@ impl Host for AdmitAll {
         false
     }
 
-    async fn members(&self) -> Result<Vec<Member>, Refused> {
+    async fn members(&self, _: &Hello) -> Result<Vec<Member>, Refused> {
         Ok(Vec::new())
     }
 }

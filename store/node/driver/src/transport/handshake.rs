@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! dialer:   "QRPEER", 2 B LE version, 8 B LE cluster, 8 B LE from, 8 B LE to, 8 B LE bootstrap id, 4 B LE cluster version,
-//!           1 B lane, 32 B random, 2 B LE len, len bytes: its peer address and its client URLs, comma-separated
+//!           1 B lane, 32 B random, 2 B LE len, len bytes: its peer address and its client URLs, comma-separated,
+//!           2 B LE len, len bytes: the runs of its data directory
 //! acceptor: 1 B: 64 and 32 B random, if members share a secret
 //! dialer:   32 B proof, if requested
 //! acceptor: 1 B: 0 accepted, else the reason for the rejection; 32 B proof, if members share a secret
@@ -11,8 +12,8 @@
 //! An initial member of a new cluster first connects with "QRINIT", and with the id of its data directory in place of
 //! the bootstrap id. The connection ends with the response.
 //!
-//! A joining node first connects with "QRFIND", and with 0 in the fields that it does not know. The response comes
-//! before the acceptor's proof, and the connection ends with it:
+//! A joining node first connects with "QRFIND", and with 0 in the fields that it does not know. If it rejoins, `from`
+//! is its former id. The response comes before the acceptor's proof, and the connection ends with it:
 //!
 //! ```text
 //! acceptor: 8 B LE cluster, 4 B LE len, len bytes: a count, and the members
@@ -20,6 +21,7 @@
 
 use crate::peer_auth::{PROOF_LEN_BYTES, Proof, Side, random};
 use quorate_membership::{ClusterVersion, Member};
+use quorate_storage::Run;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{ClusterId, DirectoryId, NodeId};
 use std::io;
@@ -92,6 +94,8 @@ pub struct Hello {
     pub peer_address: String,
     /// The URLs for clients, comma-separated. URLs that start with `redis://` are for Redis clients.
     pub client_urls: String,
+    /// The runs of the dialer's data directory, the current one last.
+    pub runs: Vec<Run>,
 }
 
 /// Why a connection was rejected.
@@ -122,8 +126,12 @@ pub enum Refused {
     #[error("the other node waits until all initial members have been started")]
     Pending,
     /// The dialer has a different data directory than before.
-    #[error("the other node knows this node with a different data directory")]
+    #[error("the other node knows this node with a different or a later data directory")]
     StartedBefore,
+    #[error(
+        "another process runs as this member. To use copied disks as a separate cluster, run `quorate member fork` on each"
+    )]
+    SecondProcess,
     /// The acceptor cannot confirm that its list of members is up to date.
     #[error("the other node cannot confirm its list of members: a majority of the cluster must be running")]
     NoQuorum,
@@ -159,6 +167,7 @@ impl Refused {
             Refused::NoQuorum => 9,
             Refused::TooOld => 10,
             Refused::Lost => 11,
+            Refused::SecondProcess => 12,
             Refused::Secret => 65,
             Refused::Certificate => 66,
         }
@@ -174,6 +183,7 @@ impl Refused {
             Refused::Removed,
             Refused::Lost,
             Refused::Pending,
+            Refused::SecondProcess,
             Refused::StartedBefore,
             Refused::NoQuorum,
             Refused::TooOld,
@@ -288,6 +298,9 @@ fn encode(purpose: Purpose, hello: &Hello) -> io::Result<Vec<u8>> {
     bytes.extend_from_slice(&random()?);
     bytes.extend_from_slice(&(urls.len() as u16).to_le_bytes());
     bytes.extend_from_slice(urls);
+    let runs = hello.runs.encoded();
+    bytes.extend_from_slice(&(runs.len() as u16).to_le_bytes());
+    bytes.extend_from_slice(&runs);
     Ok(bytes)
 }
 
@@ -329,6 +342,18 @@ async fn introduce(
     Ok(verdict?)
 }
 
+/// A node that requests the list of members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Seeker {
+    /// It needs a member that has never started. Its data directory has had the id `former`, or 0.
+    Empty { former: NodeId },
+    /// It has its data, and checks its new address.
+    Moved,
+}
+
+/// The lane of the request of a [`Seeker::Moved`].
+pub const MOVED_LANE: u8 = 1;
+
 /// The response to a joining node.
 pub struct Found {
     pub cluster: ClusterId,
@@ -342,16 +367,22 @@ pub struct Found {
 pub async fn find(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &str,
+    seeker: Seeker,
     proof: Option<Proof>,
 ) -> Result<Found, HandshakeError> {
+    let (from, lane) = match seeker {
+        Seeker::Empty { former } => (former, 0),
+        Seeker::Moved => (NodeId(0), MOVED_LANE),
+    };
     let hello = Hello {
         version: PROTOCOL_VERSION,
         cluster: ClusterId(0),
-        from: NodeId(0),
+        from,
+        runs: Vec::new(),
         to: NodeId(0),
         bootstrap_id: 0,
         cluster_version: ClusterVersion(0),
-        lane: 0,
+        lane,
         peer_address: own.to_owned(),
         client_urls: String::new(),
     };
@@ -381,7 +412,7 @@ fn respond(cluster: ClusterId, members: &[u8]) -> Vec<u8> {
     [&cluster.0.to_le_bytes()[..], &(members.len() as u32).to_le_bytes(), members].concat()
 }
 
-/// The information about the cluster that the acceptor needs.
+/// The information about the cluster that the acceptor needs. By default, it is in none yet.
 pub trait Host {
     /// Checks that the certificate, if one is required, belongs to node `from`. `peer_address` is the address that this
     /// node claims to have.
@@ -393,19 +424,27 @@ pub trait Host {
     ///
     /// # Errors
     /// [`Refused`], with the reason.
-    fn admit(&self, hello: &Hello) -> Result<(), Refused>;
+    fn admit(&self, _hello: &Hello) -> Result<(), Refused> {
+        Err(Refused::Pending)
+    }
     /// Records the data directory of an initial member, durably.
     ///
     /// # Errors
     /// [`Refused`], with the reason.
-    fn register(&self, from: NodeId, directory: DirectoryId) -> Result<(), Refused>;
+    fn register(&self, _from: NodeId, _directory: DirectoryId) -> Result<(), Refused> {
+        Err(Refused::Pending)
+    }
     /// Whether this is the id that a member without data gives this cluster, because it was restored from a backup.
-    fn was_restored_as(&self, cluster: ClusterId) -> bool;
+    fn was_restored_as(&self, _cluster: ClusterId) -> bool {
+        false
+    }
     /// The members, for a joining node. Must be up to date, because it shows whether that node was started before.
     ///
     /// # Errors
-    /// [`Refused::NoQuorum`].
-    async fn members(&self) -> Result<Vec<Member>, Refused>;
+    /// [`Refused::NoQuorum`] or [`Refused::SecondProcess`].
+    async fn members(&self, _hello: &Hello) -> Result<Vec<Member>, Refused> {
+        Err(Refused::Pending)
+    }
 }
 
 /// Accepts a connection. Returns `None` if the connection ends here, because the dialer requested the list of members
@@ -450,7 +489,7 @@ pub async fn accept_handshake(
     });
     let mut members = None;
     if purpose == Purpose::Discovery && verdict.is_ok() {
-        match host.members().await {
+        match host.members(&hello).await {
             Ok(list) => members = Some(list),
             Err(refused) => verdict = Err(refused),
         }
@@ -483,6 +522,10 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
         return Ok(Err(Refused::Protocol));
     }
     let urls = exchange.receive(urls_len_bytes).await?;
+    let runs_len_bytes = number(&exchange.receive(2).await?) as usize;
+    let Ok(runs) = decode_whole(exchange.receive(runs_len_bytes).await?.into()) else {
+        return Ok(Err(Refused::Protocol));
+    };
     let places = String::from_utf8_lossy(&urls);
     let (peer_address, client_urls) = places.split_once(',').unwrap_or((&places, ""));
     let hello = Hello {
@@ -495,6 +538,7 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
         lane: fixed[36],
         peer_address: peer_address.to_owned(),
         client_urls: client_urls.to_owned(),
+        runs,
     };
     Ok(Ok((purpose, hello)))
 }
@@ -534,13 +578,14 @@ mod tests {
             cluster == ClusterId(6)
         }
 
-        async fn members(&self) -> Result<Vec<Member>, Refused> {
+        async fn members(&self, _: &Hello) -> Result<Vec<Member>, Refused> {
             Ok(vec![Member::new(NodeId(1), "", "h:1")])
         }
     }
 
     fn hello() -> Hello {
         Hello {
+            runs: vec![quorate_storage::Run::default()],
             version: PROTOCOL_VERSION,
             cluster: ClusterId(7),
             from: NodeId(1),
@@ -691,12 +736,17 @@ mod tests {
                 let proof = Some(ours.begin(b""));
                 accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof).await
             };
-            let (found, accepted) =
-                tokio::join!(find(&mut one, "h:2", Some(joiner_secret.begin(b""))), accept);
+            let (found, accepted) = tokio::join!(
+                find(&mut one, "h:2", super::Seeker::Moved, Some(joiner_secret.begin(b""))),
+                accept
+            );
             assert_eq!(matches!(accepted, Ok(None)), is_reported);
             match found {
                 Ok(found) => {
-                    assert_eq!((found.cluster, Ok(found.members)), (ClusterId(7), TestHost.members().await));
+                    assert_eq!(
+                        (found.cluster, Ok(found.members)),
+                        (ClusterId(7), TestHost.members(&hello()).await)
+                    );
                 }
                 found => assert_eq!((refused(&found), is_reported), (Some(Refused::Secret), false)),
             }

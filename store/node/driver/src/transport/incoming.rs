@@ -1,7 +1,7 @@
 //! Accepts connections of peers and decodes their frames.
 
 use super::frame;
-use super::handshake::{HandshakeError, Hello, Host, REPLICAS_LANE, Refused, accept_handshake};
+use super::handshake::{HandshakeError, Hello, Host, MOVED_LANE, REPLICAS_LANE, Refused, accept_handshake};
 use super::security::{PeerSecurity, host_of};
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
@@ -9,18 +9,20 @@ use crate::meters::{PeerTraffic, Traffic};
 use crate::peer_auth::Proof;
 use crate::peer_clock::Sent;
 use crate::peer_directory::{AdvertisedAddresses, PeerDirectory};
-use quorate_membership::{Access, AccessRefusal, Member};
+use quorate_control::Admission;
+use quorate_membership::{Access, AccessRefusal, ClusterMetadata, Member};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Envelope, Handling};
 use quorate_node::{Lane, PeerMessage};
 use quorate_recovery::Registration;
+use quorate_recovery::{PeerRuns, RunRefusal};
 use quorate_redis_data::pubsub;
 use quorate_tls::{DialerCertificate, Incomplete, Listener};
-use quorate_types::{Bytes, ClusterId, DirectoryId, GroupId, NodeId, Time};
+use quorate_types::{Bytes, ClusterId, DirectoryId, GroupId, Lock, NodeId, Time};
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -152,7 +154,12 @@ impl Host for ConnectionCheck<'_> {
     }
 
     fn admit(&self, hello: &Hello) -> Result<(), Refused> {
-        admit(self.peer_directory, hello).map(drop)
+        admit(self.peer_directory, hello)?;
+        let now = self.default_keyspace.node.clock.now();
+        self.peer_directory.runs.hold().admit(now, hello.from, &hello.runs).map_err(|refusal| match refusal {
+            RunRefusal::SecondProcess => Refused::SecondProcess,
+            RunRefusal::OlderDisk => Refused::StartedBefore,
+        })
     }
 
     fn register(&self, from: NodeId, directory: DirectoryId) -> Result<(), Refused> {
@@ -167,11 +174,62 @@ impl Host for ConnectionCheck<'_> {
         self.peer_directory.configured_cluster == cluster
     }
 
-    async fn members(&self) -> Result<Vec<Member>, Refused> {
+    async fn members(&self, hello: &Hello) -> Result<Vec<Member>, Refused> {
+        let mut metadata = self.confirmed_metadata().await?;
+        let node = crate::handle::Handle { inner: self.default_keyspace.node.clone() };
+        // Some clients read ids as signed numbers.
+        let new = NodeId((getrandom::u64().map_err(|_| Refused::NoQuorum)? >> 1).max(1));
+        match node.with_cluster(metadata.clone(), |cluster| {
+            Admission::of(cluster, &hello.peer_address, hello.from, new)
+        }) {
+            _ if hello.lane == MOVED_LANE => {}
+            Admission::Listed(_) | Admission::NotListed => {}
+            Admission::InUse => return Err(Refused::SecondProcess),
+            Admission::After(command) => {
+                if self.default_keyspace.execute_own(command).await != Ok(Ok(())) {
+                    return Err(Refused::NoQuorum);
+                }
+                tracing::warn!(address = hello.peer_address, %new, "a member has lost its disk, and rejoins with a new id");
+                metadata = self.confirmed_metadata().await?;
+            }
+        }
+        Ok(metadata.present.values().cloned().collect())
+    }
+}
+
+impl ConnectionCheck<'_> {
+    async fn confirmed_metadata(&self) -> Result<Arc<ClusterMetadata>, Refused> {
         let options = RequestOptions { timeout: Some(CONFIRMATION_TIMEOUT), ..RequestOptions::default() };
-        let view = self.default_keyspace.view(Freshness::Linearizable, options).await;
-        let view = view.map_err(|_| Refused::NoQuorum)?;
-        Ok(view.members().present.values().cloned().collect())
+        let view = self.default_keyspace.fresh_view(Freshness::Linearizable, options).await;
+        view.map(|view| view.members().clone()).map_err(|_| Refused::NoQuorum)
+    }
+}
+
+/// An open connection of one run of a peer.
+struct OpenRun<'a> {
+    runs: &'a Mutex<PeerRuns>,
+    from: NodeId,
+    token: u64,
+}
+
+impl<'a> OpenRun<'a> {
+    fn new(now: Time, runs: &'a Mutex<PeerRuns>, hello: &Hello) -> Self {
+        let token = hello.runs.last().map_or(0, |run| run.token);
+        runs.hold().on_connected(now, hello.from, token);
+        OpenRun { runs, from: hello.from, token }
+    }
+
+    /// Fails if another run has taken the place of this one.
+    fn on_heard(&self, now: Time, next_batch: u64) -> Result<(), HandshakeError> {
+        let mut runs = self.runs.hold();
+        runs.on_heard(now, self.from, self.token, next_batch);
+        if runs.is_latest(self.from, self.token) { Ok(()) } else { Err(Refused::SecondProcess.into()) }
+    }
+}
+
+impl Drop for OpenRun<'_> {
+    fn drop(&mut self) {
+        self.runs.hold().on_closed(self.from, self.token);
     }
 }
 
@@ -179,9 +237,16 @@ fn admit(peer_directory: &PeerDirectory, hello: &Hello) -> Result<Access, Refuse
     if peer_directory.bootstrapping.is_pending() {
         return Err(Refused::Pending);
     }
+    // The old disk of a member can return, for example after a failed mount. The node then rejoins once more.
+    let has_successor = |list: &ClusterMetadata| {
+        list.is_replaced(hello.from) && list.member_at(&hello.peer_address).is_some()
+    };
     peer_directory.known(|known| known.access(hello.from, hello.bootstrap_id)).map_err(
         |refusal| match refusal {
             AccessRefusal::OtherCluster => Refused::Cluster,
+            AccessRefusal::Removed if peer_directory.known(|known| has_successor(known.list())) => {
+                Refused::StartedBefore
+            }
             AccessRefusal::Removed => Refused::Removed,
             AccessRefusal::Lost => Refused::Lost,
             AccessRefusal::Unknown => Refused::Sender,
@@ -326,6 +391,8 @@ where
     let mut known_changes = accepted.peer_directory.changes();
     let mut access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
     let traffic = accepted.traffic.with(hello.from);
+    let clock = accepted.default_keyspace.node.clock;
+    let run = OpenRun::new(clock.now(), &accepted.peer_directory.runs, &hello);
     loop {
         buffer.reserve(READ_LEN_BYTES / 4);
         tokio::select! {
@@ -335,6 +402,7 @@ where
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(()),
                 read => {
                     traffic.received_len_bytes.fetch_add(read? as u64, Ordering::Relaxed);
+                    run.on_heard(clock.now(), 0)?;
                 }
             },
             _ = poll.tick() => {}
@@ -353,7 +421,8 @@ where
             long = Some(read.body);
         }
         while let Some(body) = long.take().map_or_else(|| frame::take(&mut buffer), |body| Ok(Some(body)))? {
-            if let Some(bootstrap_id) = frame::bootstrap_id(&body) {
+            if let Some((bootstrap_id, next_batch)) = frame::ping(&body) {
+                run.on_heard(clock.now(), next_batch)?;
                 hello.bootstrap_id = bootstrap_id;
                 access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
                 continue;

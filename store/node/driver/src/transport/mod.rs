@@ -13,7 +13,8 @@
 //! ```
 //!
 //! If the dialer did not know the bootstrap id of its cluster during the handshake, it sends the id later, in place
-//! of a message. It repeats this frame every few seconds, so that no connection is idle (`socket`).
+//! of a message. It repeats this frame every second, with the progress of its log, so that no connection is idle
+//! (`socket`).
 //!
 //! Members prove their membership with certificates, a shared secret, or both (`security`). With certificates, TLS
 //! covers the whole connection. The handshake still identifies the nodes.
@@ -34,9 +35,9 @@ mod registration;
 mod security;
 mod socket;
 
-pub use discovery::{Discovery, DiscoveryError, discover};
+pub use discovery::{Discovery, DiscoveryError, discover, overhear};
 pub use frame::put_message;
-pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, REPLICAS_LANE, dialer};
+pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, REPLICAS_LANE, Seeker, dialer};
 pub use incoming::{Accepted, PlainConnection, accept_peers, read_connections};
 pub use outgoing::{Outgoing, PeerSender};
 pub use registration::register_with_all;

@@ -38,7 +38,9 @@ const MAX_QUEUED_LEN_BYTES: usize = 96 << 20;
 const MAX_QUEUED_FOR_PUBSUB_LEN_BYTES: usize = 16 << 20;
 /// A connection sends something at least this often. Only then does the system notice that the link is dead, and the
 /// first message after a repair is not lost on a connection that the peer has closed.
-const PING_INTERVAL: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// A process is a copy if a peer hears from another one for this long. The earlier run of a member is silent sooner.
+const SECOND_PROCESS_TIMEOUT: Duration = quorate_recovery::SILENCE.saturating_mul(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -162,7 +164,7 @@ impl Outgoing {
     pub fn send_bootstrap_id(&self, bootstrap_id: u64) {
         let mut queue = self.sender.0.queue.hold();
         if queue.connection.is_some() {
-            frame::append_bootstrap_id(bootstrap_id, &mut queue.frames);
+            frame::append_ping(bootstrap_id, 0, &mut queue.frames);
         }
     }
 
@@ -274,6 +276,7 @@ async fn keep_connected(
     let mut pause = RETRY_PAUSE;
     let mut errors = vec![String::new(); addresses.len()];
     let mut attempt = 0;
+    let mut second_since = None;
     loop {
         let at = attempt % addresses.len();
         let address = &addresses[at];
@@ -286,10 +289,11 @@ async fn keep_connected(
                 tracing::info!(peer = %hello.to, address, lane = hello.lane, "connected to a peer");
                 pause = RETRY_PAUSE;
                 errors.fill(String::new());
+                second_since = None;
                 let link = Arc::new(link);
                 let mut queue = Queue { connection: Some(link.clone()), ..Queue::default() };
                 if hello.bootstrap_id != peer_directory.bootstrap_id() {
-                    frame::append_bootstrap_id(peer_directory.bootstrap_id(), &mut queue.frames);
+                    frame::append_ping(peer_directory.bootstrap_id(), 0, &mut queue.frames);
                 }
                 *shared.queue.hold() = queue;
                 let error = write_queued(&shared, &link, &peer_directory).await;
@@ -304,10 +308,8 @@ async fn keep_connected(
                 continue;
             }
             Err(error) => {
-                if matches!(error, HandshakeError::Refused(Refused::Removed)) {
-                    peer_directory.known(KnownMembers::on_removal_notice);
-                } else if matches!(error, HandshakeError::Refused(Refused::Lost)) {
-                    peer_directory.known(KnownMembers::on_loss_notice);
+                if let HandshakeError::Refused(refused) = error {
+                    on_refused(refused, address, &peer_directory, &mut second_since);
                 }
                 let error = error.to_string();
                 if error != errors[at] {
@@ -319,6 +321,25 @@ async fn keep_connected(
         // If a peer connects to this node, it can probably be reached again.
         let _ = tokio::time::timeout_at(began_at + pause, peer_directory.visited()).await;
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
+    }
+}
+
+/// `second_since` is when the peer first refused this process because of another one.
+fn on_refused(
+    refused: Refused,
+    address: &str,
+    peer_directory: &PeerDirectory,
+    second_since: &mut Option<Instant>,
+) {
+    match refused {
+        Refused::Removed => peer_directory.known(KnownMembers::on_removal_notice),
+        Refused::Lost => peer_directory.known(KnownMembers::on_loss_notice),
+        Refused::SecondProcess
+            if second_since.get_or_insert_with(Instant::now).elapsed() < SECOND_PROCESS_TIMEOUT => {}
+        Refused::SecondProcess | Refused::StartedBefore => {
+            peer_directory.on_superseded(format!("{address}: {refused}"));
+        }
+        _ => {}
     }
 }
 
@@ -348,7 +369,7 @@ async fn write_queued(shared: &Shared, connection: &Arc<Link>, peer_directory: &
             error = connection.closed() => return error,
             _ = ping.tick() => {
                 let bootstrap_id = peer_directory.bootstrap_id();
-                frame::append_bootstrap_id(bootstrap_id, &mut shared.queue.hold().frames);
+                frame::append_ping(bootstrap_id, peer_directory.next_batch.load(Ordering::Relaxed), &mut shared.queue.hold().frames);
             }
         }
         loop {
@@ -437,6 +458,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = vec![listener.local_addr().unwrap().to_string()];
         let hello = Hello {
+            runs: vec![quorate_storage::Run::default()],
             version: PROTOCOL_VERSION,
             cluster: ClusterId(1),
             from: NodeId(1),

@@ -227,7 +227,7 @@ async fn reads_are_within_the_declared_staleness_or_fail() {
 /// Waits until a node has stopped because the other ones have recorded a different data directory of it.
 async fn is_refused(node: &Running) {
     let mut failure = node.handle().failure();
-    let refused = failure.wait_for(|failure| matches!(failure, Some(NodeFailure::StartedBefore { .. })));
+    let refused = failure.wait_for(|failure| matches!(failure, Some(NodeFailure::Restart { .. })));
     tokio::time::timeout(Duration::from_secs(60), refused).await.expect("in time").expect("it runs");
 }
 

@@ -145,7 +145,7 @@ impl Group {
             caught_up: members.learners().iter().copied().filter(|id| self.raft.has_caught_up(*id)).collect(),
             members,
             followers: self.raft.followers(),
-            lost_logs: self.raft.lost_logs(),
+            damage: self.damage(),
             catching_up: self.raft.catching_up(),
             recovery: Some(self.report()),
         }
@@ -259,6 +259,8 @@ impl Group {
             } else if this.disk_failed {
                 coverage_points::REFUSED_DISK_FAILED.reach();
                 Some(RequestFailure::DiskFailed)
+            } else if this.raft.has_lost_state() {
+                Some(RequestFailure::Loading)
             } else if require_leader && this.raft.leader().is_none() {
                 coverage_points::REFUSED_NO_LEADER.reach();
                 Some(RequestFailure::NoLeader)

@@ -277,6 +277,7 @@ impl KeysMachine {
     ) -> Result<(), MachineFailure> {
         let Entry { term, index, payload } = entry;
         match payload {
+            Payload::Damaged => unreachable!("a damaged entry is never applied"),
             Payload::NoOp => {
                 self.kv.apply(index, term, None)?;
             }

@@ -34,7 +34,7 @@ use crate::machine::redis::RedisStatus;
 use crate::peer::PeerMessage;
 use crate::redis_messages::RedisMessage;
 use forwarding::Forwarding;
-use quorate_consensus::raft::{Entry, LogWrite, Retention, WriteId};
+use quorate_consensus::raft::{Entry, LogWrite, Loss, Payload, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
 use quorate_leaderless::{
     self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Rows,
@@ -80,6 +80,8 @@ pub struct RecoveredReplica {
     pub entries: Vec<Entry>,
     /// Whether the last entries may be lost, because the node did not shut down cleanly.
     pub may_lack_entries: bool,
+    /// Whether the disk has lost data. The log records that as a [`Loss`], until the replica ends it.
+    pub is_damaged: bool,
     /// The value for [`leaderless::Recovered::min_incarnation`].
     pub min_incarnation: u32,
     pub guard: EntryGuard,
@@ -113,6 +115,8 @@ pub struct Replica {
     deferred: VecDeque<leaderless::Effect>,
     scratch: Vec<leaderless::Effect>,
     has_failed: bool,
+    /// Whether the log records a [`Loss`].
+    has_loss: bool,
 }
 
 impl Replica {
@@ -127,7 +131,8 @@ impl Replica {
         seed: u64,
     ) -> Result<Replica, TableError> {
         let ReplicaOptions { id, level, databases, protocol } = options;
-        let RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, mut guard } = recovered;
+        let RecoveredReplica { tables, entries, is_damaged, may_lack_entries, min_incarnation, mut guard } =
+            recovered;
         let (rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level)?;
         data.observe(stored.clock);
@@ -139,12 +144,15 @@ impl Replica {
             replicas: stored.replicas,
             stable: stored.stable,
             records,
-            may_lack_records: may_lack_entries,
+            may_lack_records: may_lack_entries || is_damaged,
             min_incarnation,
         };
         let mut seeds = Rng::new(seed);
         let is_in_memory = protocol.durability == Durability::Memory;
-        let core = Leaderless::new(protocol.clone(), recovered, now, seeds.next_u64());
+        let mut core = Leaderless::new(protocol.clone(), recovered, now, seeds.next_u64());
+        if is_damaged {
+            core.on_damaged();
+        }
         let responses = Responses::new(id, is_in_memory, core.position());
         let forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
         Ok(Replica {
@@ -168,6 +176,7 @@ impl Replica {
             deferred: VecDeque::new(),
             scratch: Vec::new(),
             has_failed: false,
+            has_loss: is_damaged,
         })
     }
 
@@ -188,6 +197,8 @@ impl Replica {
             reachable: self.core.reachable_replicas(),
             write_quorum: self.protocol.write_quorum.min(self.core.reachable_replicas()),
             has_data: self.core.has_data(),
+            is_damaged: self.has_loss && self.core.is_outdated(),
+            has_lone_writes: self.core.has_lone_writes(),
             row_rounds: self.core.row_rounds(),
             copied_len_bytes: self.core.copied_len_bytes(),
             is_merging_rows: self.rows.is_merging(),
@@ -210,6 +221,40 @@ impl Replica {
     pub fn secure_rows(tables: &dyn Tables) -> Result<LogIndex, TableError> {
         tables.persist_handle().persist()?;
         rows::Stored::read(tables).map(|stored| stored.position)
+    }
+
+    /// How many of the first `entries` of the log can be replayed on these tables: those before damage, and before a
+    /// merge of rows that the tables have lost.
+    ///
+    /// # Errors
+    /// [`TableError`] if the tables cannot be read.
+    pub fn usable_entries(tables: &dyn Tables, entries: &[Entry]) -> Result<usize, TableError> {
+        let stored = rows::Stored::read(tables)?;
+        let is_lost = |entry: &Entry| {
+            entry.payload == Payload::Damaged
+                || log::record(entry.clone())
+                    .is_ok_and(|record| rows::check_merged(&record, &stored).is_err())
+        };
+        Ok(entries.iter().take_while(|entry| entry.index <= stored.position || !is_lost(entry)).count())
+    }
+
+    /// The updates that a replica has had, as far as its damaged tables and log still show them.
+    #[must_use]
+    pub fn traces(tables: &dyn Tables, entries: &[Entry]) -> VersionVector {
+        let stored = rows::Stored::read(tables).map(|stored| stored.version).unwrap_or_default();
+        let mut dots: Vec<_> = stored.iter().collect();
+        for record in entries.iter().filter_map(|entry| log::record(entry.clone()).ok()) {
+            match record {
+                leaderless::Record::Update(update) => dots.push((update.dot.replica, update.dot.sequence)),
+                leaderless::Record::RowsMerged(merged) => dots.extend(merged.iter()),
+                leaderless::Record::Incarnation(_) | leaderless::Record::Replicas(_) => {}
+            }
+        }
+        let mut had = VersionVector::new();
+        dots.into_iter()
+            .filter(|(_, sequence)| *sequence > 0)
+            .for_each(|(replica, sequence)| _ = had.raise(replica, sequence));
+        had
     }
 
     /// The updates in the rows of the tables, for observers.
@@ -355,7 +400,12 @@ impl Replica {
                     let entries = (position.0..)
                         .zip(&records)
                         .map(|(index, record)| log::entry(LogIndex(index), record));
-                    let log = LogWrite { entries: entries.collect(), ..LogWrite::default() };
+                    let is_repaired = !self.core.is_outdated() && std::mem::take(&mut self.has_loss);
+                    let log = LogWrite {
+                        entries: entries.collect(),
+                        loss: is_repaired.then(Loss::default),
+                        ..LogWrite::default()
+                    };
                     let then = then.into_iter().map(|(to, message)| (to, PeerMessage::Leaderless(message)));
                     out.push(Effect::Append { group, write, log, then: then.collect() });
                 }

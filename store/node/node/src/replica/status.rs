@@ -18,6 +18,10 @@ pub struct ReplicaStatus {
     pub write_quorum: usize,
     /// False while a new replica copies the data from others.
     pub has_data: bool,
+    /// Whether it lacks the data because its disk was damaged.
+    pub is_damaged: bool,
+    /// The value of [`quorate_leaderless::Leaderless::has_lone_writes`].
+    pub has_lone_writes: bool,
     /// Whether it merges another replica's rows; requests wait until they are durable.
     pub is_merging_rows: bool,
     /// The value of [`quorate_leaderless::Leaderless::row_rounds`].
@@ -51,6 +55,8 @@ impl ReplicaStatus {
             reachable: one.reachable.min(other.reachable),
             write_quorum: one.write_quorum.min(other.write_quorum),
             has_data: one.has_data && other.has_data,
+            is_damaged: one.is_damaged || other.is_damaged,
+            has_lone_writes: one.has_lone_writes || other.has_lone_writes,
             is_merging_rows: one.is_merging_rows || other.is_merging_rows,
             row_rounds: one.row_rounds.max(other.row_rounds),
             copied_len_bytes: one.copied_len_bytes + other.copied_len_bytes,

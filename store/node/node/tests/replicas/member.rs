@@ -53,6 +53,7 @@ fn open(
     seed: u64,
 ) -> Replica {
     let recovered = RecoveredReplica {
+        is_damaged: false,
         tables: tables.open(SPACE).expect("memory"),
         entries: log.to_vec(),
         may_lack_entries: !is_clean,

@@ -31,7 +31,7 @@ fn execute(opened: &mut Opened, command: MemberCommand) -> CatalogUpdate {
     let payload = Payload::Command(Envelope::by_node(Command::Members(command)).encode());
     let entries = vec![Entry { term: Term(1), index, payload }];
     let hard_state = HardState { term: Term(1), vote: None };
-    let write = LogWrite { hard_state: Some(hard_state), entries: entries.clone(), reset: None };
+    let write = LogWrite { loss: None, hard_state: Some(hard_state), entries: entries.clone(), reset: None };
     opened.log.append(DEFAULT_GROUP, &write).unwrap();
     opened.log.sync().unwrap();
     opened.groups[0].machine.step(NOW, MachineInput::Apply { entries }, &mut Vec::new()).unwrap();
@@ -90,24 +90,24 @@ fn a_keyspace_keeps_its_votes_until_it_is_purged() {
     assert_eq!(change(&mut opened, &Change::Purge { id: FIRST }).purged.len(), 1);
     let opened = after_power_failure(&machinery, opened, &plan()).unwrap();
     assert_eq!(opened.groups.len(), 1);
-    // If the log still had the group, the error would name it.
+    // If the log still had the group, the node would wait for it.
     machinery.tables.wipe();
     let reopened = after_power_failure(&machinery, opened, &plan());
-    assert!(matches!(reopened, Err(OpenError::CatalogLost { version: 3 })));
+    assert!(format!("{:?}", reopened.unwrap().catalog.awaited()).contains("version: 3, groups: []"));
 }
 
 #[test]
-fn tables_that_are_older_than_the_log_are_rejected() {
+fn tables_that_are_older_than_the_log_are_not_served() {
     let machinery = Machinery::new(6);
     let reset = Some(SnapshotMeta { index: quorate_types::LogIndex(3), ..SnapshotMeta::default() });
     let opened = started(&machinery, "level = 'causal'", &LogWrite { reset, ..LogWrite::default() });
     assert_eq!(machinery.tables.unsynced(SPACE), 0, "the catalog is durable");
-    assert!(matches!(
-        after_power_failure(&machinery, opened, &plan()),
-        Err(OpenError::TablesBehindLog { .. })
-    ));
+    let opened = after_power_failure(&machinery, opened, &plan()).unwrap();
+    assert!(opened.replicas[0].replica.status().is_damaged);
+    let opened = after_power_failure(&machinery, opened, &plan()).unwrap();
+    assert!(opened.replicas[0].replica.status().is_damaged, "the log remembers that");
     machinery.tables.wipe();
-    assert!(matches!(machinery.open(), Err(OpenError::CatalogBehindLog { group: FIRST })));
+    assert!(after_power_failure(&machinery, opened, &plan()).unwrap().catalog.awaited().is_some());
 }
 
 #[test]

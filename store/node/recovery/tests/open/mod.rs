@@ -33,6 +33,7 @@ fn plan() -> Plan {
         members: MEMBERS.to_vec(),
         bootstrap: BootstrapRecord::new(DirectoryId(5), [MEMBERS[1], MEMBERS[2]]),
         min_incarnation: 0,
+        run_token: 1,
         raft: Config::new(MEMBERS[0]),
         leaderless: quorate_leaderless::Config::new(MEMBERS[0]),
         hub: HubOptions::default(),
@@ -197,22 +198,24 @@ fn used(floor: u64) -> Machinery {
 fn missing_data_is_detected() {
     let missing_log = used(0);
     missing_log.lose_log();
-    assert!(matches!(missing_log.open(), Err(OpenError::LogMissing { .. })));
+    assert!(matches!(missing_log.open(), Err(OpenError::LogMissing)));
 
     let everything_but_identity = used(0);
     everything_but_identity.lose_log();
     everything_but_identity.tables.wipe();
     assert!(
-        matches!(everything_but_identity.open(), Err(OpenError::LogMissing { .. })),
+        matches!(everything_but_identity.open(), Err(OpenError::LogMissing)),
         "a run has recorded that the log exists"
     );
 
     let old_tables = used(3);
     old_tables.tables.wipe();
-    let Err(OpenError::TablesBehindLog { source, .. }) = old_tables.open() else {
-        panic!("entries 1 to 3 are lost");
-    };
-    assert_eq!((source.applied, source.start), (LogIndex(0), LogIndex(3)));
+    let opened = old_tables.open().unwrap();
+    assert_eq!(state(&opened), (1, Some(MEMBERS[1]), 8, 0), "the log and the vote stay");
+    assert!(
+        opened.groups[0].group.raft().has_lost_state() && opened.catalog.awaited().is_some(),
+        "entries 1 to 3 are lost"
+    );
 
     let whole_log = used(0);
     whole_log.tables.wipe();

@@ -106,9 +106,9 @@ impl Raft {
         }
         let budget =
             Budget { len_bytes: self.config.max_apply_bytes, entries: self.config.max_apply_entries };
-        while self.apply.emitted < self.commit && self.apply.in_flight_bytes < self.config.max_unapplied_bytes
-        {
-            let (entries, len_bytes) = self.log.slice(self.apply.emitted.next(), self.commit, budget);
+        let end = self.last_applicable();
+        while self.apply.emitted < end && self.apply.in_flight_bytes < self.config.max_unapplied_bytes {
+            let (entries, len_bytes) = self.log.slice(self.apply.emitted.next(), end, budget);
             let last = LogIndex(self.apply.emitted.0 + entries.len() as u64);
             self.apply.on_emitted(last, len_bytes);
             out.push(Effect::Apply { entries });
@@ -121,9 +121,17 @@ impl Raft {
         }
     }
 
+    /// The last committed entry that the state machine can reach.
+    fn last_applicable(&self) -> LogIndex {
+        if self.has_lost_state() {
+            return self.apply.emitted;
+        }
+        self.commit.min(self.log.readable_from(self.apply.emitted.next()))
+    }
+
     /// Whether the state machine is idle, although it lacks committed entries. That is so only after a restart.
     pub(super) fn must_replay(&self) -> bool {
-        let is_behind = self.apply.emitted < self.commit && self.apply.in_flight.is_empty();
+        let is_behind = self.apply.emitted < self.last_applicable() && self.apply.in_flight.is_empty();
         is_behind && !self.is_installing() && !self.needs_snapshot()
     }
 

@@ -81,4 +81,8 @@ quorate_types::coverage_points! {
     // Transfers.
     TRANSFER_FINISHED, "raft: a leadership transfer succeeded";
     TRANSFER_GIVEN_UP, "raft: a leadership transfer was aborted";
+    // Damaged disks.
+    ENTRY_REPAIRED, "healing: a member replaced a damaged entry by a copy";
+    REPAIRED_BY_SNAPSHOT, "healing: a leader began a snapshot for a damaged member";
+    DAMAGED_LEADER_HANDED_OVER, "healing: a damaged member passed its log and its leadership on";
 }

@@ -183,7 +183,7 @@ impl Disk {
             self.started = now;
         }
         let last = log.last_index();
-        let log = LogWrite { reset, hard_state, entries };
+        let log = LogWrite { loss: None, reset, hard_state, entries };
         self.in_flight.push_back(InFlight { write, last, len_bytes: log.commands_len_bytes() as u64 });
         out.push(Effect::Append { write, log, then });
     }

@@ -112,7 +112,8 @@ impl Raft {
     }
 
     fn is_promotable(&self) -> bool {
-        self.can_campaign()
+        self.may_lead()
+            && (!self.is_damaged() || self.must_pass_log_on())
             && !self.disk.has_failed()
             && !self.disk.is_stalled(self.now, self.config.disk_stall_timeout)
             && !self.is_installing()
@@ -167,6 +168,7 @@ impl Raft {
         }
         if leader.is_some() {
             self.election.terms_without_leader = 0;
+            self.repair.refusals = 0;
         }
         self.leader = leader;
     }
@@ -198,6 +200,7 @@ impl Raft {
     /// No leader was heard from for an election timeout.
     pub(super) fn on_election_timeout(&mut self, out: &mut Vec<Effect>) {
         self.restart_election_timer();
+        self.request_repair(out);
         if self.is_voting() {
             return;
         }
@@ -218,7 +221,7 @@ impl Raft {
 
     fn campaign_for_pre_votes(&mut self, out: &mut Vec<Effect>) {
         self.role = Role::PreCandidate;
-        self.election.votes.add(self.config.id, self.reported_gap());
+        self.election.votes.add(self.config.id, self.reported_gap(self.log.last()));
         if self.is_elected() {
             return self.campaign(false);
         }
@@ -262,10 +265,12 @@ impl Raft {
         self.election.votes.suffice(self.log.configuration())
     }
 
-    /// `Restored::complete_since` if the log may have a gap, else 0.
-    fn reported_gap(&self) -> Term {
-        bug!(LOST_ENTRIES_CONCEALED, return Term(0));
-        if self.has_gap() { self.complete_since } else { Term(0) }
+    /// The gap in the vote of this member for a candidate whose log ends at `last`; 0 for none.
+    fn reported_gap(&self, last: (Term, LogIndex)) -> Term {
+        let mut is_complete = self.log.last_term() >= self.complete_since;
+        bug!(LOST_ENTRIES_CONCEALED, is_complete = true);
+        let unsynced = if is_complete { Term(0) } else { self.complete_since };
+        unsynced.max(self.repair.loss.gap(last, self.repair.first_term))
     }
 
     /// Gives the election more time if the vote of this member was slow to become durable. An election needs two such
@@ -284,7 +289,7 @@ impl Raft {
         let is_durable = self.election.own_vote.is_some_and(|write| self.disk.is_persisted(write));
         if self.role == Role::Candidate && is_durable {
             self.election.own_vote = None;
-            self.on_vote_reply(self.config.id, true, self.reported_gap(), out);
+            self.on_vote_reply(self.config.id, true, self.reported_gap(self.log.last()), out);
         }
     }
 
@@ -305,8 +310,13 @@ impl Raft {
             coverage_points::PRE_VOTE_REFUSED_FOR_LEADER.reach();
         } else if !self.is_up_to_date(last_index, last_term) {
             coverage_points::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
+            self.repair.refusals = self.repair.refusals.saturating_add(1);
         }
-        self.send(from, Body::PreVoteReply { granted, gap_before: self.reported_gap() }, out);
+        self.send(
+            from,
+            Body::PreVoteReply { granted, gap_before: self.reported_gap((last_term, last_index)) },
+            out,
+        );
     }
 
     pub(super) fn on_pre_vote_reply(&mut self, from: NodeId, granted: bool, gap_before: Term) {
@@ -348,7 +358,7 @@ impl Raft {
             self.election.voted_at = Some(self.now);
             self.restart_election_timer();
         }
-        let gap_before = self.reported_gap();
+        let gap_before = self.reported_gap((last_term, last_index));
         if gap_before > Term(0) {
             coverage_points::VOTED_WITH_GAP.reach();
         }
@@ -398,6 +408,7 @@ impl Raft {
         self.election.votes.on_elected(self.hard_state.term);
         self.set_leader(Some(self.config.id));
         self.election.own_vote = None;
+        self.repair.elected_at = self.now;
         self.start_leadership(out);
     }
 }

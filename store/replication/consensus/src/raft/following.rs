@@ -59,6 +59,9 @@ impl Raft {
         if self.needs_snapshot() {
             return self.request_snapshot(leader, out);
         }
+        if !self.reserve_backlog(&entries) {
+            return;
+        }
         let last = LogIndex(previous_index.0 + entries.len() as u64);
         let mut has_previous = self.log.term_at(previous_index) == Some(previous_term);
         bug!(SKIP_PREVIOUS_TERM_CHECK, has_previous = previous_index <= self.log.last_index());
@@ -74,7 +77,7 @@ impl Raft {
         self.following.verify(last.max(self.commit));
         // A leader's disk can send faster than the state machine applies, and the difference would fill the memory.
         self.following.is_withholding =
-            self.config.reads_log_from_disk && commit > last && self.has_backlog();
+            self.config.reads_log_from_disk && commit > last && self.has_backlog() && !self.is_damaged();
         if self.following.is_withholding {
             coverage_points::ACKNOWLEDGEMENT_WITHHELD.reach();
         } else {
@@ -178,6 +181,7 @@ impl Raft {
         round: u64,
         out: &mut Vec<Effect>,
     ) {
+        self.request_repair(out);
         if round > 0 {
             self.send(leader, Body::HeartbeatReply { round }, out);
         }
@@ -188,6 +192,9 @@ impl Raft {
         if commit <= self.log.last_index() {
             self.following.verify(commit);
             self.commit_to(commit, out);
+        } else {
+            // The disk has lost entries without a trace. An idle leader would never notice that.
+            self.reject_append(leader, commit, self.hard_state.term, out);
         }
     }
 }

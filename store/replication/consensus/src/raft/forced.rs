@@ -22,6 +22,10 @@ impl Raft {
     /// Whether it starts elections, if its disk works.
     #[must_use]
     pub fn can_campaign(&self) -> bool {
+        self.may_lead() && !self.is_damaged()
+    }
+
+    pub(super) fn may_lead(&self) -> bool {
         (self.log.configuration().is_voter(self.config.id) || self.may_be_needed_to_leave())
             && !self.needs_snapshot()
     }
@@ -34,7 +38,7 @@ impl Raft {
         );
         self.become_follower(meta.term);
         self.commit = last;
-        if !self.needs_snapshot() && self.apply.emitted() < last {
+        if !self.needs_snapshot() && !self.is_damaged() && self.apply.emitted() < last {
             let whole = Budget { len_bytes: usize::MAX, entries: usize::MAX };
             let (entries, len_bytes) = self.log.slice(self.apply.emitted().next(), last, whole);
             self.apply.on_emitted(last, len_bytes);

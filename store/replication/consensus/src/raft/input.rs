@@ -3,6 +3,7 @@
 use super::compacted_terms::CompactedTerms;
 use super::configuration::Configuration;
 use super::contradiction::Contradiction;
+use super::loss::Loss;
 use super::message::{
     Entry, HardState, Message, Payload, Proposal, ProposalId, ReadId, Rejection, SnapshotMeta,
 };
@@ -160,6 +161,8 @@ pub struct LogWrite {
     /// Delete the whole log. The new one starts after this snapshot.
     pub reset: Option<SnapshotMeta>,
     pub hard_state: Option<HardState>,
+    /// Replaces the recorded loss. The core never sets this.
+    pub loss: Option<Loss>,
     /// Entries without gaps. They replace everything in the log from the index of the first one on.
     pub entries: Vec<Entry>,
 }
@@ -170,7 +173,7 @@ impl LogWrite {
     pub fn commands_len_bytes(&self) -> usize {
         let len_bytes = |payload: &Payload| match payload {
             Payload::Command(command) => command.len(),
-            Payload::NoOp | Payload::Configuration(_) => 0,
+            Payload::NoOp | Payload::Configuration(_) | Payload::Damaged => 0,
         };
         self.entries.iter().map(|entry| len_bytes(&entry.payload)).sum()
     }
@@ -198,7 +201,7 @@ pub struct Restored {
     pub entries: Vec<Entry>,
     /// The terms of the entries up to `snapshot`, as far as the disk knows them.
     pub compacted_terms: CompactedTerms,
-    /// The last entry that the state machine has applied; at least `snapshot.index`.
+    /// The last entry that the state machine has applied. If that is before `snapshot`, it needs a repair.
     pub applied: LogIndex,
     /// The log is known to be committed up to here. The core emits these entries without waiting for a leader. 0 if
     /// nothing is known.
@@ -210,4 +213,7 @@ pub struct Restored {
     /// Whether the state machine needs a snapshot, because it has deleted its data (see [`Input::DataDeleted`]), or
     /// cannot apply an entry. Until then, the member votes, but takes no entries and does not campaign.
     pub lacks_data: bool,
+    /// What the disk may have lost of the end of the log. The term must be later than all in which this member can have
+    /// voted or acknowledged entries there.
+    pub loss: Loss,
 }

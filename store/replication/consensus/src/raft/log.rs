@@ -15,7 +15,7 @@ use super::compacted_terms::CompactedTerms;
 use super::configuration::Configuration;
 use super::message::{Entry, Payload, SnapshotMeta};
 use quorate_types::{LogIndex, Term};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Size of an entry in memory and on the wire, without its payload.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 24;
@@ -26,7 +26,7 @@ impl Entry {
     pub fn len_bytes(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match &self.payload {
-                Payload::NoOp => 0,
+                Payload::NoOp | Payload::Damaged => 0,
                 Payload::Command(command) => command.len(),
                 Payload::Configuration(configuration) => 8 * configuration.members().count(),
             }
@@ -52,6 +52,8 @@ pub(super) struct Log {
     compactable: LogIndex,
     /// Size of the entries up to `compactable`.
     tail_bytes: usize,
+    /// The entries with [`Payload::Damaged`].
+    damaged: BTreeSet<LogIndex>,
 }
 
 impl Log {
@@ -68,6 +70,7 @@ impl Log {
             entries: VecDeque::new(),
             configurations: VecDeque::new(),
             tail_bytes: 0,
+            damaged: BTreeSet::new(),
         }
     }
 
@@ -183,13 +186,51 @@ impl Log {
         if let Payload::Configuration(configuration) = &entry.payload {
             self.configurations.push_back((entry.index, configuration.clone()));
         }
+        if entry.payload == Payload::Damaged {
+            self.damaged.insert(entry.index);
+        }
         self.entries.push_back(entry);
+    }
+
+    /// The term and index of the last entry, by which elections compare logs.
+    pub(super) fn last(&self) -> (Term, LogIndex) {
+        (self.last_term(), self.last_index())
+    }
+
+    pub(super) fn damaged_after(&self, index: LogIndex) -> Option<LogIndex> {
+        self.damaged.range(index.next()..).next().copied()
+    }
+
+    /// The last entry that can be read from `first` on, without a damaged one in between.
+    pub(super) fn readable_from(&self, first: LogIndex) -> LogIndex {
+        self.damaged_after(first.previous()).map_or(self.last_index(), LogIndex::previous)
+    }
+
+    /// The first and the last of the next damaged entries in a row.
+    pub(super) fn damaged_run_after(&self, index: LogIndex) -> Option<(LogIndex, LogIndex)> {
+        let first = self.damaged_after(index)?;
+        let in_a_row =
+            self.damaged.range(first..).zip(first.0..).take_while(|(index, next)| index.0 == *next);
+        Some((first, *in_a_row.last()?.0))
+    }
+
+    /// Replaces a damaged entry by its copy. Returns false if there is none with this index and term.
+    pub(super) fn repair(&mut self, entry: Entry) -> bool {
+        assert!(entry.index > self.compactable, "the size of the tail stays the same");
+        let is_same = self.term_at(entry.index) == Some(entry.term);
+        if !is_same || !self.damaged.remove(&entry.index) {
+            return false;
+        }
+        let offset = (entry.index.0 - self.first_index().0) as usize;
+        self.entries[offset].payload = entry.payload;
+        true
     }
 
     /// Removes `from` and all later entries.
     pub(super) fn truncate_from(&mut self, from: LogIndex) {
         assert!(from > self.compactable, "entry {from} is applied and cannot conflict");
         self.entries.truncate((from.0 - self.first_index().0) as usize);
+        self.damaged.retain(|index| *index < from);
         while self.configurations.back().is_some_and(|(index, _)| *index >= from) {
             self.configurations.pop_back();
         }
@@ -230,6 +271,7 @@ impl Log {
         {
             let entry = self.entries.pop_front().expect("the log contains the compactable entries");
             self.tail_bytes -= entry.len_bytes();
+            self.damaged.remove(&entry.index);
             self.snapshot.index = entry.index;
             self.snapshot.term = entry.term;
             self.compacted_terms.push(entry.index, entry.term);

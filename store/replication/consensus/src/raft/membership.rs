@@ -131,7 +131,8 @@ impl Raft {
             let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress(id));
             id == self.config.id || progress.is_some_and(|progress| progress.confirmed_round() > 0)
         };
-        Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_responded(id) && self.is_active(id))
+        Configuration::of_voters(voters.to_vec())
+            .has_quorum(|id| has_responded(id) && self.is_active(id) && !self.is_damaged_member(id))
     }
 
     /// Whether a learner has almost all committed entries, and the newest configuration. Without that, it may believe
@@ -150,6 +151,7 @@ impl Raft {
         bug!(VOTE_BEFORE_MEMBERSHIP, configured_at = LogIndex(0));
         progress.is_some_and(|progress| {
             progress.state() == ProgressState::Replicate
+                && !progress.is_damaged(self.now)
                 && progress.matched() >= configured_at
                 && progress.matched().0 + CAUGHT_UP_ENTRIES >= self.commit.0
                 && self.is_active(id)
@@ -160,12 +162,6 @@ impl Raft {
     #[must_use]
     pub fn followers(&self) -> Vec<(NodeId, LogIndex)> {
         self.progress().map(|(id, progress)| (id, progress.matched())).collect()
-    }
-
-    /// The members that have lost entries which they had acknowledged to this leader. They do not count for commits.
-    #[must_use]
-    pub fn lost_logs(&self) -> Vec<NodeId> {
-        self.progress().filter(|(_, progress)| progress.has_lost_log()).map(|(id, _)| id).collect()
     }
 
     /// Appends `next`, which is in force from now on.

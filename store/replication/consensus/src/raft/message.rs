@@ -23,6 +23,8 @@ pub enum Payload {
     Command(Bytes),
     /// The members of the group from this entry on.
     Configuration(Configuration),
+    /// A command that the disk of this member has damaged. It is never applied or sent.
+    Damaged,
 }
 
 /// The state that a member must have on disk before it responds (Raft figure 2, "persistent state").
@@ -196,6 +198,11 @@ pub enum Body {
     Retain { retention: Retention },
     /// Start an election now: the sender transfers its leadership (dissertation §3.10).
     TimeoutNow,
+    /// The sender needs the commands of the entries from `first` to `last`, unless these are 0. It needs a snapshot if
+    /// it has lost its state machine.
+    RepairRequest { first: LogIndex, last: LogIndex, has_lost_state: bool },
+    /// Those of the requested entries that the sender has. They can have other terms than the damaged ones.
+    RepairResponse { entries: Vec<Entry> },
 }
 
 /// Why a proposal or read was rejected. It has had no effect.

@@ -30,11 +30,13 @@ mod forced;
 mod input;
 mod leadership;
 mod log;
+mod loss;
 mod membership;
 mod message;
 mod progress;
 mod proposal;
 mod read;
+mod repair;
 mod replication;
 mod retention;
 mod snapshot;
@@ -49,6 +51,7 @@ pub use configuration::Configuration;
 pub use contradiction::Contradiction;
 pub use coverage_points::COVERAGE_POINTS;
 pub use input::{Effect, Input, LogWrite, Restored, Role, WriteId};
+pub use loss::Loss;
 pub use message::{
     Body, Entry, ForwardId, HardState, Message, Payload, Proposal, ProposalId, ReadId, Rejection,
     SnapshotMeta,
@@ -93,6 +96,7 @@ pub struct Raft {
     reads: ReadQueue,
     forwards: Forwards,
     incoming: IncomingSnapshot,
+    repair: repair::Repair,
 }
 
 impl Raft {
@@ -103,15 +107,10 @@ impl Raft {
     /// `restored.applied` may be ahead of the log.
     ///
     /// # Panics
-    /// If `config` is invalid, or if the state machine has not reached the first position of the log: then entries are
-    /// lost.
+    /// If `config` is invalid.
     #[must_use]
     pub fn new(config: Config, restored: Restored, now: Time, seed: u64) -> Raft {
         assert_eq!(config.validate(), Ok(()), "the configuration was checked by the caller");
-        assert!(
-            restored.applied >= restored.snapshot.index,
-            "no entries are missing between the state machine and the log"
-        );
         let mut rng = Rng::new(seed);
         let commit = restored.snapshot.index.max(restored.committed);
         let (log, needs_reset) = restore_log(restored.snapshot, restored.entries, restored.compacted_terms);
@@ -138,6 +137,7 @@ impl Raft {
             leader: None,
             leadership: None,
             incoming: IncomingSnapshot::default(),
+            repair: repair::Repair::new(restored.loss, restored.hard_state.term),
             config,
             rng,
             now,
@@ -254,6 +254,11 @@ impl Raft {
                 return coverage_points::VOTE_IGNORED_FOR_LEADER.reach();
             }
             _ if from == self.config.id => return,
+            // An entry is the same in all terms.
+            Body::RepairRequest { first, last, has_lost_state } => {
+                return self.on_repair_request(from, (first, last), has_lost_state, out);
+            }
+            Body::RepairResponse { entries } => return self.on_repair_response(entries, out),
             // A voter in an earlier term can also grant a pre-vote. It raises its term only for a real election.
             Body::PreVoteReply { granted: true, gap_before } if term < self.hard_state.term => {
                 coverage_points::PRE_VOTE_FROM_EARLIER_TERM.reach();
@@ -292,7 +297,9 @@ impl Raft {
             self.follow(from, out);
         }
         match body {
-            Body::PreVote { .. } => unreachable!("handled before the term was checked"),
+            Body::PreVote { .. } | Body::RepairRequest { .. } | Body::RepairResponse { .. } => {
+                unreachable!("handled before the term was checked")
+            }
             Body::PreVoteReply { granted, gap_before } => self.on_pre_vote_reply(from, granted, gap_before),
             Body::Vote { last_index, last_term, .. } => self.on_vote(from, last_index, last_term, out),
             Body::VoteReply { granted, gap_before } => self.on_vote_reply(from, granted, gap_before, out),
@@ -452,7 +459,7 @@ impl Raft {
     /// Whether the log may lack entries that this member has acknowledged: see [`Restored::complete_since`].
     #[must_use]
     pub fn has_gap(&self) -> bool {
-        self.log.last_term() < self.complete_since
+        self.log.last_term() < self.complete_since || self.loss().is_some()
     }
 
     /// Checks the invariants that hold between steps, for tests and the simulator. O(log).

@@ -6,7 +6,8 @@
 //! Idea: three states. *Probe*: one message at a time until one is accepted. *Replicate*: many messages, within a
 //! window of messages and bytes. *Snapshot*: the entries that the member needs are gone, also from the disk.
 //!
-//! **Invariant:** `matched < next`. `matched` never decreases within one leadership.
+//! **Invariant:** `matched < next`. `matched` never decreases within one leadership, unless the member has lost
+//! entries.
 //!
 //! Source: dissertation §10.2.1 (pipelining), §10.2.2 (flow control).
 
@@ -65,6 +66,8 @@ pub struct Progress {
     /// When the member last acknowledged something new.
     progressed_at: Time,
     meter: Option<Meter>,
+    /// Until when the member counts as damaged, unless it says so again.
+    damaged_until: Time,
 }
 
 impl Progress {
@@ -86,6 +89,7 @@ impl Progress {
             reading: None,
             progressed_at: now,
             meter: None,
+            damaged_until: Time(0),
         }
     }
 
@@ -174,9 +178,23 @@ impl Progress {
         }
     }
 
-    /// Whether the member has lost acknowledged entries. Then it does not count for commits.
+    /// Whether the member has lost acknowledged entries.
     pub(super) fn has_lost_log(&self) -> bool {
         self.denials >= MAX_DENIALS
+    }
+
+    pub(super) fn on_damaged(&mut self, until: Time) {
+        self.damaged_until = until;
+    }
+
+    pub(super) fn is_damaged(&self, now: Time) -> bool {
+        now < self.damaged_until
+    }
+
+    /// Whether a damaged member still needs the snapshot that is being sent, whichever entries it acknowledges.
+    pub(super) fn awaits_repair(&self, now: Time) -> bool {
+        let chunk = self.snapshot.as_ref().and_then(OutgoingSnapshot::unacknowledged);
+        self.is_damaged(now) && !chunk.is_some_and(|(_, (_, _, is_last))| is_last)
     }
 
     /// Whether another `Append` can be sent now.

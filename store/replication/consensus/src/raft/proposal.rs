@@ -134,7 +134,7 @@ impl Raft {
         // After its own removal, a leader would never learn whether later entries are committed.
         let mut is_leaving = !self.log.configuration().contains(self.config.id);
         bug!(LEADER_REMOVES_ITSELF, is_leaving = false);
-        if leadership.is_transferring() || is_leaving {
+        if leadership.is_transferring() || is_leaving || self.is_damaged() {
             coverage_points::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
         }

@@ -95,7 +95,7 @@ impl Raft {
         if is_in_memory {
             progress.on_caught_up();
         }
-        if progress.state() == ProgressState::Snapshot {
+        if progress.state() == ProgressState::Snapshot && !progress.awaits_repair(now) {
             // A late response from before the snapshot must not end it.
             if is_in_memory || (is_continued && progress.has_outgrown_snapshot()) {
                 progress.become_replicate();
@@ -135,9 +135,10 @@ impl Raft {
         if rejected == progress.matched() {
             progress.on_denied();
             if progress.has_lost_log() {
-                // The next heartbeats ask this member again. More messages would not help.
+                // The sooner the member has the entries again, the shorter is the time in which its vote is wrong.
                 coverage_points::LOST_LOG_NOTICED.reach();
-                return;
+                *progress = Progress::new(next.max(LogIndex(1)), now);
+                return self.replicate_to(from, out);
             }
         }
         bug!(IGNORE_REJECTION_HINT, return);
@@ -153,12 +154,7 @@ impl Raft {
         let own = self.config.id;
         let durable = self.disk.durable();
         let matched = |id: NodeId| {
-            if id == own {
-                durable
-            } else {
-                let progress = leadership.progress(id).filter(|progress| !progress.has_lost_log());
-                progress.map_or(LogIndex(0), Progress::matched)
-            }
+            if id == own { durable } else { leadership.progress(id).map_or(LogIndex(0), Progress::matched) }
         };
         let Some(agreed) = self.log.configuration().agreed(matched) else { return };
         // An entry of an earlier term can be on a quorum and still be replaced. Only entries of this term count (Raft
@@ -205,6 +201,7 @@ impl Raft {
     pub(super) fn on_leader_tick(&mut self, out: &mut Vec<Effect>) {
         self.check_transfer(out);
         self.check_disk_stall(out);
+        self.hand_over_if_damaged(out);
         let Some(leadership) = &mut self.leadership else { return };
         if !leadership.take_heartbeat(self.now, self.config.until_next_heartbeat(self.now)) {
             return;
@@ -279,9 +276,11 @@ impl Raft {
         }
     }
 
-    /// The other voter with the longest log.
+    /// The other undamaged voter with the longest log.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
-        let voters = self.progress().filter(|(id, _)| self.log.configuration().is_voter(*id));
+        let voters = self.progress().filter(|(id, progress)| {
+            self.log.configuration().is_voter(*id) && !progress.is_damaged(self.now)
+        });
         voters.max_by_key(|(_, progress)| (progress.matched(), progress.last_contact())).map(|(id, _)| id)
     }
 
@@ -325,8 +324,10 @@ impl Sender<'_> {
                 return self.start_snapshot(to, progress, out);
             };
             let budget = Budget { len_bytes: self.config.max_append_bytes, entries: usize::MAX };
+            let end = self.log.readable_from(progress.next());
             let entries = match progress.next() >= self.log.first_index() {
-                true => self.log.slice(progress.next(), self.log.last_index(), budget).0,
+                true if end < progress.next() && !is_probe => return self.start_snapshot(to, progress, out),
+                true => self.log.slice(progress.next(), end, budget).0,
                 // The member may be down, or may have other entries. Only a match is worth a read.
                 false if is_probe => Vec::new(),
                 false => return self.read_from_disk(to, progress, out),

@@ -79,7 +79,7 @@ impl Raft {
     ) {
         assert!(!meta.configuration.voters().is_empty(), "a snapshot contains the members");
         let now = self.now;
-        let is_continued = self.continues_after(meta.index);
+        let is_continued = self.continues_after(meta.index) && !self.has_lost_state();
         let Some(progress) = self.progress_mut(to) else { return };
         let Some(snapshot) = progress.snapshot().filter(|snapshot| snapshot.wants(&meta, sequence)) else {
             return;
@@ -189,6 +189,9 @@ impl Raft {
         }
         // A state machine that needs a snapshot does not get the committed entries from the log.
         let mut is_old = meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
+        if let Some(needed) = self.needed_index() {
+            is_old = meta.index < needed.min(self.commit.next());
+        }
         bug!(SNAPSHOT_OVER_NEWER, is_old = false);
         if is_old {
             coverage_points::SNAPSHOT_REFUSED.reach();
@@ -196,6 +199,8 @@ impl Raft {
             if self.needs_snapshot() {
                 return self.request_snapshot(leader, out);
             }
+            // The leader may need a damaged member to commit its entries, before it can store a newer state.
+            self.repair.backlog_bytes = 0;
             return self.acknowledge(leader, out);
         }
         if meta.index <= self.apply.emitted() {

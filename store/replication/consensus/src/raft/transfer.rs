@@ -18,10 +18,10 @@ use quorate_types::{NodeId, Term};
 
 impl Raft {
     pub(super) fn on_transfer_leadership(&mut self, to: NodeId, out: &mut Vec<Effect>) {
-        let is_voter = self.log.configuration().is_voter(to);
+        let can_lead = self.log.configuration().is_voter(to) && !self.is_damaged_member(to);
         let deadline = self.now + self.config.election_timeout_max;
         let Some(leadership) = &mut self.leadership else { return };
-        if is_voter && leadership.start_transfer(to, deadline) {
+        if can_lead && leadership.start_transfer(to, deadline) {
             self.replicate_to(to, out);
             self.continue_transfer(to, out);
         }

@@ -53,11 +53,14 @@ layout! {
         17 = PreVoteReply { granted, gap_before if is_gap },
         18 = VoteReply { granted, gap_before if is_gap },
         19 = Retain { retention },
+        20 = RepairRequest { first if is_index, last if is_index, has_lost_state },
+        21 = RepairResponse { entries },
     }
     enum Payload: "entry kind" {
         1 = NoOp,
         2 = Command(command),
         3 = Configuration(configuration),
+        4 = Damaged,
     }
     struct HardState = 1 { term, vote as or_zero }
     struct SnapshotMeta = 1 { index if is_index, term, configuration }
@@ -119,7 +122,7 @@ fn are_next(mut last_index: LogIndex, mut last_term: Term, entries: &[Entry], te
         let is_next = entry.index == last_index.next() && entry.term >= last_term && entry.term <= term;
         last_index = entry.index;
         last_term = entry.term;
-        is_next
+        is_next && entry.payload != Payload::Damaged
     })
 }
 

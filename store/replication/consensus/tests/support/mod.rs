@@ -312,6 +312,7 @@ impl Cluster {
         member.applied = member.table.clone();
         let restored = Restored {
             lacks_data: false,
+            loss: Default::default(),
             compacted_terms: Default::default(),
             hard_state: member.disk.hard_state,
             snapshot: member.disk.snapshot.clone(),
@@ -327,7 +328,7 @@ impl Cluster {
     pub fn commands(&self, id: NodeId) -> Vec<String> {
         let command = |entry: &Entry| match &entry.payload {
             Payload::Command(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
-            Payload::NoOp | Payload::Configuration(_) => None,
+            Payload::NoOp | Payload::Configuration(_) | Payload::Damaged => None,
         };
         self.members[&id].applied.iter().filter_map(command).collect()
     }

@@ -12,6 +12,7 @@ pub fn entries(entries: &[Entry]) -> String {
     let words = entries.iter().map(|entry| {
         let payload = match &entry.payload {
             Payload::NoOp => String::new(),
+            Payload::Damaged => " damaged".to_string(),
             Payload::Command(bytes) => format!("={}", String::from_utf8_lossy(bytes)),
             Payload::Configuration(_) => "=members".to_string(),
         };
@@ -59,6 +60,7 @@ fn body(body: &Body) -> String {
         Body::ReadIndex { .. } => "read index?".to_string(),
         Body::ReadIndexReply { index: Some(index), .. } => format!("read index {index}"),
         Body::ReadIndexReply { index: None, .. } => "read index unknown".to_string(),
+        Body::RepairRequest { .. } | Body::RepairResponse { .. } => "repair".to_string(),
         Body::Retain { .. } => "retain".to_string(),
         Body::TimeoutNow => "timeout now".to_string(),
     }

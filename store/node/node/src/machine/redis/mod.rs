@@ -275,6 +275,7 @@ impl RedisMachine {
                     self.configuration = configuration;
                     self.replica.on_other(index, term, out);
                 }
+                Payload::Damaged => unreachable!("a damaged entry is never applied"),
                 Payload::NoOp => self.replica.on_other(index, term, out),
             }
             if index.0 % CHECKPOINT_INTERVAL == 0 {

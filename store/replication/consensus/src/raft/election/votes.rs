@@ -9,6 +9,7 @@
 //! **Invariant:** only votes of one term are counted together.
 
 use crate::raft::Configuration;
+use crate::raft::loss::DAMAGED;
 use quorate_types::{NodeId, Term};
 use std::collections::BTreeMap;
 
@@ -38,7 +39,12 @@ impl Votes {
 
     /// Whether the candidate is elected.
     pub(super) fn suffice(&self, configuration: &Configuration) -> bool {
-        self.are_proof(configuration) || configuration.all_voters().all(|id| self.granted.contains_key(&id))
+        // Damaged voters can have lost all copies of an entry if they are a majority.
+        let is_damaged = |id: &&NodeId| self.granted.get(id) == Some(&DAMAGED);
+        let has_copy = |voters: &[NodeId]| 2 * voters.iter().filter(is_damaged).count() <= voters.len();
+        let have_all_voted = configuration.all_voters().all(|id| self.granted.contains_key(&id));
+        self.are_proof(configuration)
+            || have_all_voted && has_copy(configuration.voters()) && has_copy(configuration.outgoing())
     }
 
     /// Whether a quorum proves that the candidate has all committed entries.
