@@ -1,17 +1,19 @@
 //! `quorate init`: writes the files for a cluster on several machines.
 //!
 //! **Invariant.** Existing files are never changed. So the command can be repeated, for example for another node: the
-//! new files fit to the old ones. Only `--renew` replaces the certificates.
+//! new files fit to the old ones. Only certificates and the copies of a changed secret are replaced.
 
 mod cluster;
 mod files;
 mod monitoring;
 mod node;
+mod secrets;
 
 use files::Directory;
 use node::{CONFIG_FILE, Node, PEER_PORT};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
+use secrets::AuthorityStep;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -23,7 +25,7 @@ use std::path::{Path, PathBuf};
   quorate init 10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4     # later: adds the files of n4
   quorate init 10.0.0.1 10.0.0.2 10.0.0.3 --renew      # replaces the certificates
 
-Copy the directory of each node to /etc/quorate on its machine, and start the service. The nodes use TLS, and clients have to log in: the password of the user root is in the file root-password. Only the owner of the files can read them. Existing files are not changed.")]
+Copy the directory of each node to /etc/quorate on its machine, and start the service. The nodes use TLS, and clients have to log in: the password of the user root is in the file root-password. Only the owner of the files can read them. Existing files are not changed, except certificates on request. If you have changed one copy of peer-secret, the others get its content.")]
 pub struct Args {
     /// IP addresses or DNS names of the machines, as clients and other nodes reach them. Without names, the nodes are
     /// n1, n2, …
@@ -35,6 +37,12 @@ pub struct Args {
     /// Replace the certificates of all nodes. Running nodes use the new ones without a restart
     #[arg(long)]
     renew: bool,
+    /// A further DNS name or IP address for all certificates, such as a load balancer's. Replaces them if it is new
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = node::certificate_name)]
+    certificate_name: Vec<String>,
+    /// Change to a new certificate authority: first `add`, then --renew, then `retire`
+    #[arg(long, value_name = "STEP", conflicts_with_all = ["renew", "certificate_name"])]
+    authority: Option<AuthorityStep>,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -43,8 +51,13 @@ pub struct Args {
 impl Args {
     pub fn run(&self) -> Result<(), Failure> {
         let nodes = Node::parse(&self.nodes)?;
-        let directory = Directory::open(&self.dir, self.renew)?;
+        if self.authority.is_some() {
+            // Wrong arguments must not change the authority.
+            cluster::Cluster::read(&self.dir, &nodes)?;
+        }
+        let mut directory = Directory::open(&self.dir, self.renew, self.authority)?;
         let cluster = directory.cluster(&nodes)?;
+        let has_new_name = directory.add_names(&self.certificate_name)?;
         let written = directory.write(&nodes, &cluster)?;
         if self.json {
             return Ok(print_json(&json!({ "dir": self.dir, "written": written }))?);
@@ -58,7 +71,13 @@ impl Args {
             |node: &&Node| written.iter().any(|path| path.ends_with(Path::new(&node.name).join(CONFIG_FILE)));
         let joining: Vec<&Node> =
             nodes.iter().filter(|node| is_new(node) && !cluster.starts_with(node)).collect();
-        if self.renew {
+        if let Some(step) = self.authority {
+            println!("\nNext:\n  give {}/ca.pem to all clients", self.dir.display());
+            self.print_copies(nodes.iter(), "ca.pem");
+            if step == AuthorityStep::Add {
+                println!("  then repeat this command with --renew in place of --authority add");
+            }
+        } else if self.renew || has_new_name && !nodes.iter().all(|node| is_new(&node)) {
             self.print_renewal(nodes.iter().filter(|node| !joining.contains(node)));
         } else if joining.is_empty() && nodes.iter().any(|node| is_new(&node)) {
             self.print_start(&nodes);

@@ -3,6 +3,7 @@
 use super::cluster::Cluster;
 use super::monitoring::{alerts, dashboard, scraping};
 use super::node::{CONFIG_FILE, Node, PEER_PORT};
+use super::secrets::{self, AuthorityStep, CA_FILE, SECRET_FILE};
 use quorate_command::failure::Failure;
 use quorate_tls::{Authority, Identity, write_private};
 use std::fs;
@@ -12,9 +13,10 @@ use std::path::{Path, PathBuf};
 const INSTALLED: &str = "/etc/quorate";
 const DATA: &str = "/var/lib/quorate";
 const BACKUPS: &str = "/var/backups/quorate";
-const SECRET_FILE: &str = "peer-secret";
 const PASSWORD_FILE: &str = "root-password";
-const CA_FILE: &str = "ca.pem";
+/// Further names in the certificates, one on each line.
+const NAMES_FILE: &str = "certificate-names.txt";
+const MEMBERS_FILE: &str = "state/members";
 const CLIENT_FILE: &str = "client.env";
 const SCRAPING_FILE: &str = "monitoring/prometheus.yml";
 const CLIENT_PORT: u16 = 2379;
@@ -28,6 +30,10 @@ pub(super) struct Directory {
     secret: String,
     password: String,
     renews: bool,
+    /// What the certificates name besides the host of their node.
+    names: Vec<String>,
+    /// The files that opening has changed.
+    changed: Vec<PathBuf>,
 }
 
 impl Directory {
@@ -36,7 +42,7 @@ impl Directory {
     /// # Errors
     /// A [`Failure`] that names the file. Certificates are only renewed if the directory has their authority: clients
     /// do not trust another one.
-    pub(super) fn open(path: &Path, renews: bool) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, renews: bool, step: Option<AuthorityStep>) -> Result<Self, Failure> {
         if renews && !(path.join(CA_FILE).exists() && path.join("ca-key.pem").exists()) {
             return Err(Failure::Usage(format!(
                 "{} has no ca.pem and ca-key.pem: use --dir with the directory that `quorate init` created at first",
@@ -45,10 +51,33 @@ impl Directory {
         }
         create_private_dir(path)?;
         let path = path.canonicalize().map_err(|source| Failure::File { path: path.to_owned(), source })?;
-        let authority = Authority::open(&path).map_err(|error| Failure::new(error.to_string()))?;
+        let authority = secrets::authority(&path, step)?;
+        let mut changed = secrets::spread_secret(&path)?;
+        changed.extend(step.map(|_| path.join(CA_FILE)));
+        let names = fs::read_to_string(path.join(NAMES_FILE))
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect();
         let secret = kept(&path.join(SECRET_FILE))?;
         let password = kept(&path.join(PASSWORD_FILE))?;
-        Ok(Directory { path, authority, secret, password, renews })
+        Ok(Directory { path, authority, secret, password, renews, names, changed })
+    }
+
+    /// Adds names to all certificates, also to later ones. Returns whether one of them is new.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the file.
+    pub(super) fn add_names(&mut self, names: &[String]) -> Result<bool, Failure> {
+        let new: Vec<String> = names.iter().filter(|name| !self.names.contains(name)).cloned().collect();
+        if new.is_empty() {
+            return Ok(false);
+        }
+        self.names.extend(new);
+        self.renews = true;
+        write_private(&self.path.join(NAMES_FILE), &(self.names.join("\n") + "\n"))
+            .map_err(|error| Failure::new(error.to_string()))?;
+        Ok(true)
     }
 
     /// Writes what is missing. Returns the new files.
@@ -56,16 +85,22 @@ impl Directory {
     /// # Errors
     /// A [`Failure`] that names the file. The command can be repeated.
     pub(super) fn write(&self, nodes: &[Node], cluster: &Cluster) -> Result<Vec<PathBuf>, Failure> {
-        let mut written = Vec::new();
+        let mut written = self.changed.clone();
         for node in nodes {
             let dir = self.path.join(&node.name);
             create_private_dir(&dir)?;
             let identity = Identity { cert: dir.join("node.pem"), key: dir.join("node-key.pem") };
             if self.renews || !identity.cert.exists() || !identity.key.exists() {
                 let hosts = [node.host.trim_matches(['[', ']']), "localhost", "127.0.0.1"].map(str::to_owned);
-                let issued = self.authority.issue(&node.name, &hosts, &identity);
+                let issued = self.authority.issue(&node.name, &[&hosts[..], &self.names].concat(), &identity);
                 issued.map_err(|error| Failure::new(error.to_string()))?;
                 written.extend([identity.cert, identity.key]);
+            }
+            if cluster.starts_with(node) && !nodes.iter().all(|other| cluster.starts_with(other)) {
+                // The cluster runs, and the configuration of this node does not name all its members.
+                let peers: Vec<String> = nodes.iter().map(|peer| peer.at(PEER_PORT)).collect();
+                create_private_dir(&dir.join("state"))?;
+                written.extend(create(dir.join(MEMBERS_FILE), &quorate_driver::members_text(&peers))?);
             }
             let authority = fs::read_to_string(self.path.join(CA_FILE))?;
             let texts = [
@@ -198,6 +233,8 @@ fn configuration(node: &Node, cluster: &Cluster) -> String {
 name = \"{name}\"
 data = \"{DATA}\"
 cluster-token = {token}
+# Written by the node. With an empty data directory, it then rejoins, and never founds another cluster
+members-file = \"{INSTALLED}/{MEMBERS_FILE}\"
 
 # etcd clients, HTTP and the console; Redis clients
 listen-client = \"{listen}:{CLIENT_PORT}\"
@@ -261,6 +298,7 @@ WantedBy=timers.target
 mod tests {
     use super::{Directory, quoted};
     use crate::init::node::Node;
+    use crate::init::secrets::{AuthorityStep, CA_FILE, SECRET_FILE};
     use quorate_command::failure::Failure;
     use quorate_serve::node::NodeFiles;
     use std::fs;
@@ -271,7 +309,7 @@ mod tests {
     }
 
     fn write(dir: &Path, nodes: &[Node], renews: bool) -> Result<Vec<PathBuf>, Failure> {
-        let directory = Directory::open(dir, renews)?;
+        let directory = Directory::open(dir, renews, None)?;
         directory.write(nodes, &directory.cluster(nodes)?)
     }
 
@@ -311,7 +349,7 @@ mod tests {
         assert_ne!(certificate(), old);
         assert_eq!(fs::read_to_string(path.join("n1/quorate.toml")).expect("exists"), "# changed");
 
-        let open = |dir: &str| Directory::open(&path.join(dir), true);
+        let open = |dir: &str| Directory::open(&path.join(dir), true, None);
         assert!(open("elsewhere").is_err() && !path.join("elsewhere").exists(), "another authority");
         let moved = write(&nodes(&["n3=10.0.0.4"]), false);
         assert!(
@@ -342,7 +380,7 @@ mod tests {
         write(dir.path(), &nodes(&["10.0.0.1", "10.0.0.2"]), false).expect("written");
         fs::remove_file(dir.path().join("client.env")).expect("removed");
         let written = write(dir.path(), &nodes(&["10.0.0.1", "n3=10.0.0.3"]), false).expect("written");
-        let directory = Directory::open(dir.path(), false).expect("it exists");
+        let directory = Directory::open(dir.path(), false, None).expect("it exists");
         assert_eq!(directory.outdated(&written), ["monitoring/prometheus.yml"]);
         let text = fs::read_to_string(dir.path().join("client.env")).expect("exists");
         assert!(text.contains("ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.3:2379\n"), "{text}");
@@ -369,5 +407,29 @@ mod tests {
     fn paths_are_quoted_if_a_shell_needs_it() {
         assert_eq!(quoted("/etc/quorate/ca.pem"), "/etc/quorate/ca.pem");
         assert_eq!(quoted("/my $dir/a'b"), r"'/my $dir/a'\''b'");
+    }
+
+    #[test]
+    fn a_short_secret_and_a_repeated_step_destroy_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
+        let take = |step| Directory::open(dir.path(), false, Some(step));
+        write(dir.path(), &nodes(&["10.0.0.1", "10.0.0.2"]), false).unwrap();
+        take(AuthorityStep::Add).unwrap();
+        let authorities = read(CA_FILE);
+        take(AuthorityStep::Add).unwrap();
+        write(dir.path(), &nodes(&["10.0.0.1"]), true).unwrap();
+        assert!(take(AuthorityStep::Retire).is_err(), "n2 has its old certificate");
+        assert_eq!(read(CA_FILE), authorities);
+
+        let secret = read(SECRET_FILE);
+        let edited = dir.path().join("n2").join(SECRET_FILE);
+        fs::write(&edited, "short").unwrap();
+        fs::File::open(edited)
+            .unwrap()
+            .set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(9))
+            .unwrap();
+        assert!(Directory::open(dir.path(), false, None).is_err());
+        assert_eq!(read(SECRET_FILE), secret);
     }
 }

@@ -117,6 +117,15 @@ fn is_dns_name(name: &str) -> bool {
         && !name.rsplit('.').next().is_some_and(is_number)
 }
 
+/// A host as certificates spell it. A DNS name can begin with `*.`.
+pub(super) fn certificate_name(text: &str) -> Result<String, &'static str> {
+    let wildcard =
+        text.strip_prefix("*.").filter(|domain| is_dns_name(domain)).map(|_| text.to_ascii_lowercase());
+    let host =
+        wildcard.or_else(|| parse_host(text)).ok_or("use a DNS name or an IP address, without a port")?;
+    Ok(host.trim_matches(['[', ']']).to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::Node;

@@ -57,7 +57,7 @@ impl Add {
         if !member.name.is_empty() {
             return Err(Failure::new(format!(
                 "{name} is already a member at {urls}, and has been started; nothing was changed. If it has lost its \
-                 data, first run: quorate member remove {name}"
+                 data, start it with an empty data directory: it rejoins by itself"
             )));
         }
         if member.is_learner != self.learner || !self.peer_urls.iter().all(|url| is_at(member, url)) {

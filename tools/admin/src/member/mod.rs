@@ -1,8 +1,10 @@
 //! `quorate member`: changes the members of a running cluster.
 
 mod change;
+mod directory;
 mod list;
 mod replace;
+mod scrub;
 
 use clap::Subcommand;
 use quorate_client::{Client, pb};
@@ -39,20 +41,26 @@ enum Command {
     Update(change::Update),
     Promote(change::Promote),
     Replace(replace::Args),
+    Scrub(scrub::Args),
+    Move(directory::Move),
+    Fork(directory::Fork),
 }
 
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         let json = self.json;
         block_on(async {
-            let client = self.connection.client()?;
+            let client = || self.connection.client();
             match self.command {
-                Command::List(args) => args.run(&client, json).await,
-                Command::Add(args) => args.run(&client, json).await,
-                Command::Remove(args) => args.run(&client, json).await,
-                Command::Update(args) => args.run(&client, json).await,
-                Command::Promote(args) => args.run(&client, json).await,
-                Command::Replace(args) => args.run(&client, &self.connection, json).await,
+                Command::List(args) => args.run(&client()?, json).await,
+                Command::Add(args) => args.run(&client()?, json).await,
+                Command::Remove(args) => args.run(&client()?, json).await,
+                Command::Update(args) => args.run(&client()?, json).await,
+                Command::Promote(args) => args.run(&client()?, json).await,
+                Command::Scrub(args) => args.run(&self.connection, json).await,
+                Command::Move(args) => args.run(json),
+                Command::Fork(args) => args.run(json),
+                Command::Replace(args) => args.run(&client()?, &self.connection, json).await,
             }
         })
     }
@@ -117,10 +125,26 @@ fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
     };
     let others = members.iter().filter(|member| member.id != added.id).map(address);
     let others: Vec<String> = others.filter(|address| !address.is_empty()).collect();
+    let is_free = |name: &String| members.iter().all(|member| member.name != *name);
+    let name = (1..=members.len() + 1)
+        .map(|number| format!("n{number}"))
+        .find(is_free)
+        .expect("there are more names");
+    let host = |member: &pb::Member| {
+        address(member).rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()
+    };
+    let started = members.iter().filter(|member| !member.name.is_empty() && !member.peer_ur_ls.is_empty());
+    let nodes: String = started.map(|member| format!(" {}={}", member.name, host(member))).collect();
+    let has_tls = members.iter().flat_map(|member| &member.peer_ur_ls).any(|url| url.starts_with("https://"));
+    let tls = if has_tls { " --peer-auto-tls" } else { "" };
     format!(
-        "quorate serve --name NAME --data DIR --listen-client HOST:2379 --cluster NAME={} --join {} \\
-    --peer-secret-file FILE --config FILE   # or the certificates: what the other members are started with",
-        address(added),
-        others.join(",")
+        "quorate serve --name {name} --data /var/lib/quorate --cluster {name}={address} --join {others} \\
+    --listen-client {host}:2379 --listen-redis {host}:6379 --peer-secret-file /etc/quorate/peer-secret{tls}
+Copy the secret from another member, and add the flags for certificates that it has.
+If the cluster comes from `quorate init`, this command writes all files of the new machine instead:
+  quorate init{nodes} {name}={host}",
+        address = address(added),
+        host = host(added),
+        others = others.join(","),
     )
 }
