@@ -104,7 +104,7 @@ fn image(program: &Path, dir: &Path, archive: &Path) -> Result<(), String> {
     };
     tar("--create", "0", ".")?;
     // Nobody else may write anywhere.
-    for path in ["tmp", "var/lib/quorate"] {
+    for path in ["tmp", "var/lib/quorate", "etc/quorate/state"] {
         execute(Command::new("mkdir").arg("-p").arg(tree.join(path)))?;
         tar("--append", IMAGE_USER, path)?;
     }

@@ -186,7 +186,7 @@ spec:
 {{- if .Values.auth.enabled -}}
   {{- $_ := set $own "initial-root-password-file" "/etc/quorate/root-password" -}}
 {{- end -}}
-{{- range $key := concat (keys $own) (list "name" "cluster" "cluster-state" "join" "keyspace") -}}
+{{- range $key := concat (keys $own) (list "name" "cluster" "cluster-state" "join" "members-file" "keyspace") -}}
   {{- if hasKey $.Values.settings $key }}{{ fail (printf "settings.%s: the chart sets this; remove it" $key) }}{{ end -}}
 {{- end -}}
 {{- $known := .Files.Get "files/settings.txt" | splitList "\n" -}}

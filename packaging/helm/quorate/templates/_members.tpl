@@ -7,6 +7,7 @@ records the last result. Returns JSON:
   members   number of members that the cluster should have
   before    number of members before this upgrade
   backup    the backup from which the cluster was created
+  hasVolumes  whether a claim of an earlier member exists
 */}}
 {{- define "quorate.members" -}}
 {{- $name := include "quorate.name" . -}}
@@ -63,5 +64,5 @@ records the last result. Returns JSON:
   {{- fail (printf "Remove members before you lower replicaCount from %d to %d. Nothing was changed. Run:%s\nWhen their pods are no longer ready, repeat this command with --set cluster.membersRemoved=true." $before $members $commands) -}}
 {{- end -}}
 
-{{- dict "state" $state "initial" $initial "members" $members "before" $before "backup" $backup | toJson -}}
+{{- dict "state" $state "initial" $initial "members" $members "before" $before "backup" $backup "hasVolumes" $hasVolumes | toJson -}}
 {{- end -}}

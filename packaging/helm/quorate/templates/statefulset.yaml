@@ -46,6 +46,14 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # Set as soon as the cluster runs, so that empty volumes never found another one.
+            - name: QUORATE_CLUSTER_STATE
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-founded, key: state, optional: true}}
+            {{- if and (ne .Values.spread.zones "none") (not (hasKey .Values.settings "region")) }}
+            # Kubernetes copies this label from the machine. The replicas of a shard are spread over the regions.
+            - name: QUORATE_REGION
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- end }}
             # For commands that `kubectl exec` runs.
             {{- include "quorate.clientEnv" (list . "localhost") | nindent 12 }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}

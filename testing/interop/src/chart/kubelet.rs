@@ -146,10 +146,17 @@ impl Kubelet {
         let mut container = Container { network: network_of(pod), ..Container::default() };
         for variable in items(&spec["env"]) {
             let secret = &variable["valueFrom"]["secretKeyRef"];
+            let optional = &variable["valueFrom"]["configMapKeyRef"];
             let field = &variable["valueFrom"]["fieldRef"];
             let value = match text(&field["fieldPath"]).split('\'').collect::<Vec<_>>()[..] {
                 ["metadata.name"] => text(&pod["metadata"]["name"]).to_owned(),
                 ["metadata.labels[", label, "]"] => text(&pod["metadata"]["labels"][label]).to_owned(),
+                _ if optional["optional"] == true => {
+                    let map =
+                        self.get(&format!("configmaps/{}", text(&optional["name"]))).unwrap_or_default();
+                    let Some(value) = map["data"][text(&optional["key"])].as_str() else { continue };
+                    value.to_owned()
+                }
                 _ if secret.is_object() => self.secret(text(&secret["name"]), text(&secret["key"]))?,
                 _ => variable["value"].as_str().ok_or(format!("unsupported: {variable}"))?.to_owned(),
             };

@@ -47,6 +47,7 @@ impl Release<'_> {
         let values = format!("--set backup.keep=2,networkPolicy.enabled=true --set-json keyspaces=[{CARTS}]");
         self.helm(&format!("install quorate CHART {values} {WAIT}"))?;
         self.helm("test quorate")?;
+        contains(&self.kubectl("get configmap quorate-founded -o jsonpath={.data.state}")?, "existing")?;
         self.exec("kv put greeting hello")?;
         refused(self.exec("kv get greeting --password wrong"), "authentication failed")?;
         contains(&self.redis("SET name ann")?, "OK")?;
@@ -90,8 +91,15 @@ impl Release<'_> {
     fn replace_member(&self) -> Result<(), String> {
         self.kubectl("delete pvc data-quorate-2 --wait=false")?;
         self.kubectl("delete pod quorate-2")?;
-        retry(|| self.exec("member remove quorate-2 --accept-lost-data"))?;
-        self.exec(&format!("member add http://quorate-2.quorate-peers.{NAMESPACE}.svc.cluster.local:2380"))?;
+        // The causal keyspace may have lost writes, so the old id stays until an operator removes it.
+        retry(|| {
+            let members = self.exec("member list")?;
+            let old = members
+                .split_whitespace()
+                .find(|word| word.starts_with("quorate-2-lost"))
+                .ok_or(members.clone())?;
+            self.exec(&format!("member remove {old} --accept-lost-data"))
+        })?;
         check("a member that has lost its volume is replaced", || {
             contains(&self.kubelet.exec("quorate-2", "kv get greeting")?, "hello")?;
             self.has_voters(3)
