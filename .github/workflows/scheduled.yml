@@ -51,6 +51,7 @@ jobs:
           - scaling
           - growth
           - jobs
+          - healing
           - split-speed
           - saga-timers
           - soak --minutes 45

@@ -50,7 +50,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     report.step("commands", || ci.trial("doc-commands", &[]))?;
     report.step("faults", || ci.trial("faults", &["--smoke"]))?;
     if is_full {
-        for name in ["etcd-suite", "kafka", "chart"] {
+        for name in ["etcd-suite", "kafka", "chart", "healing"] {
             report.step(name, || ci.trial(name, &[]))?;
         }
         report.step("bugs", || steps::find_bugs(root))?;

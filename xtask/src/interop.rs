@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 30] = [
+pub const INTEROP_TESTS: [Trial; 31] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -46,6 +46,10 @@ pub const INTEROP_TESTS: [Trial; 30] = [
         about: "run the tests of an etcd client library against three nodes, in plain text and over TLS",
     },
     Trial { name: "gateway-speed", about: "compare `quorate gateway` with nginx and HAProxy" },
+    Trial {
+        name: "healing",
+        about: "damage each kind of file (`disks`), leave no good copy (`stuck`), run the manual's commands on several machines (`manual`), or measure scrubbing (`scrub`)",
+    },
     Trial {
         name: "health",
         about: "cause faults on real clusters, and check their findings; `--quiet-for 10m` expects none under load and in a rolling restart",

@@ -7,6 +7,7 @@
 //!
 //! ```text
 //! <!-- sh: not run: REASON -->   the block needs something that is not here
+//! <!-- sh: on machines -->       `cargo xtask healing manual` runs the block
 //! <!-- sh: until stopped -->     the block runs until the reader stops it; servers of `quorate` need no comment
 //! <!-- sh: exits with 1 -->      that is its exit code
 //! <!-- sh: first: COMMAND -->    what the reader has done before this part, such as `quorate up`

@@ -18,6 +18,7 @@ mod etcd_programs;
 mod etcd_suite;
 mod faults;
 mod gateway_speed;
+mod healing;
 mod health;
 mod jobs;
 mod kafka;
@@ -45,7 +46,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 30] = [
+const COMMANDS: [(&str, Run); 31] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -54,6 +55,7 @@ const COMMANDS: [(&str, Run); 30] = [
     ("etcd-programs", etcd_programs::run),
     ("etcd-suite", etcd_suite::run),
     ("gateway-speed", gateway_speed::run),
+    ("healing", healing::run),
     ("health", health::run),
     ("jobs", jobs::run),
     ("kafka", kafka::run),
