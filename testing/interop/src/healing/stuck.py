@@ -108,9 +108,9 @@ def a_single_node_has_the_data_in_memory(cluster):
     until(lambda: cluster.check(node))
     flip(cluster.files(node, "tables/{data}/*/*.sst")[0], 50)
     cluster.spawn("scrub", quorate, "member", "scrub", "--endpoints", node.endpoint)
-    cluster.run(*until(lambda: advice(cluster, "data")), "--select", 5)
+    cluster.run(*until(lambda: advice(cluster, "data")))
     restart(cluster)
-    assert until(lambda: Client(node).send(["SELECT", 5], ["MGET", *cluster.values])) == list(cluster.values.values())
+    assert until(lambda: Client(node).send(["KEYSPACE", "data-saved"], ["MGET", *cluster.values])) == list(cluster.values.values())
 
 
 def damage_on_all_nodes_is_found_before_one_gives_up(cluster):
