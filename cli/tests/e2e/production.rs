@@ -23,6 +23,7 @@ fn a_cluster_from_written_files_is_examined() {
         // The files are not where the configuration expects them, and the usual ports may be in use.
         let files = dir.path().join(&node.name);
         node.flag("--config", files.join("quorate.toml"))
+            .flag("--members-file", files.join("state/members"))
             .flag("--cert-file", files.join("node.pem"))
             .flag("--key-file", files.join("node-key.pem"))
             .flag("--peer-secret-file", files.join("peer-secret"))

@@ -252,7 +252,7 @@ mod tests {
    since      30 s ago
    keyspaces  players
    impact     Its clients must use other nodes. One more failure can stop players.
-   fix        systemctl restart quorate    # on n3; if it runs, repair its network
+   fix        systemctl restart quorate    # on n3; if it runs, read its log or repair its network
               quorate member replace n3 http://NEW-HOST:2380    # if the machine is lost
    guide      docs/operating/health.md#node-down";
         assert_eq!(paragraphs(&health, 1), [expect]);

@@ -156,6 +156,6 @@ mod tests {
         check(&MemberCommand::Rebalance, &[&[58]]);
         let member = Member { region: "eu".to_owned(), weight: 2, ..member };
         let place = [2, b'e', b'u', 2];
-        check(&MemberCommand::Publish { member }, &[&[65], &encoded[..10], &place]);
+        check(&MemberCommand::Publish { member }, &[&[65], &encoded[..10], &place, &[0]]);
     }
 }
