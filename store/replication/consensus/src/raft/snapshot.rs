@@ -124,6 +124,11 @@ impl Raft {
             if next == REMINDER && progress.state() == ProgressState::Snapshot {
                 return;
             }
+            if progress.is_damaged(now) && progress.state() == ProgressState::Snapshot {
+                // The state machine may need this member for a commit, before it can store a newer state.
+                progress.become_replicate();
+                return self.replicate_to(from, out);
+            }
             // The timer starts a snapshot. Until then, the state machine has stored a state that is new enough.
             return progress.become_snapshot(now);
         }
@@ -199,9 +204,12 @@ impl Raft {
             if self.needs_snapshot() {
                 return self.request_snapshot(leader, out);
             }
-            // The leader may need a damaged member to commit its entries, before it can store a newer state.
-            self.repair.backlog_bytes = 0;
-            return self.acknowledge(leader, out);
+            self.acknowledge(leader, out);
+            if self.is_damaged() {
+                self.repair.backlog_bytes = 0;
+                self.request_snapshot(leader, out);
+            }
+            return;
         }
         if meta.index <= self.apply.emitted() {
             coverage_points::SNAPSHOT_FOR_LOG_ONLY.reach();
