@@ -94,6 +94,14 @@ pub trait DiskFile: Send + Sync {
     /// [`DiskError`]; any part of `bytes` may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
+    /// Writes zeros that small writes replace later.
+    ///
+    /// # Errors
+    /// As for [`DiskFile::write_at`].
+    fn write_zeros(&self, offset: u64, len_bytes: usize) -> Result<(), DiskError> {
+        self.write_at(offset, &vec![0; len_bytes])
+    }
+
     /// Makes everything written before durable (`fdatasync`).
     ///
     /// # Errors

@@ -105,6 +105,14 @@ impl DiskFile for RealFile {
         self.file.write_all_at(bytes, offset).map_err(|e| DiskError::new("write", &self.path, e))
     }
 
+    /// Linux can cache a large write as one page. Each later sync of a part would then handle all of it.
+    fn write_zeros(&self, offset: u64, len_bytes: usize) -> Result<(), DiskError> {
+        const PAGE: [u8; 4096] = [0; 4096];
+        (0..len_bytes)
+            .step_by(PAGE.len())
+            .try_for_each(|at| self.write_at(offset + at as u64, &PAGE[..PAGE.len().min(len_bytes - at)]))
+    }
+
     fn sync(&self) -> Result<(), DiskError> {
         self.file.sync_data().map_err(|e| DiskError::new("sync", &self.path, e))
     }

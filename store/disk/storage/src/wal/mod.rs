@@ -46,7 +46,7 @@ use segment::Segment;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use usage::Usage;
 
 /// Maximum size of the data for one [`Wal::sync`]. Larger appends are rejected.
@@ -58,8 +58,6 @@ const KEPT_BUFFER_BYTES: usize = 4 << 20;
 const FILL_AHEAD_BYTES: u64 = 8 << 20;
 /// How many of these zeros one call writes.
 const FILL_STEP_BYTES: u64 = 1 << 20;
-/// A constant array would make the program larger by its length.
-static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; FILL_STEP_BYTES as usize]);
 /// With more segments than this, entries of idle groups in the oldest one are written again, so that it can be deleted.
 const MAX_PINNED_SEGMENTS: usize = 6;
 /// Maximum number of segments that one step deletes.
@@ -464,11 +462,7 @@ impl Wal {
         if step == 0 || from + step > wanted {
             return Ok(false);
         }
-        match self
-            .active
-            .file
-            .write_at(from, &ZEROS[..usize::try_from(step).expect("a step fits into memory")])
-        {
+        match self.active.file.write_zeros(from, usize::try_from(step).expect("a step fits into memory")) {
             // The zeros only make syncs faster. Batches that still fit can free space.
             Err(DiskError::Full { .. }) => return Ok(false),
             written => written?,
