@@ -348,9 +348,10 @@ impl Executor {
 
     fn execute(&mut self, now: Time, effect: Effect, completions: &mut Vec<(u64, Completion)>) {
         match effect {
-            Effect::Append { group, write, log, then } => {
+            Effect::Append { group, is_acknowledged, write, log, then } => {
                 let traced = self.traced.as_mut().and_then(|traced| traced.on_append(now, group, &log));
-                self.disk.log.send(LogJob::Change(LogChange::Append { group, write, log, then }, traced));
+                let send = if is_acknowledged { LogSender::send_later } else { LogSender::send };
+                send(&self.disk.log, LogJob::Change(LogChange::Append { group, write, log, then }, traced));
             }
             Effect::Send { to, group, message } => {
                 self.round_trips.on_send(now, to, group, &message);

@@ -17,7 +17,7 @@ use quorate_storage::{Location, RetentionLimits, WalError};
 use quorate_trace::{SpanValue, micros};
 use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -32,6 +32,9 @@ const MAX_LEN_BYTES_PER_SYNC: usize = 64 << 20;
 const BATCHES_PER_STEP: u32 = 32;
 /// The log counts as idle after this time without work.
 const IDLE_BEFORE_HOUSEKEEPING: Duration = Duration::from_millis(20);
+
+/// Appends that nobody awaits are collected for this long.
+const DELAY: Duration = Duration::from_millis(10);
 
 pub enum LogJob {
     /// With the traced entries of an append, if there are any.
@@ -78,10 +81,25 @@ impl LogSender {
     /// Sends a job. The Raft cores limit the amount of waiting work, because they stop proposing when too many bytes
     /// are not durable.
     pub fn send(&self, job: LogJob) {
+        let is_awaited =
+            !matches!(job, LogJob::Change(LogChange::RecordCommit { .. } | LogChange::Compact { .. }, _));
         // The queue is closed if the log has stopped and reported a failure. Then nothing is reported as durable any
         // more.
         self.log.jobs.push(job);
-        actors::notify(&self.actor, 1);
+        if is_awaited {
+            self.log.has_awaited.store(true, Ordering::SeqCst);
+        }
+        if !self.log.may_wait() {
+            actors::notify(&self.actor, 1);
+        }
+    }
+
+    /// Sends an append that is acknowledged already. The log thread writes it within [`DELAY`].
+    pub fn send_later(&self, job: LogJob) {
+        self.log.jobs.push(job);
+        if !self.log.has_delayed.swap(true, Ordering::SeqCst) {
+            self.actor.wake();
+        }
     }
 
     /// Stops the thread after it has synced the earlier work.
@@ -100,6 +118,9 @@ pub struct SharedLog {
     jobs: JobQueue<LogJob>,
     /// `None` before its thread has started, and after the log has stopped.
     writer: Mutex<Option<LogWriter>>,
+    /// Which kinds of jobs were sent since the last batch began. A sender sets them after it has added its job.
+    has_awaited: AtomicBool,
+    has_delayed: AtomicBool,
 }
 
 impl SharedLog {
@@ -113,16 +134,32 @@ impl SharedLog {
         actors::wake_notified();
     }
 
+    fn may_wait(&self) -> bool {
+        self.has_delayed.load(Ordering::SeqCst) && !self.has_awaited.load(Ordering::SeqCst)
+    }
+
+    fn write(&self, writer: &mut LogWriter) -> Result<(), WalError> {
+        self.has_awaited.store(false, Ordering::SeqCst);
+        self.has_delayed.store(false, Ordering::SeqCst);
+        writer.write(&self.jobs)
+    }
+
     /// Writes the waiting jobs, or does maintenance. Returns how long the thread can sleep. `None`: the log has
     /// stopped.
     fn run_on_own_thread(&self) -> Option<Duration> {
+        let begun_at = Instant::now();
+        while self.may_wait()
+            && let Some(left) = DELAY.checked_sub(begun_at.elapsed())
+        {
+            thread::park_timeout(left);
+        }
         if self.jobs.len() > 0 {
             // Other threads that wait for this processor run first, so that this sync also covers their appends.
             thread::yield_now();
         }
         let mut locked = self.writer.lock().expect("if another thread panics here, so does this one");
         let writer = locked.as_mut()?;
-        let done = writer.write(&self.jobs).and_then(|()| writer.maintain());
+        let done = self.write(writer).and_then(|()| writer.maintain());
         let must_stop = writer.must_stop;
         let idle_time = checked(&mut locked, done)?;
         if !must_stop {
@@ -149,11 +186,11 @@ impl Actor for SharedLog {
         let Ok(mut locked) = self.writer.try_lock() else { return false };
         let Some(writer) = locked.as_mut().filter(|_| help == InlinePolicy::All) else { return false };
         let begun_at = writer.clock.now();
-        if !writer.inline_runs.may_run(begun_at) {
+        if self.may_wait() || !writer.inline_runs.may_run(begun_at) {
             return false;
         }
         let is_maintained = writer.needs_maintenance;
-        let done = writer.write(&self.jobs);
+        let done = self.write(writer);
         writer.inline_runs.note(begun_at, writer.clock.now());
         let must_stop = writer.must_stop;
         checked(&mut locked, done).is_some() && is_maintained && !must_stop

@@ -222,6 +222,8 @@ pub enum Effect {
     /// Write to the log, then respond with [`Input::Persisted`].
     Append {
         group: GroupId,
+        /// Whether it is acknowledged from memory. The driver can then wait a few milliseconds for further ones.
+        is_acknowledged: bool,
         write: WriteId,
         log: LogWrite,
         /// The messages to send after this write is durable.

@@ -135,7 +135,7 @@ impl Cluster {
             member.replica.step(self.now, input, &mut effects);
             for effect in effects {
                 match effect {
-                    Effect::Append { group, write, log, then } => {
+                    Effect::Append { group, write, log, then, .. } => {
                         member.log.extend(log.entries);
                         self.sent.extend(then.into_iter().map(|(to, message)| (node, to, message)));
                         inputs.push_back(Input::Persisted { group, write });

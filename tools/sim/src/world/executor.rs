@@ -171,7 +171,7 @@ impl World {
         let host = &mut self.hosts[&id];
         let env = &mut self.env;
         match effect {
-            Effect::Append { group, write, log, then } => {
+            Effect::Append { group, write, log, then, .. } => {
                 if let Some(oracle) = env.checks.group(group) {
                     oracle.on_appended(env.timeline.now(), id, &log);
                 }

@@ -29,12 +29,13 @@ impl Group {
         let mut sent = Vec::new();
         let has_learners = !self.raft.configuration().learners().is_empty();
         let acknowledges = |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log, has_learners);
-        if self.unsynced.as_mut().is_some_and(acknowledges) {
+        let is_acknowledged = self.unsynced.as_mut().is_some_and(acknowledges);
+        if is_acknowledged {
             coverage_points::ACKNOWLEDGED_FROM_MEMORY.reach();
             std::mem::swap(&mut then, &mut sent);
         }
         self.votes.on_written(now, write, log.hard_state.is_some());
-        out.push(Effect::Append { group, write, log, then });
+        out.push(Effect::Append { group, is_acknowledged, write, log, then });
         out.extend(sent.into_iter().map(|(to, message)| Effect::Send { to, group, message }));
     }
 

@@ -407,7 +407,8 @@ impl Replica {
                         ..LogWrite::default()
                     };
                     let then = then.into_iter().map(|(to, message)| (to, PeerMessage::Leaderless(message)));
-                    out.push(Effect::Append { group, write, log, then: then.collect() });
+                    let is_acknowledged = self.protocol.durability == Durability::Memory && then.len() == 0;
+                    out.push(Effect::Append { group, is_acknowledged, write, log, then: then.collect() });
                 }
                 leaderless::Effect::Send { to, message } => {
                     out.push(Effect::Send { to, group, message: PeerMessage::Leaderless(message) });
