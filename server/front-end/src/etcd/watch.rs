@@ -16,12 +16,13 @@ use bytes::BytesMut;
 use quorate_driver::WatchStream;
 use quorate_driver::{AuditEvent, AuditKind};
 use quorate_kv::watch::{EventRef, StreamEnd, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
-use quorate_kv::{EventKind, KeyRange, Need, Refusal};
+use quorate_kv::{By, EventKind, KeyRange, Need, Refusal};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
 use quorate_proto::mvccpb;
 use quorate_types::{Bytes, Revision};
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -39,7 +40,7 @@ pub(super) async fn watch(call: Rpc, requests: Messages<Incoming>) -> Result<Str
     let (responses, streamed) = Streamed::channel(call.server.outbox());
     let watching = Watching::new(&call.server);
     tokio::spawn(async move {
-        let task = Task { call, requests, stream, watching };
+        let task = Task { call, requests, stream, watching, ranges: Ranges::default() };
         if let Err(status) = task.run(&responses).await {
             // The client may have disconnected.
             let _ = responses.send(Err(status)).await;
@@ -53,6 +54,40 @@ struct Task {
     requests: Messages<Incoming>,
     stream: WatchStream,
     watching: Watching,
+    ranges: Ranges,
+}
+
+/// The keys that a stream watches.
+#[derive(Default)]
+struct Ranges {
+    /// Those of the watchers that the hub has not created or refused yet, in order. `None` if it will refuse one.
+    requested: VecDeque<Option<KeyRange>>,
+    by_watcher: BTreeMap<i64, KeyRange>,
+    /// The revision of users and roles that permits all of them.
+    permitted_at: Option<u64>,
+}
+
+impl Ranges {
+    fn on_request(&mut self, request: &WatchRequest) {
+        match request {
+            WatchRequest::Create(spec) => self.requested.push_back(Some(watched(spec))),
+            WatchRequest::Refuse(_) => self.requested.push_back(None),
+            _ => {}
+        }
+    }
+
+    fn on_message(&mut self, message: &WatchMessage) {
+        match message {
+            WatchMessage::Created { id, .. } => {
+                self.by_watcher.extend(self.requested.pop_front().flatten().map(|range| (*id, range)))
+            }
+            WatchMessage::Refused { .. } => drop(self.requested.pop_front()),
+            WatchMessage::Canceled { id, .. } | WatchMessage::Compacted { id, .. } => {
+                drop(self.by_watcher.remove(id))
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Task {
@@ -89,12 +124,12 @@ impl Task {
             Some(RequestUnion::ProgressRequest(_)) => WatchRequest::Progress,
             None => return Ok(()),
         };
+        self.ranges.on_request(&request);
         self.stream.sender.request(request).await;
         Ok(())
     }
 
-    /// Creates a watcher, if the client may read all of its range now. As in etcd, the watcher remains if the
-    /// permission is revoked later.
+    /// Creates a watcher, if the client may read all of its range now.
     async fn create(&self, spec: WatchSpec) -> Result<WatchRequest, Status> {
         let mut view = self.call.served.keyspace.local_view();
         if view.auth().is_enabled() {
@@ -137,6 +172,7 @@ impl Task {
                 next = ready(&mut self.stream);
             }
         }
+        self.check_permissions()?;
         let frame = buffer.freeze();
         self.call.server.slow.message_taken(waited, frame.len());
         if !frame.is_empty() && responses.send_in(permit, frame).await.is_err() {
@@ -146,7 +182,35 @@ impl Task {
         ended
     }
 
+    /// Fails if the user may no longer read all ranges. Clients then create their watchers again, each with its own
+    /// outcome.
+    fn check_permissions(&mut self) -> Result<(), Status> {
+        let users = self.call.server.default_keyspace().keyspace.local_view();
+        let auth = users.auth();
+        if !auth.is_enabled() || self.ranges.permitted_at == Some(auth.revision()) {
+            return Ok(());
+        }
+        let ranges = self.ranges.requested.iter().flatten().chain(self.ranges.by_watcher.values());
+        let needs: Vec<Need<'_>> = ranges.map(Need::Read).collect();
+        // A stream outlives its token, so only the user counts.
+        let by = self
+            .call
+            .caller
+            .as_ref()
+            .map(|caller| By::User { name: caller.name.clone(), auth_revision: auth.revision() });
+        let scope = crate::access::scope(&self.call.server.handle, self.call.served.keyspace.name());
+        if !needs.is_empty() && users.permit_with(auth, by.as_ref(), scope, &needs).is_err() {
+            return Err(Status::new(
+                Code::Unavailable,
+                "etcdserver: the permission for a watcher of this stream has ended",
+            ));
+        }
+        self.ranges.permitted_at = Some(auth.revision());
+        Ok(())
+    }
+
     fn response(&mut self, message: WatchMessage) -> Result<WatchResponse, Status> {
+        self.ranges.on_message(&message);
         match &message {
             WatchMessage::Created { .. } => self.watching.add(1),
             WatchMessage::Canceled { .. } | WatchMessage::Compacted { .. } => {

@@ -366,3 +366,23 @@ async fn only_root_sees_the_names_of_busy_keys() {
     drop(kv);
     guarded.close().await;
 }
+
+#[tokio::test]
+async fn a_watch_ends_with_its_user_but_not_with_other_changes() {
+    let guarded = Guarded::start().await;
+    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let requests =
+        tokio_stream::iter([pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }]);
+    let mut client = pb::watch_client::WatchClient::new(guarded.front.channel().await);
+    let mut responses = client.watch(by(&guarded.ann, requests)).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+    let mut auth = guarded.auth().await;
+    let mut kv = guarded.kv().await;
+    auth.role_add(by(&guarded.root, pb::AuthRoleAddRequest { name: "other".into() })).await.unwrap();
+    kv.put(by(&guarded.root, put("a", "1"))).await.unwrap();
+    assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
+    auth.user_delete(by(&guarded.root, pb::AuthUserDeleteRequest { name: "ann".into() })).await.unwrap();
+    kv.put(by(&guarded.root, put("a", "2"))).await.unwrap();
+    assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
+    guarded.close().await;
+}
