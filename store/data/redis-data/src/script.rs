@@ -16,6 +16,7 @@ use crate::failure::Failure;
 use crate::interpreter::Interpreter;
 use crate::lua::{Host, Ran, Script, ScriptArguments, digest_of};
 use crate::pubsub::Kind as Channel;
+use crate::pubsub::{CHANNEL_RESERVED, SENTINEL_CHANNEL};
 use crate::refusal::{self, Refusal};
 use crate::rights::Rights;
 use crate::scope::KeyScope;
@@ -387,6 +388,7 @@ impl Commands {
             {
                 Reply::error("NOPERM the user has no permissions for a channel in this script")
             }
+            (b"publish" | b"spublish", [channel, _]) if *channel == SENTINEL_CHANNEL => CHANNEL_RESERVED,
             (name @ (b"publish" | b"spublish"), [channel, payload]) => {
                 let kind = if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
                 match self.dataset.budget().allocate(channel.len() + payload.len()) {

@@ -34,5 +34,5 @@ pub use journal::{ChangedKeys, Position};
 pub use notifications::{Notifications, SubscriberInterest};
 pub use readers::CachingClient;
 pub use script_monitors::{ScriptMonitor, ScriptMonitors};
-pub use topic::{Kind, Message, Topic};
+pub use topic::{CHANNEL_RESERVED, Kind, Message, SENTINEL_CHANNEL, Topic};
 pub use tracked_keys::TrackedKeys;

@@ -1,5 +1,6 @@
 //! Topics and messages.
 
+use quorate_resp::Reply;
 use quorate_types::{Bytes, GroupId};
 
 /// How a topic selects messages.
@@ -36,3 +37,9 @@ pub struct Message {
     pub channel: Bytes,
     pub payload: Bytes,
 }
+
+/// Clients of Redis Sentinel connect to the address in a message of this channel, and send their password there.
+pub const SENTINEL_CHANNEL: Bytes = Bytes::from_static(b"+switch-master");
+/// The reply to a client or a script that publishes to [`SENTINEL_CHANNEL`].
+pub const CHANNEL_RESERVED: Reply =
+    Reply::Error(Bytes::from_static(b"ERR only nodes publish to this channel"));
