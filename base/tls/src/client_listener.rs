@@ -178,6 +178,15 @@ macro_rules! either {
 }
 
 impl ClientStream {
+    /// Acknowledges the received data now. A server sends nothing after a handshake of TLS 1.3, so a client with
+    /// Nagle's algorithm would hold its first request back for 40 ms.
+    pub fn acknowledge(&self) {
+        #[cfg(target_os = "linux")]
+        if let ClientStream::Tcp(stream) = self {
+            let _ = stream.set_quickack(true);
+        }
+    }
+
     /// Waits until the client sends something, without reading it. Returns false if the connection ends before.
     pub async fn has_input(&self) -> bool {
         let peeked = either!(self, stream => {

@@ -170,6 +170,7 @@ async fn serve_connection<S: Store>(
         return Ok(Connection::new(stream, store, client, state).serve().await?);
     };
     let Accepted { stream, peer } = acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?;
+    stream.get_ref().0.acknowledge();
     client.certificate_name = peer.and_then(|peer| peer.common_name).filter(|name| !name.is_empty());
     Ok(Connection::new(stream, store, client, state).serve().await?)
 }
