@@ -3,7 +3,7 @@
 use crate::listening::reachable;
 use quorate_command::args::bytes;
 use quorate_command::failure::Failure;
-use quorate_driver::help_before_sleep;
+use quorate_driver::{help_before_sleep, wake_overdue};
 use quorate_redis_server::{Config, Memory};
 use quorate_tls::{ClientSockets, UnixSocket, unix_path};
 use serde::{Deserialize, Serialize};
@@ -136,7 +136,13 @@ impl RedisPort {
         memory: Memory,
     ) -> RedisPort {
         let redirects = followers == Followers::Redirect;
-        let mut config = Config { redirects, memory, before_sleep: help_before_sleep, ..Config::default() };
+        let mut config = Config {
+            redirects,
+            memory,
+            before_sleep: help_before_sleep,
+            while_busy: wake_overdue,
+            ..Config::default()
+        };
         config.limits.argument_len_max_bytes = REQUEST_LEN_MAX_BYTES;
         config.limits.request_len_max_bytes = REQUEST_LEN_MAX_BYTES;
         RedisPort { sockets: sockets.into(), address, config }

@@ -10,7 +10,7 @@ use crate::state::ReplyMode;
 use crate::store::{Session, Store};
 use crate::wire::Wire;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Kind, Message, Subscriber, Topic};
+use quorate_redis_data::pubsub::{CHANNEL_RESERVED, Kind, Message, SENTINEL_CHANNEL, Subscriber, Topic};
 use quorate_resp::{Protocol, Reply};
 use quorate_types::GroupId;
 use std::collections::BTreeSet;
@@ -78,6 +78,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Waits for more input, and sends published messages until then. False if there will be none.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
         loop {
+            (self.state.port.config.while_busy)();
             let Some(subscriptions) = &self.subscriptions else { return self.wire.fill().await };
             tokio::select! {
                 has_more = self.wire.fill() => return has_more,
@@ -261,9 +262,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !self.session.may_publish(&message) {
             return CommandFailure::ChannelNotPermitted.reply();
         }
-        if message.channel == "+switch-master" {
-            // Clients of Redis Sentinel connect to the address in such a message, and send their password there.
-            return Reply::error("ERR only nodes publish to this channel");
+        if message.channel == SENTINEL_CHANNEL {
+            return CHANNEL_RESERVED;
         }
         Reply::count(self.store.publish(&message))
     }

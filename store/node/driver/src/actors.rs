@@ -14,11 +14,13 @@ use crate::job_queue::JobQueue;
 use quorate_types::Time;
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// After this many requests, a thread wakes the actors that it has given them to. An event loop may always have
 /// something else to do.
 const REQUESTS_MAX: usize = 64;
+/// It also wakes them after it has been busy with other work for this long.
+const DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// An actor that exceeds this time twice in a row is left to its own thread. A single slow run can also mean that the
 /// calling thread was not scheduled.
@@ -78,6 +80,8 @@ struct Notified {
     actors: Vec<Arc<dyn Actor>>,
     /// The number of requests in that work.
     requests: usize,
+    /// When [`wake_overdue`] has first seen that work.
+    seen_at: Option<Instant>,
 }
 
 thread_local! {
@@ -88,7 +92,7 @@ thread_local! {
 /// Call this after giving `actor` work for this number of requests.
 pub fn notify(actor: &Arc<dyn Actor>, requests: usize) {
     let late = NOTIFIED.with_borrow_mut(|notified| {
-        let Notified { actors, requests: all_requests } = notified.as_mut()?;
+        let Notified { actors, requests: all_requests, .. } = notified.as_mut()?;
         let is_same = |other: &Arc<dyn Actor>| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(actor));
         if !actors.iter().any(is_same) {
             actors.push(actor.clone());
@@ -161,9 +165,23 @@ pub fn wake_notified() {
     }
 }
 
+/// An event loop calls this between pieces of work, because it may never be about to sleep.
+pub fn wake_overdue() {
+    let is_overdue = NOTIFIED.with_borrow_mut(|notified| match notified {
+        Some(Notified { actors, seen_at, .. }) if !actors.is_empty() => {
+            seen_at.get_or_insert_with(Instant::now).elapsed() >= DELAY_MAX
+        }
+        _ => false,
+    });
+    if is_overdue {
+        wake_notified();
+    }
+}
+
 fn next() -> Option<Arc<dyn Actor>> {
     NOTIFIED.with_borrow_mut(|notified| {
-        let Notified { actors, requests } = notified.get_or_insert_default();
+        let Notified { actors, requests, seen_at } = notified.get_or_insert_default();
+        *seen_at = None;
         *requests = 0;
         (!actors.is_empty()).then(|| actors.remove(0))
     })
@@ -204,6 +222,17 @@ mod tests {
 
     fn assert_noted(actor: &RecordingActor, expect: &[&str]) {
         assert_eq!(std::mem::take(&mut *actor.events.lock().unwrap()), expect);
+    }
+
+    #[test]
+    fn a_thread_that_never_sleeps_wakes_the_actors() {
+        let actor = Arc::<RecordingActor>::default();
+        help_before_sleep();
+        notify(&(actor.clone() as Arc<dyn Actor>), 1);
+        super::wake_overdue();
+        std::thread::sleep(super::DELAY_MAX);
+        super::wake_overdue();
+        assert_noted(&actor, &["is woken"]);
     }
 
     #[test]

@@ -106,7 +106,7 @@ mod waiters;
 mod watch_stream;
 
 pub use activity::{counted_if, is_counted, without_client};
-pub use actors::help_before_sleep;
+pub use actors::{help_before_sleep, wake_overdue};
 pub use audit::{AuditEvent, AuditKind, AuditLog, AuditRecord, audit_name};
 pub use backup_progress::{BackupProgress, KeyspaceProgress};
 pub use catalog::{ChangeError, Changed};
