@@ -191,6 +191,11 @@ pub trait Session: Send + 'static {
     /// reach, because the leader must be among those.
     fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address>;
 
+    /// Whether one leader has all keys of this database, so that a larger transaction costs no more than its parts.
+    fn has_one_leader(&self, _database: u16) -> bool {
+        true
+    }
+
     /// Whether `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see only the shards that this node leads. Clients of Redis
     /// Cluster send them to every primary, and merge the replies. A new session sees all shards.
     fn list_only_own_shards(&mut self, is_limited: bool);

@@ -16,6 +16,9 @@ pub(crate) enum Queued {
     ServerCommand(&'static ServerCommand, Vec<Bytes>),
 }
 
+/// The server command at one position of a transaction. `None` stands for the next data command.
+pub(crate) type Place = Option<(&'static ServerCommand, Vec<Bytes>)>;
+
 /// The commands since `MULTI`.
 pub(crate) struct Transaction {
     /// The database of the next command, after queued `SELECT` commands.
@@ -44,6 +47,22 @@ impl Transaction {
             is_aborted: false,
             has_keys: false,
         }
+    }
+
+    /// Separates the data commands from the others.
+    pub(crate) fn into_commands(self) -> (Vec<Command>, Vec<Place>) {
+        let mut commands = Vec::new();
+        let mut places = Vec::with_capacity(self.queued.len());
+        for queued in self.queued {
+            places.push(match queued {
+                Queued::Data(command) => {
+                    commands.push(command);
+                    None
+                }
+                Queued::ServerCommand(command, arguments) => Some((command, arguments)),
+            });
+        }
+        (commands, places)
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

@@ -563,6 +563,12 @@ impl Session for RedisSession {
         (leader != self.store.handle.node_id()).then(|| self.store.address(leader)).flatten()
     }
 
+    fn has_one_leader(&self, database: u16) -> bool {
+        self.databases
+            .get(database)
+            .is_some_and(|keyspace| keyspace.level().has_leader() && !keyspace.is_sharded())
+    }
+
     fn list_only_own_shards(&mut self, is_limited: bool) {
         self.lists_only_own_shards = is_limited;
     }

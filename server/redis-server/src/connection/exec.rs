@@ -2,10 +2,9 @@
 
 use super::Connection;
 use crate::commands::connection;
-use crate::server_command::ServerCommand;
 use crate::state::ReplyMode;
 use crate::store::{Session, Store};
-use crate::transaction::{Queued, Transaction};
+use crate::transaction::{Place, Queued, Transaction};
 use bytes::Bytes;
 use quorate_redis_data::{Command, Request, ResourceLimit, Response, Watched};
 use quorate_resp::Reply;
@@ -38,7 +37,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let is_taken = transaction.push(queued, self.state.port.config.limits.request_len_max_bytes);
         self.wire.keep_beside(transaction.memory_bytes());
         self.note_queued();
-        self.push_reply(&if is_taken {
+        self.reply_in_order(if is_taken {
             Reply::Status(Bytes::from_static(b"QUEUED"))
         } else {
             Reply::error("ERR the transaction is too long")
@@ -87,21 +86,22 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if transaction.is_aborted {
             return Some(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
-        let mut commands = Vec::new();
-        let mut server_commands = Vec::with_capacity(transaction.queued.len());
-        for queued in transaction.queued {
-            server_commands.push(match queued {
-                Queued::Data(command) => {
-                    commands.push(command);
-                    None
-                }
-                Queued::ServerCommand(command, arguments) => Some((command, arguments)),
-            });
-        }
+        let (commands, server_commands) = transaction.into_commands();
         if is_strict && commands.len() < server_commands.len() {
             // They run after the transaction, so their errors could not abort it.
             return Some(Reply::error("ERR EXEC.STRICT takes only commands with keys, and no scripts"));
         }
+        self.execute_transaction(watched, commands, &server_commands, is_strict).await
+    }
+
+    /// Returns the reply if it is not an array, and writes it otherwise.
+    pub(super) async fn execute_transaction(
+        &mut self,
+        watched: Vec<Watched>,
+        commands: Vec<Command>,
+        server_commands: &[Place],
+        is_strict: bool,
+    ) -> Option<Reply> {
         if !self.until_resumed(commands.iter().all(|command| command.spec().is_read())).await {
             return None;
         }
@@ -135,18 +135,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.port.statistics.executed(&self.specs, started_at.elapsed());
         // If the client has disconnected, the next write fails.
         self.is_in_exec = true;
-        let _ = self.respond_to_all(&server_commands, replies).await;
+        let _ = self.respond_to_all(server_commands, replies).await;
         self.is_in_exec = false;
         self.show_args(&[Bytes::from_static(b"exec")]);
         None
     }
 
     /// Writes the replies of the data commands, and executes the connection's own commands, in the order of the queue.
-    async fn respond_to_all(
-        &mut self,
-        queued: &[Option<(&'static ServerCommand, Vec<Bytes>)>],
-        replies: Vec<Reply>,
-    ) -> io::Result<()> {
+    async fn respond_to_all(&mut self, queued: &[Place], replies: Vec<Reply>) -> io::Result<()> {
         let is_wanted = self.state.wanted == ReplyMode::All;
         if is_wanted {
             self.wire.output.extend_from_slice(format!("*{}\r\n", queued.len()).as_bytes());
@@ -202,7 +198,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    fn note_queued(&self) {
+    pub(super) fn note_queued(&self) {
         self.state.connected().seen().queued =
             self.transaction.as_ref().map(|transaction| transaction.queued.len());
     }

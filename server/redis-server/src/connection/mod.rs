@@ -1,13 +1,15 @@
 //! A connection: reads requests in order, groups data commands into batches, and writes the replies.
 //!
-//! Connection and server commands must run after all previous commands, so they end a batch. A blocking command is a
-//! batch of its own, and previous replies are sent first, because its client may need them to unblock it.
+//! Connection and server commands must run after all previous commands, so most of them end a batch: see `pipeline`.
+//! A blocking command is a batch of its own, and previous replies are sent first, because its client may need them to
+//! unblock it.
 
 mod dump;
 mod exec;
 mod functions;
 mod identity;
 mod monitor;
+mod pipeline;
 mod subscriptions;
 mod tracking;
 mod waiting;
@@ -50,6 +52,7 @@ pub(crate) struct Connection<S: Store, T> {
     state: ConnectionState,
     /// Commands for the next batch.
     batch: Vec<Command>,
+    pipeline: pipeline::Pipeline,
     /// The commands that are being executed.
     specs: Vec<&'static Spec>,
     chunk_len_bytes: usize,
@@ -76,6 +79,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             session,
             state,
             batch,
+            pipeline: pipeline::Pipeline::default(),
             specs: Vec::new(),
             chunk_len_bytes: 0,
             transaction: None,
@@ -98,6 +102,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Ok(Some(request)) => {
                     self.chunk_len_bytes += buffered - self.wire.input.buffer().len();
                     self.take(request).await?;
+                    if self.is_batch_full() {
+                        self.execute_batch().await?;
+                    }
                     self.send_much().await?;
                 }
                 Ok(None) => {
@@ -193,9 +200,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if command.may_wait() {
             return self.wait(command).await;
         }
+        if !self.pipeline.accepts(&command) {
+            self.execute_batch().await?;
+        }
         let is_last = self.may_be_repeated(&command);
         self.batch.push(command);
-        if is_last || self.batch.len() >= BATCH_MAX || self.chunk_len_bytes >= BATCH_LEN_MAX_BYTES {
+        if is_last {
             self.execute_batch().await?;
         }
         Ok(())
@@ -246,6 +256,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.queue(Queued::ServerCommand(command, request));
             return Ok(());
         }
+        let Some(request) = self.join_batch(command, request).await? else { return Ok(()) };
         self.execute_batch().await?;
         // As in Redis, a client gets the reply to `PUBLISH` before its own message.
         self.collect_messages();
@@ -291,6 +302,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         command: &'static ServerCommand,
         arguments: &'a [Bytes],
     ) -> Pin<Box<dyn Future<Output = Option<Reply>> + Send + 'a>> {
+        (self.state.port.config.while_busy)();
         self.note(command.name, 1);
         if !matches!(command.run, Run::Step(Step::Exec { .. })) {
             self.show_own(command, arguments);
@@ -407,9 +419,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         None
     }
 
-    /// Executes the batch and writes the replies.
-    async fn execute_batch(&mut self) -> io::Result<()> {
-        self.chunk_len_bytes = 0;
+    /// Executes a batch without transactions, and writes the replies.
+    async fn execute_commands(&mut self) -> io::Result<()> {
         let Some(last) = self.batch.last() else { return Ok(()) };
         let name = last.spec().name;
         let count = self.batch.len();
@@ -476,6 +487,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.wire.keep_beside(len_bytes);
         let are_short = len_bytes < self.wire.buffer_limits.output_len_bytes;
         for reply in &replies {
+            if !self.pipeline.is_empty() {
+                self.run_deferred().await?;
+                self.pipeline.replied += 1;
+            }
             self.note_reply(reply);
             match self.state.wanted {
                 ReplyMode::All if are_short => reply.write(self.state.protocol, &mut self.wire.output),

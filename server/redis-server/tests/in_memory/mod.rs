@@ -333,7 +333,18 @@ impl Session for InMemorySession {
                 Ok(Response::Watching(keys.into_iter().map(watch).collect()))
             }
             Request::Transaction { watched, commands, .. } => {
-                Ok(Response::Replies(vec![self.store.inner.hold().transaction(&watched, commands)]))
+                let [is_refused, is_unknown] = ["refused", "unknown"]
+                    .map(|name| commands.iter().flat_map(Command::keys).any(|key| key == name));
+                let reply = if is_refused {
+                    Reply::error("NOPERM")
+                } else {
+                    self.store.inner.hold().transaction(&watched, commands)
+                };
+                if is_unknown {
+                    Err(RequestFailure::TimedOut.into())
+                } else {
+                    Ok(Response::Replies(vec![reply]))
+                }
             }
             Request::Requeue { command, reply } => {
                 self.store.inner.hold().requeue(&command, &reply);

@@ -1,10 +1,10 @@
 //! Commands are executed and replied to in order of arrival, however they are split and batched.
 
 use crate::server::Server;
-use quorate_redis_server::Config;
+use quorate_redis_server::{CommandFailure, Config};
 
 /// Every kind of request that ends a batch, with its reply.
-const REQUESTS: [(&str, &str); 16] = [
+const REQUESTS: [(&str, &str); 32] = [
     ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$4\r\n\r\n\r\n\r\n", "+OK\r\n"),
     ("GET a\r\n", "$4\r\n\r\n\r\n\r\n"),
     ("*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n", ":1\r\n"),
@@ -20,6 +20,22 @@ const REQUESTS: [(&str, &str); 16] = [
     ("BLPOP nothing 0.001\r\n", "*-1\r\n"),
     ("RPUSH l x\r\n", ":1\r\n"),
     ("BLPOP l 0\r\n", "*2\r\n$1\r\nl\r\n$1\r\nx\r\n"),
+    ("INCR n\r\n", ":4\r\n"),
+    ("MULTI\r\n", "+OK\r\n"),
+    ("MULTI\r\n", "-ERR MULTI calls can not be nested\r\n"),
+    ("INCR n\r\n", "+QUEUED\r\n"),
+    ("INCR a\r\n", "+QUEUED\r\n"),
+    ("EXEC\r\n", "*2\r\n:5\r\n-ERR value is not an integer or out of range\r\n"),
+    ("PUBLISH c m\r\n", ":0\r\n"),
+    ("INCR n\r\n", ":6\r\n"),
+    ("ECHO e\r\n", "$1\r\ne\r\n"),
+    ("MULTI\r\n", "+OK\r\n"),
+    ("INCR n\r\n", "+QUEUED\r\n"),
+    ("EXEC\r\n", "*1\r\n:7\r\n"),
+    ("DBSIZE\r\n", ":2\r\n"),
+    ("PING\r\n", "+PONG\r\n"),
+    ("KEYS n\r\n", "*1\r\n$1\r\nn\r\n"),
+    ("PING\r\n", "+PONG\r\n"),
     ("DEL a n\r\n", ":2\r\n"),
 ];
 
@@ -79,4 +95,57 @@ fn unwanted_replies_are_not_sent() {
                  CLIENT REPLY SKIP\r\nMULTI\r\nGET a\r\nEXEC\r\nFOO\r\nCLIENT REPLY ON\r\nGET a\r\nQUIT\r\nPING\r\n";
     client.send(input);
     assert_eq!(client.rest(), "+PONG\r\n$1\r\n1\r\n+OK\r\n$1\r\n2\r\n+OK\r\n");
+}
+
+#[test]
+fn a_blocked_client_is_served_between_two_transactions_of_a_pipeline() {
+    let server = Server::open();
+    let mut blocked = server.connect();
+    blocked.send("BLPOP l 0\r\n");
+    server.until_waiting(1);
+    server.connect().check(
+        "MULTI\r\nRPUSH l x\r\nEXEC\r\nMULTI\r\nLPOP l\r\nEXEC\r\n",
+        "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n+OK\r\n+QUEUED\r\n*1\r\n$-1\r\n",
+    );
+    blocked.check("", "*2\r\n$1\r\nl\r\n$1\r\nx\r\n");
+}
+
+/// Two transactions between other commands. The test's store knows the keys `refused` and `unknown`.
+fn pipeline_with(key: &str) -> String {
+    format!("INCR n\r\nMULTI\r\nINCR n\r\nGET {key}\r\nEXEC\r\nPING\r\nMULTI\r\nINCR n\r\nEXEC\r\nINCR n\r\n")
+}
+
+#[test]
+fn a_refused_transaction_does_not_fail_the_rest_of_its_pipeline() {
+    let server = Server::open();
+    server.connect().check(
+        &pipeline_with("refused"),
+        ":1\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n-NOPERM\r\n+PONG\r\n+OK\r\n+QUEUED\r\n*1\r\n:2\r\n:3\r\n",
+    );
+}
+
+#[test]
+fn a_pipeline_with_transactions_is_one_request_and_is_not_repeated_after_an_unknown_outcome() {
+    let server = Server::open();
+    let mut client = server.connect();
+    let quorate_resp::Reply::Error(text) =
+        CommandFailure::from(quorate_types::RequestFailure::TimedOut).reply()
+    else {
+        panic!()
+    };
+    let error = format!("-{}\r\n", str::from_utf8(&text).unwrap());
+    client.check(
+        &pipeline_with("unknown"),
+        &format!("{error}+OK\r\n+QUEUED\r\n+QUEUED\r\n{error}+PONG\r\n+OK\r\n+QUEUED\r\n{error}{error}"),
+    );
+    client.check("GET n\r\n", "$1\r\n4\r\n");
+}
+
+#[test]
+fn a_script_cannot_announce_a_leader() {
+    let server = Server::open();
+    server.connect().check(
+        "EVAL \"return redis.pcall('publish', '+switch-master', 'm')\" 0\r\n",
+        "-ERR only nodes publish to this channel\r\n",
+    );
 }
