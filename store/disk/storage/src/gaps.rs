@@ -113,6 +113,7 @@ mod tests {
         }
         disk.install(&dir.join(GAPS_FILE), b"ended\n7 5 mem");
         assert_eq!(Gaps::read(&disk, dir).unwrap().unwrap().catalog_version, 7, "from the other copy");
+        disk.install(&dir.join(GAPS_FILE), b"");
         disk.install(&dir.join("gaps.copy"), b"");
         assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(Gaps { catalog_version: 1, ..Gaps::default() }));
     }
