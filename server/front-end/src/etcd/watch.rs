@@ -172,7 +172,6 @@ impl Task {
                 next = ready(&mut self.stream);
             }
         }
-        self.check_permissions()?;
         let frame = buffer.freeze();
         self.call.server.slow.message_taken(waited, frame.len());
         if !frame.is_empty() && responses.send_in(permit, frame).await.is_err() {
@@ -210,6 +209,9 @@ impl Task {
     }
 
     fn response(&mut self, message: WatchMessage) -> Result<WatchResponse, Status> {
+        if matches!(message, WatchMessage::Events { .. }) {
+            self.check_permissions()?;
+        }
         self.ranges.on_message(&message);
         match &message {
             WatchMessage::Created { .. } => self.watching.add(1),
