@@ -191,8 +191,8 @@ pub trait Session: Send + 'static {
     /// reach, because the leader must be among those.
     fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address>;
 
-    /// Whether one leader has all keys of this database, so that a larger transaction costs no more than its parts.
-    fn has_one_leader(&self, _database: u16) -> bool {
+    /// Whether [merged](Command::begin_merged) transactions are worth trying in this database.
+    fn merges_transactions(&self, _database: u16) -> bool {
         true
     }
 

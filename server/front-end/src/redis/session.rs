@@ -563,10 +563,12 @@ impl Session for RedisSession {
         (leader != self.store.handle.node_id()).then(|| self.store.address(leader)).flatten()
     }
 
-    fn has_one_leader(&self, database: u16) -> bool {
-        self.databases
-            .get(database)
-            .is_some_and(|keyspace| keyspace.level().has_leader() && !keyspace.is_sharded())
+    fn merges_transactions(&self, database: u16) -> bool {
+        let Some(keyspace) = self.databases.get(database) else { return false };
+        // A refused attempt would count for the quota.
+        keyspace.level().has_leader()
+            && !keyspace.is_sharded()
+            && keyspace.declaration().quota_requests_per_s.is_none()
     }
 
     fn list_only_own_shards(&mut self, is_limited: bool) {

@@ -21,7 +21,7 @@ use quorate_redis_data::pubsub::{Broker, Notifications};
 use quorate_redis_data::{Command, Group, Request, Response};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -42,8 +42,6 @@ pub(super) struct Pipeline {
     /// How many commands have their replies.
     pub(super) replied: usize,
     has_transactions: bool,
-    /// The keys whose changes may serve a blocked client. That happens only at the end of a transaction.
-    waking: BTreeSet<Bytes>,
 }
 
 impl Pipeline {
@@ -52,23 +50,9 @@ impl Pipeline {
     }
 
     /// Whether a command outside of a transaction can join the batch.
-    pub(super) fn accepts(&mut self, command: &Command) -> bool {
+    pub(super) fn accepts(&self, command: &Command) -> bool {
         // The messages of a script would overtake a deferred one.
-        if self.has_transactions {
-            self.merge([command].into_iter())
-        } else {
-            self.is_empty() || !command.runs_script()
-        }
-    }
-
-    /// Whether these commands do the same in a transaction with the earlier ones. Notes them if so.
-    fn merge<'a>(&mut self, commands: impl Iterator<Item = &'a Command> + Clone) -> bool {
-        let is_free =
-            |command: &Command| is_mergeable(command) && command.keys().all(|key| !self.waking.contains(key));
-        let merges = commands.clone().all(is_free);
-        self.waking
-            .extend(commands.filter(|command| merges && may_wake(command)).flat_map(Command::keys).cloned());
-        merges
+        if self.has_transactions { is_mergeable(command) } else { self.is_empty() || !command.runs_script() }
     }
 }
 
@@ -79,17 +63,6 @@ fn is_mergeable(command: &Command) -> bool {
         && !command.reads_computed_keys()
         && command.other_database().is_none()
         && command.keys().next().is_some()
-}
-
-fn may_wake(command: &Command) -> bool {
-    let spec = command.spec();
-    // A key gets elements only from commands of its type, from another key, or from a dump.
-    let moves_value = command.keys().nth(1).is_some() || spec.may_take_memory();
-    match spec.group {
-        Group::String | Group::Hash | Group::Set | Group::Bitmap => false,
-        Group::Generic => moves_value && !spec.is_read(),
-        _ => !spec.is_read(),
-    }
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
@@ -155,19 +128,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 .iter()
                 .all(|queued| matches!(queued, Queued::Data(command) if is_mergeable(command)))
             && !self.is_full(self.state.database)
-            && self.session.has_one_leader(self.state.database)
+            && self.session.merges_transactions(self.state.database)
     }
 
     async fn join_transaction(&mut self) -> io::Result<()> {
         let (commands, _) = self.transaction.take().expect("it can join").into_commands();
         self.note_queued();
-        let pipeline = &mut self.pipeline;
-        let merges_earlier = pipeline.has_transactions
-            || self.batch.iter().all(|command| pipeline.merge([command].into_iter()));
-        if !(merges_earlier && pipeline.merge(commands.iter())) {
+        if !self.pipeline.has_transactions && !self.batch.iter().all(is_mergeable) {
             self.execute_batch().await?;
-            let merges = self.pipeline.merge(commands.iter());
-            assert!(merges, "an empty batch takes a transaction that can join one");
         }
         self.pipeline.has_transactions = true;
         self.defer(Deferred::Exec(commands.len()));
@@ -221,7 +189,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Ok(());
         }
         let started_at = Instant::now();
-        let request = Request::Transaction { watched: Vec::new(), commands: batch.clone(), is_strict: false };
+        let mut commands = batch.clone();
+        commands[0].begin_merged();
+        let request = Request::Transaction { watched: Vec::new(), commands, is_strict: false };
         let reply = match self.session.execute(request).await {
             Ok(Response::Replies(mut replies)) => replies.pop(),
             Ok(Response::Watching(_)) => unreachable!("a transaction returns a reply"),

@@ -142,6 +142,9 @@ impl Inner {
     }
 
     fn transaction(&mut self, watched: &[Watched], commands: Vec<Command>) -> Reply {
+        if self.waiting.must_divide(&commands) {
+            return Reply::NullArray;
+        }
         let watched =
             watched.iter().map(|watched| (watched.database, watched.key.clone(), watched.version)).collect();
         let seed = self.seed();

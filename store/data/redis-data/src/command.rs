@@ -42,6 +42,9 @@ pub(crate) enum Mode {
     Silent = 2,
     /// A router continues it if its leaderboard has shards.
     Redirectable = 3,
+    /// It is the first one of a transaction that a connection has made of several. The encoding has other flags in
+    /// the two bits below its value.
+    Merged = 16,
 }
 
 /// The resource that a node lacks to store more data.
@@ -123,6 +126,19 @@ impl Command {
     /// The caller must not pass that reply to a client.
     pub fn accept_redirect(&mut self) {
         self.mode = Mode::Redirectable;
+    }
+
+    /// Marks the first command of a transaction whose parts can also be sent separately. It is refused, with nothing
+    /// done,
+    /// if it is costly, concerns a blocked client, or meets several shards. See ADR 53.
+    pub fn begin_merged(&mut self) {
+        self.mode = Mode::Merged;
+    }
+
+    /// Whether these commands are such a transaction.
+    #[must_use]
+    pub fn are_merged(commands: &[Command]) -> bool {
+        commands.first().is_some_and(|first| first.mode == Mode::Merged)
     }
 
     /// The reply after a failure.

@@ -167,6 +167,8 @@ impl Dataset {
         len_max_bytes: usize,
     ) -> Result<Evaluated, Option<Failure>> {
         let mut seeds = Rng::new(seed);
+        let steps = self.steps();
+        let is_merged = Command::are_merged(commands);
         let mut len_bytes = 0;
         let mut replies = Vec::with_capacity(commands.len());
         let mut effects = Vec::new();
@@ -177,7 +179,7 @@ impl Dataset {
             self.budget().check()?;
             self.budget().end_command(start, reply.memory_bytes());
             len_bytes += reply.len_bytes();
-            if len_bytes > len_max_bytes {
+            if len_bytes > len_max_bytes || is_merged && is_costly(self.steps() - steps, len_bytes) {
                 return Err(None);
             }
             replies.push(reply);
@@ -351,4 +353,12 @@ fn respond(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> CommandResult) -
 /// Whether a sorted set command found another type. So commands that find a sorted set do not pay for leaderboards.
 fn may_be_leaderboard(spec: &Spec, response: &CommandResult) -> bool {
     spec.group == Group::SortedSet && response.as_ref().is_err_and(|failure| *failure == Failure::WRONG_TYPE)
+}
+
+/// Whether commands with this much work, and replies of this size, must let other requests run: a few milliseconds.
+#[must_use]
+pub fn is_costly(steps: u64, replies_len_bytes: usize) -> bool {
+    const COSTLY_STEPS: u64 = 250_000;
+    const LONG_LEN_BYTES: usize = 4 << 20;
+    steps >= COSTLY_STEPS || replies_len_bytes >= LONG_LEN_BYTES
 }

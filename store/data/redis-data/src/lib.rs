@@ -96,7 +96,7 @@ pub use commands::scan::scan_cursor;
 pub use dataset::Dataset;
 pub use effect::{Applied, Change, Effect, Expiry};
 pub use entry::{UnixMs, Version};
-pub use evaluate::{Evaluated, Outcome, Transaction};
+pub use evaluate::{Evaluated, Outcome, Transaction, is_costly};
 pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
 pub use failure::known as errors;
 pub use inspect::{DatabaseSize, Held};

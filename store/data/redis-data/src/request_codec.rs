@@ -143,6 +143,7 @@ impl Codec for Command {
             1 => Mode::Searched,
             2 => Mode::Silent,
             3 => Mode::Redirectable,
+            16 => Mode::Merged,
             _ => return Err(DecodeError::Invalid { field: "mode of a command" }),
         };
         match number >> u16::BITS & 3 {

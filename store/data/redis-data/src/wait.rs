@@ -248,6 +248,15 @@ impl Waiting {
         served
     }
 
+    /// Whether these commands are [merged](Command::begin_merged), and a client may have to be served between them.
+    #[must_use]
+    pub fn must_divide(&self, commands: &[Command]) -> bool {
+        let is_awaited = |command: &Command| {
+            command.keys().any(|key| !self.queues_at(command.database, Some(key)).is_empty())
+        };
+        !self.is_empty() && Command::are_merged(commands) && commands.iter().any(is_awaited)
+    }
+
     /// The queues of a key, or of all keys of the database.
     fn queues_at(&self, database: u16, key: Option<&Bytes>) -> Vec<QueueKey> {
         let first = (database, key.cloned().unwrap_or_default(), Group::Generic, None);

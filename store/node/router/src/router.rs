@@ -151,6 +151,10 @@ impl Job {
 
     fn of_transaction(context: &mut Context<'_>, watched: Vec<Watched>, commands: Vec<Command>) -> Job {
         let shards = context.shards();
+        // The keyspace has changed since the connection has merged them.
+        if Command::are_merged(&commands) && (shards.is_sharded || !shards.have_leaders) {
+            return Job::Refused(Refusal::Changed.reply());
+        }
         match plan::transaction(shards, &watched, &commands) {
             Err(refusal) => Job::Refused(refusal),
             // Only a script can need something from another shard.

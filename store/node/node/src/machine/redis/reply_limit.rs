@@ -6,18 +6,14 @@
 //! may be costly are postponed: the client's node sends them again when the client has read the first reply.
 
 use crate::redis_messages::Origin;
-use quorate_redis_data::{Command, Dataset};
+use quorate_redis_data::{Command, Dataset, is_costly};
 use quorate_resp::Reply;
 
 /// The maximum size of a reply, which is also that of a string.
 const REPLY_LEN_MAX_BYTES: usize = 512 << 20;
 /// The maximum size of a response to another member, which accepts messages of up to 64 MiB.
 pub(crate) const FORWARDED_LEN_MAX_BYTES: usize = 48 << 20;
-/// The replies to a request are long if they have this size together.
-const LONG_LEN_BYTES: usize = 4 << 20;
 
-/// The commands of a request are costly if they have needed this many steps together: a few milliseconds.
-const COSTLY_STEPS: u64 = 250_000;
 /// A shorter reply needs so little memory that it is not compared with that of the node.
 const SHORT_LEN_BYTES: usize = 64 << 10;
 
@@ -46,8 +42,7 @@ impl ReplyLimit {
 
     /// Whether `next` can be executed now.
     pub fn is_left_for(&self, next: &Command, dataset: &Dataset) -> bool {
-        self.taken_len_bytes < LONG_LEN_BYTES && dataset.steps() - self.steps < COSTLY_STEPS
-            || !next.spec().may_be_costly()
+        !is_costly(dataset.steps() - self.steps, self.taken_len_bytes) || !next.spec().may_be_costly()
     }
 
     /// The maximum size of the next reply.

@@ -38,6 +38,11 @@ impl Waiters {
         self.by_number.is_empty()
     }
 
+    /// Runs [`Waiting::must_divide`].
+    pub fn must_divide(&self, commands: &[quorate_redis_data::Command]) -> bool {
+        self.waiting.must_divide(commands)
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> {
         self.by_number.values()
     }

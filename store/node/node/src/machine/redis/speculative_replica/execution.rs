@@ -223,7 +223,7 @@ impl Execution<'_> {
         // Versions of another leader cannot be compared: the keys may have changed since.
         let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
         bug!(WATCH_OUTLIVES_LEADER, is_of_other_leader = false);
-        if is_of_other_leader {
+        if is_of_other_leader || self.waiters.must_divide(commands) {
             return Err(Refusal::Changed);
         }
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
@@ -303,6 +303,21 @@ mod tests {
         let clients: Vec<Origin> = responses.iter().map(|(origin, _)| *origin).collect();
         assert_eq!((clients, effects), ([1, 2, 3].map(Origin::Here).to_vec(), 2));
         assert_eq!(responses[2].1, ShardResponse::Replies(vec![Reply::Integer(0)]));
+    }
+
+    #[test]
+    fn merged_transactions_are_refused_if_they_are_costly_or_meet_a_blocked_client() {
+        for (last, is_refused) in [("RPUSH other x", false), ("RPUSH l x", true), ("GET long", true)] {
+            let mut merged = commands(&["INCR n", last]);
+            merged[0].begin_merged();
+            let plain = |line| ShardRequest::Commands(commands(&[line]));
+            let merged = ShardRequest::Transaction { watched: Vec::new(), commands: merged };
+            let bodies =
+                vec![plain("SETRANGE long 5000000 x"), plain("BLPOP l 0"), merged, plain("EXISTS n")];
+            let (responses, _) = run(&mut Dataset::new(1), 1, bodies);
+            assert_eq!(matches!(responses[1].1, ShardResponse::Refused(_)), is_refused, "{last}");
+            assert_eq!(responses[2].1, ShardResponse::Replies(vec![Reply::flag(!is_refused)]), "{last}");
+        }
     }
 
     #[test]
