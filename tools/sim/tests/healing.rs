@@ -39,3 +39,8 @@ fn seeds_that_have_found_faults_heal() {
         assert!(heals(seed, None), "quorate sim --healing --seed {seed}");
     }
 }
+
+#[test]
+fn a_lost_write_before_a_damaged_batch_is_noticed() {
+    assert_eq!(run(&draw(11_119, &DrawOptions::default()), false).violation, None);
+}

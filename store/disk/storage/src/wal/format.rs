@@ -321,6 +321,11 @@ pub(super) fn resembles(header: &[u8], id: BatchId) -> bool {
     }
 }
 
+/// Whether a header names the same previous batch as `id`, apart from one flipped bit.
+pub(super) fn continues(header: &[u8], id: BatchId) -> bool {
+    header.len() == BATCH_HEADER_BYTES && (u32_at(header, 16) ^ id.previous).count_ones() <= 1
+}
+
 /// Where the outline of a batch is, and that of the batch before it.
 pub(super) fn outlines(header: &[u8]) -> [Range<usize>; 2] {
     let middle = BATCH_HEADER_BYTES + u32_at(header, 24) as usize;

@@ -91,6 +91,9 @@ struct Replay<'a> {
     logs: Logs,
     last: Option<LastBatch>,
     tail: Tail,
+    /// Whether the last valid batch is a mark that may stand in the place of a lost write. The header of the next batch
+    /// can rule that out, even if the rest of it is damaged.
+    may_hide_batch: bool,
     damage: Option<Damage>,
 }
 
@@ -114,7 +117,8 @@ pub(super) fn replay(
         segments.push((reader, header.map(|header| header.first_batch)));
     }
     let logs = Logs::starting_at(sequences.first().copied().unwrap_or_default());
-    let mut replay = Replay { dir, logs, last: None, tail: Tail::Nothing, damage: None };
+    let mut replay =
+        Replay { dir, logs, last: None, tail: Tail::Nothing, may_hide_batch: false, damage: None };
     for (at, (reader, first_batch)) in segments.iter().enumerate() {
         if at > 0 && sequences[at - 1] + 1 == reader.sequence {
             replay.logs.usage.on_new_segment(reader.sequence);
@@ -169,7 +173,12 @@ impl Replay<'_> {
                 continue;
             }
             if let Some(last) = self.last.as_ref().filter(|_| self.end() == (reader.sequence, offset)) {
-                self.tail = tail(&mut window, reader.sequence, offset, last.next)?;
+                self.may_hide_batch &=
+                    !format::continues(window.bytes(offset, BATCH_HEADER_BYTES)?, last.next);
+                self.tail = match tail(&mut window, reader.sequence, offset, last.next)? {
+                    Tail::Outlined(_) if self.may_hide_batch => Tail::Unknown,
+                    tail => tail,
+                };
             }
             offset += BLOCK_BYTES;
         }
@@ -196,6 +205,7 @@ impl Replay<'_> {
             }
         }
         self.logs.usage.on_batch(batch.end());
+        self.may_hide_batch = batch.outline().is_empty();
         self.last = Some(batch);
         self.tail = Tail::Nothing;
     }
@@ -206,7 +216,8 @@ impl Replay<'_> {
         self.note(sequence, offset, "an acknowledged batch is damaged");
         // If the disk has lost a write, the mark in its place is still valid.
         let is_only_one = |last: &LastBatch| {
-            id.number == last.next.number + 1 || id.number == last.next.number && last.outline().is_empty()
+            id.number == last.next.number + 1 && !self.may_hide_batch
+                || id.number == last.next.number && last.outline().is_empty()
         };
         let [_, previous] = format::outlines(&batch.bytes);
         let outline =
