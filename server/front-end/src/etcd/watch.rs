@@ -79,11 +79,11 @@ impl Ranges {
     fn on_message(&mut self, message: &WatchMessage) {
         match message {
             WatchMessage::Created { id, .. } => {
-                self.by_watcher.extend(self.requested.pop_front().flatten().map(|range| (*id, range)))
+                self.by_watcher.extend(self.requested.pop_front().flatten().map(|range| (*id, range)));
             }
             WatchMessage::Refused { .. } => drop(self.requested.pop_front()),
             WatchMessage::Canceled { id, .. } | WatchMessage::Compacted { id, .. } => {
-                drop(self.by_watcher.remove(id))
+                drop(self.by_watcher.remove(id));
             }
             _ => {}
         }
