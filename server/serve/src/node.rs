@@ -265,6 +265,8 @@ impl Args {
             me.client_urls = ports.client_urls(tls.is_some(), me.peer_address());
         }
         config.memory_meter = Some(Arc::new(serving.memory.clone()));
+        // The nodes of `quorate up` get other peer ports at each start.
+        config.guards_address &= !self.until_stdin_closes;
         let Some(running) = restart::start(config, &mut stop).await? else { return Ok(()) };
         let handle = running.handle().clone();
         if !running.may_serve() {
