@@ -3,7 +3,6 @@
 use super::SpeculativeReplica;
 use super::execution::Batch;
 use super::held_responses::{Condition, HeldResponse};
-use super::written_keys::WrittenKeys;
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
@@ -11,7 +10,7 @@ use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{
-    Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
+    Change, ENTRY_LEN_MAX_BYTES, Effect, Savepoint, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Term, Time};
@@ -70,12 +69,8 @@ impl SpeculativeReplica {
             self.clock.lead(now, term);
             self.take_proof(now);
             self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
-            self.serve_confirmed_reads(now, out);
             self.try_split(now, term, out);
-            // Rows can be written only while no entry is in flight. If they are due, new entries wait. But all requests
-            // that have waited together also commit together.
-            let awaits_rows = self.must_stage(now) && !self.may_stage();
-            while !awaits_rows && self.may_evaluate(now) {
+            while self.may_evaluate(now) {
                 self.evaluate(now, term, out);
                 self.try_split(now, term, out);
             }
@@ -106,10 +101,11 @@ impl SpeculativeReplica {
     }
 
     fn may_evaluate(&self, now: Time) -> bool {
+        // Rows can be written only while no entry is in flight. If they are due, new entries wait.
         let has_capacity = self.in_flight.has_capacity()
             && !self.is_split_in_flight()
             && self.held.has_capacity()
-            && (self.may_stage() || !self.has_long_rows())
+            && (self.may_stage() || !self.must_stage(now))
             && (!self.queue.must_be_alone() || self.is_alone());
         let has_work = !self.queue.is_empty()
             || self.is_expiry_due(now)
@@ -187,7 +183,7 @@ impl SpeculativeReplica {
         if self.dataset.is_entry_full() {
             return self.divide(batch, out);
         }
-        let at = batch.at;
+        let Batch { at, before, .. } = batch;
         self.forget_decisions(&mut batch);
         // Steps of transactions are marked with either durability, because another replica may already have the other
         // one. Without effects, they need an entry only to get earlier ones from memory to disk.
@@ -207,7 +203,7 @@ impl SpeculativeReplica {
             }
             self.note_effects(count);
             self.timers.proposed_at = now;
-            self.propose(term, &batch, entry, out);
+            self.propose(term, before, entry, out);
             self.coordinator.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind, out);
             None
@@ -260,11 +256,10 @@ impl SpeculativeReplica {
         round
     }
 
-    /// Proposes the entry with the effects of `batch`.
-    fn propose(&mut self, term: Term, batch: &Batch, entry: Bytes, out: &mut Vec<MachineEffect>) {
+    /// Proposes an entry. `before` is the data before its effects.
+    fn propose(&mut self, term: Term, before: Savepoint, entry: Bytes, out: &mut Vec<MachineEffect>) {
         let hash = self.dataset.state_hash();
-        let keys = WrittenKeys::of(&batch.effects, self.dataset.databases());
-        let number = self.in_flight.push(term, entry.len(), keys, batch.before, hash);
+        let number = self.in_flight.push(term, entry.clone(), before, hash);
         out.push(self.to_group(ToGroup::Propose { entry, number, term }));
     }
 

@@ -2,14 +2,14 @@
 //!
 //! **Problem:** a replica does not know how far it is behind. **Idea:** reads that arrive together request one read
 //! index. Once the replica has applied the log up to there, it shows everything that was acknowledged before they
-//! arrived. So the leader does not execute them.
-//!
-//! **Invariant:** a read is executed here only after a round that started when the read had arrived.
+//! arrived. So the leader does not execute them. They are also faster than on the leader, whose data is ahead of the
+//! log: there, a read waits until what it saw is committed. **Invariant:** a read is executed here only after a round
+//! that started when the read had arrived.
 //!
 //! If this takes too long, reads go to the leader until a round shows that this replica has caught up.
 //!
 //! The leader needs a round too, because another one may have replaced it. If the keyspace permits stale reads, it
-//! serves them without one, like any replica. A read waits for a commit only if an entry in flight changes its keys.
+//! serves them without one, like any replica. They wait for a commit only if an entry in flight changes their keys.
 //!
 //! Source: Raft dissertation §6.4 (read index, followers).
 
@@ -39,7 +39,7 @@ pub(super) struct FreshReads {
     local: LocalReads,
     /// The keys that clients have read here, for a leader that evicts the least used keys.
     used_keys: Option<UsedKeys>,
-    /// The leader also uses them for the responses that it holds.
+    /// The leader uses them too, but holds its responses elsewhere.
     pub rounds: ReadRounds<RedisRequest>,
     /// Whether the last round took too long.
     is_behind: bool,
@@ -196,75 +196,39 @@ impl SpeculativeReplica {
         round
     }
 
-    /// On the leader: removes the reads whose keys are committed, and executes them now or after a round. In the queue,
-    /// they would wait for the writes of other clients.
-    pub(super) fn serve_committed_reads(
+    /// On the leader: executes and removes the stale reads whose keys are committed. In the queue, they would wait for
+    /// the requests of other clients, and so for a round trip to another replica.
+    pub(super) fn serve_stale_reads(
         &mut self,
         now: Time,
         requests: &mut Vec<RedisRequest>,
         out: &mut Vec<MachineEffect>,
     ) {
-        let Some(term) = self.leadership.evaluating().filter(|_| !self.is_split_in_flight()) else { return };
-        let meets_writes = !self.in_flight.is_empty() || !requests.iter().all(is_read);
-        if !meets_writes && self.held.is_empty() {
+        let would_wait = !self.in_flight.is_empty() || !self.held.is_empty();
+        let Some(term) = self.leadership.evaluating().filter(|_| would_wait && !self.is_split_in_flight())
+        else {
+            return;
+        };
+        let is_ready = |read: &mut RedisRequest| {
+            self.is_recent(now, read) && is_read(read) && self.reads_only_committed_keys(read)
+        };
+        let reads: Vec<RedisRequest> = requests.extract_if(.., is_ready).collect();
+        if reads.is_empty() {
             return;
         }
-        let is_stale =
-            |read: &mut RedisRequest| self.is_recent(now, read) && self.reads_only_committed_keys(read);
-        let stale: Vec<RedisRequest> = requests.extract_if(.., is_stale).collect();
-        let may_wait = meets_writes && !self.queue.must_be_alone() && self.fresh_reads.len() < WAITING_MAX;
-        let mut fresh = if may_wait { self.take_current_reads(now, requests) } else { Vec::new() };
-        let mut needs_round = !fresh.is_empty() && !self.leadership.is_sole_in(term);
-        bug!(REDIS_READ_WITHOUT_ROUND, needs_round = false);
-        if needs_round || stale.iter().any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness))
-        {
+        coverage_points::STALE_READ_OVERTOOK.reach();
+        if reads.iter().any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness)) {
             self.prove_leadership(now, term, out);
         }
-        if needs_round {
-            self.fresh_reads.rounds.hold(now, std::mem::take(&mut fresh));
-        }
-        if !stale.is_empty() {
-            coverage_points::STALE_READ_OVERTOOK.reach();
-        }
-        requests.extend(self.execute_here(now, stale, out));
-        requests.extend(self.execute_here(now, fresh, out));
-    }
-
-    /// On the leader: executes the reads whose round is confirmed. Those whose keys were written meanwhile join the
-    /// queue.
-    pub(super) fn serve_confirmed_reads(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        if self.fresh_reads.next_deadline().is_none() {
-            return;
-        }
-        let (_, mut reads) = self.fresh_reads.rounds.take(..=self.fresh_reads.rounds.confirmed());
-        let current = self.take_current_reads(now, &mut reads);
-        reads.extend(self.execute_here(now, current, out));
-        reads.extend(self.fresh_reads.take_late(now));
-        self.queue.extend(reads);
-    }
-
-    /// Removes the reads that would get the same reply behind the entries in flight.
-    fn take_current_reads(&self, now: Time, requests: &mut Vec<RedisRequest>) -> Vec<RedisRequest> {
-        // Only an entry can show that a key has expired.
-        let has_expired = || self.dataset.next_expiry().is_some_and(|at| at < self.clock.now(now));
-        if !requests.iter().any(is_read) || self.is_split_in_flight() || has_expired() {
-            return Vec::new();
-        }
-        requests
-            .extract_if(.., |read| read.seen <= self.applied().0 && self.reads_only_committed_keys(read))
-            .collect()
+        requests.extend(self.execute_here(now, reads, out));
     }
 
     fn reads_only_committed_keys(&self, read: &RedisRequest) -> bool {
-        // A request without commands observes the position of the shard.
-        if !is_read(read) || read.commands().is_empty() {
-            return false;
-        }
         bug!(UNCOMMITTED_KEY_READ, return true);
         read.commands().iter().all(|command| {
             let mut keys = command.keys().peekable();
             let names_its_keys = keys.peek().is_some() && !command.reads_computed_keys();
-            names_its_keys && !keys.any(|key| self.in_flight.changes(key))
+            names_its_keys && !keys.any(|key| self.in_flight.changes(key, &self.dataset))
         })
     }
 
@@ -439,26 +403,6 @@ mod tests {
         ] {
             assert!(!is_served(write, read, Some(9)), "{write}, {read}");
         }
-    }
-
-    #[test]
-    fn a_linearizable_read_on_the_leader_waits_for_its_round_and_for_writes_to_its_keys() {
-        let is_served = |before, meanwhile| {
-            let mut replica = follower();
-            let now = Time::from_millis(1);
-            let responds = |effects: Vec<MachineEffect>| {
-                effects.iter().any(|effect| matches!(effect, MachineEffect::Respond { .. }))
-            };
-            replica.on_role(Term(1), true, &mut Vec::new());
-            step(&mut replica, now, send(1, before, None));
-            assert!(!responds(step(&mut replica, now, get(2))));
-            assert!(!responds(step(&mut replica, now, send(3, meanwhile, None))));
-            responds(step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: 1 })))
-        };
-        assert!(is_served("SET b 1", "SET c 1"));
-        assert!(!is_served("SET a 1", "SET c 1"));
-        assert!(!is_served("SET b 1", "SET a 1"));
-        assert!(!is_served("SET b 1", "FLUSHDB"));
     }
 
     fn started_round(effects: &[MachineEffect]) -> u64 {

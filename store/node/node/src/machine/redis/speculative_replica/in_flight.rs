@@ -3,11 +3,11 @@
 //! **Invariant:** they are committed in the order in which they were proposed. If one is lost, all later ones are lost
 //! too.
 
-use super::written_keys::{KeyHash, WrittenKeys};
-use crate::machine::redis::entry::EntrySequence;
-use quorate_redis_data::Savepoint;
-use quorate_types::{StateHash, Term};
-use std::collections::VecDeque;
+use crate::machine::redis::entry::{EntrySequence, RedisEntry};
+use quorate_redis_data::{Dataset, Savepoint};
+use quorate_types::{Bytes, StateHash, Term};
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum number of entries in flight.
 const COUNT_MAX: usize = 32;
@@ -19,8 +19,9 @@ struct InFlightEntry {
     number: u64,
     sequence: EntrySequence,
     term: Term,
-    len_bytes: usize,
-    keys: WrittenKeys,
+    encoded: Bytes,
+    /// The keys that it changes; `None` for all. Only stale reads need them, so the first one decodes them.
+    keys: OnceCell<Option<BTreeSet<Bytes>>>,
     /// The data before it.
     before: Savepoint,
     /// The state hash after it.
@@ -100,10 +101,19 @@ impl InFlight {
         self.entries.front().map(|entry| entry.before)
     }
 
-    /// Whether one of the entries may change a key or a leaderboard with this name, in any database.
-    pub fn changes(&self, key: &[u8]) -> bool {
-        let key = KeyHash::of(key);
-        self.entries.iter().any(|entry| entry.keys.may_contain(key))
+    /// Whether one of the entries changes a key with this name, in any database of `dataset`. A leaderboard has its
+    /// scores in keys that begin with its name and `@`, so these count, too.
+    pub fn changes(&self, key: &Bytes, dataset: &Dataset) -> bool {
+        let seasons = [b"@", b"A"].map(|end| Bytes::from([&key[..], end].concat()));
+        self.entries.iter().any(|entry| {
+            let keys = entry.keys.get_or_init(|| {
+                let effects = RedisEntry::decode(entry.encoded.clone()).ok()?.effects;
+                dataset.changed_keys(&effects).map(BTreeSet::from_iter)
+            });
+            keys.as_ref().is_none_or(|keys| {
+                keys.contains(key) || keys.range::<Bytes, _>(&seasons[0]..&seasons[1]).next().is_some()
+            })
+        })
     }
 
     /// This node begins to lead, and has applied all earlier entries.
@@ -117,20 +127,13 @@ impl InFlight {
     }
 
     /// Adds an entry with [`InFlight::next_sequence`]. Returns its number.
-    pub fn push(
-        &mut self,
-        term: Term,
-        len_bytes: usize,
-        keys: WrittenKeys,
-        before: Savepoint,
-        hash: StateHash,
-    ) -> u64 {
+    pub fn push(&mut self, term: Term, encoded: Bytes, before: Savepoint, hash: StateHash) -> u64 {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
-        self.len_bytes += len_bytes;
+        self.len_bytes += encoded.len();
         let number = self.last_proposed;
         let sequence = self.proposed;
-        let entry = InFlightEntry { number, sequence, term, len_bytes, keys, before, hash };
+        let entry = InFlightEntry { number, sequence, term, encoded, keys: OnceCell::new(), before, hash };
         self.entries.push_back(entry);
         number
     }
@@ -150,7 +153,7 @@ impl InFlight {
             return Committed::Other;
         }
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
-        self.len_bytes -= entry.len_bytes;
+        self.len_bytes -= entry.encoded.len();
         self.last = sequence;
         self.hash = entry.hash;
         self.committed = entry.number;
@@ -187,7 +190,7 @@ impl InFlight {
 
     fn take_from(&mut self, at: usize) -> (u64, Savepoint) {
         let InFlightEntry { number, before, .. } = self.entries[at];
-        self.len_bytes -= self.entries.drain(at..).map(|entry| entry.len_bytes).sum::<usize>();
+        self.len_bytes -= self.entries.drain(at..).map(|entry| entry.encoded.len()).sum::<usize>();
         (number, before)
     }
 
@@ -219,16 +222,7 @@ mod tests {
         let sequence = in_flight.next_sequence();
         let mut data = Dataset::new(1);
         data.record();
-        (
-            in_flight.push(
-                Term(2),
-                len_bytes,
-                super::WrittenKeys::default(),
-                data.savepoint(),
-                StateHash::default(),
-            ),
-            sequence,
-        )
+        (in_flight.push(Term(2), vec![0; len_bytes].into(), data.savepoint(), StateHash::default()), sequence)
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl SpeculativeReplica {
 
     /// Whether a long-running script can run now: all earlier responses are sent.
     pub(super) fn is_alone(&self) -> bool {
-        self.in_flight.is_empty() && self.held.is_empty() && self.fresh_reads.len() == 0
+        self.in_flight.is_empty() && self.held.is_empty()
     }
 
     /// Executes a request with scripts. Returns whether others can join the batch.

@@ -14,7 +14,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
-//! | `fresh_reads`, `written_keys` | execute reads on other replicas, and reads of committed keys on the leader |
+//! | `fresh_reads` | executes reads on other replicas, and stale reads on the leader |
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
 //! | `range` | checks the range of requests, and proposes splits |
@@ -45,7 +45,6 @@ mod request_queue;
 mod senders;
 mod storage;
 mod tracking;
-mod written_keys;
 
 use super::RedisOptions;
 use super::causes::CauseTracker;
@@ -211,7 +210,7 @@ impl SpeculativeReplica {
         match message {
             ToMachine::Execute { mut requests } => {
                 self.tracking.require_heard(&mut requests);
-                self.serve_committed_reads(now, &mut requests, out);
+                self.serve_stale_reads(now, &mut requests, out);
                 for request in requests {
                     if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
                         self.queue.resume();
