@@ -33,9 +33,16 @@ impl RetentionLimits {
         RetentionLimits { progressing_bytes: u64::MAX, stalled_bytes: u64::MAX };
 }
 
+/// A read visits at most this many segments. Beside busy groups, a quiet one has few entries in each, and a member
+/// would need a round trip and a sync for each segment.
+const SEGMENTS_PER_READ: usize = 4;
+
 /// Where some entries of a group are.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Location(Vec<InSegment>);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Location {
+struct InSegment {
     group: GroupId,
     first: LogIndex,
     last: LogIndex,
@@ -70,14 +77,20 @@ impl Wal {
     /// Where the synced entries from `first` up to at most `last` are. `None` if no segment can contain `first`.
     #[must_use]
     pub fn locate(&self, group: GroupId, first: LogIndex, last: LogIndex) -> Option<Location> {
-        let (sequence, last_there) = self.usage.find(group, first)?;
-        Some(Location {
-            group,
-            first,
-            last: last.min(last_there),
-            sequence,
-            end: self.usage.end_of(sequence),
-        })
+        let find = |first| {
+            let (sequence, last_there) = self.usage.find(group, first)?;
+            Some(InSegment {
+                group,
+                first,
+                last: last.min(last_there),
+                sequence,
+                end: self.usage.end_of(sequence),
+            })
+        };
+        let parts = std::iter::successors(Some(find(first)?), |part| {
+            find(part.last.next()).filter(|_| part.last < last)
+        });
+        Some(Location(parts.take(SEGMENTS_PER_READ).collect()))
     }
 
     /// A reader for another thread, so that appends do not wait for reads.
@@ -153,6 +166,27 @@ impl WalReader {
     /// # Errors
     /// [`WalError`] if the segment cannot be read or is damaged. The log is unchanged.
     pub fn read(&mut self, location: Location, max_bytes: usize) -> Result<Vec<Entry>, WalError> {
+        let mut found: Vec<Entry> = Vec::new();
+        let mut len_bytes = 0;
+        for part in location.0 {
+            let entries = match self.read_segment(part, max_bytes - len_bytes) {
+                // The next read reports it.
+                Err(_) if !found.is_empty() => break,
+                read => read?,
+            };
+            len_bytes += entries.iter().map(Entry::len_bytes).sum::<usize>();
+            let follows = entries.first().is_some_and(|entry| entry.index == part.first);
+            if found.is_empty() || follows && len_bytes <= max_bytes {
+                found.extend(entries);
+            }
+            if len_bytes >= max_bytes || found.last().is_none_or(|entry| entry.index != part.last) {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn read_segment(&mut self, location: InSegment, max_bytes: usize) -> Result<Vec<Entry>, WalError> {
         let path = segment::path(&self.dir, location.sequence);
         match self.update_index(location).and_then(|()| self.read_indexed(location, max_bytes)) {
             Err(_) if matches!(self.disk.open(&path), Err(DiskError::NotFound { .. })) => Ok(Vec::new()),
@@ -181,7 +215,7 @@ impl WalReader {
     }
 
     /// Makes the last index that of the segment of `location`.
-    fn update_index(&mut self, Location { sequence, end, .. }: Location) -> Result<(), WalError> {
+    fn update_index(&mut self, InSegment { sequence, end, .. }: InSegment) -> Result<(), WalError> {
         let known = self.indexes.iter().position(|index| index.sequence == sequence);
         let new = || Index { sequence, end: BLOCK_BYTES, groups: BTreeMap::new() };
         let mut index = known.and_then(|at| self.indexes.remove(at)).unwrap_or_else(new);
@@ -201,8 +235,8 @@ impl WalReader {
         Ok(())
     }
 
-    fn read_indexed(&self, location: Location, max_bytes: usize) -> Result<Vec<Entry>, WalError> {
-        let Location { group, first, last, sequence, .. } = location;
+    fn read_indexed(&self, location: InSegment, max_bytes: usize) -> Result<Vec<Entry>, WalError> {
+        let InSegment { group, first, last, sequence, .. } = location;
         let index = self.indexes.back().expect("the index was just updated");
         let records = index.groups.get(&group).map_or(&[][..], Vec::as_slice);
         let Some(start) = records.partition_point(|record| record.first <= first).checked_sub(1) else {
