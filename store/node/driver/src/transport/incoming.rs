@@ -34,8 +34,8 @@ use tokio_util::bytes::BytesMut;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for confirming the list of members for a joining node. It needs two round trips between members.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of open connections after the handshake: two per executor of each peer, and some for reconnects.
-const CONNECTIONS_MAX: usize = 1024;
+/// Maximum number of open connections for each member: two per executor, and some for reconnects.
+const CONNECTIONS_PER_MEMBER: usize = 1024;
 /// A connection that is silent for this long is probed, because the other node may have lost power or abandoned it.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(15);
 /// The interval between keepalive probes.
@@ -79,7 +79,7 @@ where
     F: AsyncFn(NodeId, GroupId, PeerMessage, Time) + 'static,
 {
     let accepted = Rc::new(accepted);
-    let permits = Rc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Rc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let warned_at = Rc::new(Cell::new(None));
     while let Some((stream, hello)) = connections.recv().await {
         let accepted = accepted.clone();
@@ -105,7 +105,7 @@ where
 {
     let accepted = Rc::new(accepted);
     let handshakes = Rc::new(Incomplete::new(handshakes_max));
-    let permits = Rc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Rc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let warned_at = Rc::new(Cell::new(None));
     let mut listener = Listener::new(listener);
     loop {
@@ -263,7 +263,7 @@ enum ServeError {
          meantime"
     )]
     Evicted,
-    #[error("refused: {CONNECTIONS_MAX} connections from peers are already open")]
+    #[error("refused: {CONNECTIONS_PER_MEMBER} connections for each member are already open")]
     TooMany,
     #[error(transparent)]
     Tls(#[from] quorate_tls::HandshakeError),
@@ -297,7 +297,7 @@ where
             return Ok(());
         };
         if let Some(to_replicas) = thread_of_replicas(accepted.to_replicas.clone(), &hello).await {
-            let _permit = permits.try_acquire().map_err(|_| ServeError::TooMany)?;
+            let _permit = permit(permits, &accepted.peer_directory)?;
             // The channel is closed when the node is stopping.
             let _ = to_replicas.send((stream.into_std()?, hello)).await;
             return Ok(());
@@ -382,7 +382,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     F: AsyncFn(NodeId, GroupId, PeerMessage, Time),
 {
-    let _permit = permits.try_acquire().map_err(|_| ServeError::TooMany)?;
+    let _permit = permit(permits, &accepted.peer_directory)?;
     let introduction = AdvertisedAddresses::new(hello.peer_address.clone(), &hello.client_urls);
     accepted.peer_directory.introduce(hello.from, introduction);
     accepted.default_keyspace.node.shared.monitor.with(|monitor| monitor.on_visit(hello.from));
@@ -522,4 +522,14 @@ async fn thread_of_replicas(
 ) -> Option<mpsc::Sender<PlainConnection>> {
     let mut to_replicas = to_replicas.filter(|_| hello.lane >= REPLICAS_LANE)?;
     tokio::time::timeout(REPLICAS_TIMEOUT, to_replicas.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
+}
+
+/// Counts a connection after its handshake. The limit follows the number of members.
+fn permit<'a>(
+    permits: &'a Semaphore,
+    peers: &PeerDirectory,
+) -> Result<tokio::sync::SemaphorePermit<'a>, ServeError> {
+    let open = Semaphore::MAX_PERMITS - permits.available_permits();
+    let has_room = open < CONNECTIONS_PER_MEMBER * peers.members().len().max(1);
+    permits.try_acquire().ok().filter(|_| has_room).ok_or(ServeError::TooMany)
 }
