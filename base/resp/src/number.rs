@@ -33,6 +33,12 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 
 /// Appends the canonical form of `value`.
 pub fn put_integer(out: &mut Vec<u8>, value: i64) {
+    // Most lengths in replies have one or two digits.
+    match value {
+        0..10 => return out.push(b'0' + value as u8),
+        10..100 => return out.extend_from_slice(&[b'0' + value as u8 / 10, b'0' + value as u8 % 10]),
+        _ => {}
+    }
     let mut digits = [0u8; INTEGER_LEN_MAX];
     let mut at = digits.len();
     let mut rest = value.unsigned_abs();

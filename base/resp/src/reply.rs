@@ -91,17 +91,27 @@ impl Reply {
 
     /// Its approximate encoded length.
     #[must_use]
+    #[inline]
     pub fn len_bytes(&self) -> usize {
         self.size(NUMBERS_LEN_BYTES)
     }
 
     /// About how much memory it keeps in use, including content that it shares.
     #[must_use]
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.size(ELEMENT_MEMORY_BYTES)
     }
 
+    #[inline]
     fn size(&self, element_bytes: usize) -> usize {
+        match self {
+            Reply::Bulk(text) | Reply::Status(text) => element_bytes + text.len(),
+            other => other.size_of_any(element_bytes),
+        }
+    }
+
+    fn size_of_any(&self, element_bytes: usize) -> usize {
         let size = |reply: &Reply| reply.size(element_bytes);
         let content = match self {
             Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::BigNumber(text) => {

@@ -214,6 +214,9 @@ impl RequestParser {
                 Next::Request => match self.buffer.first() {
                     None => return Ok(None),
                     Some(b'*') => {
+                        if let Some(request) = self.short_request() {
+                            return Ok(Some(request));
+                        }
                         if !self.count()? {
                             return Ok(None);
                         }
@@ -254,6 +257,28 @@ impl RequestParser {
                 }
             }
         }
+    }
+
+    /// Takes an array in one pass, if it is complete, valid and short. Otherwise, it changes nothing.
+    #[inline]
+    fn short_request(&mut self) -> Option<Vec<Bytes>> {
+        let RequestLimits { arguments_max, argument_len_max_bytes, request_len_max_bytes, .. } = self.limits;
+        let input = &self.buffer[..self.buffer.len().min(argument_len_max_bytes).min(request_len_max_bytes)];
+        let (count, mut at) =
+            short_number(input, 0, b'*').filter(|(count, _)| (1..=arguments_max).contains(count))?;
+        for _ in 0..count {
+            let Some((len, start)) =
+                short_number(input, at, b'$').filter(|(len, start)| start + len + 2 <= input.len())
+            else {
+                self.arguments.clear();
+                return None;
+            };
+            self.arguments.push(start..start + len);
+            at = start + len + 2;
+        }
+        self.at = at;
+        self.searched = 0;
+        Some(self.complete())
     }
 
     /// Reads the line with the count of arguments; false if it is incomplete.
@@ -353,13 +378,38 @@ impl RequestParser {
 
     /// Takes the request once all its arguments have arrived.
     fn complete(&mut self) -> Vec<Bytes> {
-        let whole = self.buffer.split_to(self.at).freeze();
+        let mut whole = self.buffer.split_to(self.at).freeze();
         self.at = 0;
         self.next = Next::Request;
-        let arguments = self.arguments.drain(..).map(|range| whole.slice(range)).collect();
+        let mut arguments = Vec::with_capacity(self.arguments.len());
+        if let Some((last, others)) = self.arguments.split_last() {
+            arguments.extend(others.iter().map(|range| whole.slice(range.clone())));
+            // Another slice would cost two atomic operations.
+            whole.truncate(last.end);
+            whole.advance(last.start);
+            arguments.push(whole);
+        }
+        self.arguments.clear();
         if self.arguments.capacity() > ARGUMENTS_KEPT_MAX {
             self.arguments = Vec::new();
         }
         arguments
+    }
+}
+
+/// The number below 1,000 in the line at `at` that begins with `kind`, and the position after that line.
+#[inline(always)]
+fn short_number(input: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    let (_, rest) = input.get(at..)?.split_first().filter(|(first, _)| **first == kind)?;
+    match *rest {
+        [ones @ b'0'..=b'9', b'\r', _, ..] => Some((digit(ones), at + 4)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((10 * digit(tens) + digit(ones), at + 5))
+        }
+        [hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((100 * digit(hundreds) + 10 * digit(tens) + digit(ones), at + 6))
+        }
+        _ => None,
     }
 }
