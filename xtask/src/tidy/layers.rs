@@ -54,13 +54,14 @@ const PURE: [&str; 17] = [
     "tools/sim/src/protocols",
 ];
 /// The libraries that pure crates may use.
-const PURE_LIBRARIES: [&str; 17] = [
+const PURE_LIBRARIES: [&str; 18] = [
     "bytes",
     "crc",
     "xxhash-rust",
     "crc32c",
     "imbl",
     "indexmap",
+    "memchr",
     "slab",
     "rustc-hash",
     "rustc_apfloat",

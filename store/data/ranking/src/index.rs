@@ -48,6 +48,7 @@ fn prefix(hash: u64, depth: u8) -> usize {
 }
 
 impl Index {
+    #[inline]
     fn segment(&self, hash: u64) -> Option<&Segment> {
         let id = self.directory.get(prefix(hash, self.depth))?;
         Some(&self.segments[*id as usize])
@@ -60,6 +61,7 @@ impl Index {
     }
 
     /// Reads the home bucket, to have it in the cache when it is needed.
+    #[inline]
     pub fn touch(&self, hash: u64) -> u8 {
         self.segment(hash).map_or(0, |segment| segment.touch(hash))
     }

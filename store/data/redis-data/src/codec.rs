@@ -9,7 +9,7 @@
 use crate::VALUE_LEN_MAX_BYTES;
 use crate::effect::{Change, Effect, Expiry};
 use crate::value::{End, StringEncoding};
-use quorate_types::codec::{Codec, DecodeError, Reader, Tagged, Write, encode_list};
+use quorate_types::codec::{Codec, DecodeError, Reader, Tagged, Write};
 use quorate_types::layout;
 
 const VERSION: u8 = 1;
@@ -64,8 +64,42 @@ layout! {
 }
 
 pub fn encode_effects(effects: &[Effect], out: &mut Vec<u8>) {
-    out.put_u8(VERSION);
-    encode_list(effects, out);
+    EncodedEffects::default().encode_with(effects, out);
+}
+
+/// The first effects of an entry. Once they are encoded, they no longer keep the buffers of their requests.
+#[derive(Default, Debug)]
+pub struct EncodedEffects {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl EncodedEffects {
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Moves effects to the end.
+    pub fn append(&mut self, effects: &mut Vec<Effect>) {
+        self.bytes.reserve(64 * effects.len());
+        self.count += effects.len();
+        effects.iter().for_each(|effect| effect.encode(&mut self.bytes));
+        effects.clear();
+    }
+
+    /// As [`encode_effects`], for these effects and some `more`.
+    pub fn encode_with(&self, more: &[Effect], out: &mut Vec<u8>) {
+        out.put_u8(VERSION);
+        out.put_varint((self.count + more.len()) as u64);
+        out.extend_from_slice(&self.bytes);
+        more.iter().for_each(|effect| effect.encode(out));
+    }
 }
 
 /// Decodes what [`encode_effects`] wrote.

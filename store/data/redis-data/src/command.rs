@@ -6,7 +6,7 @@ use crate::argument::{is, printed};
 use crate::commands::sort::reads_computed_keys;
 use crate::failure::Failure;
 use crate::rights::Rights;
-use crate::spec::{Group, Run, Script, Spec};
+use crate::spec::{Group, Keys, Run, Script, Spec};
 use crate::table;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
@@ -101,6 +101,7 @@ impl Command {
     ///
     /// # Errors
     /// The error reply, if the number of arguments is wrong.
+    #[inline]
     pub fn new(spec: &'static Spec, arguments: Vec<Bytes>, database: u16) -> Result<Command, Reply> {
         if !spec.takes(arguments.len()) {
             return Err(Failure::wrong_count(spec.name).into());
@@ -182,12 +183,21 @@ impl Command {
 
     /// Whether it reads keys whose names depend on data, as `SORT` does with `BY` and `GET`. A script may use any keys.
     #[must_use]
+    #[inline]
     pub fn reads_computed_keys(&self) -> bool {
         matches!(self.spec.name, "sort" | "sort_ro") && reads_computed_keys(&self.arguments)
     }
 
+    /// Whether it has keys, and a read of them uses no others except the scores of leaderboards.
+    #[must_use]
+    #[inline]
+    pub fn names_its_keys(&self) -> bool {
+        self.first_key().is_some() && !self.reads_computed_keys()
+    }
+
     /// The size of its arguments.
     #[must_use]
+    #[inline]
     pub fn len_bytes(&self) -> usize {
         self.arguments.iter().map(Bytes::len).sum()
     }
@@ -272,6 +282,16 @@ impl Command {
         let other = self.other_database().and_then(|number| u16::try_from(number).ok());
         let target = other.filter(|number| *number < DATABASES_DEFAULT).zip(self.keys().last().cloned());
         self.keys().map(|key| (self.database, key.clone())).chain(target)
+    }
+
+    /// The same as the first of its [keys](Command::keys), but cheaper.
+    #[must_use]
+    #[inline]
+    pub fn first_key(&self) -> Option<&Bytes> {
+        match self.spec.keys {
+            Keys::Every { first: 1, last: 1, .. } => self.arguments.get(1),
+            _ => self.keys().next(),
+        }
     }
 
     /// The keys in the arguments.

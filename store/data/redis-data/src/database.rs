@@ -162,7 +162,7 @@ impl Database {
             Ok(position) => {
                 let (version, old) = self.keys.change(position, |record| {
                     undo_log.uses.note(&record.usage);
-                    (replace(&mut record.version, undo_log.version()), replace(&mut record.body, body))
+                    (replace(&mut record.version, undo_log.version()), record.body.replace(body))
                 });
                 undo_log.step(self.number, position, version, || Before::Value(old));
             }

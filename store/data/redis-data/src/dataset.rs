@@ -125,6 +125,13 @@ impl Dataset {
         self.state.stage(batch, spare_bytes)
     }
 
+    /// Whether [`Dataset::stage`] may include the effects since `committed`, although they can still be undone. If they
+    /// are, commit that batch together with the next one, which corrects it.
+    #[must_use]
+    pub fn can_stage_beyond(&self, committed: Savepoint) -> bool {
+        self.state.can_stage_beyond(committed.state)
+    }
+
     /// Lets the next [`Dataset::stage`] free old pages, even if `spare_bytes` are too few to rewrite all rows. Call it
     /// right before that, with the tables that have all earlier batches. It reads nothing if the disk has enough space.
     ///
@@ -339,6 +346,21 @@ impl Dataset {
         self.budget.set_limit(limit);
     }
 
+    /// Limits the [steps](Dataset::steps) of all further requests together, for a thread that has other work. `None`
+    /// ends that limit.
+    #[inline]
+    pub fn set_allowance(&mut self, steps: Option<u64>) {
+        self.budget.set_allowance(steps);
+    }
+
+    /// Whether the allowance may have stopped a command. Then its reply is wrong: undo its request, and execute it
+    /// again without an allowance.
+    #[must_use]
+    #[inline]
+    pub fn is_over_allowance(&self) -> bool {
+        self.budget.is_over_allowance()
+    }
+
     /// The work of all requests so far, in the steps of [`RequestLimit`]. A step also stands for 32 bytes of memory.
     #[must_use]
     pub fn steps(&self) -> u64 {
@@ -453,6 +475,10 @@ impl Dataset {
     /// The loaded libraries, which match those in the database.
     pub(crate) fn libraries(&mut self) -> &mut Libraries {
         self.interpreter.libraries(self.state.library())
+    }
+
+    pub(crate) fn has_loaded_libraries(&self) -> bool {
+        self.interpreter.has_loaded(self.state.library())
     }
 
     /// Notes that a script has accessed a locked key.

@@ -161,6 +161,16 @@ impl DirtySet {
         }
     }
 
+    pub(crate) fn for_each_changed(&self, mut each: impl FnMut(usize)) {
+        for (at, word) in self.words.iter().enumerate() {
+            let mut changed = word & CHANGED;
+            while changed != 0 {
+                each(at * PLACES + changed.trailing_zeros() as usize / 2);
+                changed &= changed - 1;
+            }
+        }
+    }
+
     /// Calls `each` with the positions of rows to write in this generation. They count as written, unless it returns
     /// that the item has parts that are left.
     pub(crate) fn save(&mut self, mut each: impl FnMut(usize) -> bool) {

@@ -17,9 +17,13 @@ use crate::refusal::Refusal;
 use crate::requeue::requeue;
 use crate::script;
 use crate::spec::{BlockingResult, CommandResult, Group, Run, Script, Spec};
+use crate::value::Value;
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::Rng;
+
+/// The work to load libraries, which run any code.
+const UNKNOWN_STEPS: usize = usize::MAX;
 
 /// The result of a command.
 #[derive(Clone, PartialEq, Debug)]
@@ -71,6 +75,21 @@ pub struct Transaction {
 }
 
 impl Dataset {
+    /// Whether a read of the keys that `command` names may find something that has expired and is not removed yet.
+    #[must_use]
+    pub fn may_find_expired(&self, command: &Command, now: UnixMs) -> bool {
+        let database = self.database(command.database);
+        if database.next_deadline_ms().is_none_or(|at_ms| now.0 <= at_ms) {
+            return false;
+        }
+        // The scores of a leaderboard are in other keys.
+        let has_scores = matches!(command.spec.group, Group::Leaderboard | Group::SortedSet);
+        let is_leaderboard = |key| {
+            has_scores && database.get(key).is_some_and(|entry| !matches!(entry.value, Value::SortedSet(_)))
+        };
+        command.keys().any(|key| database.overdue(key, now).is_some() || is_leaderboard(key))
+    }
+
     /// Executes a command that only reads.
     ///
     /// # Panics
@@ -172,7 +191,10 @@ impl Dataset {
         let mut len_bytes = 0;
         let mut replies = Vec::with_capacity(commands.len());
         let mut effects = Vec::new();
-        for command in commands {
+        for (position, command) in commands.iter().enumerate() {
+            if position % TOGETHER == 0 {
+                self.read_ahead(commands[position..].iter().take(TOGETHER));
+            }
             let start = self.budget().begin_command();
             let (BlockingResult::Done(reply) | BlockingResult::Empty { otherwise: reply, .. }) =
                 self.run(now, seeds.next_u64(), command, &mut effects);
@@ -317,10 +339,14 @@ impl Dataset {
                 response.map(BlockingResult::Done)
             }
             Run::Script(Script::Function { only_reads }) => {
+                if !edit.dataset.has_loaded_libraries() {
+                    edit.budget().expect(UNKNOWN_STEPS)?;
+                }
                 functions::call(&mut edit, only_reads, resource_limit, command.rights.as_ref())
                     .map(BlockingResult::Done)
             }
             Run::Script(Script::Libraries) => {
+                edit.budget().expect(UNKNOWN_STEPS)?;
                 functions::manage(&mut edit, resource_limit).map(BlockingResult::Done)
             }
             Run::Script(kind) => {

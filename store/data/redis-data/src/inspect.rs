@@ -73,6 +73,11 @@ impl Dataset {
         self.state().uses().lookups()
     }
 
+    /// Returns to earlier counts, because a request will be executed again.
+    pub fn restore_lookups(&self, lookups: Lookups) {
+        self.state().uses().set_lookups(lookups);
+    }
+
     /// Counts a key that has expired, and that is removed in another way than by
     /// [`Change::Expire`](crate::Change::Expire).
     pub fn count_expired(&self) {
@@ -104,6 +109,7 @@ impl Dataset {
     }
 
     /// The key's value and expiry, unless it has expired.
+    #[inline]
     pub(crate) fn live(&self, database: u16, key: &[u8], now: UnixMs) -> Option<Entry<'_>> {
         self.database(database).get(key)?.at_time(now)
     }
@@ -162,6 +168,9 @@ impl Dataset {
     /// When the next key or field expires that is not locked, so that [`Dataset::due`] removes it.
     #[must_use]
     pub fn next_removal(&self) -> Option<UnixMs> {
+        if !self.has_prepared() {
+            return self.next_expiry();
+        }
         let of_keys = self.state().next_to_expire().map(|(at_ms, ..)| at_ms);
         of_keys.into_iter().chain(self.state().next_field_expiry_ms()).min().map(UnixMs)
     }

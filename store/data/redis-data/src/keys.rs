@@ -16,6 +16,7 @@ use crate::value::{Body, Opened, Value, digest};
 use quorate_resp::SERVICE_KEY_PREFIX;
 use quorate_types::StateHash;
 use std::collections::BTreeMap;
+use std::hint::black_box;
 
 const BUCKETS: usize = quorate_types::BUCKETS as usize;
 /// The bits of a cursor of `SCAN` from this one on are a bucket.
@@ -230,6 +231,15 @@ impl Keys {
         let found =
             self.table(bucket).map_or_else(|| Err(name_table::Absent::of(name)), |table| table.find(name));
         found.map(|index| Position { bucket, index: index as u32 }).map_err(|absent| Absent(bucket, absent))
+    }
+
+    /// Gets these keys into the cache. Each loop is so short that the processor runs its reads at the same time.
+    pub(crate) fn read_ahead<const N: usize>(&self, names: &[Option<&[u8]>; N]) {
+        let tables = names.map(|name| Some((self.table(bucket_of(name?))?, name_table::Absent::of(name?))));
+        black_box(tables.iter().flatten().fold(0, |sum, (table, name)| sum ^ table.touch(*name)));
+        let records = tables.map(|found| found.and_then(|(table, name)| table.guess(name)));
+        black_box(records.iter().flatten().fold(0, |sum, record| sum ^ record.hash));
+        black_box(records.iter().flatten().fold(0, |sum, record| sum ^ record.body.touch()));
     }
 
     /// The key at `position`, which must exist.
@@ -448,7 +458,12 @@ impl Keys {
     /// As [`NameTable::save`], after [`Keys::take_gone`]. Frees the buckets that are empty.
     pub(crate) fn save(&mut self, generation: u64, mut each: impl FnMut(&mut Body) -> bool) {
         self.unwritten_len_bytes = 0;
-        self.tables_mut().for_each(|table| table.save(generation, |record| each(&mut record.body)));
+        for table in self.tables_mut() {
+            // As in `read_ahead`.
+            table.for_each_changed(|record| _ = black_box(record.hash));
+            table.for_each_changed(|record| _ = black_box(record.body.touch()));
+            table.save(generation, |record| each(&mut record.body));
+        }
         self.buckets.iter_mut().for_each(|bucket| drop(bucket.take_if(|bucket| bucket.table.len() == 0)));
     }
 

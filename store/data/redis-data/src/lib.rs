@@ -89,7 +89,7 @@ mod write_limits;
 
 pub use crate::lua::{STEPS_MAX, Supervisor, script_name};
 pub use cache_budget::{CacheBudget, CacheShare, CacheUsage, ProcessMemory, ShardUsage};
-pub use codec::{decode_effects, encode_effects};
+pub use codec::{EncodedEffects, decode_effects, encode_effects};
 pub use command::{Command, DATABASES_DEFAULT, ResourceLimit};
 pub use commands::leaderboard::{OTHER_SCORES, RULES_FIELD, Spread, declares_leaderboard, needs_one_shard};
 pub use commands::scan::scan_cursor;

@@ -78,6 +78,23 @@ impl<T: Named> NameTable<T> {
         self.index.find(wide(absent.0), is_it).map(position_of).ok_or(absent)
     }
 
+    /// Reads the part of the index that has this name, to get it into the cache.
+    #[inline]
+    pub(crate) fn touch(&self, name: Absent) -> u8 {
+        self.index.touch(wide(name.0))
+    }
+
+    /// The item that most likely has this name. It is not read.
+    #[inline]
+    pub(crate) fn guess(&self, name: Absent) -> Option<&T> {
+        self.items.get(position_of(self.index.find(wide(name.0), |_| true)?))
+    }
+
+    /// The items that differ from their rows. They are not read.
+    pub(crate) fn for_each_changed(&self, mut each: impl FnMut(&T)) {
+        self.dirty_set.for_each_changed(|position| each(&self.items[position]));
+    }
+
     /// The item at `position`, which must exist.
     #[inline]
     pub(crate) fn at(&self, position: usize) -> &T {

@@ -18,6 +18,35 @@ pub const TOGETHER: usize = 16;
 
 /// Smaller sorted sets are in the cache anyway.
 const LEN_MIN: usize = 30_000;
+/// The same for databases.
+const KEYS_MIN: usize = 10_000;
+/// Hashing a longer name twice costs more than the wait.
+const NAME_LEN_MAX_BYTES: usize = 256;
+
+/// Keys that will be needed. They count as keys of the database of the first one.
+#[derive(Default)]
+struct PrefetchedKeys<'a> {
+    database: Option<u16>,
+    names: [Option<&'a [u8]>; TOGETHER],
+    len: usize,
+}
+
+impl<'a> PrefetchedKeys<'a> {
+    #[inline]
+    fn add(&mut self, database: u16, name: Option<&'a Bytes>) {
+        self.database.get_or_insert(database);
+        self.names[self.len % TOGETHER] =
+            name.map(|name| &name[..]).filter(|name| name.len() <= NAME_LEN_MAX_BYTES);
+        self.len += 1;
+    }
+
+    fn touch(&self, databases: &[Database]) {
+        let keys = databases[usize::from(self.database.unwrap_or(0))].keys();
+        if self.len > 1 && keys.len() >= KEYS_MIN {
+            keys.read_ahead(&self.names);
+        }
+    }
+}
 
 /// How a member's score changes.
 #[derive(Clone, Copy)]
@@ -75,10 +104,19 @@ impl<'a> PrefetchedMember<'a> {
 }
 
 pub(crate) fn for_commands<'a>(databases: &[Database], commands: impl Iterator<Item = &'a Command>) {
+    let mut keys = PrefetchedKeys::default();
+    // The first argument is nearly always a key, and a wrong guess does no harm.
+    let commands = commands.inspect(|command| {
+        keys.add(command.database, command.arguments.get(if command.runs_script() { 3 } else { 1 }));
+    });
     touch(databases, commands.filter_map(PrefetchedMember::by_command));
+    keys.touch(databases);
 }
 
 pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
+    let mut keys = PrefetchedKeys::default();
+    effects.iter().for_each(|effect| keys.add(effect.database, effect.change.key()));
+    keys.touch(databases);
     touch(databases, effects.iter().filter_map(PrefetchedMember::by_effect));
 }
 

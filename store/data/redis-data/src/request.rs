@@ -74,6 +74,7 @@ impl Request {
 
     /// The command, if it may block.
     #[must_use]
+    #[inline]
     pub fn waiting(&self) -> Option<&Command> {
         let Request::Commands(commands) = self else { return None };
         commands.first().filter(|command| commands.len() == 1 && command.may_wait())
@@ -81,6 +82,7 @@ impl Request {
 
     /// Whether every replica can execute it.
     #[must_use]
+    #[inline]
     pub fn is_read(&self) -> bool {
         !matches!(self, Request::Requeue { .. })
             && self.commands().iter().all(|command| command.spec().is_read())

@@ -21,6 +21,8 @@ use std::sync::Arc;
 pub(crate) const STEP_LEN_BYTES: usize = 32;
 /// The steps to find a name in a table.
 pub(crate) const LOOKUP_STEPS: usize = 10;
+/// More removals exceed every allowance and turn, too. They must not use up the steps of their transaction.
+const REMOVALS_CHARGED_MAX: usize = 100_000;
 /// The work to change a part of a string, which includes the digest of the bytes around it.
 pub(crate) const EDIT_STEPS: usize = 50;
 /// The memory for an element of a reply or of an intermediate result, without content that is shared.
@@ -73,6 +75,10 @@ pub(crate) struct RequestBudget {
     /// The highest value of `memory_bytes` that needs no further reservation.
     granted_bytes: Cell<usize>,
     refusal: Cell<Option<&'static Failure>>,
+    /// No request continues beyond this value of `steps`.
+    allowance_end: u64,
+    /// Whether any request was refused since the allowance was set.
+    has_refused: Cell<bool>,
 }
 
 impl Default for RequestBudget {
@@ -87,6 +93,8 @@ impl Default for RequestBudget {
             lasting_bytes: Cell::default(),
             granted_bytes: Cell::default(),
             refusal: Cell::default(),
+            allowance_end: u64::MAX,
+            has_refused: Cell::default(),
         };
         budget.begin();
         budget
@@ -106,9 +114,38 @@ impl RequestBudget {
         self.meter.as_ref()
     }
 
+    pub(crate) fn set_allowance(&mut self, steps: Option<u64>) {
+        self.allowance_end = steps.map_or(u64::MAX, |steps| self.steps.get().saturating_add(steps));
+        self.has_refused.set(false);
+    }
+
+    pub(crate) fn has_allowance(&self) -> bool {
+        self.allowance_end != u64::MAX
+    }
+
+    pub(crate) fn is_over_allowance(&self) -> bool {
+        self.has_allowance() && self.has_refused.get()
+    }
+
+    /// Call this before work that has a limit of its own, and cannot be stopped quickly.
+    pub(crate) fn expect(&self, steps: usize) -> Result<(), Failure> {
+        let fits = self.steps.get().saturating_add(steps as u64) <= self.allowance_end;
+        if fits { Ok(()) } else { Err(self.refuse(&TOO_MUCH_WORK)) }
+    }
+
+    /// Charges the removal of elements. Only an allowance refuses that: a client can always make space.
+    pub(crate) fn remove(&self, count: usize) -> Result<(), Failure> {
+        let steps = LOOKUP_STEPS * count.min(REMOVALS_CHARGED_MAX);
+        self.expect(steps).map(|()| self.note_steps(steps as u64))
+    }
+
+    fn renew_steps(&self) {
+        self.steps_end.set(self.steps.get().saturating_add(self.limit.steps).min(self.allowance_end));
+    }
+
     /// Begins a request. It must [end](RequestBudget::end) before the next one begins.
     pub(crate) fn begin(&self) {
-        self.steps_end.set(self.steps.get().saturating_add(self.limit.steps));
+        self.renew_steps();
         self.memory_bytes.set(0);
         self.lasting_bytes.set(0);
         self.granted_bytes.set(UNMETERED_BYTES);
@@ -288,6 +325,7 @@ impl RequestBudget {
     pub(crate) fn refuse(&self, reason: &'static Failure) -> Failure {
         let first = self.refusal.get().unwrap_or(reason);
         self.refusal.set(Some(first));
+        self.has_refused.set(true);
         self.steps_end.set(0);
         first.clone()
     }
@@ -301,7 +339,7 @@ impl RequestBudget {
     /// As [`RequestBudget::begin_command`]. The script limits the work of all its commands together.
     pub(crate) fn begin_script_command(&self) -> CommandStart {
         let start = self.begin_command();
-        self.steps_end.set(self.steps.get().saturating_add(self.limit.steps));
+        self.renew_steps();
         start
     }
 

@@ -261,6 +261,14 @@ impl Host for Commands {
         self.steps
     }
 
+    fn has_allowance(&self) -> bool {
+        self.dataset.budget().has_allowance()
+    }
+
+    fn exceed_allowance(&self) {
+        let _ = self.dataset.budget().expect(usize::MAX);
+    }
+
     fn has_given_up(&self) -> bool {
         !self.missing.is_empty() || self.dataset.budget().check().is_err()
     }

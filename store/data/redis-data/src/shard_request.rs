@@ -273,6 +273,7 @@ impl ShardRequest {
 
     /// The command, if it may block.
     #[must_use]
+    #[inline]
     pub fn waiting(&self) -> Option<&Command> {
         let ShardRequest::Commands(commands) = self else { return None };
         commands.first().filter(|command| commands.len() == 1 && command.may_wait())

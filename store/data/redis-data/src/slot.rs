@@ -63,7 +63,7 @@ pub fn has_tag(key: &[u8]) -> bool {
 }
 
 fn tag(key: &[u8]) -> Option<&[u8]> {
-    key.iter().position(|byte| *byte == b'{').and_then(|open| {
+    memchr::memchr(b'{', key).and_then(|open| {
         let rest = &key[open + 1..];
         let len = rest.iter().position(|byte| *byte == b'}')?;
         Some(&rest[..len]).filter(|tag| !tag.is_empty())

@@ -171,7 +171,14 @@ impl ReplicatedState {
 
     pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
+        self.undo_log.free_garbage();
         rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
+    }
+
+    /// An undo marks what it restores as changed, but not the parts of a stream or of a whole collection. It also
+    /// reuses incarnations.
+    pub(crate) fn can_stage_beyond(&self, committed: Position) -> bool {
+        !self.undo_log.has_collections() && committed.next_incarnation == self.undo_log.incarnations.next()
     }
 
     pub(crate) fn pages(&self) -> &Pages {

@@ -110,6 +110,7 @@ pub(crate) fn compile(dataset: &mut Dataset, digest: Digest, text: &Bytes) -> Re
         return Ok(script);
     }
     let compiled_bytes = COMPILED_FACTOR * text.len();
+    dataset.budget().expect(COMPILE_STEPS * text.len())?;
     dataset.budget().allocate(compiled_bytes)?;
     dataset.budget().note_steps((COMPILE_STEPS * text.len()) as u64);
     if !dataset.reserve(compiled_bytes, 0) {

@@ -44,6 +44,9 @@ pub fn commands() -> &'static [Spec] {
 /// Finds a command by its name, in any case.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
+    if let Some(word) = short_name(name) {
+        return BY_SHORT_NAME.get(&word).copied();
+    }
     let mut lower = [0; NAME_LEN_MAX_BYTES];
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
@@ -51,6 +54,15 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     BY_NAME.get(&*lower).copied()
 }
 
+/// A name of up to seven bytes as one number, which is cheaper to compare.
+fn short_name(name: &[u8]) -> Option<u64> {
+    (name.len() < 8)
+        .then(|| name.iter().fold(1, |word, byte| word << 8 | u64::from(byte.to_ascii_lowercase())))
+}
+
+static BY_SHORT_NAME: LazyLock<IndexMap<u64, &Spec, FxBuildHasher>> = LazyLock::new(|| {
+    COMMANDS.iter().filter_map(|spec| Some((short_name(spec.name.as_bytes())?, spec))).collect()
+});
 static BY_NAME: LazyLock<IndexMap<&[u8], &Spec, FxBuildHasher>> =
     LazyLock::new(|| COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
 

@@ -42,18 +42,33 @@ pub(crate) enum Before {
     Keys(Box<(Keys, Vec<u64>)>),
 }
 
-/// Freeing a larger value can take longer than a heartbeat may wait.
+/// Freeing more values at once can take longer than a heartbeat may wait.
 const LARGE_BYTES: usize = 256 << 10;
 /// The log keeps memory for this many steps after a burst of changes.
 const STEPS_KEPT: usize = 16 << 10;
 
+/// So many short values can wait to be freed.
+const GARBAGE_MAX: usize = 1_024;
+
 impl Before {
-    fn is_large(&self) -> bool {
+    /// The memory of the whole value or database that it keeps, unless that is one short allocation.
+    fn kept_bytes(&self) -> Option<usize> {
         match self {
-            Before::Keys(_) => true,
-            Before::Present(removed) => removed.body.memory_bytes() > LARGE_BYTES,
-            Before::Value(value) => value.memory_bytes() > LARGE_BYTES,
-            _ => false,
+            Before::Keys(_) => Some(usize::MAX),
+            Before::Present(Record { body, .. }) | Before::Value(body) => {
+                body.is_large().then(|| body.memory_bytes())
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether an undo restores parts that have rows, and does not mark all of them as changed.
+    fn is_restored_unmarked(&self) -> bool {
+        match self {
+            Before::Present(Record { body, .. }) | Before::Value(body) => {
+                body.open().content.parts().is_some()
+            }
+            other => matches!(other, Before::Keys(_) | Before::Part(value::Before::Stream(_))),
         }
     }
 }
@@ -64,8 +79,17 @@ pub(crate) struct UndoLog {
     steps: Option<VecDeque<Step>>,
     /// The number of forgotten steps.
     forgotten: u64,
+    /// Short values of steps that were just forgotten. The next changes free them, on the thread that allocates: a
+    /// commit arrives on another one, which would take their memory out of that thread's cache.
+    garbage: VecDeque<Step>,
     /// The number of steps up to the last one with large data.
     upto_large: u64,
+    /// The same for the last one that is [restored unmarked](Before::is_restored_unmarked).
+    upto_collection: u64,
+    /// The same for the last one with any value that is not packed.
+    upto_allocated: u64,
+    /// The memory of the values in the steps since the last ones were forgotten.
+    kept_bytes: usize,
     /// The number of effects that changed something.
     changes: u64,
     pub(crate) incarnations: Incarnations,
@@ -124,9 +148,18 @@ impl UndoLog {
         before: impl FnOnce() -> Before,
     ) {
         if let Some(steps) = &mut self.steps {
+            self.garbage.pop_front();
             let before = before();
-            if before.is_large() {
-                self.upto_large = self.forgotten + steps.len() as u64 + 1;
+            let upto = self.forgotten + steps.len() as u64 + 1;
+            if let Some(kept_bytes) = before.kept_bytes() {
+                self.kept_bytes = self.kept_bytes.saturating_add(kept_bytes);
+                if self.kept_bytes > LARGE_BYTES {
+                    self.upto_large = upto;
+                }
+                self.upto_allocated = upto;
+            }
+            if before.is_restored_unmarked() {
+                self.upto_collection = upto;
             }
             steps.push_back(Step { database, position, version, before });
         }
@@ -150,15 +183,27 @@ impl UndoLog {
         self.upto_large > self.forgotten
     }
 
+    pub(crate) fn free_garbage(&mut self) {
+        self.garbage = VecDeque::new();
+    }
+
+    pub(crate) fn has_collections(&self) -> bool {
+        self.upto_collection > self.forgotten
+    }
+
     /// Forgets the steps before number `upto`.
     pub(crate) fn forget(&mut self, upto: u64) {
         let Some(steps) = &mut self.steps else { return };
         let count = upto.saturating_sub(self.forgotten).min(steps.len() as u64);
-        steps.drain(..count as usize);
+        let kept = if self.upto_allocated > self.forgotten { 0 } else { GARBAGE_MAX - self.garbage.len() };
+        self.garbage.extend(
+            steps.drain(..count as usize).take(kept).filter(|step| matches!(step.before, Before::Value(_))),
+        );
         if steps.capacity() > STEPS_KEPT && steps.len() < steps.capacity() / 4 {
             steps.shrink_to(STEPS_KEPT);
         }
         self.forgotten += count;
+        self.kept_bytes = 0;
     }
 
     /// The newest step, if it is not before number `to`.

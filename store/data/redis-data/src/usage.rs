@@ -98,6 +98,10 @@ impl Uses {
         self.lookups.get()
     }
 
+    pub(crate) fn set_lookups(&self, lookups: Lookups) {
+        self.lookups.set(lookups);
+    }
+
     /// The key is used now.
     pub(crate) fn note(&self, usage: &Usage) {
         let now_ms = self.now_ms.get();

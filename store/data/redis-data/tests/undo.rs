@@ -2,8 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
-use quorate_redis_data::{Command, Dataset, Evaluated, Savepoint, Transaction, UnixMs};
+use quorate_redis_data::{Command, Dataset, Evaluated, Outcome, Savepoint, Transaction, UnixMs};
 use quorate_redis_oracle::{Step, sequence};
+use quorate_table::{Batch, MemoryTables, Tables};
 use quorate_types::Rng;
 
 /// Evaluates one step. Invalid commands are skipped.
@@ -114,4 +115,105 @@ fn what_is_forgotten_stays() {
     let end = dataset.savepoint();
     dataset.forget(end);
     dataset.retract(start);
+}
+
+/// Commands on large values, or on small ones of all types.
+fn commands(seed: u64, rng: &mut Rng) -> Vec<Command> {
+    if seed.is_multiple_of(4) {
+        return (0..200).map(|_| crate::large::command(rng)).collect();
+    }
+    let args = |step| match step {
+        Step::One(args) => vec![args],
+        Step::Together(commands) => commands,
+    };
+    sequence(seed).into_iter().flat_map(args).filter_map(|args| Command::parse(args, 0).ok()).collect()
+}
+
+#[test]
+fn the_next_rows_correct_those_of_undone_effects() {
+    let mut corrections = 0;
+    for seed in 0..160 {
+        let mut rng = Rng::new(seed);
+        let mut dataset = Pair::new().dataset;
+        let mut tables = MemoryTables::new();
+        for round in commands(seed, &mut rng).chunks(4) {
+            let mut savepoints = Vec::new();
+            let mut batch = Batch::new();
+            let staged_after = rng.below(4) as usize;
+            for (at, command) in round.iter().enumerate() {
+                savepoints.push(dataset.savepoint());
+                dataset.evaluate(UnixMs(1), rng.next_u64(), command);
+                if at == staged_after && dataset.can_stage_beyond(savepoints[0]) {
+                    dataset.stage(&mut batch, u64::MAX);
+                }
+            }
+            let undone_from = rng.below(6) as usize;
+            if let Some(savepoint) = savepoints.get(undone_from) {
+                dataset.retract(*savepoint);
+                corrections += usize::from(!batch.is_empty() && undone_from <= staged_after);
+            }
+            dataset.forget(dataset.savepoint());
+            dataset.stage(&mut batch, u64::MAX);
+            tables.commit(batch).unwrap();
+            let loaded = Dataset::load(&tables, 2).unwrap();
+            loaded.check_invariants();
+            assert_eq!(loaded.state_hash(), dataset.state_hash(), "seed {seed}: {round:?}");
+        }
+    }
+    assert!(corrections > 200, "{corrections}");
+}
+
+#[test]
+fn an_allowance_changes_no_result_without_saying_so() {
+    let mut exceeded = 0;
+    for seed in 0..40 {
+        let mut rng = Rng::new(seed);
+        let mut dataset = Pair::new().dataset;
+        for command in commands(seed, &mut rng) {
+            let before = dataset.savepoint();
+            dataset.set_allowance(Some(1 << rng.below(12)));
+            let limited = dataset.evaluate(UnixMs(1), seed, &command);
+            let is_exceeded = dataset.is_over_allowance();
+            dataset.set_allowance(None);
+            dataset.retract(before);
+            let unlimited = dataset.evaluate(UnixMs(1), seed, &command);
+            assert!(is_exceeded || limited == unlimited, "seed {seed}: {command:?}");
+            exceeded += usize::from(is_exceeded);
+        }
+    }
+    assert!(exceeded > 200, "{exceeded}");
+}
+
+#[test]
+fn long_work_stops_before_it_exceeds_an_allowance() {
+    let parse =
+        |line: &str| Command::parse(line.split('|').map(|arg| arg.to_owned().into()).collect(), 0).unwrap();
+    let mut dataset = Pair::new().dataset;
+    for number in 1..2_000 {
+        for line in ["RPUSH|l|N", "ZADD|z|N|N", "HSET|h|N|N", "XADD|x|N|f|N"] {
+            dataset.evaluate(UnixMs(1), 1, &parse(&line.replace('N', &number.to_string())));
+        }
+    }
+    for line in [
+        "LTRIM|l|0|0",
+        "ZREMRANGEBYSCORE|z|2|inf",
+        "XTRIM|x|MAXLEN|1",
+        "HSCAN|h|0|MATCH|no|COUNT|10000",
+        "EVAL|local s = 'x' for i = 1, 20 do s = s .. s end|0",
+        "EVAL|return pcall(string.rep, 'x', 1e6)|0",
+        "EVAL|return coroutine.resume(coroutine.create(function() return ('x'):rep(1e6) end))|0",
+        "EVAL|local s = ('x'):rep(5e4) return pcall(cjson.encode, {s, s, s, s, s, s})|0",
+        "EVAL|local s = ('x'):rep(5e4) return pcall(cmsgpack.pack, {s, s, s, s, s, s})|0",
+        "EVAL|local s = ('x'):rep(5e4) return xpcall(function() return s..s..s..s..s..s end, tostring)|0",
+    ] {
+        let before = dataset.savepoint();
+        dataset.set_allowance(Some(10_000));
+        let limited = dataset.evaluate(UnixMs(1), 1, &parse(line));
+        assert!(dataset.is_over_allowance(), "{line}: {:?}", limited.outcome);
+        assert!(line.starts_with("EVAL") || limited.effects.is_empty(), "{line}");
+        dataset.retract(before);
+        dataset.set_allowance(None);
+        let outcome = dataset.evaluate(UnixMs(1), 1, &parse(line)).outcome;
+        assert!(matches!(outcome, Outcome::Reply(reply) if !reply.is_error()), "{line}");
+    }
 }

@@ -36,6 +36,7 @@ impl Bucket {
     pub const EMPTY: Bucket = Bucket { tags: [IDLE; WAYS], passed: 0, slots: [0; WAYS] };
 
     /// A bit for each slot whose tag may be `tag`: all that match, and rarely one that does not.
+    #[inline]
     fn ways_with(&self, tag: u8) -> u32 {
         let low: [u8; 8] = self.tags[..8].try_into().expect("twelve tags hold eight");
         let high: [u8; 4] = self.tags[8..].try_into().expect("four tags are left");
@@ -46,6 +47,7 @@ impl Bucket {
     }
 
     /// The used slots with the tag `tag`.
+    #[inline]
     pub fn matching(&self, tag: u8) -> impl Iterator<Item = (usize, Slot)> + '_ {
         let mut ways = self.ways_with(tag);
         std::iter::from_fn(move || {

@@ -49,6 +49,7 @@ impl Segment {
     }
 
     /// The home bucket: the bits after the prefix, scaled to the number of buckets. So home buckets are in hash order.
+    #[inline]
     fn home(&self, hash: u64) -> usize {
         let bits = (hash << self.depth) >> 32;
         ((u128::from(bits) * self.buckets.len() as u128) >> 32) as usize
@@ -58,6 +59,7 @@ impl Segment {
         if at + 1 == self.buckets.len() { 0 } else { at + 1 }
     }
 
+    #[inline]
     pub fn touch(&self, hash: u64) -> u8 {
         self.buckets[self.home(hash)].passed as u8
     }

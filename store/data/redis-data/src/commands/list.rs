@@ -89,8 +89,9 @@ pub(crate) fn ltrim(edit: &mut Edit<'_>) -> CommandResult {
     let end = integer(edit.argument(3))?;
     let key = edit.argument(1).clone();
     if let Some(len) = edit.view().list(&key)?.map(List::len) {
-        let (start, len) = range(start, end, len);
-        edit.make(Change::Keep { key, start, len });
+        let (start, kept) = range(start, end, len);
+        edit.budget().remove(len - kept)?;
+        edit.make(Change::Keep { key, start, len: kept });
     }
     Ok(Reply::OK)
 }

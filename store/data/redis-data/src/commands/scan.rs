@@ -25,7 +25,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(arguments: &'a [Bytes], command: &str) -> Result<Options<'a>, Failure> {
+    fn parse(view: &View<'_>, arguments: &'a [Bytes], command: &str) -> Result<Options<'a>, Failure> {
         let mut options = Options { count: COUNT_DEFAULT, pattern: None, kind: None, has_values: true };
         let mut args = arguments.iter();
         while let Some(arg) = args.next() {
@@ -48,6 +48,8 @@ impl<'a> Options<'a> {
                 return Err(Failure::SYNTAX);
             }
         }
+        // A walk cannot be stopped.
+        view.budget().expect(LOOKUP_STEPS * options.count)?;
         Ok(options)
     }
 
@@ -83,7 +85,7 @@ fn scan_reply(view: &View<'_>, next: u64, items: Vec<Reply>) -> CommandResult {
 
 pub(crate) fn scan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(1))?;
-    let options = Options::parse(&view.arguments[2..], "scan")?;
+    let options = Options::parse(view, &view.arguments[2..], "scan")?;
     let mut items = Vec::new();
     let next = view.keys().walk(cursor, options.count, |entry| {
         let kind_fits = options.kind.is_none_or(|kind| is(kind, entry.value.kind()));
@@ -100,7 +102,7 @@ pub(crate) fn scan(view: &View<'_>) -> CommandResult {
 pub(crate) fn hscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(hash) = view.hash(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
-    let options = Options::parse(&view.arguments[3..], "hscan")?;
+    let options = Options::parse(view, &view.arguments[3..], "hscan")?;
     let mut items = Vec::new();
     let next = hash.walk(cursor, options.count, |Field { name, value, .. }| {
         let copied_bytes = (name.len() + value.len()).min(2 * PACKED_LEN_MAX_BYTES);
@@ -115,7 +117,7 @@ pub(crate) fn hscan(view: &View<'_>) -> CommandResult {
 pub(crate) fn sscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(set) = view.set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
-    let options = Options::parse(&view.arguments[3..], "sscan")?;
+    let options = Options::parse(view, &view.arguments[3..], "sscan")?;
     let mut items = Vec::new();
     let next = set.walk(cursor, options.count, |member| {
         if options.takes(view, member, ELEMENT_LEN_BYTES + member.len()) {
@@ -128,7 +130,7 @@ pub(crate) fn sscan(view: &View<'_>) -> CommandResult {
 pub(crate) fn zscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(set) = view.sorted_set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
-    let options = Options::parse(&view.arguments[3..], "zscan")?;
+    let options = Options::parse(view, &view.arguments[3..], "zscan")?;
     let mut items = Vec::new();
     let next = set.scan(cursor, options.count, |member, score| {
         if options.takes(view, member, 3 * ELEMENT_LEN_BYTES + member.len()) {

@@ -177,6 +177,7 @@ impl Budget {
     /// Leaves at most this many steps to the script that has begun.
     pub(crate) fn shorten(&self, steps_max: u64) {
         self.steps.fetch_min(steps_max, Ordering::Relaxed);
+        self.granted.fetch_min(steps_max, Ordering::Relaxed);
     }
 
     /// The memory limit for the next script, from [`Supervisor::memory_max_bytes`].

@@ -22,6 +22,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const MEMORY_MAX_LEN_BYTES: usize = 128 << 20;
 /// If this much more is in use after a script than after the last collection, the garbage collector runs.
 const COLLECT_LEN_BYTES: usize = 4 << 20;
+/// The memory of a script with an allowance. One instruction on a long string can take longer than all of that.
+const ALLOWED_GROWTH_BYTES: usize = 256 << 10;
+/// Its steps. Functions charge them before they fill a buffer.
+const ALLOWED_STEPS: u64 = 200_000;
 /// After a new library has loaded, the interpreter may always hold this much.
 const LIBRARIES_LEN_BYTES: usize = 2 << 20;
 /// The interpreter may hold this many more bytes for each byte of a new library's text.
@@ -231,10 +235,19 @@ impl Interpreter {
         work: impl FnOnce() -> mlua::Result<(bool, Value)>,
     ) -> Ran {
         self.seed.store(seed, Ordering::Relaxed);
-        self.begin();
+        let limit = self.begin();
+        let used_before = self.lua.used_memory();
+        let has_allowance = host.has_allowance();
+        if has_allowance {
+            self.budget.shorten(ALLOWED_STEPS);
+            let _ = self.lua.set_memory_limit(limit.min(used_before + ALLOWED_GROWTH_BYTES));
+        }
         self.json.reset();
         *self.current.get() = Some(Session { host, protocol: Protocol::Resp2 });
         let result = work();
+        if has_allowance {
+            let _ = self.lua.set_memory_limit(limit);
+        }
         let Session { host, protocol } = self.current.get().take().expect("only this function takes it");
         let reply = match result {
             // This creates only the names of a few fields.
@@ -245,16 +258,25 @@ impl Interpreter {
             Ok((false, _)) | Err(_) => Err(Stopped::TOO_LARGE),
         };
         let reply = self.end().and(reply);
+        if has_allowance && reply.is_err() {
+            host.exceed_allowance();
+        }
+        if self.lua.used_memory() > used_before + used_before.max(ALLOWED_GROWTH_BYTES) {
+            // The next script could use this garbage in addition to its allowance.
+            let _ = self.lua.gc_collect();
+        }
         (self.collect().and(reply), host)
     }
 
-    /// Sets the limits of a script.
-    fn begin(&self) {
+    /// Sets the limits of a script, and returns that of the memory.
+    fn begin(&self) -> usize {
         self.budget.begin();
         let kept = self.used_len_bytes.load(Ordering::Relaxed);
-        let limit = self.budget.memory_max_bytes().saturating_add(kept + COLLECT_LEN_BYTES);
+        let limit =
+            self.budget.memory_max_bytes().saturating_add(kept + COLLECT_LEN_BYTES).min(MEMORY_MAX_LEN_BYTES);
         // This fails only for an interpreter with another allocator.
-        let _ = self.lua.set_memory_limit(limit.min(MEMORY_MAX_LEN_BYTES));
+        let _ = self.lua.set_memory_limit(limit);
+        limit
     }
 
     /// Frees the memory that scripts have left, if it is much. What cached scripts need stays.

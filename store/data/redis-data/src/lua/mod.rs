@@ -49,6 +49,14 @@ pub trait Host: Any + Send {
         0
     }
 
+    /// Whether the script runs on a thread with other work.
+    fn has_allowance(&self) -> bool {
+        false
+    }
+
+    /// The script needs more than such a thread allows.
+    fn exceed_allowance(&self) {}
+
     /// Whether there is such a command.
     fn knows(&self, arguments: &[Bytes]) -> bool;
 

@@ -22,6 +22,7 @@ use std::ops::Range;
 
 /// The bit of the first byte that says that an expiry follows.
 const EXPIRES: u8 = 0x80;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// The type and the layout of packed content. A *loose* collection is one that Redis would store as a hash table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -186,6 +187,29 @@ impl Body {
                 own_bytes + self.value().memory_bytes()
             }
         }
+    }
+
+    /// Reads its first bytes, to get them into the cache.
+    #[inline]
+    pub(crate) fn touch(&self) -> u8 {
+        match &self.0 {
+            Layout::Packed(bytes) => bytes[0] ^ bytes[bytes.len().min(CACHE_LINE_BYTES) - 1],
+            Layout::Large(large) => large.name.len() as u8,
+        }
+    }
+
+    /// Takes another value, and returns the old one. If it can, it keeps its allocation. Then the one that is freed is
+    /// still in the cache when it is used again, and keys do not scatter.
+    pub(crate) fn replace(&mut self, mut other: Body) -> Body {
+        match (&mut self.0, &mut other.0) {
+            (Layout::Packed(own), Layout::Packed(new)) if own.len() == new.len() => own.swap_with_slice(new),
+            _ => std::mem::swap(self, &mut other),
+        }
+        other
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        matches!(self.0, Layout::Large(_))
     }
 
     fn large_mut(&mut self) -> Option<&mut Large> {

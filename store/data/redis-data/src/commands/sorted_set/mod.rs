@@ -15,7 +15,7 @@ pub(crate) use update::{has_capacity, zadd, zincrby, zrem};
 use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::{LOOKUP_STEPS, RequestBudget};
+use crate::request_budget::RequestBudget;
 use crate::value::SortedSet;
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -83,8 +83,7 @@ fn remove(edit: &mut Edit<'_>, key: &Bytes, ranks: Range<usize>) -> Result<(), F
         let (member, score) = set.range(rank..rank + 1).next().expect("ranks that are there have members");
         (Bytes::copy_from_slice(member), score)
     };
-    // Removing is always allowed.
-    edit.budget().note_steps((LOOKUP_STEPS * ranks.len()) as u64);
+    edit.budget().remove(ranks.len())?;
     let key = key.clone();
     let first = member(ranks.start);
     edit.make(if ranks.len() == 1 {

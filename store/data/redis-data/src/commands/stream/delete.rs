@@ -151,6 +151,7 @@ pub(super) fn trim(
     let of_stream = |change| Change::Stream { key: key.clone(), change };
     if references == References::Keep {
         let upto = stream.trim_end(trim);
+        view.budget().remove(upto.map_or(0, |upto| stream.len_of_blocks_upto(upto)))?;
         return Ok(upto.map_or(0, |upto| edit.make(of_stream(StreamChange::Trim { upto })).count));
     }
     view.budget().spend(stream.groups().len())?;

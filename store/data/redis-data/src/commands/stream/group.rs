@@ -124,6 +124,7 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
         }
         "destroy" => {
             let is_there = known.is_some();
+            edit.budget().remove(known.map_or(0, StreamGroup::pending_len))?;
             change_group(edit, &key, &group, GroupChange::Remove);
             Ok(Reply::flag(is_there))
         }

@@ -20,6 +20,11 @@ pub(crate) struct Trim {
 }
 
 impl Stream {
+    /// The number of entries in the blocks that end with this id at the latest.
+    pub(crate) fn len_of_blocks_upto(&self, upto: StreamId) -> usize {
+        self.entries.iter().take_while(|block| block.last <= upto).map(|block| block.len as usize).sum()
+    }
+
     /// The last entry to remove; `None` if all entries stay. The result is the same as in Redis, where entries are in
     /// the same blocks.
     pub(crate) fn trim_end(&self, trim: &Trim) -> Option<StreamId> {
