@@ -20,7 +20,7 @@ mod write_batching;
 pub use http_api::api_sections;
 pub use listener::{ServeError, serve};
 pub use quorate_front_end::{
-    AuthOptions, AuthOptionsError, COMPATIBILITY_VERSION, Connections, Counters, Gate, InitialRoot,
+    AuthOptions, AuthOptionsError, COMPATIBILITY_VERSION, Connections, Counters, InitialRoot,
     InitialRootError, JwtKeys, Monitor, NodeRecordStore, Port, RedisSession, RedisStore, Sagas,
-    ServerOptions, TokenKind, WRITE_OVERHEAD_LEN_BYTES, start_sagas,
+    ServerOptions, StartBarrier, TokenKind, WRITE_OVERHEAD_LEN_BYTES, start_sagas,
 };

@@ -12,7 +12,7 @@ use quorate_front_end::connections::Connection;
 use quorate_front_end::counters::Method;
 use quorate_front_end::etcd;
 use quorate_front_end::grpc::{self, Body, Status};
-use quorate_front_end::initial_root::Gate;
+use quorate_front_end::initial_root::StartBarrier;
 use quorate_front_end::options::{Port, ServerOptions};
 use quorate_front_end::response::{PendingResponse, refuse};
 use quorate_front_end::server::Server;
@@ -210,9 +210,9 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             request.extensions_mut().insert(self.peer.clone());
         }
         let server = self.server.clone();
-        let gate = server.options.gate.as_ref().filter(|gate| gate.is_closed());
-        Infallibly(match gate.filter(|_| server.options.port != Port::Metrics).cloned() {
-            Some(gate) => Box::pin(handle_later(server, gate, request)),
+        let barrier = server.options.barrier.as_ref().filter(|barrier| barrier.is_closed());
+        Infallibly(match barrier.filter(|_| server.options.port != Port::Metrics).cloned() {
+            Some(barrier) => Box::pin(handle_later(server, barrier, request)),
             None => handle(server, request),
         })
     }
@@ -239,11 +239,15 @@ fn handle(server: Arc<Server>, request: Request<Incoming>) -> PendingResponse {
     }
 }
 
-/// Handles a request once it has passed the gate.
-async fn handle_later(server: Arc<Server>, gate: Arc<Gate>, request: Request<Incoming>) -> Response<Body> {
+/// Handles a request once it has passed the barrier.
+async fn handle_later(
+    server: Arc<Server>,
+    barrier: Arc<StartBarrier>,
+    request: Request<Incoming>,
+) -> Response<Body> {
     let is_grpc = is_grpc(&request);
     let (parts, body) = request.into_parts();
-    match gate.pass(&server, parts.uri.path(), &parts.headers).await {
+    match barrier.pass(&server, parts.uri.path(), &parts.headers).await {
         Ok(()) => handle(server, Request::from_parts(parts, body)).await,
         Err((_, text)) if is_grpc => refuse(&Status::unavailable(text)),
         Err((code, text)) => json_error(code, text).map(|body| Body::Whole(Some(body))),

@@ -6,7 +6,7 @@
 //! never older than what the session has already seen. With `quorate-max-staleness-ms`, it misses no write that was
 //! acknowledged earlier than that.
 
-use crate::access::{Caller, Right, rights};
+use crate::access::{self, Principal, Proof, Right, rights};
 use crate::audit;
 use crate::budget::Permit;
 use crate::counters::Method;
@@ -26,8 +26,8 @@ use quorate_driver::{
     AuditEvent, AuditKind, Freshness, Keyspace, RequestFailure, RequestOptions, counted_if, is_counted,
 };
 use quorate_kv::{
-    By, Command, Cost, Envelope, KeyRange, Need, Operation, Outcome, ReadError, Refusal, Scope, SessionWrite,
-    TxnRequest, View, deleted_len_bytes, growth_len_bytes,
+    Auth, By, Command, Cost, Envelope, KeyRange, Need, Operation, Outcome, ReadError, Refusal, Scope,
+    SessionWrite, TxnRequest, View, deleted_len_bytes, growth_len_bytes,
 };
 use quorate_node::RefusalCause;
 use quorate_node::WriteResult;
@@ -56,12 +56,11 @@ pub(crate) struct Rpc {
     pub(crate) redis_keyspace: Option<Keyspace>,
     /// The timeout, and whether to wait for a leader.
     pub options: RequestOptions,
-    /// The common name in the client's verified certificate, if certificates are required.
-    pub(crate) peer_identity: Option<String>,
-    /// The authenticated user; `None` if it does not matter.
-    pub caller: Option<Caller>,
+    pub principal: Principal,
     /// Whether that user sees only its own keyspaces.
     pub is_tenant: bool,
+    /// The node undoes a write of this call. That needs no permission, because the user may have lost it.
+    pub is_cleaning_up: bool,
     method: Method,
     /// The length of the request; 0 for a stream.
     pub(crate) request_len_bytes: usize,
@@ -92,7 +91,12 @@ pub(crate) struct WriteOutcome {
 
 impl Rpc {
     /// Reads a call's metadata. The user and the keyspace are not known yet: only `admission` may create calls.
-    pub fn read(server: Arc<Server>, method: Method, headers: &HeaderMap) -> Result<Self, Status> {
+    pub fn read(
+        server: Arc<Server>,
+        method: Method,
+        headers: &HeaderMap,
+        principal: Principal,
+    ) -> Result<Self, Status> {
         let served = server.default_keyspace().clone();
         if headers.get(API_VERSION).is_some_and(|version| str::from_utf8(version.as_bytes()).is_err()) {
             return Err(error::invalid_api_version());
@@ -116,8 +120,7 @@ impl Rpc {
         let member_option = method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
         let skipped = (method == Method::Snapshot).then(|| headers.get("quorate-skip-shards")?.to_str().ok());
         let skipped = skipped.flatten().into_iter().flat_map(|numbers| numbers.split(','));
-        let peer_identity = None;
-        let caller = None;
+
         let started = Instant::now();
         Ok(Rpc {
             server,
@@ -125,9 +128,9 @@ impl Rpc {
             method,
             redis_keyspace: None,
             is_tenant: false,
+            is_cleaning_up: false,
             options,
-            peer_identity,
-            caller,
+            principal,
             request_len_bytes: 0,
             skipped_shards: skipped.filter_map(|number| number.parse().ok()).collect(),
             member_option: member_option.and_then(|value| MemberOption::parse(value.as_bytes())),
@@ -196,11 +199,8 @@ impl Rpc {
     /// What the audit log says about this call.
     pub fn audit_event(&self) -> AuditEvent {
         AuditEvent {
-            user: self.caller.as_ref().map(|caller| caller.name.clone()),
-            from: self.server.address.to_canonical().to_string(),
-            action: self.method.name().to_owned(),
             keyspace: (!self.method.is_about_cluster()).then(|| self.keyspace().name().to_owned()),
-            ..AuditEvent::default()
+            ..self.principal.audit_event(self.method.name())
         }
     }
 
@@ -249,20 +249,45 @@ impl Rpc {
         let users =
             (!self.is_of_default_keyspace()).then(|| self.server.default_keyspace().keyspace.local_view());
         let auth = users.as_deref().unwrap_or(view).auth();
-        if !auth.is_enabled() {
-            return Ok(());
-        }
-        if self.caller.as_ref().is_some_and(|caller| !caller.is_current(auth)) {
-            return Err(error::invalid_token());
-        }
-        let by = self.caller.as_ref().map(|caller| caller.by(auth));
         let scope = Scope { keyspace: self.served.keyspace.name(), is_shared: users.is_none() };
-        view.permit_with(auth, by.as_ref(), scope, needs).map_err(|refused| error::read(&refused))
+        self.principal.permit(auth, view, scope, needs)
+    }
+
+    /// Checks the right for the method again, after the call has waited.
+    pub(crate) fn check_right(&self) -> Result<(), Status> {
+        match rights::of(self.method) {
+            Right::Open => Ok(()),
+            right => self.permit(&self.served.keyspace.local_view(), right.needs()),
+        }
+    }
+
+    /// Completes when the user is deleted, has lost the right for the method, or may no longer read these keys. With
+    /// this status, clients connect again and learn the reason.
+    pub(crate) fn revoked(&self, reads: Option<KeyRange>) -> impl Future<Output = Status> + Send + use<> {
+        let right = rights::of(self.method);
+        let has_nothing_to_lose = right == Right::Open || matches!(self.principal.proof, Proof::InvalidToken);
+        let principal = self.principal.lasting();
+        let keyspace = self.keyspace().clone();
+        let handle = self.server.handle.clone();
+        async move {
+            let default = handle.default_keyspace();
+            let mut needs = right.needs().to_vec();
+            needs.extend(reads.as_ref().map(Need::Read));
+            let is_refused = |auth: &Auth| {
+                principal
+                    .permit(auth, &default.local_view(), access::scope(&handle, keyspace.name()), &needs)
+                    .is_err()
+            };
+            if has_nothing_to_lose || default.users().wait_for(is_refused).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+            error::revoked()
+        }
     }
 
     /// Checks the permissions for a write. The default keyspace does that itself, when it applies the write.
     async fn permit_write(&self, command: &Command) -> Result<(), Status> {
-        if self.is_of_default_keyspace() {
+        if self.is_of_default_keyspace() || self.is_cleaning_up {
             return Ok(());
         }
         let needs = quorate_kv::needs(command);
@@ -277,7 +302,11 @@ impl Rpc {
 
     /// The user of a write.
     fn by(&self) -> Option<By> {
-        Some(self.caller.as_ref()?.by(self.server.default_keyspace().keyspace.local_view().auth()))
+        if self.is_cleaning_up {
+            return Some(By::Node);
+        }
+        self.principal.identity()?;
+        self.principal.by(self.server.default_keyspace().keyspace.local_view().auth())
     }
 
     /// Converts between the id of a write session in its keyspace and the one that clients see. After a drop, a client

@@ -293,6 +293,11 @@ pub fn invalid_token() -> Status {
     status(Code::Unauthenticated, "invalid auth token")
 }
 
+/// The user of a stream was deleted, or has lost a permission that the stream needs.
+pub(crate) fn revoked() -> Status {
+    status(Code::Unavailable, "a permission that this stream needs has ended")
+}
+
 #[cfg(test)]
 mod tests {
     use super::{failure, read, refusal};

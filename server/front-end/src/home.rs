@@ -3,9 +3,9 @@
 //! As for a gRPC call, it is the one in the header `quorate-keyspace`, or else the user's home, or else the default
 //! keyspace. So the sagas, idempotency keys, limits and locks of a team have their own names, and count for its quota.
 
-use crate::access::{Caller, scope};
-use crate::admission;
+use crate::access::Principal;
 use crate::call::KEYSPACE;
+use crate::gate::Caller;
 use crate::redis::RedisSession;
 use crate::server::{Served, Server};
 use http::request::Parts;
@@ -27,22 +27,15 @@ pub const FOREIGN_LIMIT: &str = "a user can count requests only under the limits
 pub struct Home {
     pub server: Arc<Server>,
     pub served: Arc<Served>,
-    /// `None` while access control is disabled.
-    caller: Option<Caller>,
+    caller: Caller,
     /// Whether the client gets this keyspace without naming it.
     pub is_own: bool,
 }
 
-fn permits(server: &Server, caller: Option<&Caller>, keyspace: &str, needs: &[Need<'_>]) -> bool {
-    let users = server.default_keyspace().keyspace.local_view();
-    let by = caller.map(|caller| caller.by(users.auth()));
-    users.permit_with(users.auth(), by.as_ref(), scope(&server.handle, keyspace), needs).is_ok()
-}
-
 /// The keyspace of a caller who names none. `None` if it has only a home with Redis data.
-pub(crate) fn own_keyspace(server: &Server, caller: Option<&Caller>) -> Option<String> {
+pub(crate) fn own_keyspace(server: &Server, principal: &Principal) -> Option<String> {
     let users = server.default_keyspace().keyspace.local_view();
-    let user = caller.and_then(|caller| users.auth().user(&caller.name));
+    let user = principal.user(users.auth());
     let Some(user) = user.filter(|user| !user.homes.is_empty()) else {
         return Some(DEFAULT_KEYSPACE.to_owned());
     };
@@ -51,30 +44,23 @@ pub(crate) fn own_keyspace(server: &Server, caller: Option<&Caller>) -> Option<S
 }
 
 impl Home {
-    /// Authenticates a request, and counts it for the quotas of its keyspace.
+    /// Selects the keyspace of a request, and counts the request for its quotas.
     ///
     /// # Errors
     /// The response, if the client may not use the keyspace, or is over a quota. Nothing was changed.
-    pub async fn enter(server: Arc<Server>, request: &Parts) -> Result<Home, Response> {
-        let stranger = || {
-            json_error(ErrorCode::Unauthenticated, "log in, and send the token in the header Authorization")
-        };
-        if !admission::may(&server, &request.headers, &request.extensions, &[Need::Anybody]) {
-            return Err(stranger());
-        }
-        let caller =
-            admission::http_caller(&server, &request.headers, &request.extensions).ok_or_else(stranger)?;
+    pub async fn enter(caller: Caller, request: &Parts) -> Result<Home, Response> {
+        let server = caller.server.clone();
         let named =
             request.headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
         // This comes first, so that the response is the same whether or not the keyspace exists.
-        if named.as_ref().is_some_and(|name| !permits(&server, caller.as_ref(), name, &[Need::Admitted])) {
+        if named.as_ref().is_some_and(|name| !caller.may(name, &[Need::Admitted])) {
             return Err(json_error(
                 ErrorCode::PermissionDenied,
                 "permission denied: the user may not use this keyspace",
             ));
         }
         let find = || {
-            let name = named.clone().or_else(|| own_keyspace(&server, caller.as_ref()))?;
+            let name = named.clone().or_else(|| own_keyspace(&server, &caller.principal))?;
             server.keyspaces().get(&name).cloned()
         };
         if find().is_none() {
@@ -90,20 +76,20 @@ impl Home {
             Box::pin(served.keyspace.pace_refusal(1)).await;
             return Err(json_error(ErrorCode::QuotaExceeded, &quota.to_string()));
         }
-        let is_own = own_keyspace(&server, caller.as_ref()).as_deref() == Some(served.keyspace.name());
+        let is_own = own_keyspace(&server, &caller.principal).as_deref() == Some(served.keyspace.name());
         Ok(Home { server, served, caller, is_own })
     }
 
     /// The name of the user, if access control is enabled.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
-        self.caller.as_ref().map(|caller| caller.name.as_str())
+        self.caller.principal.name()
     }
 
     /// Whether the client has these permissions in the keyspace.
     #[must_use]
     pub fn may(&self, needs: &[Need<'_>]) -> bool {
-        permits(&self.server, self.caller.as_ref(), self.served.keyspace.name(), needs)
+        self.caller.may(self.served.keyspace.name(), needs)
     }
 
     /// Checks that the keyspace has space for new work of this size.
@@ -132,6 +118,6 @@ impl Home {
     /// A session in which the client's rate limits are counted.
     #[must_use]
     pub fn counter_session(&self) -> RedisSession {
-        self.server.redis.service_session(self.user(), self.server.address)
+        self.server.redis.service_session(&self.caller.principal)
     }
 }

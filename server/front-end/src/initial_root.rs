@@ -5,9 +5,9 @@
 //! So all members can do this at the same time, and after a crash.
 //! **Invariant.** An existing `root` keeps its password.
 //!
-//! Until then, requests wait at the [`Gate`]. Only the initial password shows what the node is waiting for.
+//! Until then, requests wait at the [`StartBarrier`]. Only the initial password shows what the node is waiting for.
 
-use crate::admission::{LOGIN_REQUIRED, name_and_password};
+use crate::credentials::{LOGIN_REQUIRED, name_and_password};
 use crate::etcd::auth::draw_secret;
 use crate::passwords::{PASSWORD_LEN_MAX_BYTES, PASSWORD_TIMEOUT};
 use crate::server::Server;
@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, watch};
 const PAUSE: Duration = Duration::from_millis(100);
 /// The pages that the initial password shows before access control is on.
 const STATUS_PAGES: [&str; 3] = ["/v1/status", "/v1/statuses", "/v1/health"];
-/// Further requests are refused, instead of waiting at the gate.
+/// Further requests are refused, instead of waiting at the barrier.
 const WAITING_MAX: usize = 1024;
 
 /// Why a password cannot be the initial one.
@@ -39,24 +39,24 @@ pub enum InitialRootError {
 
 /// The user `root` of a cluster that has none yet.
 pub struct InitialRoot {
-    gate: Arc<Gate>,
+    barrier: Arc<StartBarrier>,
     secret: Bytes,
 }
 
 /// Holds back the requests of clients until access control is on. It never closes again.
-pub struct Gate {
+pub struct StartBarrier {
     password_hash: Bytes,
     is_open: watch::Sender<bool>,
     waiting: Semaphore,
 }
 
-impl fmt::Debug for Gate {
+impl fmt::Debug for StartBarrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gate").finish_non_exhaustive()
+        f.debug_struct("StartBarrier").finish_non_exhaustive()
     }
 }
 
-impl Gate {
+impl StartBarrier {
     pub fn is_closed(&self) -> bool {
         !*self.is_open.borrow()
     }
@@ -110,20 +110,23 @@ impl InitialRoot {
         let secret = draw_secret().map_err(|_| InitialRootError::NoRandomNumbers)?;
         let is_open = watch::Sender::new(false);
         let waiting = Semaphore::new(WAITING_MAX);
-        Ok(InitialRoot { gate: Arc::new(Gate { password_hash: hash.into(), is_open, waiting }), secret })
+        Ok(InitialRoot {
+            barrier: Arc::new(StartBarrier { password_hash: hash.into(), is_open, waiting }),
+            secret,
+        })
     }
 
-    /// The gate for [`ServerOptions`](crate::ServerOptions). [`InitialRoot::enable_access_control`] opens it.
+    /// The barrier for [`ServerOptions`](crate::ServerOptions). [`InitialRoot::enable_access_control`] opens it.
     #[must_use]
-    pub fn gate(&self) -> Arc<Gate> {
-        self.gate.clone()
+    pub fn barrier(&self) -> Arc<StartBarrier> {
+        self.barrier.clone()
     }
 
     /// Returns when access control is on in this node's copy of `users`, the default keyspace. Requests are checked
     /// against that copy.
     pub async fn enable_access_control(self, users: Keyspace) {
         without_client(self.enable(&users)).await;
-        self.gate.is_open.send_replace(true);
+        self.barrier.is_open.send_replace(true);
     }
 
     async fn enable(&self, users: &Keyspace) {
@@ -150,7 +153,7 @@ impl InitialRoot {
         for step in [
             AuthCommand::UserAdd {
                 name: ROOT.to_owned(),
-                password_hash: Some(self.gate.password_hash.clone()),
+                password_hash: Some(self.barrier.password_hash.clone()),
             },
             AuthCommand::UserGrantRole { user: ROOT.to_owned(), role: ROOT.to_owned() },
             AuthCommand::Enable { secret: self.secret.clone() },

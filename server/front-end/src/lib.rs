@@ -14,7 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
-pub mod admission;
+mod admission;
 pub mod audit;
 pub mod budget;
 mod call;
@@ -22,10 +22,11 @@ pub mod client;
 pub mod command_keys;
 pub mod connections;
 pub mod counters;
+mod credentials;
 pub mod error;
 pub mod etcd;
-pub mod extract;
 mod flag;
+pub mod gate;
 pub mod grpc;
 pub mod home;
 pub mod http_request;
@@ -38,6 +39,7 @@ pub mod monitor_state;
 mod numbered;
 pub mod options;
 pub mod overviews;
+pub mod page;
 mod passwords;
 mod pipe;
 pub mod record_store;
@@ -53,10 +55,10 @@ pub mod slow_log;
 pub mod staleness;
 pub mod tls;
 
-pub use access::{AuthOptions, AuthOptionsError, JwtKeys, TokenKind};
+pub use access::{AuthOptions, AuthOptionsError, JwtKeys, Principal, TokenKind};
 pub use connections::Connections;
 pub use counters::Counters;
-pub use initial_root::{Gate, InitialRoot, InitialRootError};
+pub use initial_root::{InitialRoot, InitialRootError, StartBarrier};
 pub use monitor_state::Monitor;
 pub use options::{COMPATIBILITY_VERSION, Port, ServerOptions, WRITE_OVERHEAD_LEN_BYTES};
 pub use record_store::NodeRecordStore;

@@ -115,7 +115,7 @@ pub struct ServerOptions {
     /// How users are authenticated, if access control is enabled.
     pub auth: AuthOptions,
     /// Holds back clients until the node has turned on access control.
-    pub gate: Option<Arc<crate::Gate>>,
+    pub barrier: Option<Arc<crate::StartBarrier>>,
     /// How long open calls may continue after a shutdown has started.
     pub shutdown_grace: Duration,
 }
@@ -148,7 +148,7 @@ impl Default for ServerOptions {
             console: true,
             host_whitelist: None,
             auth: AuthOptions::default(),
-            gate: None,
+            barrier: None,
             shutdown_grace: Duration::from_secs(2),
         }
     }

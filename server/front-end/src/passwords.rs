@@ -11,9 +11,11 @@
 //! password. Passwords are neither logged nor stored. The cache has an HMAC of the address, the password and its bcrypt
 //! hash, with a random key of this process. So a new password invalidates the old one.
 
+use crate::access::{Identity, Principal, Proof};
 use crate::budget::{Budget, Permit};
 use crate::client::{ClientId, Origin};
 use crate::error;
+use quorate_kv::Auth;
 use quorate_types::{Bytes, Lock};
 use ring::hmac;
 use std::collections::HashMap;
@@ -278,6 +280,29 @@ async fn work<T: Send + 'static>(
 /// Whether this looks like the result of [`Passwords::hash`].
 pub(crate) fn is_hash(text: &[u8]) -> bool {
     str::from_utf8(text).is_ok_and(|text| text.parse::<bcrypt::HashParts>().is_ok())
+}
+
+impl Principal {
+    /// Checks a password.
+    ///
+    /// # Errors
+    /// Too many checks wait.
+    pub(crate) async fn by_password(
+        passwords: &Passwords,
+        auth: &Auth,
+        claim: Claim<'_>,
+        password: String,
+        timeout: Duration,
+    ) -> Result<Principal, Status> {
+        let Claim { user: name, address, .. } = claim;
+        let user = auth.user(name);
+        let hash = user.and_then(|user| user.password_hash.clone());
+        let proof = match passwords.matches(claim, password, hash, timeout).await? {
+            true => Proof::Password(Identity::of(auth, name)),
+            false => Proof::WrongPassword(user.map(|_| name.to_owned())),
+        };
+        Ok(Principal { address, proof })
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Handles one call, from its HTTP request to its HTTP response.
 
-use crate::admission::{self, authorize};
+use crate::access::Principal;
+use crate::admission::authorize;
+use crate::{credentials, gate};
 
 use crate::call::Rpc;
 use crate::counters::Method;
@@ -76,18 +78,17 @@ async fn exchange(
         .encoded(&parts.headers);
     let mut len_bytes = 0;
     let own = server.clone();
+    let mut principal = credentials::stranger(&server);
     let outcome = {
         // Pinned in place, because moving it is expensive.
         let outcome = pin!(async {
             let begun = steps.as_ref().map(|steps| (steps, Instant::now()));
-            let authorize = || authorize(server.clone(), method, &parts.headers, &parts.extensions);
             // This comes first, so that unauthorized requests use no memory or time.
-            let mut call = authorize().await?;
-            call.check_quotas().await?;
+            let mut call = authorize(server.clone(), method, &parts, &mut principal).await?;
             let bytes = messages.only().await?;
             if messages.has_waited() {
                 // The permissions may have changed.
-                call = authorize().await?;
+                call.check_right()?;
             }
             len_bytes = bytes.len();
             call.request_len_bytes = len_bytes;
@@ -123,7 +124,7 @@ async fn exchange(
         }
         Err(status) => {
             handled.with(status.code());
-            audit_denial(&own, method, &parts, &status);
+            audit_denial(&own, &principal, method, &parts, &status);
             refuse(&status)
         }
     }
@@ -133,11 +134,12 @@ fn is_long_txn(request: &Bytes) -> bool {
     request.len() > TXN_DECODED_AT_ONCE_LEN_BYTES || operation_count(request) > FREE_OPERATIONS
 }
 
-fn audit_denial(server: &Server, method: Method, request: &Parts, status: &Status) {
+fn audit_denial(server: &Server, principal: &Principal, method: Method, request: &Parts, status: &Status) {
     if error::is_denial(status) {
         server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
             outcome: status.message().to_owned(),
-            ..admission::audit_event(server, &request.headers, &request.extensions, method.name())
+            keyspace: gate::named_keyspace(&request.headers),
+            ..principal.audit_event(method.name())
         });
     }
 }
@@ -184,16 +186,16 @@ where
     let messages = Messages::new(body, server.message_len_max_bytes(method))
         .within(server.inbox())
         .encoded(&parts.headers);
+    let mut principal = credentials::stranger(&server);
     let response = async {
-        let call = authorize(server.clone(), method, &parts.headers, &parts.extensions).await?;
-        call.check_quotas().await?;
+        let call = authorize(server.clone(), method, &parts, &mut principal).await?;
         handler(call, messages).await
     };
     match response.await {
         Ok(streamed) => respond(streamed.into_body(handled), None),
         Err(status) => {
             handled.with(status.code());
-            audit_denial(&server, method, &parts, &status);
+            audit_denial(&server, &principal, method, &parts, &status);
             refuse(&status)
         }
     }

@@ -3,17 +3,17 @@
 //! That command reads the objects through a node, so it needs no access to the bucket. It restores them in its own
 //! memory, and sends the result to a job.
 
-use crate::request::{parse, require_root, unavailable};
+use crate::request::{parse, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
-use http::request::Parts;
 use quorate_archive::ObjectError;
 use quorate_archive::driver::{Bucket, BucketError, Destination, Settings};
 use quorate_driver::{AuditEvent, AuditKind, RequestOptions, audit_name};
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::audit;
+use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::body_of;
+use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
-use quorate_front_end::{admission, audit};
 use quorate_http::{
     Content, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, json_error, json_of,
     json_response, response,
@@ -103,20 +103,20 @@ pub struct BackupInfo {
 }
 
 pub(super) async fn respond(
+    caller: Caller,
     Route { action, arguments }: Route<Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = Node::of(&request);
+    let server = caller.server.clone();
     let server = &*server;
     let (mut parts, body) = request.into_parts();
-    require_root(server, &parts, "use backups").await?;
     Ok(Page(match action {
         Action::GetBackup => info(server),
         Action::EnableBackup => {
             let request = parse(&body_of(&mut parts, body, SETTINGS_LEN_MAX_BYTES).await?)?;
-            store(server, &parts, Some(claim(server, request).await?)).await?
+            store(server, &caller, Some(claim(server, request).await?)).await?
         }
-        Action::DisableBackup => store(server, &parts, None).await?,
+        Action::DisableBackup => store(server, &caller, None).await?,
         Action::GetBackupManifest => {
             let bucket = bucket(server)?;
             bucket.check_claim().await.map_err(|error| failed(&error))?;
@@ -127,7 +127,7 @@ pub(super) async fn respond(
                 server.handle.own_branch(&listing).await.map_err(unavailable)?.encoded(),
             )
         }
-        Action::GetBackupObject => object(server, &parts, &arguments.text("name")).await?,
+        Action::GetBackupObject => object(server, &caller, &arguments.text("name")).await?,
     }))
 }
 
@@ -187,10 +187,10 @@ async fn claim(
     })
 }
 
-async fn store(server: &Server, parts: &Parts, settings: Option<Settings>) -> Result<Response, Response> {
+async fn store(server: &Server, caller: &Caller, settings: Option<Settings>) -> Result<Response, Response> {
     let action = if settings.is_some() { "enable backup" } else { "disable backup" };
     let targets = settings.iter().map(|settings| audit_name(settings.destination.url.as_bytes())).collect();
-    let event = admission::audit_event(server, &parts.headers, &parts.extensions, action);
+    let event = caller.principal.audit_event(action);
     let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
     let stored = settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
     let default = server.handle.default_keyspace();
@@ -214,14 +214,14 @@ fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {
 }
 
 /// The body is an optional content. It is absent if the object is missing, and empty if it is damaged.
-async fn object(server: &Server, parts: &Parts, name: &str) -> Result<Response, Response> {
+async fn object(server: &Server, caller: &Caller, name: &str) -> Result<Response, Response> {
     let content = match bucket(server)?.get(name).await {
         Err(ObjectError::Unreachable(text)) => return Err(json_error(ErrorCode::Conflict, &text)),
         Err(ObjectError::Missing) => None,
         content => Some(content.unwrap_or_default()),
     };
     if name.ends_with("-0.snapshot") {
-        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "read backup");
+        let event = caller.principal.audit_event("read backup");
         let targets = vec![audit_name(name.as_bytes())];
         let outcome = "started".to_owned();
         server.handle.audit().record(AuditKind::Keyspace, || AuditEvent { targets, outcome, ..event });

@@ -10,17 +10,14 @@ pub(crate) mod transfer;
 
 pub(super) use routes::ROUTES;
 
-use crate::request::{
-    authenticate, check_no_heirs, failed, invalid, is_admitted, parse, refused, unavailable,
-};
+use crate::request::{check_no_heirs, failed, invalid, parse, refused, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
-use http::request::Parts;
 use quorate_driver::{AuditEvent, AuditKind, ChangeError, Changed, RequestFailure, audit_name};
-use quorate_front_end::admission::{self, Visitor};
 use quorate_front_end::audit;
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::{Caller, Right};
 use quorate_front_end::http_request::body_of;
+use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, Route, json_error, json_response};
 use quorate_membership::{ClusterMetadata, Usage};
@@ -137,9 +134,9 @@ impl KeyspaceList {
     }
 
     /// Only the keyspaces that a client may see.
-    fn seen_by(mut self, server: &Server, visitor: &Visitor) -> KeyspaceList {
-        self.keyspaces.retain(|keyspace| is_admitted(server, visitor, &keyspace.name));
-        self.hidden.retain(|keyspace| is_admitted(server, visitor, &keyspace.name));
+    fn seen_by(mut self, caller: &Caller) -> KeyspaceList {
+        self.keyspaces.retain(|keyspace| caller.may_see(&keyspace.name));
+        self.hidden.retain(|keyspace| caller.may_see(&keyspace.name));
         self
     }
 
@@ -157,19 +154,19 @@ impl KeyspaceList {
 }
 
 /// It needs a majority only if it must be fresh.
-async fn list(server: &Server, visitor: &Visitor, is_fresh: bool) -> Result<Page, Page> {
+async fn list(server: &Server, caller: &Caller, is_fresh: bool) -> Result<Page, Page> {
     let list = if is_fresh {
         fresh(server).await?
     } else {
         KeyspaceList::of(server.handle.default_keyspace().local_view().members())?
     };
-    Ok(Page(json_response(StatusCode::OK, &list.seen_by(server, visitor))))
+    Ok(Page(json_response(StatusCode::OK, &list.seen_by(caller))))
 }
 
 /// With `keeps_rights`, homes and permissions may name the keyspace already.
 async fn create(
     server: &Server,
-    parts: &Parts,
+    caller: &Caller,
     list: &KeyspaceList,
     keyspace: Keyspace,
     keeps_rights: bool,
@@ -177,40 +174,40 @@ async fn create(
     if !keeps_rights && list.keyspaces.iter().all(|listed| listed.name != keyspace.name) {
         check_no_heirs(server, &keyspace.name)?;
     }
-    let audited = begin_audit(server, parts, "create", &keyspace.name, vec![keyspace.line()]);
-    let user = admission::user(server, &parts.headers, &parts.extensions).unwrap_or_default();
+    let audited = begin_audit(server, caller, "create", &keyspace.name, vec![keyspace.line()]);
+    let user = caller.principal.name().unwrap_or_default().to_owned();
     report(audited, described(server, server.handle.create_keyspace_as(&keyspace, &user).await))
 }
 
 /// Handles a request whose path starts with `/v1/keyspaces`.
 pub(super) async fn respond(
+    caller: Caller,
     Route { action, arguments }: Route<Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = Node::of(&request);
+    let server = caller.server.clone();
     let uri = request.uri().clone();
     let server = &server;
     let (mut parts, body) = request.into_parts();
-    let visitor = authenticate(server, &parts).await?;
     let name = &*arguments.text("keyspace");
     let query = &arguments.query;
     let id = query.value("id").map(str::parse::<u32>).transpose();
     let target = Target { name, id: id.map_err(|_| invalid("`id` must be the id of a keyspace"))? };
     if action == Action::ListKeyspaces {
-        return list(server, &visitor, query.has("fresh")).await;
+        return list(server, &caller, query.has("fresh")).await;
     } else if action == Action::GetKeyspace {
-        let list = fresh(server).await?.seen_by(server, &visitor);
+        let list = fresh(server).await?.seen_by(&caller);
         return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
     }
-    let list = authorize(server, &parts).await?;
+    let list = KeyspaceList::of(server.handle.default_keyspace().local_view().members())?;
     let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
     if action == Action::CreateKeyspace {
-        return create(server, &parts, &list, parse(&body)?, query.has("keep_rights")).await;
+        return create(server, &caller, &list, parse(&body)?, query.has("keep_rights")).await;
     } else if action == Action::CopyKeyspace {
-        let job = transfer::copy(server, &parts, target, &parse(&body)?).await?;
+        let job = transfer::copy(server, &caller, target, &parse(&body)?).await?;
         return Ok(Page(json_response(StatusCode::ACCEPTED, &job)));
     } else if action == Action::ConvertKeyspace {
-        let conversion = transfer::convert(server, &parts, target, &parse(&body)?).await?;
+        let conversion = transfer::convert(server, &caller, target, &parse(&body)?).await?;
         let status = if conversion.job.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
         return Ok(Page(json_response(status, &conversion)));
     }
@@ -219,7 +216,7 @@ pub(super) async fn respond(
     settings.retain(|_, value| !value.is_null() || action == Action::AlterKeyspace);
     let settings = settings.into_iter().map(|(name, value)| format!("{name}={value}"));
     let verb = uri.path().rsplit('/').next().unwrap_or_default();
-    let audited = begin_audit(server, &parts, verb, name, settings.collect());
+    let audited = begin_audit(server, &caller, verb, name, settings.collect());
     let info = match action {
         Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
         Action::SplitKeyspace => split(server, target, parse(&body)?).await,
@@ -238,13 +235,12 @@ pub(super) async fn respond(
 
 fn begin_audit(
     server: &Server,
-    parts: &Parts,
+    caller: &Caller,
     action: &str,
     name: &str,
     targets: Vec<String>,
 ) -> audit::Pending {
-    let event =
-        admission::audit_event(server, &parts.headers, &parts.extensions, &format!("{action} keyspace"));
+    let event = caller.principal.audit_event(&format!("{action} keyspace"));
     let keyspace = Some(audit_name(name.as_bytes()));
     audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { keyspace, targets, ..event })
 }
@@ -430,17 +426,6 @@ async fn undrop(
     described(server, server.handle.change_keyspace(|_| Ok(change.clone())).await)
 }
 
-/// Checks that the client is root according to the newest users, and returns the newest catalog.
-async fn authorize(server: &Server, parts: &Parts) -> Result<KeyspaceList, Response> {
-    let list = server.handle.sync_catalog().await.map_err(unavailable)?;
-    authenticate(server, parts).await?;
-    if !admission::is_root(server, &parts.headers, &parts.extensions) {
-        let text = "permission denied: only a user with the role root can change keyspaces";
-        return Err(json_error(ErrorCode::PermissionDenied, text));
-    }
-    KeyspaceList::of(&list)
-}
-
 async fn fresh(server: &Server) -> Result<KeyspaceList, Response> {
     KeyspaceList::of(&*server.handle.sync_catalog().await.map_err(unavailable)?)
 }
@@ -472,4 +457,11 @@ fn report(audited: audit::Pending, info: Result<KeyspaceInfo, Response>) -> Resu
 
 fn not_found(name: &str) -> ChangeRefusal {
     ChangeRefusal::NotFound { name: name.to_owned() }
+}
+
+pub(super) fn right(action: Action) -> Right {
+    match action {
+        Action::ListKeyspaces | Action::GetKeyspace => Right::User,
+        _ => Right::Root,
+    }
 }

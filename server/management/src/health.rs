@@ -1,12 +1,14 @@
 //! `/health`, `/livez` and `/readyz`, compatible with etcd.
 
+use http::request::Parts;
 use http::{StatusCode, Uri};
 use quorate_consensus::raft::Role;
 use quorate_driver::{Freshness, Keyspace, RequestOptions};
 use quorate_front_end::error;
 use quorate_front_end::etcd::alarm;
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::grpc::Status;
+use quorate_front_end::page::Page;
 use quorate_front_end::server::{Served, Server};
 use quorate_health::{Kind, Severity};
 use quorate_http::{JSON, Query, Response, response, text_response};
@@ -97,7 +99,7 @@ fn has_dead_shards(server: &Server) -> bool {
 }
 
 /// One line of JSON.
-pub(super) async fn health(Node(server): Node, uri: Uri) -> Page {
+pub(super) async fn health(Caller { server, .. }: Caller, Parts { uri, .. }: Parts) -> Page {
     let server = &server;
     let query = &Query::of(&uri);
     let serializable = query.contains("serializable", "true");
@@ -117,12 +119,12 @@ pub(super) async fn health(Node(server): Node, uri: Uri) -> Page {
 }
 
 /// Whether the process should keep running.
-pub(super) async fn live(Node(server): Node, uri: Uri) -> Page {
+pub(super) async fn live(Caller { server, .. }: Caller, Parts { uri, .. }: Parts) -> Page {
     Page(checks(&server, &[Check::SerializableRead], &uri).await)
 }
 
 /// Whether the process should get requests.
-pub(super) async fn ready(Node(server): Node, uri: Uri) -> Page {
+pub(super) async fn ready(Caller { server, .. }: Caller, Parts { uri, .. }: Parts) -> Page {
     let all = [Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
     Page(checks(&server, &all, &uri).await)
 }

@@ -6,16 +6,15 @@
 mod load;
 mod replace;
 
-use crate::request::{authenticate, failed, is_admitted, parse, require_root, unavailable};
+use crate::request::{failed, parse, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
-use http::request::Parts;
 pub use load::LoadRequest;
 use quorate_driver::{AuditEvent, AuditKind};
-use quorate_front_end::admission::{self, Visitor};
 use quorate_front_end::audit;
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::{Caller, Right};
 use quorate_front_end::http_request::body_of;
+use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{
     Content, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error, json_of,
@@ -268,13 +267,12 @@ fn describe(metadata: &ClusterMetadata, job: &Job) -> (JobKind, String) {
 }
 
 /// A job as this client may see it.
-fn seen_by(server: &Server, parts: &Parts, visitor: &Visitor, mut job: JobInfo) -> Option<JobInfo> {
-    let is_own =
-        !job.keyspaces.is_empty() && job.keyspaces.iter().all(|name| is_admitted(server, visitor, name));
-    if matches!(visitor, Visitor::Tenant(_)) && !is_own {
+fn seen_by(caller: &Caller, mut job: JobInfo) -> Option<JobInfo> {
+    let is_own = !job.keyspaces.is_empty() && job.keyspaces.iter().all(|name| caller.may_see(name));
+    if caller.is_tenant() && !is_own {
         return None;
     }
-    if job.phase == JobPhase::Failed && !admission::is_root(server, &parts.headers, &parts.extensions) {
+    if job.phase == JobPhase::Failed && !caller.is_root() {
         // The reason can name a key that the user may not read.
         job.note = None;
     }
@@ -282,84 +280,66 @@ fn seen_by(server: &Server, parts: &Parts, visitor: &Visitor, mut job: JobInfo) 
 }
 
 pub(super) async fn respond(
+    caller: Caller,
     Route { action, arguments }: Route<Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = Node::of(&request);
+    let server = caller.server.clone();
     let server = &*server;
     let (mut parts, body) = request.into_parts();
-    let visitor = authenticate(server, &parts).await?;
     let id = arguments.text("id").parse::<JobId>().map_err(|_| not_found(&arguments.text("id")));
     let job = match action {
         Action::ListJobs => {
-            return Ok(Page(list(server, &parts, &visitor, arguments.query.has("fresh")).await?));
+            return Ok(Page(list(server, &caller, arguments.query.has("fresh")).await?));
         }
         Action::GetJob => {
             let wait_ms = arguments.query.value("wait_ms").map_or(Ok(0), str::parse::<u64>);
             let wait_ms = wait_ms.ok().filter(|wait_ms| *wait_ms <= WAIT_MAX_MS).ok_or_else(|| {
                 json_error(ErrorCode::InvalidRequest, &format!("`wait_ms` must be from 0 to {WAIT_MAX_MS}"))
             })?;
-            get(server, &parts, &visitor, id?, Duration::from_millis(wait_ms)).await?
+            get(server, &caller, id?, Duration::from_millis(wait_ms)).await?
         }
-        Action::CancelJob => {
-            require_root(server, &parts, "cancel jobs").await?;
-            cancel(server, &parts, id?).await?
-        }
+        Action::CancelJob => cancel(server, &caller, id?).await?,
         Action::StartLoad => {
-            require_root(server, &parts, "restore or import data").await?;
             let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
-            return Ok(Page(json_response(StatusCode::ACCEPTED, &load::start(server, &parts, body).await?)));
+            return Ok(Page(json_response(StatusCode::ACCEPTED, &load::start(server, &caller, body).await?)));
         }
         Action::FeedLoad => {
-            require_root(server, &parts, "restore or import data").await?;
             let body = body_of(&mut parts, body, quorate_redis_data::ENTRY_LEN_MAX_BYTES).await?;
             return Ok(Page(load::feed(server, id?, body).await?));
         }
         Action::ReplaceMember => {
-            require_root(server, &parts, "replace members").await?;
             let request = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
-            let job = replace::start(server, &parts, &request).await?;
+            let job = replace::start(server, &caller, &request).await?;
             return Ok(Page(json_response(StatusCode::ACCEPTED, &job)));
         }
     };
     Ok(Page(json_response(StatusCode::OK, &job)))
 }
 
-async fn list(
-    server: &Server,
-    parts: &Parts,
-    visitor: &Visitor,
-    is_fresh: bool,
-) -> Result<Response, Response> {
+async fn list(server: &Server, caller: &Caller, is_fresh: bool) -> Result<Response, Response> {
     let handle = &server.handle;
     let metadata =
         if is_fresh { handle.sync_catalog().await.map_err(unavailable)? } else { handle.metadata() };
     let all = metadata.jobs.iter().rev().map(|(id, job)| JobInfo::of(&metadata, *id, job));
-    let jobs = all.filter_map(|job| seen_by(server, parts, visitor, job)).collect();
+    let jobs = all.filter_map(|job| seen_by(caller, job)).collect();
     Ok(json_response(StatusCode::OK, &JobList { jobs }))
 }
 
-async fn get(
-    server: &Server,
-    parts: &Parts,
-    visitor: &Visitor,
-    id: JobId,
-    wait: Duration,
-) -> Result<JobInfo, Response> {
+async fn get(server: &Server, caller: &Caller, id: JobId, wait: Duration) -> Result<JobInfo, Response> {
     let handle = &server.handle;
     // A node that is cut off would report the job as running for ever.
     let metadata = handle.sync_catalog().await.map_err(unavailable)?;
     let shown = |job: Option<&Job>| {
-        let seen =
-            job.and_then(|job| seen_by(server, parts, visitor, JobInfo::of(&handle.metadata(), id, job)));
+        let seen = job.and_then(|job| seen_by(caller, JobInfo::of(&handle.metadata(), id, job)));
         seen.ok_or_else(|| not_found(&id.to_string()))
     };
     shown(metadata.jobs.get(&id))?;
     shown(handle.wait_for_job(id, wait).await.as_ref())
 }
 
-async fn cancel(server: &Server, parts: &Parts, id: JobId) -> Result<JobInfo, Response> {
-    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "cancel job");
+async fn cancel(server: &Server, caller: &Caller, id: JobId) -> Result<JobInfo, Response> {
+    let event = caller.principal.audit_event("cancel job");
     let event = AuditEvent { targets: vec![format!("job {id}")], ..event };
     let audited = audit::Pending::new(&server.handle, AuditKind::Change, event);
     let canceled = server.handle.cancel_job(id).await.map_err(|error| failed(&error));
@@ -398,4 +378,11 @@ fn not_found(id: &str) -> Response {
         ErrorCode::JobNotFound,
         &format!("there is no job {id}: `quorate job list` shows the recent ones"),
     )
+}
+
+pub(super) fn right(action: Action) -> Right {
+    match action {
+        Action::ListJobs | Action::GetJob => Right::User,
+        _ => Right::Root,
+    }
 }

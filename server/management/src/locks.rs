@@ -5,10 +5,11 @@ use http::StatusCode;
 use http::request::Parts;
 use quorate_front_end::error;
 use quorate_front_end::etcd::queue;
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::home::Home;
 use quorate_front_end::http_request::CAPACITY_TIMEOUT;
 use quorate_front_end::large_requests::MemoryWaiter;
+use quorate_front_end::page::Page;
 use quorate_http::{ErrorCode, Response, json_error, json_response};
 use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
@@ -49,13 +50,17 @@ struct LockClient {
 }
 
 /// The locks whose keys the client may read. The first client of each one holds it.
-pub(super) async fn locks(Node(server): Node, parts: Parts) -> Result<Page, Page> {
-    let home = Home::enter(server.clone(), &parts).await?;
+pub(super) async fn locks(caller: Caller, parts: Parts) -> Page {
+    let server = caller.server.clone();
+    let home = match Home::enter(caller, &parts).await {
+        Ok(home) => home,
+        Err(refusal) => return Page(refusal),
+    };
     let memory_waiter = MemoryWaiter { server: &server, timeout: CAPACITY_TIMEOUT };
-    Ok(Page(match memory_waiter.on_thread(LIST_LEN_BYTES, move || list(&home)).await {
+    Page(match memory_waiter.on_thread(LIST_LEN_BYTES, move || list(&home)).await {
         Ok((page, _)) => page,
         Err(status) => json_error(ErrorCode::Overloaded, status.message()),
-    }))
+    })
 }
 
 fn list(home: &Home) -> Response {

@@ -1,14 +1,14 @@
 //! `/v1/recovery`: the plan of `quorate recover`, and the start of its job. Only for root. [`Recovery::plan`] decides.
 
 use crate::jobs::{self, JobInfo};
-use crate::request::{parse, require_root};
+use crate::request::parse;
 use axum::extract::Request;
 use http::StatusCode;
 use quorate_control::jobs::describe_obstacle;
 use quorate_driver::{AuditEvent, Member, RecoveryReport};
-use quorate_front_end::admission;
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::body_of;
+use quorate_front_end::page::Page;
 use quorate_http::{
     ErrorCode, Operation, Response, Route, Routes, Topic, json_error, json_of, json_response,
 };
@@ -93,11 +93,10 @@ pub struct OpenTransaction {
     pub keys: Vec<String>,
 }
 
-pub(super) async fn respond(_: Route<Action>, request: Request) -> Result<Page, Page> {
-    let server = Node::of(&request);
+pub(super) async fn respond(caller: Caller, _: Route<Action>, request: Request) -> Result<Page, Page> {
+    let server = caller.server.clone();
     let server = &*server;
     let (mut parts, body) = request.into_parts();
-    require_root(server, &parts, "recover shards").await?;
     let request: RecoveryRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
     let list = server.handle.default_keyspace().local_view().members().clone();
     let recovery = Recovery {
@@ -121,7 +120,7 @@ pub(super) async fn respond(_: Route<Action>, request: Request) -> Result<Page, 
     }
     if request.execute {
         let targets = recovery.lost.iter().map(|id| format!("member {}", list.name_of(*id))).collect();
-        let event = admission::audit_event(server, &parts.headers, &parts.extensions, "recover");
+        let event = caller.principal.audit_event("recover");
         let task = Task::Recover { lost: recovery.lost, allows_empty: request.allow_empty };
         shown.job = Some(jobs::start(server, task, AuditEvent { targets, ..event }).await?);
     }

@@ -1,33 +1,13 @@
-//! What the handlers of changes share: they check the client, read the body, and explain refusals.
+//! What the handlers of changes share: they read the body, and explain refusals.
 
-use http::request::Parts;
 use quorate_control::jobs::JobRefusal;
 use quorate_driver::{ChangeError, RequestFailure};
-use quorate_front_end::admission::{self, Visitor};
-use quorate_front_end::extract::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error};
-use quorate_kv::{By, Need, Scope};
 use quorate_membership::MemberRefusal;
 use quorate_node::declaration::ChangeRefusal;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-
-pub(crate) async fn authenticate(server: &Server, parts: &Parts) -> Result<Visitor, Response> {
-    match admission::visitor(server, &parts.headers, &parts.extensions).await {
-        Visitor::Stranger => Err(json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED)),
-        visitor => Ok(visitor),
-    }
-}
-
-/// Whether a client may know of the keyspace with this name.
-pub(crate) fn is_admitted(server: &Server, visitor: &Visitor, keyspace: &str) -> bool {
-    let Visitor::Tenant(name) = visitor else { return true };
-    let users = server.default_keyspace().keyspace.local_view();
-    let by = By::User { name: name.clone(), auth_revision: users.auth().revision() };
-    let scope = Scope { keyspace, is_shared: false };
-    users.permit_with(users.auth(), Some(&by), scope, &[Need::Admitted]).is_ok()
-}
 
 /// An empty body stands for an object without fields.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
@@ -79,18 +59,6 @@ pub(crate) fn unavailable(failure: RequestFailure) -> Response {
 
 pub(crate) fn invalid(text: &str) -> Response {
     json_error(ErrorCode::InvalidRequest, text)
-}
-
-/// Checks with the newest users that the client has the role root.
-pub(crate) async fn require_root(server: &Server, parts: &Parts, purpose: &str) -> Result<(), Page> {
-    authenticate(server, parts).await?;
-    server.handle.sync_catalog().await.map_err(unavailable)?;
-    authenticate(server, parts).await?;
-    if !admission::is_root(server, &parts.headers, &parts.extensions) {
-        let text = format!("permission denied: only a user with the role root can {purpose}");
-        return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
-    }
-    Ok(())
 }
 
 fn refused_members(refusal: MemberRefusal) -> Response {

@@ -4,14 +4,15 @@ mod pages;
 
 use crate::console::handlers as console;
 use crate::{audit_log, backup, catalog, health, jobs, locks, metrics, recovery, scrub, status, vars};
-use axum::handler::Handler;
-use axum::routing::{MethodRouter, get};
+use axum::routing::MethodRouter;
 use http::StatusCode;
+use http::request::Parts;
 use pages::Action;
-use quorate_front_end::extract::{Authenticated, Node, Page};
+use quorate_front_end::gate::{Caller, Right, page, routes};
 use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
+use quorate_front_end::page::Page;
 use quorate_front_end::slow_log;
-use quorate_http::{JSON, Section, method_not_allowed, response};
+use quorate_http::{JSON, Section, response};
 use quorate_types::Bytes;
 
 /// The tables that select the handlers below `/v1`.
@@ -32,65 +33,55 @@ pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
     let pages =
         pages::ROUTES.table.iter().map(|(action, operation)| (operation.path, page_of(*action, description)));
     let others = [
-        ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
-        ("/health", page(health::health)),
-        ("/livez", page(health::live)),
-        ("/livez/", page(health::live)),
-        ("/livez/{*rest}", page(health::live)),
-        ("/readyz", page(health::ready)),
-        ("/readyz/", page(health::ready)),
-        ("/readyz/{*rest}", page(health::ready)),
-        ("/metrics", page(metrics::page)),
-        ("/version", page(version)),
-        ("/", page(console::root)),
-        ("/console/", page(console::files)),
-        ("/console/{*rest}", page(console::files)),
+        ("/debug/vars", page(Right::Operator, async |Caller { server, .. }, _| json(vars::vars(&server)))),
+        ("/health", page(Right::Open, health::health)),
+        ("/livez", page(Right::Open, health::live)),
+        ("/livez/", page(Right::Open, health::live)),
+        ("/livez/{*rest}", page(Right::Open, health::live)),
+        ("/readyz", page(Right::Open, health::ready)),
+        ("/readyz/", page(Right::Open, health::ready)),
+        ("/readyz/{*rest}", page(Right::Open, health::ready)),
+        ("/metrics", page(Right::Open, metrics::page)),
+        ("/version", page(Right::Open, version)),
+        ("/", page(Right::Open, console::root)),
+        ("/console/", page(Right::Open, console::files)),
+        ("/console/{*rest}", page(Right::Open, console::files)),
     ];
     let mut all: Vec<_> = pages.chain(others).map(|(path, methods)| (path.to_owned(), methods)).collect();
-    all.extend(catalog::ROUTES.paths(catalog::respond));
-    all.extend(backup::ROUTES.paths(backup::respond));
-    all.extend(jobs::ROUTES.paths(jobs::respond));
-    all.extend(scrub::ROUTES.paths(scrub::respond));
-    all.extend(recovery::ROUTES.paths(recovery::respond));
+    all.extend(routes(&catalog::ROUTES, catalog::right, catalog::respond));
+    all.extend(routes(&backup::ROUTES, |_| Right::Root, backup::respond));
+    all.extend(routes(&jobs::ROUTES, jobs::right, jobs::respond));
+    all.extend(routes(&scrub::ROUTES, |_| Right::Root, scrub::respond));
+    all.extend(routes(&recovery::ROUTES, |_| Right::Root, recovery::respond));
     all
 }
 
 /// The route for unknown paths outside `/v1`.
 pub fn not_found() -> MethodRouter {
-    page(async || Page::not_found())
+    page(Right::Open, async |_, _| Page::not_found())
 }
 
 fn page_of(action: Action, description: fn() -> Bytes) -> MethodRouter {
     match action {
-        Action::GetHealth => page(status::health),
-        Action::GetStatus => page(status::own),
-        Action::ListStatuses => page(status::all),
+        Action::GetHealth => page(Right::Observer, status::health),
+        Action::GetStatus => page(Right::Observer, status::own),
+        Action::ListStatuses => page(Right::Observer, status::all),
         // `console::stream` takes the `GET` requests of authenticated clients before they get here.
-        Action::GetOverview | Action::StreamOverview => page(console::overview),
-        Action::ListLocks => page(locks::locks),
-        Action::ListSlowRequests => {
-            page(async |Authenticated(server)| json(slow_log::recent_json(&server.handle)))
-        }
-        Action::ListAuditEvents => page(audit_log::recent),
-        Action::GetDescription => page(move || async move { json(description()) }),
+        Action::GetOverview | Action::StreamOverview => page(Right::Observer, console::overview),
+        Action::ListLocks => page(Right::User, locks::locks),
+        Action::ListSlowRequests => page(Right::Operator, async |Caller { server, .. }, _| {
+            json(slow_log::recent_json(&server.handle))
+        }),
+        Action::ListAuditEvents => page(Right::LocalRoot, audit_log::recent),
+        Action::GetDescription => page(Right::Open, move |_, _| async move { json(description()) }),
     }
-}
-
-/// A route for `GET` and `HEAD`.
-fn page<T: 'static>(handler: impl Handler<T, ()>) -> MethodRouter {
-    get(handler).fallback(other_method)
-}
-
-/// A closure in [`page`] would be compiled once for each handler.
-async fn other_method() -> Page {
-    Page(method_not_allowed(&["GET", "HEAD"]))
 }
 
 fn json(text: impl Into<Bytes>) -> Page {
     Page(response(StatusCode::OK, JSON, text))
 }
 
-async fn version(Node(server): Node) -> Page {
+async fn version(Caller { server, .. }: Caller, _: Parts) -> Page {
     json(format!(
         r#"{{"etcdserver":"{COMPATIBILITY_VERSION}","etcdcluster":"{COMPATIBILITY_LEVEL}","storage":"{COMPATIBILITY_LEVEL}","quorate":"{}","cluster_version":{}}}"#,
         env!("CARGO_PKG_VERSION"),

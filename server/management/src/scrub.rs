@@ -1,11 +1,12 @@
 //! `/v1/scrub`: asks members to read all their data now. Only for root.
 
-use crate::request::{invalid, parse, require_root};
+use crate::request::{invalid, parse};
 use axum::extract::Request;
 use http::StatusCode;
 use quorate_driver::{Member, ScrubReport};
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::body_of;
+use quorate_front_end::page::Page;
 use quorate_health::status::{FoundDamage, ScrubStatus};
 use quorate_http::{Operation, Route, Routes, Topic, json_of, json_response};
 use schemars::JsonSchema;
@@ -72,10 +73,9 @@ pub(crate) fn status(node: &quorate_driver::Handle, report: ScrubReport) -> Scru
     }
 }
 
-pub(crate) async fn respond(_: Route<Action>, request: Request) -> Result<Page, Page> {
-    let server = Node::of(&request);
+pub(crate) async fn respond(caller: Caller, _: Route<Action>, request: Request) -> Result<Page, Page> {
+    let server = caller.server.clone();
     let (mut parts, body) = request.into_parts();
-    require_root(&server, &parts, "check disks").await?;
     let wanted: ScrubRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
     let handle = &server.handle;
     let is_named = |member: &Member| wanted.members.is_empty() || wanted.members.contains(&member.name);

@@ -3,8 +3,8 @@
 use crate::monitor;
 use http::StatusCode;
 use http::request::Parts;
-use quorate_front_end::admission;
-use quorate_front_end::extract::{Observer, Page};
+use quorate_front_end::gate::Caller;
+use quorate_front_end::page::Page;
 use quorate_health::NodeStatus;
 use quorate_http::{JSON, response};
 
@@ -13,28 +13,31 @@ fn page(value: &impl serde::Serialize) -> Page {
 }
 
 /// The status of this node.
-pub(super) async fn own(Observer(server): Observer, parts: Parts) -> Page {
+pub(super) async fn own(caller: Caller, _: Parts) -> Page {
+    let server = caller.server.clone();
     let mut status = monitor::status(&server).await;
-    if !admission::is_root(&server, &parts.headers, &parts.extensions) {
+    if !caller.is_root() {
         status.hide_keys();
     }
     page(&status)
 }
 
 /// The statuses of this node, and then of the members that respond to it.
-pub(super) async fn all(Observer(server): Observer, parts: Parts) -> Page {
+pub(super) async fn all(caller: Caller, _: Parts) -> Page {
+    let server = caller.server.clone();
     let collected = monitor::collect(&server).await;
     let mut all = vec![monitor::status(&server).await];
     all.extend(collected.others.iter().cloned());
-    if !admission::is_root(&server, &parts.headers, &parts.extensions) {
+    if !caller.is_root() {
         all.iter_mut().for_each(NodeStatus::hide_keys);
     }
     page(&all)
 }
 
-pub(super) async fn health(Observer(server): Observer, parts: Parts) -> Page {
+pub(super) async fn health(caller: Caller, _: Parts) -> Page {
+    let server = caller.server.clone();
     let mut health = monitor::collect(&server).await.health.clone();
-    if !admission::is_root(&server, &parts.headers, &parts.extensions) {
+    if !caller.is_root() {
         health.hide_keys();
     }
     page(&health)

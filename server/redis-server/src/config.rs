@@ -27,8 +27,8 @@ pub struct Config {
     pub threads: usize,
     /// These threads call this whenever they are about to sleep.
     pub before_sleep: fn(),
-    /// They call this whenever a connection has sent its output, or has run a command by itself.
-    pub while_busy: fn(),
+    /// They call this with the time whenever a connection has new input or messages, or runs a command by itself.
+    pub while_busy: fn(std::time::Instant),
     /// With it, the port only accepts TLS; without it, plain text.
     pub tls: Option<Acceptor>,
     /// When the node has been [cut off](crate::Store::is_cut_off) for this long, it closes the connections that it
@@ -50,7 +50,7 @@ impl Default for Config {
             redirects: false,
             threads: std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
             before_sleep: || (),
-            while_busy: || (),
+            while_busy: |_| (),
             tls: None,
             outage_timeout: Duration::from_secs(5),
             shutdown_grace: Duration::from_secs(2),

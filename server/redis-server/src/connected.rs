@@ -46,6 +46,9 @@ impl Sub for Traffic {
 pub(crate) trait RedirectTarget: Send + Sync {
     /// This key has changed, or all keys.
     fn accept(&self, key: Option<&Bytes>);
+
+    /// Lets its connection check the permissions again.
+    fn wake(&self);
 }
 
 /// The state that a connection shows to others.

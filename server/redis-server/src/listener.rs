@@ -12,8 +12,8 @@ use quorate_tls::{Accepted, ClientListener, HandshakeError, NewConnection};
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
@@ -64,6 +64,8 @@ pub async fn serve<S: Store>(
                 rules = store.rules_revision();
                 forget_tracked_keys(&store);
                 port.clients.end(|connected| {
+                    let mailbox = connected.seen().mailbox.clone();
+                    mailbox.iter().filter_map(Weak::upgrade).for_each(|mailbox| mailbox.wake());
                     let login = connected.seen().login.clone();
                     login.is_some_and(|login| !store.accepts(&login))
                 });
@@ -71,6 +73,7 @@ pub async fn serve<S: Store>(
             _ = rounds.tick() => {
                 port.clients.measure(last_round.elapsed());
                 last_round = Instant::now();
+                port.config.memory.poll(last_round, || store.usage());
                 if let Some(timeout) = port.changeable.idle_timeout() {
                     port.clients.close_silent(timeout);
                 }

@@ -200,6 +200,10 @@ impl CachingClient for Mailbox {
 }
 
 impl RedirectTarget for Mailbox {
+    fn wake(&self) {
+        self.filled.notify_one();
+    }
+
     fn accept(&self, key: Option<&Bytes>) {
         let mut out = Vec::new();
         if self.is_resp3.load(Ordering::Relaxed) {

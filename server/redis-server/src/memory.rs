@@ -131,9 +131,9 @@ impl Memory {
     }
 
     /// Measures again if it is time. Then `shards` returns the size of the data.
-    pub fn poll(&self, shards: impl FnOnce() -> Vec<ShardUsage>) {
+    pub fn poll(&self, now: Instant, shards: impl FnOnce() -> Vec<ShardUsage>) {
         let Inner { since, due_ms: due, .. } = &*self.0;
-        let now_ms = since.elapsed().as_millis() as u64;
+        let now_ms = now.duration_since(*since).as_millis() as u64;
         let due_ms = due.load(Ordering::Relaxed);
         let next_ms = now_ms + Memory::INTERVAL.as_millis() as u64;
         let is_mine = now_ms >= due_ms

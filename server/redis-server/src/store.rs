@@ -133,9 +133,9 @@ pub trait Session: Send + 'static {
     fn user(&self) -> Option<&str>;
 
     /// The last login. It can be invalid by now.
-    fn login(&self) -> Option<&Login>;
+    fn login(&self) -> Option<Login>;
 
-    /// Whether the user may run this command now.
+    /// Checks whether the user may run this command now.
     ///
     /// # Errors
     /// The reason, if not.
@@ -230,6 +230,12 @@ pub trait Session: Send + 'static {
     /// # Errors
     /// The error reply, if the token is invalid.
     fn resume(&mut self, token: &[u8]) -> Result<(), Reply>;
+
+    /// Begins a request without a blocking command, and leaves it unchanged. Returns its response and its duration, if
+    /// it needs no wait. Otherwise, it may have been executed, and must be the next one for [`Session::execute`].
+    fn begin(&mut self, _now: std::time::Instant, _request: &mut Request) -> Option<(Response, Duration)> {
+        None
+    }
 
     /// Executes a request after all previous ones. A blocking command must be the only one in a request. If its future
     /// is dropped, it is unblocked, and an element that was taken for it is put back. Other commands may still be

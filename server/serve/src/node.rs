@@ -468,7 +468,7 @@ impl Options {
         self.limits.apply(&mut serving);
         serving.memory = self.redis.memory()?;
         let initial_root = self.auth.initial_root(&serving.auth)?;
-        let serving = ServerOptions { gate: initial_root.as_ref().map(InitialRoot::gate), ..serving };
+        let serving = ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
         Ok(Settings { endpoints, redis: self.redis, client_tls, serving, initial_root, node })
     }
 }

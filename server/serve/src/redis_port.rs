@@ -3,7 +3,7 @@
 use crate::listening::reachable;
 use quorate_command::args::bytes;
 use quorate_command::failure::Failure;
-use quorate_driver::{help_before_sleep, wake_overdue};
+use quorate_driver::{help_before_sleep, help_if_overdue};
 use quorate_redis_server::{Config, Memory};
 use quorate_tls::{ClientSockets, UnixSocket, unix_path};
 use serde::{Deserialize, Serialize};
@@ -140,7 +140,7 @@ impl RedisPort {
             redirects,
             memory,
             before_sleep: help_before_sleep,
-            while_busy: wake_overdue,
+            while_busy: help_if_overdue,
             ..Config::default()
         };
         config.limits.argument_len_max_bytes = REQUEST_LEN_MAX_BYTES;

@@ -61,7 +61,7 @@ impl Served {
         Self::start_when(watch::channel(true).1, fronts)
     }
 
-    /// Like [`Served::start`], but serves no Redis client until `is_open` is true. The others wait at the gate in
+    /// Like [`Served::start`], but serves no Redis client until `is_open` is true. The others wait at the barrier in
     /// their options.
     pub(crate) fn start_when(
         is_open: watch::Receiver<bool>,

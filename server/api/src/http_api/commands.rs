@@ -11,12 +11,14 @@ use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use quorate_front_end::command_keys::{Keyed, RECORDS};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::redis::RedisSession;
 use quorate_front_end::server::Server;
-use quorate_front_end::{admission, session};
+use quorate_front_end::session;
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_idempotency::{Problem, fingerprint, optional_key_of};
 use quorate_kv::{KeyRange, Need};
+use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_redis_data::Command;
 use quorate_redis_server::Session;
 use quorate_resp::{Reply, double_text};
@@ -109,13 +111,14 @@ impl Body {
 
 /// Runs the commands in `body` in a keyspace's database.
 pub(super) async fn respond(
-    server: Arc<Server>,
+    caller: Caller,
     session: RedisSession,
     parts: Parts,
     keyspace: &str,
     database: u16,
     body: Bytes,
 ) -> Result<Response, Response> {
+    let server = caller.server.clone();
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let key = key.map(|key| (key, fingerprint(&[&database.to_string()], &body)));
     let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
@@ -128,8 +131,8 @@ pub(super) async fn respond(
     };
     let records = KeyRange::prefix(RECORDS.as_bytes());
     let request = Keyed {
-        user: admission::user(&server, &parts.headers, &parts.extensions).unwrap_or_default(),
-        has_quota: !admission::may(&server, &parts.headers, &parts.extensions, &[Need::Write(&records)]),
+        user: caller.principal.name().unwrap_or_default().to_owned(),
+        has_quota: !caller.may(DEFAULT_KEYSPACE, &[Need::Write(&records)]),
         keyspace: keyspace.to_owned(),
         key,
         fingerprint,

@@ -12,8 +12,9 @@ use super::redis_command::{self, Deleted, Done, StoredValue, bounded_json, faile
 use super::{commands, siblings};
 use axum::extract::Request;
 use http::{Method, StatusCode};
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::{body_of, to_parse};
+use quorate_front_end::page::Page;
 use quorate_front_end::redis::RedisSession;
 use quorate_http::{ErrorCode, Query, Route, json_error, json_response, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level};
@@ -28,13 +29,13 @@ const COPIES_HEADER: &str = "quorate-copies";
 
 /// Handles a request below `/v1/keyspaces` that is not for the catalog.
 pub(super) async fn respond(
+    caller: Caller,
     Route { action, arguments }: Route<Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = Node::of(&request);
+    let server = caller.server.clone();
     let (mut parts, body) = request.into_parts();
-    // This comes first, because the other errors describe keyspaces.
-    let mut session = redis_command::session(&server, &parts.headers)?;
+    let mut session = redis_command::session(&caller, &parts.headers)?;
     let keyspace = &*arguments.text("keyspace");
     let key = arguments.bytes("key");
     let quorum = quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
@@ -80,9 +81,7 @@ pub(super) async fn respond(
         Action::DeleteKey => run(&mut session, vec![arg(b"del"), key]).await,
         Action::RunCommands => {
             let body = to_parse(&server, value.clone(), parsed_len_bytes(&value)).await?;
-            return Ok(Page(
-                commands::respond(server.clone(), session, parts, keyspace, database, body).await?,
-            ));
+            return Ok(Page(commands::respond(caller, session, parts, keyspace, database, body).await?));
         }
         Action::PutSibling | Action::GetSiblings | Action::DeleteSiblings => {
             siblings::respond(&server, &mut session, &parts.method, &parts.headers, database, key, value)

@@ -12,8 +12,9 @@ use super::redis_command::{self, failed, with_token};
 use axum::extract::Request;
 use http::StatusCode;
 use json::{LeaderboardRules, Shape};
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::{body_of, to_parse};
+use quorate_front_end::page::Page;
 use quorate_http::{Arguments, ErrorCode, Response, Route, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
@@ -38,13 +39,14 @@ struct LeaderboardCommand {
 
 /// Handles a request whose path starts with `/v1/leaderboards/`.
 pub(super) async fn respond(
+    caller: Caller,
     Route { action, arguments }: Route<Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = Node::of(&request);
+    let server = caller.server.clone();
     let server = &*server;
     let (mut parts, body) = request.into_parts();
-    let mut session = redis_command::session(server, &parts.headers)?;
+    let mut session = redis_command::session(&caller, &parts.headers)?;
     let body = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;

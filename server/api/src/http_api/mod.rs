@@ -18,10 +18,10 @@ use crate::json_api;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use quorate_driver::{AuditEvent, AuditKind, audit_name, counted_if};
-use quorate_front_end::admission::{self, Visitor};
-use quorate_front_end::extract::Node;
+use quorate_front_end::gate::{Arrival, Right, named_keyspace};
 use quorate_front_end::grpc::Body;
 use quorate_front_end::http_request::{CAPACITY_TIMEOUT, PAGE_LEN_BYTES};
+use quorate_front_end::page::Page;
 use quorate_front_end::request_body::{RequestBody, Reservation};
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Unrouted, json_error};
@@ -49,13 +49,8 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> 
         Response::new(Body::Whole(None))
     } else if json_api::call_of(request.uri().path()).is_some() {
         counted_if(is_load, json_api::respond(server, request)).await
-    } else if request.uri().path() == console::STREAM
-        && request.method() == Method::GET
-        && admission::observer(&server, request.headers(), request.extensions()).await == Visitor::Operator
-    {
-        console::stream(server, &request)
     } else {
-        counted_if(is_load, respond_within_budget(&server, request)).await
+        counted_if(is_load, respond_at_gate(&server, request)).await
     };
     if let Some(origin) = allowed {
         access::allow(origin, response.headers_mut());
@@ -63,9 +58,26 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> 
     response
 }
 
+async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) -> Response<Body> {
+    quorate_driver::help_if_overdue(std::time::Instant::now());
+    let arrival = Arrival::new(server.clone());
+    let (parts, body) = request.into_parts();
+    if parts.uri.path() == console::STREAM
+        && parts.method == Method::GET
+        && let Ok(caller) = arrival.pass(&parts, Right::Observer).await
+    {
+        return console::stream(caller);
+    }
+    respond_within_budget(server, arrival, Request::from_parts(parts, body)).await
+}
+
 /// Responds with a page when there is memory for the request and the page. The page keeps its memory until the client
 /// has read it.
-async fn respond_within_budget(server: &Arc<Server>, mut request: Request<RequestBody>) -> Response<Body> {
+async fn respond_within_budget(
+    server: &Arc<Server>,
+    arrival: Arrival,
+    mut request: Request<RequestBody>,
+) -> Response<Body> {
     let is_head = request.method() == Method::HEAD;
     let client = server.client.id;
     let mut permit = if is_health_check(request.uri().path()) {
@@ -86,19 +98,24 @@ async fn respond_within_budget(server: &Arc<Server>, mut request: Request<Reques
     let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
     let method = request.method().clone();
     let uri = request.uri().clone();
-    let event = admission::audit_event(server, request.headers(), request.extensions(), method.as_str());
-    request.extensions_mut().insert(Node(server.clone()));
+    let keyspace = named_keyspace(request.headers());
+    request.extensions_mut().insert(arrival.clone());
     let Ok(mut page) = ROUTER.clone().call(request).await;
     // A stranger gets the same response to all requests of an API.
     if let Some(Unrouted(request)) = page.extensions_mut().remove()
-        && admission::visitor(server, &request.headers, &request.extensions).await == Visitor::Stranger
+        && let Err(Page(refusal)) = arrival.pass(&request, Right::User).await
     {
-        page = json_error(ErrorCode::Unauthenticated, admission::LOGIN_REQUIRED).map(Into::into);
+        page = refusal.map(Into::into);
     }
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status()) {
         let targets = vec![audit_name(uri.path().as_bytes())];
         let outcome = page.status().to_string();
-        server.handle.audit().record(AuditKind::Refusal, || AuditEvent { targets, outcome, ..event });
+        server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
+            keyspace,
+            targets,
+            outcome,
+            ..arrival.audit_event(method.as_str())
+        });
     }
     let (parts, body) = page.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");

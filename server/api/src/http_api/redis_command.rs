@@ -1,10 +1,9 @@
-//! Executes a Redis command for an HTTP request, with the permissions of the token's user.
+//! Executes a Redis command for an HTTP request, with the permissions of its client.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use quorate_front_end::admission;
-use quorate_front_end::error;
+use quorate_front_end::gate::Caller;
 use quorate_front_end::redis::RedisSession;
 use quorate_front_end::server::Server;
 use quorate_front_end::session::{self, Seen};
@@ -14,7 +13,6 @@ use quorate_redis_server::Session;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::io;
-use std::time::SystemTime;
 
 /// A longer body is built only if the node has memory for it.
 const SHORT_LEN_BYTES: usize = 256 << 10;
@@ -93,28 +91,15 @@ pub(super) async fn with_token(
     page
 }
 
-/// A session with the permissions of the token's user. It continues the client's session, if the header has a token.
+/// A session with the permissions of its client. It continues the client's session, if the header has a token.
 ///
 /// # Errors
-/// The response, if the client must authenticate itself, or if its session is invalid.
-pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSession, Response> {
-    let view = server.default_keyspace().keyspace.local_view();
-    let caller = match admission::token(headers) {
-        Some(token) if view.auth().is_enabled() => {
-            let caller = server.tokens.caller(token, view.auth(), SystemTime::now());
-            // A JWT ends with any change of users or roles, such as a new password.
-            let caller =
-                caller.filter(|caller| caller.bound_to.is_none_or(|old| old >= view.auth().revision()));
-            let refusal = || json_error(ErrorCode::Unauthenticated, error::invalid_token().message());
-            Some(caller.ok_or_else(refusal)?.name)
-        }
-        _ => None,
-    };
-    if view.auth().is_enabled() && caller.as_ref().is_none_or(|name| view.auth().user(name).is_none()) {
-        let text = "authentication is required: send a token in the header Authorization";
-        return Err(json_error(ErrorCode::Unauthenticated, text));
-    }
-    let mut session = server.redis.session_of(caller.as_deref(), server.address);
+/// The response, if the client 's session is invalid.
+pub(super) fn session(
+    Caller { server, principal }: &Caller,
+    headers: &HeaderMap,
+) -> Result<RedisSession, Response> {
+    let mut session = server.redis.session_of(principal);
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
         session.resume_from(&seen.map_err(|bad| json_error(ErrorCode::InvalidRequest, &bad.to_string()))?);

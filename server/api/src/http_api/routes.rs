@@ -6,6 +6,7 @@
 use super::{keys, leaderboards, services};
 use axum::Router;
 use axum::routing::{MethodRouter, any};
+use quorate_front_end::gate::{Right, routes};
 use quorate_http::{ErrorCode, Section, openapi, unknown_path};
 use quorate_management::routes as management;
 use quorate_types::Bytes;
@@ -31,9 +32,9 @@ const ERRORS: &[ErrorCode] = &[
 static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
     let mut description = openapi("Quorate", ERRORS, &api_sections());
     let about = "The `token` in the response to `POST /v3/auth/authenticate`, if access control is on.";
-    description["components"]["securitySchemes"] =
-        json!({ "token": { "type": "http", "scheme": "bearer", "description": about } });
-    description["security"] = json!([{ "token": [] }, {}]);
+    let password = json!({ "type": "http", "scheme": "basic" });
+    description["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer", "description": about }, "password": password });
+    description["security"] = json!([{ "token": [] }, { "password": [] }, {}]);
     description.to_string().into()
 });
 
@@ -52,11 +53,12 @@ pub fn api_sections() -> Vec<Section> {
 
 fn all() -> Vec<(String, MethodRouter)> {
     let mut all = management::all(|| DESCRIPTION.clone());
-    all.extend(keys::ROUTES.paths(keys::respond));
-    all.extend(leaderboards::ROUTES.paths(leaderboards::respond));
-    all.extend(quorate_saga::driver::api::ROUTES.paths(services::saga));
-    all.extend(quorate_idempotency::api::ROUTES.paths(services::idempotency_key));
-    all.extend(quorate_limits::driver::api::ROUTES.paths(services::limit));
+    // These handlers find the keys of a request, whose permissions are then checked.
+    all.extend(routes(&keys::ROUTES, |_| Right::User, keys::respond));
+    all.extend(routes(&leaderboards::ROUTES, |_| Right::User, leaderboards::respond));
+    all.extend(routes(&quorate_saga::driver::api::ROUTES, |_| Right::User, services::saga));
+    all.extend(routes(&quorate_idempotency::api::ROUTES, |_| Right::User, services::idempotency_key));
+    all.extend(routes(&quorate_limits::driver::api::ROUTES, |_| Right::User, services::limit));
     all.extend(UNKNOWN.map(|path| (path.to_owned(), any(unknown_path))));
     all
 }

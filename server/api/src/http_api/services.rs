@@ -11,9 +11,10 @@ use axum::extract::Request;
 use http::Method;
 use http::request::Parts;
 use quorate_front_end::NodeRecordStore;
-use quorate_front_end::extract::{Node, Page};
+use quorate_front_end::gate::Caller;
 use quorate_front_end::home::{FOREIGN_LIMIT, Home};
 use quorate_front_end::http_request::{body_of, to_parse};
+use quorate_front_end::page::Page;
 use quorate_http::{ErrorCode, Response, Route, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
@@ -66,10 +67,13 @@ fn saga_client(home: &Home) -> Client {
     Client::new(user, may)
 }
 
-pub(super) async fn saga(route: Route<sagas::Action>, request: Request) -> Result<Page, Page> {
-    let server = Node::of(&request);
+pub(super) async fn saga(
+    caller: Caller,
+    route: Route<sagas::Action>,
+    request: Request,
+) -> Result<Page, Page> {
     let (parts, body) = request.into_parts();
-    let home = Home::enter(server, &parts).await?;
+    let home = Home::enter(caller.clone(), &parts).await?;
     let request = whole(&home, parts, body, sagas::BODY_LEN_MAX_BYTES).await?;
     let none = || json_error(ErrorCode::PathNotFound, "this node does not drive sagas");
     let driver = home.server.options.sagas.as_ref().ok_or_else(none)?.of(&home.served.keyspace);
@@ -79,16 +83,21 @@ pub(super) async fn saga(route: Route<sagas::Action>, request: Request) -> Resul
     if sagas::adds_records(route.action, &request) {
         home.check_space(request.body().len())?;
     }
-    Ok(Page(sagas::respond(&driver.for_client(saga_client(&home)), &route, &request).await))
+    let driver = driver.for_client(saga_client(&home));
+    // A request can wait for the end of its saga.
+    tokio::select! {
+        response = sagas::respond(&driver, &route, &request) => Ok(Page(response)),
+        refusal = caller.revoked(quorate_front_end::gate::Right::User) => Err(refusal),
+    }
 }
 
 pub(super) async fn idempotency_key(
+    caller: Caller,
     route: Route<idempotency::Action>,
     request: Request,
 ) -> Result<Page, Page> {
-    let server = Node::of(&request);
     let (parts, body) = request.into_parts();
-    let home = Home::enter(server, &parts).await?;
+    let home = Home::enter(caller, &parts).await?;
     permit(&home, &parts.method, IDEMPOTENCY_KEYS)?;
     let request = whole(&home, parts, body, idempotency::BODY_LEN_MAX_BYTES).await?;
     if request.method() == Method::POST {
@@ -98,10 +107,13 @@ pub(super) async fn idempotency_key(
     Ok(Page(idempotency::respond(&home.served.idempotency, &route, &request, may_read).await))
 }
 
-pub(super) async fn limit(route: Route<limits::Action>, request: Request) -> Result<Page, Page> {
-    let server = Node::of(&request);
+pub(super) async fn limit(
+    caller: Caller,
+    route: Route<limits::Action>,
+    request: Request,
+) -> Result<Page, Page> {
     let (parts, body) = request.into_parts();
-    let home = Home::enter(server, &parts).await?;
+    let home = Home::enter(caller, &parts).await?;
     let (domain, demand) = match limits::parse(&route)? {
         limits::Target::Count { domain, entries, hits } => (domain, Demand { entries, hits, rate: None }),
         limits::Target::Rules { domain } => {

@@ -101,7 +101,7 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
     let root = InitialRoot::new("first", 4).unwrap();
     default.status().wait_for(|status| status.leader.is_none()).await.unwrap();
     let front =
-        serve_with(handle, ServerOptions { gate: Some(root.gate()), ..ServerOptions::default() }).await;
+        serve_with(handle, ServerOptions { barrier: Some(root.barrier()), ..ServerOptions::default() }).await;
     let enabling = tokio::spawn(root.enable_access_control(default));
     // `root:first` and `root:other`.
     let [first, other] = ["cm9vdDpmaXJzdA==", "cm9vdDpvdGhlcg=="]

@@ -240,12 +240,12 @@ mod tests {
             let tokens = Tokens::new(quorate_types::ClusterId(1), &options);
             let now = SystemTime::now();
             let token = tokens.issue(&auth, "ann", now).unwrap();
-            let caller = tokens.caller(&token, &auth, now).unwrap();
+            let caller = tokens.identity(&token, &auth, now).unwrap();
             assert_eq!((caller.name.as_str(), caller.bound_to), ("ann", Some(1)));
             assert_eq!(tokens.revision_hint(&token), Some(1));
             let old = tokens.issue(&auth, "ann", now - Duration::from_secs(61)).unwrap();
-            assert_eq!(tokens.caller(&old, &auth, now), None);
-            assert_eq!(tokens.caller(&token[..token.len() - 2], &auth, now), None);
+            assert_eq!(tokens.identity(&old, &auth, now), None);
+            assert_eq!(tokens.identity(&token[..token.len() - 2], &auth, now), None);
         }
     }
 }

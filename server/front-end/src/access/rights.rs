@@ -1,30 +1,36 @@
-//! The role that each method needs. This is checked before its handler sees the request.
+//! The right that a method or a route needs. This is checked before its handler sees the request.
 
 use crate::counters::Method;
 use quorate_kv::Need;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Right {
+pub enum Right {
     /// Nothing.
     Open,
     /// An authenticated user. The handler checks further permissions.
     User,
     /// Like [`Right::User`], but the user must have the keyspace as a home, or a permission in it.
     Admitted,
+    /// A user without a home, who may see what describes the cluster.
+    Operator,
+    /// The same, but a login without a majority is enough.
+    Observer,
     /// An owner of the keyspace.
     Owner,
-    /// The root role.
+    /// The root role, according to a majority.
     Root,
+    /// The root role, according to this node.
+    LocalRoot,
 }
 
 impl Right {
     pub(crate) fn needs(self) -> &'static [Need<'static>] {
         match self {
             Right::Open => &[],
-            Right::User => &[Need::Anybody],
+            Right::User | Right::Operator | Right::Observer => &[Need::Anybody],
             Right::Admitted => &[Need::Admitted],
             Right::Owner => &[Need::Owner],
-            Right::Root => &[Need::Root],
+            Right::Root | Right::LocalRoot => &[Need::Root],
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tokens of either type.
 
-use super::Caller;
+use super::Identity;
 use super::jwt::JwtTokens;
 use super::options::{AuthOptions, TokenKind};
 use super::simple::{SimpleTokens, TokenContent};
@@ -35,31 +35,37 @@ impl Tokens {
         }
     }
 
-    /// Issues a token for a login that no majority has confirmed. Only [`Tokens::unconfirmed_caller`] accepts it.
+    /// Issues a token for a login that no majority has confirmed. Only [`Tokens::unconfirmed_identity`] accepts it.
     pub(crate) fn issue_unconfirmed(&self, auth: &Auth, name: &str, now: SystemTime) -> String {
         simple_token(&self.simple, auth, name, now, false)
     }
 
     /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has changed.
-    pub fn caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
-        let Some(jwt) = &self.jwt else { return self.simple_caller(token, auth, now, true) };
+    pub(crate) fn identity(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Identity> {
+        let Some(jwt) = &self.jwt else { return self.simple_identity(token, auth, now, true) };
         let claims = jwt.check(token)?;
         let admitted_at = auth.revision();
-        Some(Caller { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None })
+        Some(Identity { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None })
     }
 
     /// The user of a token from [`Tokens::issue_unconfirmed`]. Unless `auth` is the newest, this user may have been
     /// deleted, or have another password.
-    pub(crate) fn unconfirmed_caller(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Caller> {
-        self.simple_caller(token, auth, now, false)
+    pub(crate) fn unconfirmed_identity(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Identity> {
+        self.simple_identity(token, auth, now, false)
     }
 
-    fn simple_caller(&self, token: &str, auth: &Auth, now: SystemTime, is_confirmed: bool) -> Option<Caller> {
+    fn simple_identity(
+        &self,
+        token: &str,
+        auth: &Auth,
+        now: SystemTime,
+        is_confirmed: bool,
+    ) -> Option<Identity> {
         let content = self.simple.check(token, auth, unix_ms(now))?;
         let admitted_at = auth.revision();
         let since = Some(content.since);
-        let caller = Caller { name: content.name, admitted_at, bound_to: None, since };
-        (content.is_confirmed == is_confirmed && caller.is_current(auth)).then_some(caller)
+        let identity = Identity { name: content.name, admitted_at, bound_to: None, since };
+        (content.is_confirmed == is_confirmed && identity.is_current(auth)).then_some(identity)
     }
 
     /// The revision of users and roles that the issuer of `token` knew. The signature is not verified.

@@ -7,6 +7,7 @@
 //! must get in during an outage. The user may have been deleted meanwhile, so the token is *unconfirmed*: without a
 //! majority, it shows only the state of the cluster (see `admission`).
 
+use crate::access::Principal;
 use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Reply, Status};
@@ -105,15 +106,16 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
     if !auth.is_enabled() {
         return Err(error::auth_not_enabled());
     }
-    let hash = auth.user(&request.name).and_then(|user| user.password_hash.clone());
-    let claimed = call.server.claim(&request.name);
-    if !call.server.passwords.matches(claimed, request.password, hash, call.timeout()).await? {
-        // An unknown name may be a password in the wrong field.
-        let user = auth.user(&request.name).map(|_| request.name);
-        tracing::info!(user, "login failed: wrong password");
-        let event =
-            || AuditEvent { user, outcome: "wrong name or password".to_owned(), ..call.audit_event() };
-        call.server.handle.audit().record(AuditKind::Refusal, event);
+    let claim = call.server.claim(&request.name);
+    let principal =
+        Principal::by_password(&call.server.passwords, auth, claim, request.password, call.timeout()).await?;
+    if principal.name().is_none() {
+        let event = AuditEvent {
+            outcome: "wrong name or password".to_owned(),
+            ..principal.audit_event("Authenticate")
+        };
+        tracing::info!(user = event.user, "login failed: wrong password");
+        call.server.handle.audit().record(AuditKind::Refusal, || event);
         return Err(if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() });
     }
     let token = match is_newest {

@@ -15,7 +15,7 @@ pub(super) async fn check(call: Rpc, request: HealthCheckRequest) -> Result<Repl
 
 pub(super) async fn watch(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let request: HealthCheckRequest = decode(messages.only().await?)?;
-    let (responses, streamed) = Streamed::channel(call.server.outbox());
+    let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(async move {
         // The client knows why the stream ended.
         let _ = follow(&call.server, is_known(&request), &responses).await;

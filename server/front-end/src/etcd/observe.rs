@@ -17,12 +17,20 @@ use quorate_types::{Bytes, Revision};
 
 pub(super) async fn observe(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let request: pb::LeaderRequest = decode(messages.only().await?)?;
+    let view = call.view(false).await?;
+    let range = queue::range(&request.name);
+    let permitted = call.permit(&view, &[Need::Anybody, Need::Read(&range)]);
+    let revoked = call.revoked(Some(range));
+    // As in etcd, a refusal ends the stream, and not the call that opens it.
+    let refusal = permitted.clone().err();
+    let ended = async move { if let Some(refusal) = refusal { refusal } else { revoked.await } };
     let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
-    let (responses, streamed) = Streamed::channel(call.server.outbox());
+    let (responses, streamed) = Streamed::channel(call.server.outbox(), ended);
     tokio::spawn(async move {
         let _permit = permit;
         let observer = Observer { call, name: request.name, responses };
-        if let Err(status) = observer.run().await {
+        let result = if permitted.is_ok() { observer.run(view).await } else { permitted };
+        if let Err(status) = result {
             // The client may have disconnected.
             let _ = observer.responses.send(Err(status)).await;
         }
@@ -37,9 +45,7 @@ struct Observer {
 }
 
 impl Observer {
-    async fn run(&self) -> Result<(), Status> {
-        let mut view = self.call.view(false).await?;
-        self.call.permit(&view, &[Need::Anybody, Need::Read(&queue::range(&self.name))])?;
+    async fn run(&self, mut view: std::sync::Arc<quorate_kv::View>) -> Result<(), Status> {
         loop {
             let next = Revision(view.revision().0 + 1);
             let (first, _) = queue::first(&self.call, &view, &self.name, true).await?;

@@ -300,6 +300,7 @@ impl QueuedKey {
     /// Leaves the queue, if the key is still as this call wrote it. It retries as long as any request may take. Then
     /// the key remains until its lease expires.
     async fn give_back(&self, call: &mut Rpc) {
+        call.is_cleaning_up = true;
         call.options = RequestOptions::default();
         let command = if self.has_own_lease {
             Command::LeaseRevoke { id: self.lease }
@@ -368,9 +369,11 @@ impl<'a> Waiter<'a> {
             // Never older than what a watcher has reported, nor than the response to this call's write.
             let view = self.call.served.keyspace.local_view();
             let Some(before) = self.queued_key.before(self.call, &view).await? else { break };
+            let revoked = self.call.revoked(Some(KeyRange::one(before.clone())));
             self.watch(before, view.revision()).await;
             tokio::select! {
                 changed = self.changed() => changed?,
+                status = revoked => return Err(status.into()),
                 () = client.closed() => return Err(Status::cancelled("context canceled").into()),
                 () = passed(deadline) => return Err(error::deadline_exceeded().into()),
             }

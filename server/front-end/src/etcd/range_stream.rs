@@ -28,7 +28,8 @@ pub(super) async fn range_stream(call: Rpc, mut messages: Messages<Incoming>) ->
     }
     let view = call.view(serializable).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&request.range)])?;
-    let (responses, streamed) = Streamed::channel(call.server.outbox());
+    let (responses, streamed) =
+        Streamed::channel(call.server.outbox(), call.revoked(Some(request.range.clone())));
     let paging = Paging::new(call, view, request);
     tokio::spawn(async move {
         if let Err(status) = paging.run(&responses).await {

@@ -13,15 +13,16 @@ pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) 
     let keys: Vec<String> = demands.iter().map(|demand| counter_key(&domain, &demand.entries)).collect();
     let needs: Vec<Need<'_>> = keys.iter().map(|key| Need::WriteKey(key.as_bytes())).collect();
     call.permit(&call.served.keyspace.local_view(), &needs)?;
-    let user = call.caller.as_ref();
-    if crate::home::own_keyspace(&call.server, user).as_deref() != Some(call.served.keyspace.name()) {
+    if crate::home::own_keyspace(&call.server, &call.principal).as_deref()
+        != Some(call.served.keyspace.name())
+    {
         return Err(Status::invalid_argument(crate::home::FOREIGN_LIMIT));
     }
     let limits = &call.served.limits;
     let Some(rules) = limits.rules(&domain) else {
         return Reply::new(&envoy::response(&vec![None; demands.len()]));
     };
-    let session = call.server.redis.service_session(user.map(|user| user.name.as_str()), call.server.address);
+    let session = call.server.redis.service_session(&call.principal);
     let members = call.server.member_count();
     let checked =
         limits.check(&call.server.options.memory, members, session, &domain, &rules, &demands).await;

@@ -33,7 +33,7 @@ pub(super) async fn snapshot(call: Rpc, mut messages: Messages<Incoming>) -> Res
     let _: pb::SnapshotRequest = decode(messages.only().await?)?;
     let permit = call.server.snapshots.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
     call.audit_start();
-    let (responses, streamed) = Streamed::channel(call.server.outbox());
+    let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(async move {
         let stopping = call.server.stopping();
         if let Err(status) = send(&call, &responses, stopping, permit).await {

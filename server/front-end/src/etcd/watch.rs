@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use quorate_driver::WatchStream;
 use quorate_driver::{AuditEvent, AuditKind};
 use quorate_kv::watch::{EventRef, StreamEnd, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
-use quorate_kv::{By, EventKind, KeyRange, Need, Refusal};
+use quorate_kv::{EventKind, KeyRange, Need, Refusal};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
@@ -37,7 +37,7 @@ pub(super) async fn watch(call: Rpc, requests: Messages<Incoming>) -> Result<Str
     // Nothing is read yet, but a session's client must not get events that it has already seen.
     call.view(true).await?;
     let stream = call.served.keyspace.watch();
-    let (responses, streamed) = Streamed::channel(call.server.outbox());
+    let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     let watching = Watching::new(&call.server);
     tokio::spawn(async move {
         let task = Task { call, requests, stream, watching, ranges: Ranges::default() };
@@ -96,6 +96,7 @@ impl Task {
         let mut leaderless = self.call.served.leadership.leaderless();
         let needs_leader = self.call.options.require_leader;
         let mut is_sending = true;
+        let mut users = self.call.server.default_keyspace().keyspace.users();
         loop {
             tokio::select! {
                 message = self.stream.next() => {
@@ -106,6 +107,7 @@ impl Task {
                     Some(bytes) => self.request(decode(bytes)?).await?,
                     None => is_sending = false,
                 },
+                Ok(()) = users.changed() => self.check_permissions()?,
                 () = responses.closed() => return Ok(()),
                 () = stopping.raised() => return Err(error::stopped()),
                 () = leaderless.raised(), if needs_leader => return Err(error::no_leader()),
@@ -191,18 +193,9 @@ impl Task {
         }
         let ranges = self.ranges.requested.iter().flatten().chain(self.ranges.by_watcher.values());
         let needs: Vec<Need<'_>> = ranges.map(Need::Read).collect();
-        // A stream outlives its token, so only the user counts.
-        let by = self
-            .call
-            .caller
-            .as_ref()
-            .map(|caller| By::User { name: caller.name.clone(), auth_revision: auth.revision() });
         let scope = crate::access::scope(&self.call.server.handle, self.call.served.keyspace.name());
-        if !needs.is_empty() && users.permit_with(auth, by.as_ref(), scope, &needs).is_err() {
-            return Err(Status::new(
-                Code::Unavailable,
-                "etcdserver: the permission for a watcher of this stream has ended",
-            ));
+        if !needs.is_empty() && self.call.principal.lasting().permit(auth, &users, scope, &needs).is_err() {
+            return Err(error::revoked());
         }
         self.ranges.permitted_at = Some(auth.revision());
         Ok(())

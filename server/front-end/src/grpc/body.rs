@@ -29,12 +29,16 @@ pub enum Body {
     Stream {
         /// Messages with their prefixes; an error is the status.
         frames: mpsc::Receiver<Result<Bytes, Status>>,
+        revoked: Revoked,
         /// Counts the end of the call. Taken when the status was sent.
         handled: Option<Handled>,
     },
     /// A converted body.
     Generated(Generated),
 }
+
+/// Completes with the status that ends a stream whose client has lost a right.
+pub type Revoked = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 pub type Generated = Pin<Box<dyn http_body::Body<Data = Bytes, Error = Infallible> + Send>>;
 
@@ -102,6 +106,17 @@ pub(crate) fn write_status(status: &Status, headers: &mut HeaderMap) {
     }
 }
 
+fn poll_next(
+    frames: &mut mpsc::Receiver<Result<Bytes, Status>>,
+    revoked: &mut Revoked,
+    context: &mut Context<'_>,
+) -> Poll<Option<Result<Bytes, Status>>> {
+    match revoked.as_mut().poll(context) {
+        Poll::Ready(status) => Poll::Ready(Some(Err(status))),
+        Poll::Pending => frames.poll_recv(context),
+    }
+}
+
 impl http_body::Body for Body {
     type Data = Bytes;
     type Error = Infallible;
@@ -117,7 +132,7 @@ impl http_body::Body for Body {
                 frame.take().map(Frame::data).or_else(|| trailers.take().map(Frame::trailers))
             }
             Body::Stream { handled: None, .. } => None,
-            Body::Stream { frames, handled } => match ready!(frames.poll_recv(context)) {
+            Body::Stream { frames, revoked, handled } => match ready!(poll_next(frames, revoked, context)) {
                 Some(Ok(bytes)) => {
                     handled.iter().for_each(|handled| handled.sent(bytes.len()));
                     Some(Frame::data(bytes))

@@ -1,6 +1,6 @@
 //! The result of a handler: a message, or the source of a stream's messages.
 
-use super::body::Handled;
+use super::body::{Handled, Revoked};
 use super::frame::encode;
 use super::{Body, Status};
 use crate::budget::{Outbox, Permit};
@@ -88,18 +88,25 @@ impl Responses {
 
 /// An accepted stream.
 pub(crate) struct Streamed {
+    revoked: Revoked,
     frames: mpsc::Receiver<Result<Bytes, Status>>,
 }
 
 impl Streamed {
-    /// Both ends of a stream's responses.
-    pub fn channel(outbox: Outbox) -> (Responses, Streamed) {
+    /// Both ends of a stream's responses. It ends when its right is `revoked`.
+    pub fn channel(
+        outbox: Outbox,
+        revoked: impl Future<Output = Status> + Send + 'static,
+    ) -> (Responses, Streamed) {
         let (frames, received) = mpsc::channel(STREAM_QUEUE_LEN);
-        (Responses { frames, turn: Arc::new(Semaphore::new(1)), outbox }, Streamed { frames: received })
+        (
+            Responses { frames, turn: Arc::new(Semaphore::new(1)), outbox },
+            Streamed { frames: received, revoked: Box::pin(revoked) },
+        )
     }
 
     /// The body that sends them to the client.
     pub fn into_body(self, handled: Handled) -> Body {
-        Body::Stream { frames: self.frames, handled: Some(handled) }
+        Body::Stream { frames: self.frames, revoked: self.revoked, handled: Some(handled) }
     }
 }

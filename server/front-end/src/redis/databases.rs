@@ -14,6 +14,8 @@ pub(super) struct Databases {
     pub generation: u64,
     pub homes: Homes,
     pub keyspaces: Vec<Keyspace>,
+    /// Their declarations.
+    pub declared: Vec<std::sync::Arc<quorate_node::declaration::Keyspace>>,
     /// The keyspace with database 0, which is the home of users who have none.
     shared: Option<GroupId>,
     /// The position of the keyspace for each database number.
@@ -26,8 +28,14 @@ impl Databases {
         let indexes = [NONE; DATABASES_MAX as usize];
         let shared = handle.selected(0).map(|shared| shared.id());
         let declarations = handle.declarations();
-        let mut databases =
-            Databases { generation, homes: homes.clone(), keyspaces: Vec::new(), shared, indexes };
+        let mut databases = Databases {
+            generation,
+            homes: homes.clone(),
+            keyspaces: Vec::new(),
+            declared: Vec::new(),
+            shared,
+            indexes,
+        };
         let home =
             homes.iter().filter_map(|name| handle.keyspace(name)).find(|home| home.data() == Data::Redis);
         let own: Vec<u16> = home
@@ -45,6 +53,7 @@ impl Databases {
             databases.indexes[usize::from(number)] = known.unwrap_or(databases.keyspaces.len());
             databases.keyspaces.extend(known.is_none().then_some(keyspace));
         }
+        databases.declared = databases.keyspaces.iter().map(Keyspace::declaration).collect();
         databases
     }
 

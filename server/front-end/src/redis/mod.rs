@@ -16,6 +16,7 @@ mod sentinel;
 mod session;
 mod waiting;
 
+use crate::access::Principal;
 use crate::passwords::Passwords;
 use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_consensus::raft;
@@ -33,7 +34,6 @@ use quorate_tls::ClientListener;
 use quorate_types::{Bytes, GroupId, NodeId, ShardSet};
 use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -215,7 +215,7 @@ impl RedisStore {
         let mut generations = self.inner.handle.generations();
         loop {
             if self.inner.handle.keyspaces().any(|keyspace| evicts(&keyspace)) {
-                memory.poll(|| self.usage());
+                memory.poll(std::time::Instant::now(), || self.usage());
                 tokio::time::sleep(Memory::INTERVAL).await;
             } else if generations.changed().await.is_err() {
                 return;
@@ -224,13 +224,13 @@ impl RedisStore {
     }
 
     /// A session for an authenticated user who has no Redis connection.
-    pub fn session_of(&self, user: Option<&str>, address: IpAddr) -> RedisSession {
-        RedisSession::of(self.inner.clone(), user, address)
+    pub fn session_of(&self, principal: &Principal) -> RedisSession {
+        RedisSession::of(self.inner.clone(), principal.clone())
     }
 
     /// A session with all rights in the keyspaces of a user. Only the node chooses its commands.
-    pub fn service_session(&self, user: Option<&str>, address: IpAddr) -> RedisSession {
-        self.session_of(user, address).for_service()
+    pub fn service_session(&self, principal: &Principal) -> RedisSession {
+        self.session_of(principal).for_service()
     }
 }
 
@@ -280,7 +280,7 @@ impl RedisSession {
             Ok(commands) => commands,
             Err(refusal) => return refusal,
         };
-        memory.poll(|| self.store.usage());
+        memory.poll(std::time::Instant::now(), || self.store.usage());
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
         if takes_memory
             && memory.is_full()
@@ -369,12 +369,12 @@ impl Store for RedisStore {
     }
 
     fn rules_revision(&self) -> u64 {
-        self.inner.rules.local_view().auth().revision()
+        // Sessions check with these users. The view can be ahead of them.
+        self.inner.rules.users().borrow().revision()
     }
 
     async fn rules_changed(&self, revision: u64) {
-        let mut status = self.inner.rules.status();
-        if status.wait_for(|_| self.rules_revision() != revision).await.is_err() {
+        if self.inner.rules.users().wait_for(|auth| auth.revision() != revision).await.is_err() {
             // The node has stopped.
             std::future::pending::<()>().await;
         }

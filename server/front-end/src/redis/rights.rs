@@ -1,90 +1,132 @@
-//! The user of a connection, and its rights in each keyspace.
+//! The principal of a connection, and its rights in each keyspace.
 //!
 //! Redis keys use the same ranges as etcd keys: a role that may read `player/` may read these Redis keys, too.
 
 use super::databases::Databases;
+use crate::access::Principal;
 use quorate_driver::Keyspace;
 use quorate_kv::{Auth, User};
 use quorate_redis_data::{Command, Denial, Rights};
 use quorate_redis_server::{CommandFailure, Homes, Login};
-use quorate_types::{GroupId, Lock, RequestFailure};
-use std::sync::{Arc, Mutex};
+use quorate_types::RequestFailure;
+use std::borrow::Cow;
+use std::sync::OnceLock;
+use tokio::sync::watch;
 
-/// The last login of a connection. It can be invalid by now.
-#[derive(Default)]
-pub(super) struct Identity {
-    pub login: Option<Login>,
+/// **Invariant:** what it has cached counts only while the users are unchanged.
+#[derive(Clone)]
+pub(super) struct Access {
+    /// As of the last login, which can be invalid by now.
+    pub principal: Principal,
     /// The node uses the keyspaces of the user for a service, which has checked the permissions itself.
     pub is_service: bool,
-    /// The last rights, with the revision of the users, the generation of the catalog and the keyspace.
-    last: Mutex<(Source, Arc<Rights>)>,
+    users: watch::Receiver<Auth>,
+    auth: Auth,
+    has_user: bool,
+    /// By the position of the keyspace.
+    rights: Vec<OnceLock<Rights>>,
 }
-
-type Source = (u64, u64, GroupId);
 
 /// Whether a login is still valid.
 pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
     !auth.is_enabled() || auth.user(&login.user).is_some_and(|user| user.since == login.since)
 }
 
-impl Identity {
-    pub fn of(auth: &Auth, name: &str) -> Identity {
-        let login = auth.user(name).map(|user| Login { user: name.to_owned(), since: user.since });
-        Identity { login, is_service: false, last: Mutex::default() }
+impl Access {
+    /// `default` is the keyspace with the users.
+    pub fn new(default: &Keyspace, principal: Principal) -> Access {
+        let mut users = default.users();
+        let auth = users.borrow_and_update().clone();
+        let has_user = principal.user(&auth).is_some();
+        Access { principal, is_service: false, users, auth, has_user, rights: Vec::new() }
     }
 
-    /// The user, if access control is enabled and the login is still valid.
-    pub fn user<'a>(&self, auth: &'a Auth) -> Option<&'a User> {
-        let login = self.login.as_ref().filter(|_| auth.is_enabled())?;
-        auth.user(&login.user).filter(|user| user.since == login.since)
+    #[inline]
+    pub fn is_outdated(&self) -> bool {
+        self.users.has_changed().unwrap_or(true)
     }
 
-    pub fn homes(&self, auth: &Auth) -> Homes {
-        self.user(auth).map(|user| user.homes.clone()).unwrap_or_default().into()
+    /// Call this after a change of the principal or of the keyspaces.
+    pub fn refresh(&mut self, databases: &Databases) {
+        self.auth = self.users.borrow_and_update().clone();
+        self.has_user = self.principal.user(&self.auth).is_some();
+        self.rights =
+            vec![OnceLock::new(); if self.auth.is_enabled() { databases.keyspaces.len() } else { 0 }];
     }
 
-    /// Whether `check` holds for the rights in a keyspace of `databases`. It always does without access control.
-    pub fn has(
-        &self,
-        auth: &Auth,
-        databases: &Databases,
-        keyspace: Option<&Keyspace>,
-        check: impl FnOnce(&Rights) -> bool,
-    ) -> bool {
-        !auth.is_enabled() || keyspace.is_some_and(|keyspace| check(&self.rights(auth, databases, keyspace)))
+    /// The users that this node has now.
+    pub fn auth(&self) -> Cow<'_, Auth> {
+        if self.is_outdated() { Cow::Owned(self.users.borrow().clone()) } else { Cow::Borrowed(&self.auth) }
     }
 
-    /// The rights in a keyspace of `databases`, while access control is enabled.
-    pub fn rights(&self, auth: &Auth, databases: &Databases, keyspace: &Keyspace) -> Arc<Rights> {
-        if self.is_service {
-            return Arc::new(Rights::all());
+    #[inline]
+    pub fn is_enabled(&self) -> bool {
+        if self.is_outdated() { self.users.borrow().is_enabled() } else { self.auth.is_enabled() }
+    }
+
+    /// The name of the user, if access control is enabled and the login is still valid.
+    pub fn name(&self) -> Option<&str> {
+        self.principal.name().filter(|_| if self.is_outdated() { self.is(|_| true) } else { self.has_user })
+    }
+
+    /// Whether there is such a user, and `check` holds for it.
+    pub fn is(&self, check: fn(&User) -> bool) -> bool {
+        self.principal.user(&self.auth()).is_some_and(check)
+    }
+
+    pub fn homes(&self) -> Homes {
+        self.principal.user(&self.auth()).map(|user| user.homes.clone()).unwrap_or_default().into()
+    }
+
+    /// Whether `check` holds for the rights in the keyspace at this position. It always does without access control.
+    pub fn has(&self, databases: &Databases, index: usize, check: impl FnOnce(&Rights) -> bool) -> bool {
+        !self.is_enabled() || check(&self.rights(databases, index))
+    }
+
+    /// The rights in a keyspace of the session's `databases`, while access control is enabled.
+    pub fn rights(&self, databases: &Databases, index: usize) -> Cow<'_, Rights> {
+        match self.rights.get(index).filter(|_| !self.is_outdated()) {
+            Some(cached) => Cow::Borrowed(cached.get_or_init(|| self.find_rights(databases, index))),
+            None => Cow::Owned(self.find_rights(databases, index)),
         }
-        let mut last = self.last.hold();
-        let source = (auth.revision(), databases.generation, keyspace.id());
-        if last.0 != source {
-            let spans = self.user(auth).map(|user| auth.spans(user, databases.scope(keyspace)));
-            *last = (source, Arc::new(spans.map(Rights::new).unwrap_or_default()));
+    }
+
+    /// The same for any databases.
+    pub fn find_rights(&self, databases: &Databases, index: usize) -> Rights {
+        let auth = self.auth();
+        match (databases.keyspaces.get(index), self.principal.user(&auth)) {
+            (Some(_), _) if self.is_service => Rights::all(),
+            (Some(keyspace), Some(user)) => Rights::new(auth.spans(user, databases.scope(keyspace))),
+            _ => Rights::default(),
         }
-        last.1.clone()
+    }
+
+    /// Completes when a change of the users forbids a command.
+    pub async fn revoked(mut self, databases: &Databases, command: &Command) {
+        while self.users.changed().await.is_ok() {
+            self.refresh(databases);
+            if self.permit(databases, command).is_err() {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Checks whether the user may run a command.
     ///
     /// # Errors
     /// The reason, if not.
-    pub fn permit(
-        &self,
-        auth: &Auth,
-        databases: &Databases,
-        command: &Command,
-    ) -> Result<(), CommandFailure> {
-        if !auth.is_enabled() {
+    #[inline]
+    pub fn permit(&self, databases: &Databases, command: &Command) -> Result<(), CommandFailure> {
+        if !self.is_enabled() {
             return Ok(());
         }
-        let keyspace = databases.get(command.database()).ok_or(RequestFailure::NoKeyspace)?;
-        self.rights(auth, databases, keyspace).permit(command).map_err(|denial| match denial {
-            Denial::Command => CommandFailure::CommandNotPermitted { command: command.spec().name },
-            Denial::Key => CommandFailure::KeyNotPermitted,
+        databases.get(command.database()).ok_or(RequestFailure::NoKeyspace)?;
+        self.rights(databases, databases.index(command.database())).permit(command).map_err(|denial| {
+            match denial {
+                Denial::Command => CommandFailure::CommandNotPermitted { command: command.spec().name },
+                Denial::Key => CommandFailure::KeyNotPermitted,
+            }
         })
     }
 }

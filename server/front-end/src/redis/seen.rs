@@ -6,7 +6,9 @@
 //! continue on another node. **Invariant.** What was seen is kept until every replica has it, or it is lost.
 
 use crate::session::{self, Seen};
-use quorate_driver::{Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, ShardPositions};
+use quorate_driver::{
+    Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, SessionPosition, ShardPositions,
+};
 use quorate_node::declaration::Level;
 use quorate_types::{CollectMap, GroupId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +77,15 @@ impl SeenKeyspaces {
 
     pub fn position(&self, keyspace: usize) -> LogIndex {
         self.positions[keyspace]
+    }
+
+    /// For a keyspace with a leader, and a client that requests no staleness.
+    pub fn session_position(&mut self, index: usize) -> SessionPosition<'_> {
+        SessionPosition {
+            seen: &mut self.positions[index],
+            positions: Some(&mut self.shards[index]),
+            max_staleness: None,
+        }
     }
 
     pub fn note_position(&mut self, keyspace: usize, position: LogIndex) {

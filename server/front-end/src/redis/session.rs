@@ -3,9 +3,10 @@
 use super::Inner;
 use super::databases::Databases;
 use super::own_shards::own_shards;
-use super::rights::Identity;
+use super::rights::Access;
 use super::seen::SeenKeyspaces;
 use crate::access;
+use crate::access::{Identity, Principal, Proof};
 use crate::audit;
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use crate::session::Seen;
@@ -13,7 +14,7 @@ use quorate_driver::{
     AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
     RoutedResponse, audit_name,
 };
-use quorate_kv::{Auth, By, Need, User};
+use quorate_kv::{Need, User};
 use quorate_node::RefusalCause;
 use quorate_node::declaration::{DATABASES_MAX, Data, Level};
 use quorate_redis_data::pubsub::{Message, Topic};
@@ -21,22 +22,21 @@ use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watc
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, GroupId};
-use std::net::IpAddr;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 /// How often a paused client checks whether it may continue.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 /// The user name while access control is disabled.
 const ANYBODY: &str = "default";
 
+/// Connections count their ids up, and other sessions down.
+static NEXT_WITHOUT_CONNECTION: AtomicU64 = AtomicU64::new(u64::MAX);
+
 pub struct RedisSession {
     pub(super) store: Arc<Inner>,
     client: u64,
-    /// The client's address.
-    address: IpAddr,
-    identity: Identity,
+    access: Access,
     /// The keyspaces for whose quotas the connection counts.
     permits: ConnectionPermits,
     /// The number of login attempts that have not succeeded, for [`Claim`].
@@ -49,25 +49,32 @@ pub struct RedisSession {
     /// The maximum staleness of reads that the client requests in keyspaces with a leader.
     max_staleness: Option<Duration>,
     lists_only_own_shards: bool,
+    /// The request that has begun, with the position of its keyspace.
+    pending: Option<(usize, quorate_driver::Pending)>,
 }
 
 impl RedisSession {
     pub(super) fn new(store: Arc<Inner>, client: &Client) -> RedisSession {
-        let user = client.certificate_name.as_deref();
-        RedisSession { client: client.id, ..RedisSession::of(store, user, client.address.ip()) }
+        let identity =
+            client.certificate_name.as_ref().map(|name| Identity::of(store.rules.local_view().auth(), name));
+        let proof =
+            identity.filter(|identity| identity.since.is_some()).map_or(Proof::None, Proof::Signature);
+        RedisSession {
+            client: client.id,
+            ..RedisSession::of(store, Principal { address: client.address.ip(), proof })
+        }
     }
 
-    /// A session for this user, and for a client that never blocks.
-    pub(super) fn of(store: Arc<Inner>, user: Option<&str>, address: IpAddr) -> RedisSession {
-        let users = store.rules.local_view();
-        let identity = user.map(|name| Identity::of(users.auth(), name)).unwrap_or_default();
-        let databases = store.databases(&identity.homes(users.auth()));
+    /// A session for a client without a Redis connection.
+    pub(super) fn of(store: Arc<Inner>, principal: Principal) -> RedisSession {
+        let mut access = Access::new(&store.rules, principal);
+        let databases = store.databases(&access.homes());
+        access.refresh(&databases);
         let seen = SeenKeyspaces::new(databases.keyspaces.len());
         RedisSession {
             store,
-            client: 0,
-            address,
-            identity,
+            client: NEXT_WITHOUT_CONNECTION.fetch_sub(1, Ordering::Relaxed),
+            access,
             permits: ConnectionPermits::default(),
             login_attempts: AtomicU64::new(0),
             databases,
@@ -75,6 +82,7 @@ impl RedisSession {
             quorum: Quorum::default(),
             max_staleness: None,
             lists_only_own_shards: false,
+            pending: None,
         }
     }
 
@@ -83,26 +91,20 @@ impl RedisSession {
     }
 
     pub(super) fn for_service(mut self) -> RedisSession {
-        self.identity.is_service = true;
+        self.access.is_service = true;
         self
     }
 
     /// Whether `check` holds for the user's rights in the keyspace with this id or lineage.
     fn has_rights(&self, id: GroupId, check: impl FnOnce(&Rights) -> bool) -> bool {
-        let keyspace =
-            self.databases.keyspaces.iter().find(|keyspace| keyspace.id() == id || keyspace.lineage() == id);
-        self.identity.has(self.store.rules.local_view().auth(), &self.databases, keyspace, check)
+        let index =
+            self.databases.declared.iter().position(|keyspace| keyspace.id == id || keyspace.lineage() == id);
+        self.access.has(&self.databases, index.unwrap_or(usize::MAX), check)
     }
 
     fn audit_event(&self, action: &str, database: u16, targets: Vec<String>) -> AuditEvent {
-        AuditEvent {
-            user: self.identity.login.as_ref().map(|login| login.user.clone()),
-            from: self.address.to_canonical().to_string(),
-            action: action.to_uppercase(),
-            keyspace: self.databases.get(database).map(|keyspace| keyspace.name().to_owned()),
-            targets,
-            outcome: String::new(),
-        }
+        let keyspace = self.databases.get(database).map(|keyspace| keyspace.name().to_owned());
+        AuditEvent { keyspace, targets, ..self.access.principal.audit_event(&action.to_uppercase()) }
     }
 
     fn command_event(&self, command: &Command) -> AuditEvent {
@@ -145,15 +147,18 @@ impl RedisSession {
         self.seen.resume(&self.store.handle, &self.databases.keyspaces, seen);
     }
 
-    /// Uses the newest catalog of this node.
+    /// Uses the newest catalog and users of this node.
     fn follow_catalog(&mut self) {
         if self.databases.generation != self.store.handle.generation() {
             self.move_to(&self.homes());
+        } else if self.access.is_outdated() {
+            self.access.refresh(&self.databases);
         }
     }
 
     fn move_to(&mut self, homes: &Homes) {
         let before = std::mem::replace(&mut self.databases, self.store.databases(homes));
+        self.access.refresh(&self.databases);
         self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
     }
 
@@ -168,6 +173,95 @@ impl RedisSession {
         Ok(())
     }
 
+    /// The keyspace of permitted commands for which nothing must be counted, recorded or hidden.
+    fn plain_keyspace(&self, request: &Request) -> Option<usize> {
+        let Request::Commands(commands) = request else { return None };
+        let index = self.databases.index(commands.first()?.database());
+        let declared = self
+            .databases
+            .declared
+            .get(index)
+            .filter(|declared| declared.level.has_leader() && self.max_staleness.is_none())?;
+        let has_quota = declared.quota_bytes.is_some()
+            || declared.quota_requests_per_s.is_some()
+            || !self.permits.contains(declared.id);
+        let is_restricted =
+            self.store.handle.disk_is_low() || self.store.handle.pubsub().pause_left(false).is_some();
+        let has_rights = self.access.is_enabled();
+        let is_plain = |command: &Command| {
+            let is_permitted = || {
+                !command.runs_script()
+                    && !command.lists_keys()
+                    && self.access.permit(&self.databases, command).is_ok()
+            };
+            let is_unrecorded = command.spec().is_read()
+                || audit::of_command(command, declared.audit).is_none() && command.other_database().is_none();
+            self.databases.index(command.database()) == index
+                && command.first_key().is_some()
+                && is_unrecorded
+                && (!has_rights || is_permitted())
+        };
+        (!has_quota && !is_restricted && commands.iter().all(is_plain)).then_some(index)
+    }
+
+    /// Executes a blocking command. If its permission ends meanwhile, it ends, and puts back what it has taken.
+    async fn wait_while_permitted(&mut self, request: Request) -> Result<Response, CommandFailure> {
+        self.follow_catalog();
+        let command = request.commands()[0].clone();
+        let databases = self.databases.clone();
+        let revoked = self.access.clone().revoked(&databases, &command);
+        let store = self.store.clone();
+        let client = self.client;
+        let response = {
+            let mut response = std::pin::pin!(self.execute_any(request));
+            tokio::select! {
+                biased;
+                response = &mut response => response?,
+                () = revoked => {
+                    store.waiting.unblock(client);
+                    response.await?
+                }
+            }
+        };
+        let Err(refusal) = self.access.permit(&self.databases, &command) else { return Ok(response) };
+        if let Some(requeue) = Request::requeue(command, response) {
+            self.execute_any(requeue).await?;
+        }
+        Err(refusal)
+    }
+
+    async fn execute_any(&mut self, mut request: Request) -> Result<Response, CommandFailure> {
+        if let Request::Commands(commands) | Request::Transaction { commands, .. } = &mut request
+            && self.store.handle.disk_is_low()
+        {
+            commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
+        }
+        if let Request::Requeue { command, .. } = &request {
+            // This needs no permission: the user may have lost it, and must not keep what was taken.
+            return self.send(self.databases.index(command.database()), request).await;
+        }
+        while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
+            tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
+        }
+        self.follow_catalog();
+        if self.needs_catalog(&request) {
+            Box::pin(self.update_catalog()).await?;
+        }
+        match request {
+            Request::Commands(commands) => self.execute_commands(commands).await,
+            Request::Watch(keys) => {
+                self.may_watch(keys.iter().map(|(database, key)| (*database, key)))?;
+                let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
+                self.execute_in(keyspace_index, Request::Watch(keys)).await
+            }
+            Request::Transaction { watched, commands, is_strict } => {
+                self.may_watch(watched.iter().map(|watched| (watched.database, &watched.key)))?;
+                self.execute_transaction(watched, commands, is_strict).await
+            }
+            Request::Requeue { .. } => unreachable!("it was executed above"),
+        }
+    }
+
     /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys from the replies.
     async fn execute_in(
         &mut self,
@@ -176,9 +270,7 @@ impl RedisSession {
     ) -> Result<Response, CommandFailure> {
         let id = self.check_quotas(keyspace_index, request.commands().len().max(1)).await?;
         let keyspace = &self.databases.keyspaces[keyspace_index];
-        let users = self.store.rules.local_view();
-        let rights =
-            users.auth().is_enabled().then(|| self.identity.rights(users.auth(), &self.databases, keyspace));
+        let rights = self.access.is_enabled().then(|| self.access.rights(&self.databases, keyspace_index));
         let mut listing = Vec::new();
         let mut scripts = Vec::new();
         if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
@@ -191,6 +283,7 @@ impl RedisSession {
                 rights.restrict(command);
             }
         }
+        let rights = rights.filter(|_| !listing.is_empty()).map(std::borrow::Cow::into_owned);
         let quota_bytes = keyspace.declaration().quota_bytes;
         if let Request::Transaction { watched, .. } = &mut request {
             bind(watched, id);
@@ -243,16 +336,17 @@ impl RedisSession {
 
     /// Executes a request in one keyspace, which shows at least what the session has seen there.
     async fn send(&mut self, keyspace_index: usize, request: Request) -> Result<Response, CommandFailure> {
+        let pending = self.pending.take().map(|(_, pending)| pending);
         let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
-        let level = keyspace.level();
+        let level = self.databases.declared[keyspace_index].level;
         let is_read = request.is_read();
         let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
         let max_staleness = self.max_staleness.filter(|_| is_read);
         if max_staleness.is_some() && !level.has_leader() {
             return Err(CommandFailure::StalenessUnknown);
         }
-        let only_shards = match self.lists_only_own_shards {
-            true => own_shards(&self.store.handle, keyspace, &request).await?,
+        let only_shards = match self.lists_only_own_shards && pending.is_none() {
+            true => Box::pin(own_shards(&self.store.handle, keyspace, &request)).await?,
             false => None,
         };
         let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);
@@ -260,7 +354,7 @@ impl RedisSession {
         let may_wait = waiting.is_some();
         let (unblocked, _blocked) = may_wait.then(|| self.store.waiting.enter(self.client)).unzip();
         let Quorum { reads, writes } = self.quorum;
-        let options = RedisOptions {
+        let mut options = RedisOptions {
             quorum: quorate_node::Quorum { reads, writes },
             unblocked,
             only_shards,
@@ -270,17 +364,20 @@ impl RedisSession {
         };
         let name = name(&request);
         let len_bytes = request.len_bytes();
-        let begun = Instant::now();
-        let response = {
-            let response = pin!(keyspace.execute_redis(request, options));
-            match may_wait {
-                true => Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await,
-                false => response.await,
-            }
+        let response = if may_wait {
+            let response = Box::pin(keyspace.execute_redis(request, options));
+            Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await
+        } else {
+            let (response, took) = match pending {
+                Some(pending) => keyspace.finish_redis(pending, request, &mut options).await,
+                None => {
+                    let begun = Instant::now();
+                    (keyspace.execute_redis(request, options).await, begun.elapsed())
+                }
+            };
+            self.store.slow.call_ended(&self.store.handle, name, took, len_bytes);
+            response
         };
-        if !may_wait {
-            self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
-        }
         let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
         self.seen.note_position(keyspace_index, seen);
         if let Response::Replies(replies) = &mut body {
@@ -290,25 +387,26 @@ impl RedisSession {
     }
 
     /// Checks whether the user may run the command, and whether there is space for it.
-    fn check(&self, auth: &Auth, command: &Command) -> Result<(), CommandFailure> {
-        self.identity.permit(auth, &self.databases, command)?;
+    fn check(&self, command: &Command) -> Result<(), CommandFailure> {
+        self.access.permit(&self.databases, command)?;
         if !command.spec().may_take_memory() {
             return Ok(());
         } else if self.store.handle.disk_is_low() {
             return Err(CommandFailure::DiskAlmostFull);
         }
-        let keyspace = self.databases.get(command.database());
-        keyspace
-            .map_or(Ok(()), |keyspace| keyspace.admit_growth(command.len_bytes()))
-            .map_err(CommandFailure::OverQuota)
+        let index = self.databases.index(command.database());
+        if self.databases.declared.get(index).is_none_or(|declared| declared.quota_bytes.is_none()) {
+            return Ok(());
+        }
+        self.databases.keyspaces[index].admit_growth(command.len_bytes()).map_err(CommandFailure::OverQuota)
     }
 
     /// Like [`RedisSession::check`], but records a refusal. The command must also need only one keyspace.
     ///
     /// # Errors
     /// The error reply.
-    fn admit(&self, auth: &Auth, command: &Command) -> Result<(), Reply> {
-        let Err(failure) = self.check(auth, command) else { return self.check_other_database(command) };
+    fn admit(&self, command: &Command) -> Result<(), Reply> {
+        let Err(failure) = self.check(command) else { return self.check_other_database(command) };
         let keyspace = self.databases.get(command.database()).unwrap_or(&self.store.rules);
         let reply = failure.reply();
         match failure {
@@ -321,14 +419,9 @@ impl RedisSession {
     }
 
     /// Checks whether the user may learn that these keys have changed.
-    fn may_watch<'a>(
-        &self,
-        auth: &Auth,
-        mut keys: impl Iterator<Item = (u16, &'a Bytes)>,
-    ) -> Result<(), CommandFailure> {
+    fn may_watch<'a>(&self, mut keys: impl Iterator<Item = (u16, &'a Bytes)>) -> Result<(), CommandFailure> {
         let may_read = |(database, key): (u16, &Bytes)| {
-            self.identity
-                .has(auth, &self.databases, self.databases.get(database), |rights| rights.may_read(key))
+            self.access.has(&self.databases, self.databases.index(database), |rights| rights.may_read(key))
         };
         keys.all(may_read).then_some(()).ok_or(CommandFailure::KeyNotPermitted)
     }
@@ -347,21 +440,17 @@ impl RedisSession {
     }
 
     /// Whether the command is allowed, and belongs to this keyspace.
-    fn is_for(&self, keyspace_index: usize, auth: &Auth, command: &Command) -> bool {
+    fn is_for(&self, keyspace_index: usize, command: &Command) -> bool {
         self.databases.index(command.database()) == keyspace_index
-            && self.check(auth, command).is_ok()
+            && self.check(command).is_ok()
             && self.check_other_database(command).is_ok()
     }
 
     /// Executes commands in order, with one request for successive commands of a keyspace. Commands without permission
     /// are rejected, and the others are executed.
-    async fn execute_commands(
-        &mut self,
-        auth: &Auth,
-        commands: Vec<Command>,
-    ) -> Result<Response, CommandFailure> {
+    async fn execute_commands(&mut self, commands: Vec<Command>) -> Result<Response, CommandFailure> {
         let keyspace_index = self.databases.index(commands.first().map_or(0, Command::database));
-        if commands.iter().all(|command| self.is_for(keyspace_index, auth, command)) {
+        if commands.iter().all(|command| self.is_for(keyspace_index, command)) {
             return self.execute_in(keyspace_index, Request::Commands(commands)).await;
         }
         let count = commands.len();
@@ -369,14 +458,13 @@ impl RedisSession {
         let mut rest = commands.into_iter().peekable();
         let mut reply_budget = None::<ReplyBudget>;
         while let Some(first) = rest.next() {
-            if let Some(refusal) = self.admit(auth, &first).err().or_else(|| reply_budget.as_ref()?.refusal())
-            {
+            if let Some(refusal) = self.admit(&first).err().or_else(|| reply_budget.as_ref()?.refusal()) {
                 replies.push(refusal);
                 continue;
             }
             let keyspace_index = self.databases.index(first.database());
             let mut chunk = vec![first];
-            while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, auth, next)) {
+            while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, next)) {
                 chunk.push(next);
             }
             let chunk_len = chunk.len();
@@ -407,12 +495,11 @@ impl RedisSession {
     /// Executes commands that take effect atomically, which must be in one keyspace.
     async fn execute_transaction(
         &mut self,
-        auth: &Auth,
         watched: Vec<Watched>,
         commands: Vec<Command>,
         is_strict: bool,
     ) -> Result<Response, CommandFailure> {
-        if let Some(refusal) = commands.iter().find_map(|command| self.admit(auth, command).err()) {
+        if let Some(refusal) = commands.iter().find_map(|command| self.admit(command).err()) {
             return Ok(Response::Replies(vec![refusal]));
         }
         let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
@@ -456,33 +543,31 @@ fn name(request: &Request) -> &'static str {
 
 impl Session for RedisSession {
     fn user(&self) -> Option<&str> {
-        let users = self.store.rules.local_view();
-        let login = self.login().filter(|_| self.identity.user(users.auth()).is_some());
-        if users.auth().is_enabled() { login.map(|login| &*login.user) } else { Some(ANYBODY) }
+        if self.access.is_enabled() { self.access.name() } else { Some(ANYBODY) }
     }
 
-    fn login(&self) -> Option<&Login> {
-        self.identity.login.as_ref()
+    fn login(&self) -> Option<Login> {
+        let identity = self.access.principal.identity()?;
+        Some(Login { user: identity.name.clone(), since: identity.since? })
     }
 
     fn permit(&self, command: &Command) -> Result<(), CommandFailure> {
-        self.identity.permit(self.store.rules.local_view().auth(), &self.databases, command)
+        self.access.permit(&self.databases, command)
     }
 
     fn may_administer(&self) -> bool {
-        let users = self.store.rules.local_view();
-        !users.auth().is_enabled() || self.identity.user(users.auth()).is_some_and(User::is_root)
+        !self.access.is_enabled() || self.access.is(User::is_root)
     }
 
     fn may_dump(&self, database: u16) -> bool {
         // The dump is of the keyspace that has the database now.
-        let users = self.store.rules.local_view();
         let databases = self.store.databases(&self.databases.homes);
-        self.identity.has(users.auth(), &databases, databases.get(database), |rights| rights.has_all(false))
+        !self.access.is_enabled()
+            || self.access.find_rights(&databases, databases.index(database)).has_all(false)
     }
 
     fn is_tenant(&self) -> bool {
-        self.identity.user(self.store.rules.local_view().auth()).is_some_and(User::is_tenant)
+        self.access.is(User::is_tenant)
     }
 
     fn homes(&self) -> Homes {
@@ -497,11 +582,12 @@ impl Session for RedisSession {
         // This comes first, so that the response is the same whether or not the keyspace exists.
         let users = self.store.rules.local_view();
         let handle = &self.store.handle;
-        let by = self
-            .user()
-            .map(|name| By::User { name: name.to_owned(), auth_revision: users.auth().revision() });
-        let permitted =
-            users.permit_with(users.auth(), by.as_ref(), access::scope(handle, keyspace), &[Need::Admitted]);
+        let permitted = self.access.principal.permit(
+            users.auth(),
+            &users,
+            access::scope(handle, keyspace),
+            &[Need::Admitted],
+        );
         permitted.map_err(|_| CommandFailure::KeyspaceNotPermitted)?;
         if handle.find_keyspace(keyspace).await?.is_none_or(|found| found.data() != Data::Redis) {
             return Err(RequestFailure::NoKeyspace.into());
@@ -564,11 +650,11 @@ impl Session for RedisSession {
     }
 
     fn merges_transactions(&self, database: u16) -> bool {
-        let Some(keyspace) = self.databases.get(database) else { return false };
+        let Some(declared) = self.databases.declared.get(self.databases.index(database)) else {
+            return false;
+        };
         // A refused attempt would count for the quota.
-        keyspace.level().has_leader()
-            && !keyspace.is_sharded()
-            && keyspace.declaration().quota_requests_per_s.is_none()
+        declared.level.has_leader() && !declared.is_sharded() && declared.quota_requests_per_s.is_none()
     }
 
     fn list_only_own_shards(&mut self, is_limited: bool) {
@@ -584,37 +670,30 @@ impl Session for RedisSession {
         let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
             return Err(AuthFailure::Wrong);
         };
-        let hash = auth.user(name).and_then(|user| user.password_hash.clone());
-        let claimed = Claim { user: name, address: self.address, attempts: &self.login_attempts };
-        match self.store.passwords.matches(claimed, password.to_owned(), hash, PASSWORD_TIMEOUT).await {
-            Ok(true) => {
-                let identity = Identity::of(auth, name);
-                let homes = identity.homes(auth);
-                // Idle connections of a tenant count, too.
-                if let Some(home) =
-                    self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
-                    && let Err(quota) = home.admit(&mut self.permits, 0)
-                {
-                    home.pace_refusal(1).await;
-                    return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
-                }
-                self.identity = identity;
-                self.move_to(&homes);
-                Ok(())
-            }
-            Ok(false) => {
-                // An unknown name may be a password in the wrong field.
-                let user = auth.user(name).map(|_| name.to_owned());
-                tracing::info!(user, "login failed: wrong password");
-                let keyspace = None;
-                let outcome = "WRONGPASS".to_owned();
-                let event =
-                    || AuditEvent { user, keyspace, outcome, ..self.audit_event("auth", 0, Vec::new()) };
-                self.store.handle.audit().record(AuditKind::Refusal, event);
-                Err(AuthFailure::Wrong)
-            }
-            Err(_) => Err(AuthFailure::CommandFailure(RequestFailure::Overloaded.into())),
+        let claim =
+            Claim { user: name, address: self.access.principal.address, attempts: &self.login_attempts };
+        let principal =
+            Principal::by_password(&self.store.passwords, auth, claim, password.to_owned(), PASSWORD_TIMEOUT)
+                .await;
+        let principal =
+            principal.map_err(|_| AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))?;
+        let Some(user) = principal.user(auth) else {
+            let event = AuditEvent { outcome: "WRONGPASS".to_owned(), ..principal.audit_event("AUTH") };
+            tracing::info!(user = event.user, "login failed: wrong password");
+            self.store.handle.audit().record(AuditKind::Refusal, || event);
+            return Err(AuthFailure::Wrong);
+        };
+        let homes = Homes::new(user.homes.clone());
+        // Idle connections of a tenant count, too.
+        if let Some(home) = self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
+            && let Err(quota) = home.admit(&mut self.permits, 0)
+        {
+            home.pace_refusal(1).await;
+            return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
         }
+        self.access.principal = principal;
+        self.move_to(&homes);
+        Ok(())
     }
 
     async fn wait_for_replicas(&mut self, database: u16, copies: usize, timeout: Option<Duration>) -> usize {
@@ -653,37 +732,22 @@ impl Session for RedisSession {
         Ok(())
     }
 
-    async fn execute(&mut self, mut request: Request) -> Result<Response, CommandFailure> {
-        if let Request::Commands(commands) | Request::Transaction { commands, .. } = &mut request
-            && self.store.handle.disk_is_low()
-        {
-            commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
-        }
-        if let Request::Requeue { command, .. } = &request {
-            // This needs no permission: the user may have lost it, and must not keep what was taken.
-            return self.send(self.databases.index(command.database()), request).await;
-        }
-        while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
-            tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
-        }
+    #[inline]
+    fn begin(&mut self, now: Instant, request: &mut Request) -> Option<(Response, Duration)> {
         self.follow_catalog();
-        if self.needs_catalog(&request) {
-            Box::pin(self.update_catalog()).await?;
+        let index = self.plain_keyspace(request)?;
+        match self.databases.keyspaces[index].begin_redis(now, request, self.seen.session_position(index)) {
+            Ok(done) => return Some(done),
+            Err(pending) => self.pending = Some((index, pending)),
         }
-        let view = self.store.rules.local_view();
-        let auth = view.auth();
-        match request {
-            Request::Commands(commands) => self.execute_commands(auth, commands).await,
-            Request::Watch(keys) => {
-                self.may_watch(auth, keys.iter().map(|(database, key)| (*database, key)))?;
-                let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
-                self.execute_in(keyspace_index, Request::Watch(keys)).await
-            }
-            Request::Transaction { watched, commands, is_strict } => {
-                self.may_watch(auth, watched.iter().map(|watched| (watched.database, &watched.key)))?;
-                self.execute_transaction(auth, watched, commands, is_strict).await
-            }
-            Request::Requeue { .. } => unreachable!("it was executed above"),
+        None
+    }
+
+    async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
+        match &self.pending {
+            Some((keyspace_index, _)) => self.send(*keyspace_index, request).await,
+            None if request.waiting().is_some() => Box::pin(self.wait_while_permitted(request)).await,
+            None => self.execute_any(request).await,
         }
     }
 }

@@ -3,9 +3,8 @@
 use super::{Target, check_no_heirs};
 use crate::jobs::{self, JobInfo};
 use crate::request::{invalid, refused, unavailable};
-use http::request::Parts;
 use quorate_driver::{AuditEvent, audit_name, without_client};
-use quorate_front_end::admission;
+use quorate_front_end::gate::Caller;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_membership::Task;
@@ -107,14 +106,14 @@ fn limits(was: &Keyspace, now: &Keyspace) -> Vec<String> {
     limits.into_iter().map(str::to_owned).collect()
 }
 
-fn event(server: &Server, parts: &Parts, action: &str, source: &Keyspace, wanted: &Keyspace) -> AuditEvent {
-    let event = admission::audit_event(server, &parts.headers, &parts.extensions, action);
+fn event(caller: &Caller, action: &str, source: &Keyspace, wanted: &Keyspace) -> AuditEvent {
+    let event = caller.principal.audit_event(action);
     AuditEvent { keyspace: Some(source.name.clone()), targets: vec![wanted.line()], ..event }
 }
 
 pub(super) async fn convert(
     server: &Server,
-    parts: &Parts,
+    caller: &Caller,
     target: Target<'_>,
     request: &ConvertRequest,
 ) -> Result<Conversion, Response> {
@@ -137,7 +136,7 @@ pub(super) async fn convert(
         let task =
             Task::Convert { from: was.id, declaration: wanted.encoded(), leaves_keys: request.leave_keys };
         conversion.job =
-            Some(jobs::start(server, task, event(server, parts, "convert keyspace", was, wanted)).await?);
+            Some(jobs::start(server, task, event(caller, "convert keyspace", was, wanted)).await?);
     }
     Ok(conversion)
 }
@@ -167,7 +166,7 @@ async fn find_misfits(server: &Server, was: &Keyspace, conversion: &mut Conversi
 
 pub(super) async fn copy(
     server: &Server,
-    parts: &Parts,
+    caller: &Caller,
     target: Target<'_>,
     request: &CopyRequest,
 ) -> Result<JobInfo, Response> {
@@ -181,5 +180,5 @@ pub(super) async fn copy(
         check_no_heirs(server, &wanted.name)?;
     }
     let task = Task::Copy { from: source.id, declaration: wanted.encoded(), leaves_keys: request.leave_keys };
-    jobs::start(server, task, event(server, parts, "copy keyspace", source, &wanted)).await
+    jobs::start(server, task, event(caller, "copy keyspace", source, &wanted)).await
 }

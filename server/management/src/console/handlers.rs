@@ -7,14 +7,13 @@ use super::overview::Overview;
 use crate::monitor;
 use futures_util::stream;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
-use quorate_front_end::admission::{self, Visitor};
-use quorate_front_end::extract::{Node, Observer, Page};
+use quorate_front_end::gate::{Caller, Right};
 use quorate_front_end::grpc::Body;
 use quorate_front_end::overviews::EncodedOverview;
-use quorate_front_end::request_body::RequestBody;
+use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{JSON, response, text_response};
 use quorate_types::Bytes;
@@ -35,7 +34,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
      img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// A browser that opens the address of the node gets the console. Other clients expect etcd's response.
-pub(crate) async fn root(Node(server): Node, headers: HeaderMap) -> Page {
+pub(crate) async fn root(Caller { server, .. }: Caller, Parts { headers, .. }: Parts) -> Page {
     let accepts = headers.get(header::ACCEPT).and_then(|accepts| accepts.to_str().ok());
     if !server.options.console || !accepts.is_some_and(|accepts| accepts.contains("text/html")) {
         return Page::not_found();
@@ -45,7 +44,7 @@ pub(crate) async fn root(Node(server): Node, headers: HeaderMap) -> Page {
     Page(response)
 }
 
-pub(crate) async fn files(Node(server): Node, uri: Uri) -> Page {
+pub(crate) async fn files(Caller { server, .. }: Caller, Parts { uri, .. }: Parts) -> Page {
     if server.options.console { Page(file(uri.path())) } else { Page::not_found() }
 }
 
@@ -88,31 +87,27 @@ async fn newest(server: &Arc<Server>, is_root: bool) -> Bytes {
     if is_root { for_root.clone() } else { for_others.clone() }
 }
 
-pub(crate) async fn overview(Observer(server): Observer, parts: Parts) -> Page {
-    let is_root = admission::is_root(&server, &parts.headers, &parts.extensions);
+pub(crate) async fn overview(caller: Caller, _: Parts) -> Page {
+    let server = caller.server.clone();
+    let is_root = caller.is_root();
     Page(response(StatusCode::OK, JSON, newest(&server, is_root).await))
 }
 
 /// An endless response with the overview once per second, as server-sent events. It ends when the user may no longer
 /// see it.
-pub fn stream(server: Arc<Server>, request: &Request<RequestBody>) -> Response<Body> {
-    let credentials = (request.headers().clone(), request.extensions().clone());
-    let begin = (server, credentials, false);
-    let events = stream::unfold(begin, async |(server, credentials, has_begun)| {
+pub fn stream(caller: Caller) -> Response<Body> {
+    let events = stream::unfold((caller, false), async |(caller, has_begun)| {
         if has_begun {
-            let mut stopping = server.stopping();
+            let mut stopping = caller.server.stopping();
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
                 () = stopping.raised() => return None,
             }
-            if admission::observer(&server, &credentials.0, &credentials.1).await != Visitor::Operator {
-                return None;
-            }
+            caller.check(Right::Observer).ok()?;
         }
-        let is_root = admission::is_root(&server, &credentials.0, &credentials.1);
-        let overview = newest(&server, is_root).await;
+        let overview = newest(&caller.server, caller.is_root()).await;
         let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
-        Some((Ok::<_, Infallible>(Frame::data(event)), (server, credentials, true)))
+        Some((Ok::<_, Infallible>(Frame::data(event)), (caller, true)))
     });
     let mut response = Response::new(Body::Generated(Box::pin(StreamBody::new(events))));
     let headers = response.headers_mut();

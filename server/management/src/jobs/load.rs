@@ -3,9 +3,8 @@
 use super::JobInfo;
 use crate::request::{check_no_heirs, failed, invalid, refused};
 use http::StatusCode;
-use http::request::Parts;
 use quorate_driver::{AuditEvent, audit_name, without_client};
-use quorate_front_end::admission;
+use quorate_front_end::gate::Caller;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error, response};
 use quorate_membership::{JobId, Load, Task};
@@ -30,7 +29,7 @@ fn decode<T: Codec>(body: Bytes) -> Result<T, Response> {
         .map_err(|_| invalid("the body is invalid: use the `quorate` command of the same release"))
 }
 
-pub(super) async fn start(server: &Server, parts: &Parts, body: Bytes) -> Result<JobInfo, Response> {
+pub(super) async fn start(server: &Server, caller: &Caller, body: Bytes) -> Result<JobInfo, Response> {
     let LoadRequest { load, keeps_rights, cluster } = decode(body)?;
     if cluster.is_some_and(|id| id != server.handle.metadata().bootstrap_id) {
         let text = "this endpoint belongs to another cluster than --to: name the right one with --endpoints";
@@ -41,7 +40,7 @@ pub(super) async fn start(server: &Server, parts: &Parts, body: Bytes) -> Result
     if load.into.is_none() && !keeps_rights {
         check_no_heirs(server, &wanted.name)?;
     }
-    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "load keyspace");
+    let event = caller.principal.audit_event("load keyspace");
     let event = AuditEvent {
         keyspace: Some(wanted.name),
         targets: vec![audit_name(load.source.as_bytes())],

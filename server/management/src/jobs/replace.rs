@@ -2,10 +2,9 @@
 
 use super::JobInfo;
 use crate::request::unavailable;
-use http::request::Parts;
 use quorate_driver::{AuditEvent, Member};
-use quorate_front_end::admission;
 use quorate_front_end::etcd::checked_peer_urls;
+use quorate_front_end::gate::Caller;
 use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_membership::{ClusterMetadata, JobId, Phase, Task};
@@ -30,7 +29,7 @@ pub struct ReplaceRequest {
 
 pub(super) async fn start(
     server: &Server,
-    parts: &Parts,
+    caller: &Caller,
     request: &ReplaceRequest,
 ) -> Result<JobInfo, Response> {
     let conflict = |text: &str| json_error(ErrorCode::Conflict, text);
@@ -54,7 +53,7 @@ pub(super) async fn start(
             (NodeId((random >> 1).max(1)), urls.map_err(|status| conflict(status.message()))?)
         }
     };
-    let event = admission::audit_event(server, &parts.headers, &parts.extensions, "replace member");
+    let event = caller.principal.audit_event("replace member");
     let targets = vec![format!("member {}", metadata.name_of(old)), request.peer_url.clone()];
     let task = Task::Replace {
         old,

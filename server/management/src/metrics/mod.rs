@@ -11,12 +11,12 @@ use crate::monitor;
 use http::request::Parts;
 use quorate_consensus::raft::Role;
 use quorate_driver::PeerTraffic;
-use quorate_front_end::admission;
 use quorate_front_end::counters::Method;
-use quorate_front_end::extract::{Node, Page, admit};
+use quorate_front_end::gate::{Arrival, Caller, Right};
 use quorate_front_end::grpc::Code;
 use quorate_front_end::options::Port;
 use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
+use quorate_front_end::page::Page;
 use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::{Served, Server};
 use quorate_http::{MetricsText, Response};
@@ -29,12 +29,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub const METRICS: &str = include_str!("list.txt");
 
 /// `GET /metrics`. The metrics describe all keyspaces, so tenants must not get them by leaving out their token.
-pub(super) async fn page(Node(server): Node, parts: Parts) -> Result<Page, Page> {
+pub(super) async fn page(Caller { server, .. }: Caller, parts: Parts) -> Page {
     let users = server.default_keyspace().keyspace.local_view();
-    if server.options.port != Port::Metrics && users.auth().users().any(|(_, user)| user.is_tenant()) {
-        admit(&admission::observer(&server, &parts.headers, &parts.extensions).await)?;
+    let has_tenants =
+        server.options.port != Port::Metrics && users.auth().users().any(|(_, user)| user.is_tenant());
+    if has_tenants && let Err(refusal) = Arrival::of(&parts).pass(&parts, Right::Observer).await {
+        return refusal;
     }
-    Ok(Page(metrics(&server).await))
+    Page(metrics(&server).await)
 }
 
 /// All metrics.

@@ -70,7 +70,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         cut_off_ms: handle.cut_off_for().map(ms),
         repair_after_ms: handle.repair_after().map(ms),
         access_control: default.auth().is_enabled()
-            || options.gate.as_ref().is_some_and(|gate| gate.is_closed()),
+            || options.barrier.as_ref().is_some_and(|barrier| barrier.is_closed()),
         redis_address: handle.redis_address(handle.node_id()).filter(|address| !address.is_empty()),
         pause: handle.pubsub().pause_left(false).map(|left| PauseStatus {
             left_ms: ms(left),
@@ -182,7 +182,7 @@ fn disk(handle: &Handle) -> DiskStatus {
 fn memory(server: &Server) -> MemoryStatus {
     let limit = &server.options.memory;
     // Otherwise, only requests measure it.
-    limit.poll(|| server.redis.usage());
+    limit.poll(std::time::Instant::now(), || server.redis.usage());
     MemoryStatus {
         resident_bytes: Process::current().memory().ok().map(|memory| memory.resident_bytes),
         limit_bytes: machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min(),

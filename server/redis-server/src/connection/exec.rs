@@ -133,6 +133,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(failure) => return Some(failure.reply()),
         };
         self.state.port.statistics.executed(&self.specs, started_at.elapsed());
+        let failed = self.specs.iter().zip(&replies).filter(|(_, reply)| reply.is_error());
+        failed.for_each(|(spec, _)| self.state.port.statistics.failed(spec));
         // If the client has disconnected, the next write fails.
         self.is_in_exec = true;
         let _ = self.respond_to_all(server_commands, replies).await;

@@ -105,7 +105,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     fn note_user(&self) {
         let mut seen = self.state.connected().seen();
         seen.user = self.session.user().unwrap_or_default().to_owned();
-        seen.login = self.session.login().cloned();
+        seen.login = self.session.login();
     }
 
     pub(super) async fn hello(&mut self, arguments: &[Bytes]) -> Reply {

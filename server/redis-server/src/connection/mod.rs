@@ -40,8 +40,22 @@ pub(crate) use tracking::forget_tracked_keys;
 
 /// The maximum number of commands in a batch.
 const BATCH_MAX: usize = 1024;
+/// A connection that is busy with its own commands lets the others of its thread run after this time.
+const TURN: Duration = Duration::from_micros(500);
+const BATCH_KEPT_MAX: usize = 32;
+/// Less output needs no accounting of its memory.
+const SHORT_LEN_BYTES: usize = 16 << 10;
 /// The maximum size of the requests in a batch. The last one can exceed it.
 const BATCH_LEN_MAX_BYTES: usize = 1 << 20;
+
+/// A request that may have to wait for the batch.
+enum Next {
+    /// It is not a data command.
+    Other(Vec<Bytes>),
+    Refuse(Reply),
+    /// It begins or ends a batch.
+    Separate(Command),
+}
 
 /// A connection with its client.
 pub(crate) struct Connection<S: Store, T> {
@@ -62,6 +76,12 @@ pub(crate) struct Connection<S: Store, T> {
     subscriptions: Option<Box<Subscriptions<S>>>,
     /// Whether the commands of a transaction are being executed, none of which may wait.
     is_in_exec: bool,
+    /// When the connection has last read the clock, which costs as much as a lookup.
+    now: Instant,
+    /// Whether it has only parsed its input since then.
+    is_now_fresh: bool,
+    /// How long its own commands, such as `PUBLISH`, have taken since it let other connections run.
+    busy_time: Duration,
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
@@ -86,6 +106,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             watched,
             subscriptions: None,
             is_in_exec: false,
+            now: Instant::now(),
+            is_now_fresh: false,
+            busy_time: Duration::ZERO,
         };
         connection.begin_session();
         connection
@@ -101,11 +124,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             match self.wire.input.next_request() {
                 Ok(Some(request)) => {
                     self.chunk_len_bytes += buffered - self.wire.input.buffer().len();
-                    self.take(request).await?;
+                    if let Some(next) = self.take(request) {
+                        self.go_on(next).await?;
+                    }
                     if self.is_batch_full() {
                         self.execute_batch().await?;
                     }
-                    self.send_much().await?;
+                    if self.has_much() {
+                        self.is_now_fresh = false;
+                        self.wire.flush().await?;
+                    }
                 }
                 Ok(None) => {
                     let received_len_bytes = self.wire.received_len_bytes;
@@ -149,13 +177,20 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         let has_more = self.fill().await;
         self.state.connected().set_idle(false);
-        self.measure_memory();
+        self.read_clock();
+        self.is_now_fresh = true;
         has_more
+    }
+
+    fn read_clock(&mut self) -> Instant {
+        self.now = Instant::now();
+        (self.state.port.config.while_busy)(self.now);
+        self.now
     }
 
     /// Measures the memory of the process, if that is due.
     fn measure_memory(&self) {
-        self.state.port.config.memory.poll(|| self.store.usage());
+        self.state.port.config.memory.poll(self.now, || self.store.usage());
     }
 
     /// Whether this node has no memory for more data in this database.
@@ -163,29 +198,35 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.port.config.memory.is_full() && !self.store.evicts(database)
     }
 
-    async fn take(&mut self, request: Vec<Bytes>) -> io::Result<()> {
-        let Some(spec) = quorate_redis_data::find(&request[0]) else { return self.take_other(request).await };
+    /// Adds a command to the batch or the transaction, unless it needs more.
+    fn take(&mut self, request: Vec<Bytes>) -> Option<Next> {
+        let Some(spec) = quorate_redis_data::find(&request[0]) else {
+            return Some(Next::Other(request));
+        };
         let database =
             self.transaction.as_ref().map_or(self.state.database, |transaction| transaction.database);
         let mut command = match Command::new(spec, request, database) {
             Ok(command) => command,
-            Err(refusal) => return self.refuse(&refusal).await,
+            Err(refusal) => return Some(Next::Refuse(refusal)),
         };
         // The user can change only between two batches, and the store checks again.
         if self.batch.is_empty() && self.session.user().is_none() {
             self.session.audit(spec.name, database, &[], Some(&unauthenticated()));
-            return self.refuse(&unauthenticated()).await;
+            return Some(Next::Refuse(unauthenticated()));
         }
         if let Some(refusal) = self.only_for_others(spec.name) {
-            return self.refuse(&refusal).await;
+            return Some(Next::Refuse(refusal));
         }
-        if let Some(moved) = self.moved(database, spec.is_read(), command.keys().next()) {
-            return self.refuse(&moved).await;
+        if let Some(moved) = self.moved(database, spec.is_read(), command.first_key()) {
+            return Some(Next::Refuse(moved));
+        }
+        if !spec.is_read() && self.batch.last().is_none_or(|last| last.spec().is_read()) {
+            self.measure_memory();
         }
         if self.is_full(database) {
             if spec.may_take_memory() {
                 self.store.on_out_of_memory(database);
-                return self.refuse(&ResourceLimit::Memory.refusal()).await;
+                return Some(Next::Refuse(ResourceLimit::Memory.refusal()));
             }
             command.note_resource_limit(ResourceLimit::Memory);
         }
@@ -193,10 +234,24 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             command.leave_untouched();
         }
         if let Some(transaction) = &mut self.transaction {
-            transaction.has_keys |= command.keys().next().is_some();
+            transaction.has_keys |= command.first_key().is_some();
             self.queue(Queued::Data(command));
-            return Ok(());
+            return None;
         }
+        if command.may_wait() || !self.pipeline.accepts(&command) || self.may_be_repeated(&command) {
+            return Some(Next::Separate(command));
+        }
+        self.batch.push(command);
+        None
+    }
+
+    async fn go_on(&mut self, next: Next) -> io::Result<()> {
+        self.is_now_fresh = false;
+        let command = match next {
+            Next::Other(request) => return self.take_other(request).await,
+            Next::Refuse(refusal) => return self.refuse(&refusal).await,
+            Next::Separate(command) => command,
+        };
         if command.may_wait() {
             return self.wait(command).await;
         }
@@ -248,6 +303,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Some(refusal) = self.only_for_others(command.name) {
             return self.refuse(&refusal).await;
         }
+        self.measure_memory();
         if command.flags & flag::DENYOOM != 0 && self.is_full(self.state.database) {
             self.store.on_out_of_memory(self.state.database);
             return self.refuse(&ResourceLimit::Memory.refusal()).await;
@@ -302,17 +358,22 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         command: &'static ServerCommand,
         arguments: &'a [Bytes],
     ) -> Pin<Box<dyn Future<Output = Option<Reply>> + Send + 'a>> {
-        (self.state.port.config.while_busy)();
+        let started_at = self.read_clock();
         self.note(command.name, 1);
         if !matches!(command.run, Run::Step(Step::Exec { .. })) {
             self.show_own(command, arguments);
         }
         Box::pin(async move {
-            let started_at = Instant::now();
             let reply = self.run_now(command, arguments).await;
             self.session.audit(command.name, self.state.database, arguments, reply.as_ref());
+            self.now = Instant::now();
             let has_failed = reply.as_ref().is_some_and(Reply::is_error);
-            self.state.port.statistics.served(table::position(command), started_at.elapsed(), has_failed);
+            self.state.port.statistics.served(table::position(command), self.now - started_at, has_failed);
+            self.busy_time += self.now - started_at;
+            if self.busy_time >= TURN {
+                self.busy_time = Duration::ZERO;
+                tokio::task::yield_now().await;
+            }
             reply
         })
     }
@@ -425,7 +486,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let name = last.spec().name;
         let count = self.batch.len();
         let function = self.may_be_repeated(last).then(|| last.clone());
-        if !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await {
+        let is_paused = self.store.pause_left(false).is_some();
+        self.is_now_fresh &= !is_paused;
+        if is_paused && !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await {
             self.batch.clear();
             return Ok(());
         }
@@ -441,20 +504,55 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             let mut again = if may_be_left { batch.clone() } else { Vec::new() };
             self.specs.clear();
             self.specs.extend(batch.iter().map(Command::spec));
-            let started_at = Instant::now();
-            let mut response = self.session.execute(Request::Commands(batch)).await;
+            let started_at =
+                if std::mem::take(&mut self.is_now_fresh) { self.now } else { self.read_clock() };
+            let mut request = Request::Commands(batch);
+            let (mut response, took) = match self.session.begin(started_at, &mut request) {
+                Some((response, took)) => {
+                    self.reuse(request);
+                    (Ok(response), took)
+                }
+                None => (self.session.execute(request).await, started_at.elapsed()),
+            };
             if let (Some(command), Ok(Response::Replies(replies))) = (&function, &mut response)
                 && let Some(Reply::Error(error)) = replies.get(count - 1)
                 && let Some(reply) = Box::pin(self.repeated_change(command, error)).await
             {
                 replies[count - 1] = reply;
             }
-            self.count(&response, started_at.elapsed());
-            let replied = self.write_replies(response, count).await?;
+            self.count(&response, took);
+            let replied = match self.write_short(&response) {
+                Some(replied) => replied,
+                None => self.write_replies(response, count).await?,
+            };
             assert!(replied > 0 && (replied == count || may_be_left), "each command has a reply");
-            batch = again.split_off(replied.min(again.len()));
+            if replied == count {
+                break;
+            }
+            batch = again.split_off(replied);
         }
         Ok(())
+    }
+
+    /// Keeps the memory of a short batch for the next one.
+    fn reuse(&mut self, request: Request) {
+        if let Request::Commands(mut commands) = request
+            && commands.capacity() <= BATCH_KEPT_MAX
+        {
+            commands.clear();
+            self.batch = commands;
+        }
+    }
+
+    /// Writes replies that fit into the output, and that nothing must precede. Returns how many.
+    fn write_short(&mut self, response: &Result<Response, CommandFailure>) -> Option<usize> {
+        let Ok(Response::Replies(replies)) = response else { return None };
+        let len_bytes = self.wire.output.len() + replies.iter().map(Reply::memory_bytes).sum::<usize>();
+        if len_bytes >= SHORT_LEN_BYTES || self.subscriptions.is_some() || !self.pipeline.is_empty() {
+            return None;
+        }
+        replies.iter().for_each(|reply| self.append_reply(reply));
+        Some(replies.len())
     }
 
     /// Counts the commands in `specs`.
@@ -543,13 +641,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
+    fn has_much(&self) -> bool {
+        self.wire.output.len() >= self.wire.buffer_limits.output_len_bytes
+    }
+
     /// Sends the output if it is large enough.
     async fn send_much(&mut self) -> io::Result<()> {
-        if self.wire.output.len() >= self.wire.buffer_limits.output_len_bytes {
-            self.wire.flush().await
-        } else {
-            Ok(())
-        }
+        if self.has_much() { self.wire.flush().await } else { Ok(()) }
     }
 
     /// Updates the state that other connections see.
@@ -559,7 +657,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         seen.traffic.commands += count as u64;
         seen.traffic.received_len_bytes = self.wire.received_len_bytes;
         seen.traffic.sent_len_bytes = self.wire.sent_len_bytes;
-        seen.active_at = Instant::now();
+        seen.active_at = self.now;
     }
 }
 

@@ -15,7 +15,7 @@ use super::{BATCH_LEN_MAX_BYTES, BATCH_MAX, Connection};
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::state::ReplyMode;
 use crate::store::{Session, Store};
-use crate::transaction::Queued;
+use crate::transaction::{Place, Queued};
 use crate::{CommandFailure, table};
 use quorate_redis_data::pubsub::{Broker, Notifications};
 use quorate_redis_data::{Command, Group, Request, Response};
@@ -30,8 +30,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(super) enum Deferred {
     Reply(Reply),
     Command(&'static ServerCommand, Vec<Bytes>),
-    /// So many of the next commands are a transaction.
-    Exec(usize),
+    /// The next commands are a transaction.
+    Exec(Vec<Place>),
 }
 
 /// The parts of a batch besides its data commands. It is empty whenever the batch is.
@@ -62,7 +62,11 @@ fn is_mergeable(command: &Command) -> bool {
         && !command.spec().may_wait()
         && !command.reads_computed_keys()
         && command.other_database().is_none()
-        && command.keys().next().is_some()
+        && command.first_key().is_some()
+}
+
+fn data_commands(places: &[Place]) -> usize {
+    places.iter().filter(|place| place.is_none()).count()
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
@@ -104,14 +108,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 let reply = self.run(command, &arguments).await.expect("MULTI has a reply");
                 self.defer(Deferred::Reply(reply));
             }
-            // The notifications of later commands would overtake the message.
-            Run::Publish(_) if self.store.broker(Broker::notifications) == Notifications::default() => {
-                self.defer(Deferred::Command(command, arguments));
-            }
-            _ if matches!(command.name, "ping" | "echo") => self.defer(Deferred::Command(command, arguments)),
+            _ if self.may_defer(command) => self.defer(Deferred::Command(command, arguments)),
             _ => return Ok(Some(arguments)),
         }
         Ok(None)
+    }
+
+    fn may_defer(&self, command: &ServerCommand) -> bool {
+        match command.run {
+            // The notifications of later commands would overtake the message.
+            Run::Publish(_) => self.store.broker(Broker::notifications) == Notifications::default(),
+            _ => matches!(command.name, "ping" | "echo"),
+        }
     }
 
     fn may_join_transaction(&mut self) -> bool {
@@ -120,25 +128,27 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         else {
             return false;
         };
+        let may_join = |queued: &Queued| match queued {
+            Queued::Data(command) => is_mergeable(command),
+            Queued::ServerCommand(command, _) => self.may_defer(command),
+        };
         !transaction.is_aborted
-            && (1..BATCH_MAX).contains(&transaction.queued.len())
+            && transaction.has_keys
+            && transaction.queued.len() < BATCH_MAX
             && transaction.memory_bytes() < BATCH_LEN_MAX_BYTES
-            && transaction
-                .queued
-                .iter()
-                .all(|queued| matches!(queued, Queued::Data(command) if is_mergeable(command)))
+            && transaction.queued.iter().all(may_join)
             && !self.is_full(self.state.database)
             && self.session.merges_transactions(self.state.database)
     }
 
     async fn join_transaction(&mut self) -> io::Result<()> {
-        let (commands, _) = self.transaction.take().expect("it can join").into_commands();
+        let (commands, places) = self.transaction.take().expect("it can join").into_commands();
         self.note_queued();
         if !self.pipeline.has_transactions && !self.batch.iter().all(is_mergeable) {
             self.execute_batch().await?;
         }
         self.pipeline.has_transactions = true;
-        self.defer(Deferred::Exec(commands.len()));
+        self.defer(Deferred::Exec(places));
         self.batch.extend(commands);
         Ok(())
     }
@@ -147,7 +157,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) async fn execute_batch(&mut self) -> io::Result<()> {
         self.chunk_len_bytes = 0;
         if self.batch.is_empty() {
+            self.is_now_fresh = false;
             return Ok(());
+        } else if self.pipeline.is_empty() {
+            return self.execute_commands().await;
         }
         self.pipeline.replied = 0;
         if self.pipeline.has_transactions {
@@ -178,7 +191,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 let reply = self.run(command, &arguments).await.expect("a deferred command has a reply");
                 self.append_reply(&reply);
             }
-            Deferred::Exec(count) => write!(self.wire.output, "*{count}\r\n")?,
+            Deferred::Exec(places) => {
+                write!(self.wire.output, "*{}\r\n", places.len())?;
+                let mut position = self.pipeline.replied + data_commands(&places);
+                for place in places.into_iter().rev() {
+                    match place {
+                        None => position -= 1,
+                        Some((command, arguments)) => self
+                            .pipeline
+                            .deferred
+                            .push_front((position, Deferred::Command(command, arguments))),
+                    }
+                }
+            }
         }
         Ok(())
     }
@@ -214,8 +239,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         for (position, deferred) in std::mem::take(&mut self.pipeline.deferred) {
             (done..position).for_each(|_| self.append_reply(error));
             done = position;
-            if let Deferred::Exec(commands) = deferred {
-                done += commands;
+            if let Deferred::Exec(places) = deferred {
+                done += data_commands(&places);
                 self.append_reply(error);
             } else {
                 self.complete(deferred).await?;
@@ -235,14 +260,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             if self.state.is_closing {
                 return Ok(());
             }
-            let Deferred::Exec(queued) = deferred else {
+            let Deferred::Exec(places) = deferred else {
                 self.complete(deferred).await?;
                 continue;
             };
-            let commands = rest.by_ref().take(queued).collect();
-            if let Some(refusal) =
-                self.execute_transaction(Vec::new(), commands, &vec![None; queued], false).await
-            {
+            let commands = rest.by_ref().take(data_commands(&places)).collect();
+            if let Some(refusal) = self.execute_transaction(Vec::new(), commands, &places, false).await {
                 self.append_reply(&refusal);
             }
         }

@@ -78,12 +78,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Waits for more input, and sends published messages until then. False if there will be none.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
         loop {
-            (self.state.port.config.while_busy)();
             let Some(subscriptions) = &self.subscriptions else { return self.wire.fill().await };
             tokio::select! {
                 has_more = self.wire.fill() => return has_more,
                 () = subscriptions.mailbox.filled() => {}
             }
+            self.read_clock();
             self.collect_some(TOGETHER_LEN_BYTES);
             if self.state.is_closing {
                 return Ok(false);
@@ -103,10 +103,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// As [`Connection::collect_messages`], until the output has `max` bytes.
     pub(super) fn collect_some(&mut self, max: usize) {
         let Some(subscriptions) = self.subscriptions.as_mut() else { return };
-        if subscriptions.mailbox.is_empty() || self.state.is_closing {
+        let rules = self.store.rules_revision();
+        if subscriptions.mailbox.is_empty() && subscriptions.rules == rules || self.state.is_closing {
             return;
         }
-        let rules = self.store.rules_revision();
         if subscriptions.rules != rules {
             let may_monitor = !self.state.is_monitor || self.session.may_administer();
             let may_track = self.state.tracking.iter().all(|tracking| {

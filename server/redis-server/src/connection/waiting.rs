@@ -31,7 +31,7 @@ fn wait_timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Executes a blocking command until it has a reply, the client disconnects or the connection must end. If the
-    /// client disconnected before it was served, or lost its permission, no element is lost: the store puts the element
+    /// client disconnected before it was served, no element is lost: the store puts the element
     /// back if the future was dropped, or if this function requests it.
     pub(super) async fn wait(&mut self, command: Command) -> io::Result<()> {
         self.execute_batch().await?;
@@ -62,17 +62,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Ok(());
         }
         let found = response.as_ref().ok().filter(|response| !is_empty(response));
-        let refusal = found.and_then(|_| self.session.permit(&command).err());
         if let Some(requeue) = found.and_then(|found| Request::requeue(command.clone(), found.clone()))
-            && (refusal.is_some() || self.wire.has_ended().await)
+            && self.wire.has_ended().await
         {
             self.session.execute(requeue).await.map_err(io::Error::other)?;
-            if refusal.is_none() {
-                self.state.is_closing = true;
-                return Ok(());
-            }
+            self.state.is_closing = true;
+            return Ok(());
         }
-        let response = refusal.map_or(response, Err);
         self.specs.clear();
         self.specs.push(command.spec());
         self.count(&response, started_at.elapsed());
@@ -144,8 +140,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Waits while clients are paused. Returns false if the client has disconnected. Then its commands must not be
     /// executed: it may have sent them again.
     pub(super) async fn until_resumed(&mut self, is_read: bool) -> bool {
-        let connected = self.state.connected().clone();
         while let Some(left) = self.store.pause_left(is_read) {
+            let connected = self.state.connected().clone();
             connected.seen().is_paused = true;
             let has_ended = tokio::select! {
                 () = tokio::time::sleep(left.min(RESUME_INTERVAL)) => false,

@@ -252,12 +252,12 @@ impl Session for InMemorySession {
         self.is_known.then_some("default")
     }
 
-    fn login(&self) -> Option<&Login> {
-        None
-    }
-
     fn permit(&self, _command: &Command) -> Result<(), CommandFailure> {
         Ok(())
+    }
+
+    fn login(&self) -> Option<Login> {
+        None
     }
 
     fn may_administer(&self) -> bool {

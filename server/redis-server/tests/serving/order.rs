@@ -149,3 +149,20 @@ fn a_script_cannot_announce_a_leader() {
         "-ERR only nodes publish to this channel\r\n",
     );
 }
+
+#[test]
+fn a_transaction_with_publish_or_ping_shares_the_request_of_its_pipeline() {
+    let server = Server::open();
+    let mut client = server.connect();
+    let pipeline = |key| {
+        format!(
+            "MULTI\r\nPING\r\nINCR n\r\nPUBLISH c x\r\nGET n\r\nECHO e\r\nEXEC\r\nMULTI\r\nGET {key}\r\nEXEC\r\n"
+        )
+    };
+    let queued = format!("+OK\r\n{}", "+QUEUED\r\n".repeat(5));
+    let first =
+        |n| format!("{queued}*5\r\n+PONG\r\n:{n}\r\n:0\r\n$1\r\n{n}\r\n$1\r\ne\r\n+OK\r\n+QUEUED\r\n");
+    client.check(&pipeline("missing"), &format!("{}*1\r\n$-1\r\n", first(1)));
+    client.check(&pipeline("refused"), &format!("{}-NOPERM\r\n", first(2)));
+    client.check(&pipeline("unknown"), &format!("{queued}-UNKNOWN"));
+}

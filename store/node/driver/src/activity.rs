@@ -7,7 +7,7 @@ use crate::meters::Activity;
 use quorate_node::RefusalCause;
 use quorate_redis_data::Response;
 use quorate_resp::Reply;
-use quorate_types::{Bytes, CollectMap, Lock, RequestFailure, Time};
+use quorate_types::{Bytes, CollectMap, Lock, RequestFailure};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
@@ -50,8 +50,7 @@ impl Keyspace {
     }
 
     /// Counts requests that have ended now.
-    pub(crate) fn count(&self, begun_at: Time, requests: usize, failure: Option<RequestFailure>) {
-        let took = self.node.clock.now().since(begun_at);
+    pub(crate) fn count(&self, took: Duration, requests: usize, failure: Option<RequestFailure>) {
         if failure.is_none() && is_counted() {
             self.outcomes().succeeded(took, requests);
         }

@@ -1,7 +1,7 @@
 //! The state machine of a group runs on a thread of the [pool](crate::pool) while it has work.
-//! So a command that takes long delays no other keyspace.
+//! So a command that takes long delays no other keyspace. Other threads run it within an allowance (ADR 54).
 
-use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
+use crate::actors::{self, Actor, WakeOnPanic};
 use crate::by_shard::ByShard;
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
@@ -9,25 +9,33 @@ use crate::job_queue::JobQueue;
 use crate::load_meter::LoadMeter;
 use crate::membership::MembersChanged;
 use crate::pool::{Pool, Task};
-use crate::runner::Runner;
 use crate::shared::{GroupShared, NodeFailure, NodeShared};
+use crate::tickets::{self, AwaitedTickets};
 use crate::traced::traced;
 use crate::waiters::Completion;
 use quorate_consensus::raft::Entry;
-use quorate_node::{EntryGuard, EntrySummary, Input, Machine, MachineEffect, MachineInput, ToMachine};
-use quorate_redis_data::ShardRequest;
+use quorate_node::{
+    EntryGuard, EntrySummary, Executed, INLINE_STEPS, Input, Machine, MachineEffect, MachineInput,
+    RedisRequest, RedisResponse, ToMachine,
+};
+use quorate_redis_data::ShardResponse;
 use quorate_trace::micros;
 use quorate_types::{GroupId, Lock, Time, TraceContext};
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, Weak};
-use std::time::Instant;
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, TryLockError, Weak};
+use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum number of jobs that are combined into one.
 const MAX_JOINED: usize = 1024;
-/// Each command of a pipeline or transaction with a script counts as this many requests. So the machine's own thread
-/// runs a long one: another thread would have to undo it after a few milliseconds.
-const SCRIPT_WEIGHT: usize = 8;
+/// A thread with other work takes at most this many steps in a row.
+const INLINE_JOBS_MAX: usize = 4;
+/// How long a connection waits for another thread's inline step. After that, its request takes the queue.
+const LOCK_WAIT_MAX: Duration = Duration::from_micros(200);
+/// Inline requests read the wall clock this often.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(1);
+/// One of this many inline requests is measured.
+const MEASURED_ONE_IN: u32 = 31;
 
 /// An input for the state machine.
 pub struct ApplyJob {
@@ -55,26 +63,39 @@ pub struct ApplySender {
 }
 
 impl ApplySender {
-    /// With a `runner`, jobs wake that instead of a thread for the machine alone.
-    pub fn new(machine: Arc<SharedMachine>, runner: Option<&Arc<Runner>>) -> ApplySender {
-        let actor: Arc<dyn Actor> = machine.clone();
-        ApplySender {
-            machine,
-            actor: runner.map_or_else(|| actor.clone(), |runner| runner.wrap(actor.clone())),
-        }
+    pub fn new(machine: Arc<SharedMachine>) -> ApplySender {
+        ApplySender { actor: machine.clone(), machine }
     }
 
     /// Sends a job. The number of waiting jobs is limited by the Raft cores (committed but unapplied entries), by the
     /// number of watch streams, and by the request limit of each stream.
     pub fn send(&self, job: ApplyJob) {
-        let requests = match &job.input {
-            MachineInput::Redis { message: ToMachine::Execute { requests }, .. } => {
-                requests.iter().map(|request| weight(&request.body)).sum()
-            }
-            _ => 1,
-        };
+        let is_request = matches!(job.input, MachineInput::Redis { message: ToMachine::Execute { .. }, .. });
+        if matches!(job.input, MachineInput::Declare(_)) {
+            self.machine.claims.fetch_add(1, Ordering::SeqCst);
+        }
         self.machine.jobs.push(Some(job));
-        actors::notify(&self.actor, requests);
+        actors::notify(&self.actor, usize::from(!is_request));
+    }
+
+    /// Executes a Redis request on this thread. `None`: nothing was done, and it must be sent as a job.
+    #[inline]
+    pub fn execute_inline(&self, now: Time, request: &mut RedisRequest) -> Option<InlineResponse> {
+        let _guard = WakeOnPanic(&*self.actor);
+        let (response, has_open_work) = self.machine.lock_inline()?.as_mut()?.execute_inline(now, request);
+        if has_open_work {
+            actors::notify(&self.actor, 0);
+        }
+        response
+    }
+
+    /// Publishes what inline reads have counted, unless the machine is busy.
+    pub fn update_status(&self) {
+        if let Some(applier) = self.machine.lock_inline()
+            && let Some(Applier { hosted: Some(hosted), .. }) = &*applier
+        {
+            hosted.group.update_from_machine(&hosted.machine);
+        }
     }
 
     /// Stops the machine after it has executed the earlier jobs.
@@ -90,16 +111,10 @@ impl ApplySender {
     }
 }
 
-/// The weight of a request, in ordinary requests. A thread uses it to decide whether to wake the machine's own thread.
-fn weight(request: &ShardRequest) -> usize {
-    match request {
-        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => match commands.len()
-        {
-            count @ 2.. if request.runs_scripts() => count * SCRIPT_WEIGHT,
-            count => count,
-        },
-        _ => 1,
-    }
+/// As [`Executed`], with the outcome of the ticket.
+pub enum InlineResponse {
+    Ready(RedisResponse),
+    Held(ShardResponse, tickets::Outcome),
 }
 
 /// A state machine that other threads can run, too.
@@ -110,6 +125,9 @@ pub struct SharedMachine {
     this: Weak<SharedMachine>,
     /// [`IDLE`], [`RUNNING`] or [`WOKEN`].
     state: AtomicU8,
+    /// While this is not 0, no request is executed inline: its own thread needs the machine, or a declaration waits,
+    /// which no request may overtake.
+    claims: AtomicU32,
     /// When its timer in the pool expires, if it is set.
     timer: Mutex<Option<Time>>,
     /// `None` before it has started, and after it has stopped.
@@ -130,6 +148,7 @@ impl SharedMachine {
             pool,
             this: this.clone(),
             state: AtomicU8::new(IDLE),
+            claims: AtomicU32::new(0),
             timer: Mutex::default(),
             applier: Mutex::default(),
         })
@@ -157,13 +176,33 @@ impl SharedMachine {
         }
     }
 
+    #[inline]
+    fn lock_inline(&self) -> Option<MutexGuard<'_, Option<Applier>>> {
+        let mut since = None;
+        while self.claims.load(Ordering::SeqCst) == 0 {
+            match self.applier.try_lock() {
+                Ok(applier) => return Some(applier),
+                Err(TryLockError::WouldBlock)
+                    if since.get_or_insert_with(Instant::now).elapsed() < LOCK_WAIT_MAX =>
+                {
+                    std::thread::yield_now();
+                }
+                Err(_) => break,
+            }
+        }
+        None
+    }
+
     /// Executes one job. Returns until when the machine has nothing to do unless it gets another one. `None`: it must
     /// stop.
     fn run_on_own_thread(&self) -> Option<Time> {
         let mut applier = self.applier.lock().expect("if another thread panics here, so does this one");
         let applier = applier.as_mut()?;
         if let Some(job) = self.jobs.pop() {
-            applier.step(join(job?, &self.jobs));
+            let job = join(job?, &self.jobs);
+            let declares = matches!(job.input, MachineInput::Declare(_));
+            applier.step(job);
+            self.claims.fetch_sub(declares.into(), Ordering::SeqCst);
         }
         // Runs after every job, so that a constantly full queue delays neither watchers nor leases.
         if applier.next_deadline().is_some_and(|deadline| deadline <= applier.clock.now()) {
@@ -180,15 +219,17 @@ impl Task for SharedMachine {
     fn run(&self) {
         loop {
             self.state.store(RUNNING, Ordering::SeqCst);
+            self.claims.fetch_add(1, Ordering::SeqCst);
             let Some(wakes_at) = self.run_on_own_thread() else {
                 actors::wake_notified();
                 return self.end();
             };
-            if self.jobs.len() > 0 {
+            self.claims.fetch_sub(1, Ordering::SeqCst);
+            if self.jobs.len() > 0 || wakes_at == Time(0) {
                 actors::wake_notified();
                 continue;
             }
-            actors::run_notified(InlinePolicy::Short);
+            actors::run_notified();
             self.set_timer(wakes_at);
             if self.jobs.len() == 0
                 && self.state.compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst).is_ok()
@@ -205,33 +246,34 @@ impl Task for SharedMachine {
 }
 
 impl Actor for SharedMachine {
-    fn try_run(&self, help: InlinePolicy) -> bool {
-        let Ok(mut applier) = self.applier.try_lock() else { return false };
+    fn try_run(&self, may_wait: bool) -> bool {
+        let Some(mut applier) = self.lock_inline() else { return false };
         let Some(applier) = applier.as_mut() else { return false };
-        let begun_at = applier.clock.now();
-        if help != InlinePolicy::Short && !applier.inline_runs.may_run(begun_at) {
-            return false;
-        }
-        // A thread that adds more jobs meanwhile wakes the machine's own thread.
-        let count = self.jobs.len();
-        let mut is_done = true;
-        for _ in 0..count {
+        for taken in 0.. {
             let Some(job) = self.jobs.pop() else { break };
-            match job {
-                Some(job) if applier.can_run_inline(begun_at, &job.input, help) => {
-                    applier.step(join(job, &self.jobs));
+            match job.map(|job| join(job, &self.jobs)) {
+                Some(job) if taken < INLINE_JOBS_MAX && applier.can_step_inline(&job.input, may_wait) => {
+                    applier.run(job, Some(INLINE_STEPS));
                 }
                 job => {
                     self.jobs.put_back(job);
-                    is_done = false;
-                    break;
+                    return false;
                 }
             }
         }
-        if help != InlinePolicy::Short && count > 0 {
-            applier.inline_runs.note(begun_at, applier.clock.now());
+        if matches!(&applier.hosted, Some(HostedMachine { machine: Machine::Redis(machine), .. }) if machine.has_open_work())
+        {
+            applier.run(ApplyJob::new(MachineInput::Tick), Some(INLINE_STEPS));
         }
-        is_done && applier.next_deadline().is_none_or(|deadline| deadline >= applier.wakes_at)
+        match applier.next_deadline() {
+            Some(deadline) if deadline <= applier.inline.now => return false,
+            Some(deadline) if deadline < applier.wakes_at => {
+                applier.wakes_at = deadline;
+                self.set_timer(deadline);
+            }
+            _ => {}
+        }
+        true
     }
 
     fn wake(&self) {
@@ -265,9 +307,19 @@ pub struct Applier {
     pub members_changed: MembersChanged,
     /// Empty between two steps.
     pub effects: Vec<MachineEffect>,
-    pub inline_runs: InlineRuns,
+    pub inline: InlineState,
     /// When its timer wakes it at the latest.
     pub wakes_at: Time,
+}
+
+/// What inline requests need beside the machine.
+#[derive(Default)]
+pub struct InlineState {
+    tickets: AwaitedTickets,
+    /// The latest time that the machine has seen. A connection reads the clock before it has the lock.
+    now: Time,
+    wall_clock_due_at: Time,
+    requests: u32,
 }
 
 /// Whether this input can replace all data. That can take seconds.
@@ -283,16 +335,47 @@ fn replaces_tables(input: &MachineInput) -> bool {
 }
 
 impl Applier {
-    /// Whether a thread with other work can process this input inline.
-    fn can_run_inline(&self, now: Time, input: &MachineInput, help: InlinePolicy) -> bool {
-        let Some(HostedMachine { machine, .. }) = &self.hosted else { return false };
-        let is_short = match (help, input) {
-            (InlinePolicy::Short, MachineInput::Apply { .. }) => machine.only_commits(),
-            (InlinePolicy::Short, _) => false,
-            _ if replaces_tables(input) => false,
-            (InlinePolicy::Data | InlinePolicy::All, _) => !machine.has_long_script(),
+    fn can_step_inline(&self, input: &MachineInput, may_wait: bool) -> bool {
+        let Some(HostedMachine { machine, guard, .. }) = &self.hosted else { return false };
+        let is_guarded = matches!(input, MachineInput::Apply { .. }) && guard.is_active();
+        !is_guarded && machine.can_step_inline(input, INLINE_STEPS, may_wait)
+    }
+
+    /// Also returns whether the machine needs a step at the end of this thread's turn.
+    #[inline]
+    fn execute_inline(&mut self, now: Time, request: &mut RedisRequest) -> (Option<InlineResponse>, bool) {
+        let Some(HostedMachine { machine: Machine::Redis(machine), group, .. }) = &mut self.hosted else {
+            return (None, false);
         };
-        is_short && machine.next_deadline().is_none_or(|deadline| deadline > now)
+        let now = now.max(self.inline.now);
+        self.inline.now = now;
+        if now >= self.inline.wall_clock_due_at {
+            self.inline.wall_clock_due_at = now + WALL_CLOCK_INTERVAL;
+            machine.set_unix_time(now, self.clock.unix());
+        }
+        self.inline.requests = (self.inline.requests + 1) % MEASURED_ONE_IN;
+        let begun_at = (self.inline.requests == 0).then(Instant::now);
+        let steps = machine.steps();
+        let executed = machine.execute_inline(now, request, INLINE_STEPS, &mut self.effects);
+        crate::turns::note_steps(machine.steps() - steps);
+        if let Some(begun_at) = begun_at {
+            group.activity.load.note(
+                MEASURED_ONE_IN * begun_at.elapsed(),
+                LoadMeter::sample_of(now, std::slice::from_ref(request)),
+            );
+        }
+        let has_open_work = machine.has_open_work();
+        if !self.effects.is_empty() {
+            let group = group.clone();
+            self.execute(&group);
+        }
+        let response = executed.map(|executed| match executed {
+            Executed::Ready(response) => InlineResponse::Ready(response),
+            Executed::Held(body, ticket) => {
+                InlineResponse::Held(body, self.inline.tickets.outcome(ticket, self.clock, request.deadline))
+            }
+        });
+        (response, has_open_work)
     }
 
     fn next_deadline(&self) -> Option<Time> {
@@ -304,7 +387,7 @@ impl Applier {
             MachineInput::Apply { entries } if self.guard().is_some_and(|guard| guard.is_active()) => {
                 self.apply_guarded(entries, job.sent_at);
             }
-            _ => self.run(job),
+            _ => self.run(job, None),
         }
     }
 
@@ -317,7 +400,7 @@ impl Applier {
     fn apply_guarded(&mut self, entries: Vec<Entry>, sent_at: Instant) {
         let apply = |applier: &mut Applier, entries: Vec<Entry>| {
             if !entries.is_empty() {
-                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, permit: None });
+                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, permit: None }, None);
             }
         };
         let mut unwatched = Vec::new();
@@ -337,8 +420,9 @@ impl Applier {
         apply(self, unwatched);
     }
 
-    fn run(&mut self, job: ApplyJob) {
+    fn run(&mut self, job: ApplyJob, allowance: Option<u64>) {
         let now = self.clock.now();
+        self.inline.now = now;
         let traced = self.traced(&job);
         let Some(hosted) = &mut self.hosted else { return };
         let effects = &mut self.effects;
@@ -348,7 +432,7 @@ impl Applier {
         if replaces {
             hosted.group.set_reloading(true);
         }
-        if let Err(failure) = hosted.machine.step(now, job.input, effects) {
+        if let Err(failure) = hosted.machine.step_within(now, job.input, allowance, effects) {
             let failure = NodeFailure::Machine {
                 keyspace: hosted.group.name().into(),
                 detail: failure.to_string().into(),
@@ -356,6 +440,7 @@ impl Applier {
             self.shared.fail(failure);
             let group = hosted.group.id;
             self.hosted = None;
+            self.inline.tickets = AwaitedTickets::default();
             effects.clear();
             self.report(Input::MachineFailed { group });
             return;
@@ -418,6 +503,7 @@ impl Applier {
                 MachineEffect::Respond { sequence, response } => {
                     completions.push((sequence, Completion::of_redis(response)));
                 }
+                MachineEffect::EndTicket { ticket, outcome } => self.inline.tickets.end(ticket, outcome),
                 MachineEffect::PublishMessages { messages } => self.shared.pubsub.publish_later(messages),
                 MachineEffect::ExpiryPostponed { lease, limit_len_bytes } => {
                     log_postponed(&group.name(), lease, limit_len_bytes);
@@ -480,20 +566,4 @@ fn log_postponed(keyspace: &str, lease: quorate_types::LeaseId, limit_len_bytes:
         "a lease cannot expire, because the disk has no space to delete all its keys at once: delete them in smaller \
          steps, or free disk space"
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_redis_data::{Command, ShardRequest};
-    use quorate_types::Bytes;
-
-    #[test]
-    fn scripts_weigh_more_only_in_a_pipeline() {
-        let weight = |args: &[&'static str], count| {
-            let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
-            super::weight(&ShardRequest::Commands(vec![Command::parse(args, 0).unwrap(); count]))
-        };
-        assert_eq!([1, 8].map(|count| weight(&["GET", "key"], count)), [1, 8]);
-        assert_eq!([1, 8].map(|count| weight(&["EVAL", "return 1", "0"], count)), [1, 64]);
-    }
 }

@@ -58,6 +58,7 @@ struct Running {
     polled_at: Instant,
     /// The requests that wait for its end. `None`: it has only a short time.
     others: Option<VecDeque<RedisRequest>>,
+    short_time: Duration,
     must_stop: bool,
     /// Its share of the node's memory.
     memory_bytes: u64,
@@ -82,6 +83,24 @@ impl BusyLeader {
             running: Mutex::default(),
             step: Mutex::default(),
         }
+    }
+
+    fn supervise(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>, short_time: Duration) {
+        let now = Instant::now();
+        if others.is_some() {
+            self.confirm(origin);
+        }
+        let running = Running {
+            origin,
+            began_at: now,
+            confirmed_at: now,
+            polled_at: now,
+            others,
+            short_time,
+            must_stop: false,
+            memory_bytes: self.shared.script_memory.take(),
+        };
+        *self.running.hold() = Some(running);
     }
 
     fn is_step_late(&self) -> bool {
@@ -169,18 +188,16 @@ impl Supervisor for BusyLeader {
 
     fn may_continue(&self) -> bool {
         let mut running = self.running.hold();
-        let Some(Running { origin, began_at, confirmed_at, polled_at, others, must_stop, .. }) =
-            &mut *running
+        let Some(Running {
+            origin, began_at, confirmed_at, polled_at, others, short_time, must_stop, ..
+        }) = &mut *running
         else {
             return !self.is_step_late();
         };
         let now = Instant::now();
         match others {
             _ if *must_stop => {}
-            None => {
-                let is_on_own_thread = crate::pool::is_worker();
-                *must_stop = now - *began_at > if is_on_own_thread { SHORT_MAX } else { INLINE_RUN_MAX };
-            }
+            None => *must_stop = now - *began_at > *short_time,
             Some(others) if now - *polled_at > POLL_INTERVAL => {
                 *must_stop = self.poll(others, now - *began_at > BUSY_AFTER)
                     || is_overdue(now - *began_at, self.steps_max);
@@ -205,20 +222,11 @@ impl Supervisor for BusyLeader {
 
 impl ScriptSupervisor for BusyLeader {
     fn begin(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>) {
-        let now = Instant::now();
-        if others.is_some() {
-            self.confirm(origin);
-        }
-        let running = Running {
-            origin,
-            began_at: now,
-            confirmed_at: now,
-            polled_at: now,
-            others,
-            must_stop: false,
-            memory_bytes: self.shared.script_memory.take(),
-        };
-        *self.running.hold() = Some(running);
+        self.supervise(origin, others, SHORT_MAX);
+    }
+
+    fn begin_inline(&self, origin: Origin) {
+        self.supervise(origin, None, INLINE_RUN_MAX);
     }
 
     fn end(&self) -> EndedScript {

@@ -31,6 +31,13 @@ impl Clock {
         Time::from_millis(1000) + self.start.elapsed()
     }
 
+    /// Converts a time of the operating system.
+    #[must_use]
+    #[inline]
+    pub fn at(&self, instant: Instant) -> Time {
+        Time::from_millis(1000) + instant.duration_since(self.start)
+    }
+
     /// The time since the clock was created.
     #[must_use]
     pub fn elapsed(&self) -> Duration {

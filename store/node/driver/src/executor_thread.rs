@@ -1,6 +1,6 @@
 //! An executor before it starts. Its inbox already takes events.
 
-use crate::actors::{self, InlinePolicy};
+use crate::actors;
 use crate::executor::{DiskThreads, Executor};
 use crate::inbox::{Inbox, InboxReceiver, inbox};
 use crate::keepalive::{Monitors, StallMonitor};
@@ -68,7 +68,7 @@ impl ExecutorThread {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
-            .on_thread_park(|| actors::run_notified(InlinePolicy::Short))
+            .on_thread_park(actors::run_notified)
             .build()
             .map_err(StartError::System)?;
         threads.spawn("executor", move || {

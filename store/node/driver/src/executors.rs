@@ -7,7 +7,6 @@ use crate::inbox::{Event, Inbox};
 use crate::keepalive::{Activity, Monitors, StallMonitor};
 use crate::membership::MembersChanged;
 use crate::peers::Source;
-use crate::runner::Runner;
 use crate::start_error::StartError;
 use crate::threads::Threads;
 use crate::transport::{PeerSecurity, PlainConnection};
@@ -32,15 +31,12 @@ pub struct Executors {
     cores: usize,
     all: Vec<Slot>,
     threads: Threads,
-    runners: Threads,
 }
 
 struct Slot {
     inbox: Inbox,
     has_leaders: bool,
     shards: usize,
-    /// Runs the machines of sharded keyspaces.
-    runner: Option<Arc<Runner>>,
     /// Until it has its thread.
     waiting: Option<ExecutorThread>,
 }
@@ -54,7 +50,6 @@ impl Executors {
         disk: DiskThreads,
         members_changed: MembersChanged,
     ) -> Executors {
-        let threads = || Threads::new(&node.config.name, &node.shared);
         let mut executors = Executors {
             node: node.clone(),
             security,
@@ -65,8 +60,7 @@ impl Executors {
             to_replicas: watch::Sender::new(None),
             cores: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             all: Vec::new(),
-            threads: threads(),
-            runners: threads(),
+            threads: Threads::new(&node.config.name, &node.shared),
         };
         executors.add(true, Some(Source::Ports(ports, executors.to_replicas.subscribe())));
         executors
@@ -107,24 +101,16 @@ impl Executors {
             inbox: executor.inbox.clone(),
             has_leaders,
             shards: 0,
-            runner: None,
             waiting: Some(executor),
         });
     }
 
-    /// The executor for one more shard of a [reserved](Executors::reserve) keyspace, and the runner of its machine.
-    pub fn place(&mut self, keyspace: &Keyspace) -> (Inbox, Option<Arc<Runner>>) {
+    /// The executor for one more shard of a [reserved](Executors::reserve) keyspace.
+    pub fn place(&mut self, keyspace: &Keyspace) -> Inbox {
         let slots = self.all.iter_mut().filter(|slot| slot.has_leaders == keyspace.level.has_leader());
         let slot = slots.min_by_key(|slot| slot.shards).expect("it was reserved");
         slot.shards += 1;
-        let needs_runner = keyspace.shard_count() > 1 && slot.has_leaders;
-        if needs_runner && slot.runner.is_none() {
-            let runner = Arc::<Runner>::default();
-            let running = runner.clone();
-            // Without a runner, each machine takes a thread for itself.
-            slot.runner = self.runners.spawn("shards", move || running.run()).ok().map(|()| runner);
-        }
-        (slot.inbox.clone(), slot.runner.clone().filter(|_| needs_runner))
+        slot.inbox.clone()
     }
 
     /// The executor with this inbox has one shard less.
@@ -164,7 +150,5 @@ impl Executors {
     pub fn stop(&mut self) {
         self.all.iter().for_each(|slot| slot.inbox.complete_while_busy(Event::Stop));
         self.threads.join();
-        self.all.iter().filter_map(|slot| slot.runner.as_ref()).for_each(|runner| runner.stop());
-        self.runners.join();
     }
 }

@@ -3,8 +3,7 @@
 //! [`CatalogFollower`] decides what changes. After the start of the node, this has a thread, because it waits for the
 //! disk.
 
-use crate::actors::InlineRuns;
-use crate::apply_thread::{Applier, ApplyJob, ApplySender, HostedMachine, SharedMachine};
+use crate::apply_thread::{Applier, ApplyJob, ApplySender, HostedMachine, InlineState, SharedMachine};
 use crate::busy_leader::BusyLeader;
 use crate::by_shard::ByShard;
 use crate::executors::Executors;
@@ -14,7 +13,6 @@ use crate::membership::MembersChanged;
 use crate::pool::Pool;
 use crate::pubsub::KeyspacePubSub;
 use crate::registry::{Hosted, Registry};
-use crate::runner::Runner;
 use crate::shard_handle::ShardHandle;
 use crate::shared::{GroupShared, NodeFailure};
 use arc_swap::ArcSwap;
@@ -47,7 +45,6 @@ struct Setup {
     declaration: Arc<ArcSwap<Keyspace>>,
     hosted: Arc<Hosted>,
     inbox: Inbox,
-    runner: Option<Arc<Runner>>,
 }
 
 impl Host {
@@ -153,8 +150,8 @@ impl Host {
         });
         let declaration = hosted.shards.get(0).map(|first| first.group.declaration.clone());
         let declaration = declaration.unwrap_or_else(|| Arc::new(ArcSwap::from_pointee(keyspace.clone())));
-        let (inbox, runner) = self.executors.place(keyspace);
-        Setup { declaration, hosted: hosted.clone(), inbox, runner }
+        let inbox = self.executors.place(keyspace);
+        Setup { declaration, hosted: hosted.clone(), inbox }
     }
 
     fn add(&self, shard: Shard, handle: ShardHandle, hosted: &Hosted, registry: &mut Registry) {
@@ -207,10 +204,10 @@ impl Host {
             shared: shared.clone(),
             members_changed: self.members_changed.clone(),
             effects: Vec::new(),
-            inline_runs: InlineRuns::default(),
+            inline: InlineState::default(),
             wakes_at: Time::default(),
         });
-        let apply = ApplySender::new(running, setup.runner.as_ref());
+        let apply = ApplySender::new(running);
         (Shard::Raft(Box::new(group)), ShardHandle { group: state, inbox, apply })
     }
 
@@ -222,7 +219,7 @@ impl Host {
     ) -> (Shard, ShardHandle) {
         replica.set_up(self.pubsub(setup), self.node.config.memory_meter.clone());
         let group = Arc::new(GroupShared::of_replica(&replica, setup.declaration.clone()));
-        let apply = ApplySender::new(SharedMachine::new(group.id, self.pool.clone()), None);
+        let apply = ApplySender::new(SharedMachine::new(group.id, self.pool.clone()));
         apply.close();
         let inbox = setup.inbox.clone();
         (Shard::Leaderless(Box::new(replica)), ShardHandle { group, inbox, apply })

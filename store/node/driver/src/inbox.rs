@@ -144,13 +144,13 @@ pub fn inbox(executor: Arc<dyn Actor>) -> (Inbox, InboxReceiver) {
 #[cfg(test)]
 mod tests {
     use super::{Event, inbox};
-    use crate::actors::{Actor, InlinePolicy};
+    use crate::actors::Actor;
     use std::sync::Arc;
 
     struct Idle;
 
     impl Actor for Idle {
-        fn try_run(&self, _: InlinePolicy) -> bool {
+        fn try_run(&self, _: bool) -> bool {
             true
         }
 

@@ -41,6 +41,10 @@ impl<J> JobQueue<J> {
         self.jobs.hold().as_ref().map_or(0, VecDeque::len)
     }
 
+    pub fn sum(&self, of: impl Fn(&J) -> usize) -> usize {
+        self.jobs.hold().iter().flatten().map(of).sum()
+    }
+
     /// Removes the waiting jobs for which `keep` returns false. It may change the others.
     pub fn retain(&self, keep: impl FnMut(&mut J) -> bool) {
         if let Some(jobs) = &mut *self.jobs.hold() {

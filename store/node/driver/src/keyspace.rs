@@ -196,6 +196,12 @@ impl Keyspace {
         self.shard().group.status.subscribe()
     }
 
+    /// The users and roles on this node, with their changes. Only the default keyspace has any.
+    #[must_use]
+    pub fn users(&self) -> watch::Receiver<quorate_kv::Auth> {
+        self.shard().group.auth.subscribe()
+    }
+
     /// The newest view on this node. It can be old.
     #[must_use]
     pub fn local_view(&self) -> Arc<View> {
@@ -261,7 +267,7 @@ impl Keyspace {
         let begun_at = self.node.clock.now();
         let trace = traced.map(|(context, _)| context);
         let response = self.execute_traced(Envelope { trace, ..envelope.into() }, options).await;
-        self.count(begun_at, 1, response.as_ref().err().copied());
+        self.count(self.node.clock.now().since(begun_at), 1, response.as_ref().err().copied());
         self.end_step(options, "write", traced, response.as_ref().err().copied());
         response
     }
@@ -323,7 +329,7 @@ impl Keyspace {
     ) -> Result<Arc<View>, RequestFailure> {
         let begun_at = self.node.clock.now();
         let view = self.fresh_view(freshness, options).await;
-        self.count(begun_at, 1, view.as_ref().err().copied());
+        self.count(self.node.clock.now().since(begun_at), 1, view.as_ref().err().copied());
         view
     }
 

@@ -20,8 +20,8 @@
 //! - one maintenance thread for slow work;
 //! - one thread that delivers published messages of other nodes.
 //!
-//! They communicate only by messages. No executor waits for a disk, so a slow disk does not delay heartbeats. A thread
-//! that has nothing else to do runs the executors that it has sent messages to (`actors`).
+//! No executor waits for a disk, so a slow disk does not delay heartbeats. Short work needs no other thread: a Redis
+//! connection executes its own requests, and a thread runs the actors that it has sent messages to (`actors`).
 //!
 //! Front ends and embedding programs use a [`Handle`] from any thread. A program that wants its own store without a
 //! port opens [`Quorate`].
@@ -87,7 +87,6 @@ mod recovery_survey;
 mod redis;
 mod registry;
 mod round_trips;
-mod runner;
 mod sampling;
 mod script_memory;
 mod scrub;
@@ -98,15 +97,17 @@ mod shared_executor;
 mod start;
 mod start_error;
 mod threads;
+mod tickets;
 mod traced;
 mod transport;
+mod turns;
 mod usage;
 mod wait_times;
 mod waiters;
 mod watch_stream;
 
 pub use activity::{counted_if, is_counted, without_client};
-pub use actors::{help_before_sleep, wake_overdue};
+pub use actors::{help_before_sleep, help_if_overdue};
 pub use audit::{AuditEvent, AuditKind, AuditLog, AuditRecord, audit_name};
 pub use backup_progress::{BackupProgress, KeyspaceProgress};
 pub use catalog::{ChangeError, Changed};
@@ -141,7 +142,7 @@ pub use quorate_table::TableError;
 pub use quorate_types::RequestFailure;
 pub use quota::ConnectionPermits;
 pub use recovery_report::{PreparedTransaction, RecoveryReport};
-pub use redis::{Backup, RedisOptions, RedisShard};
+pub use redis::{Backup, Pending, RedisOptions, RedisShard, SessionPosition};
 pub use shared::NodeFailure;
 pub use start::{Running, start, start_on};
 pub use start_error::StartError;

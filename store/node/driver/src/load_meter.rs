@@ -14,6 +14,10 @@ impl LoadMeter {
     /// The bucket of a random command in a batch of requests.
     pub fn sample(now: Time, input: &MachineInput) -> Option<u8> {
         let MachineInput::Redis { message: ToMachine::Execute { requests }, .. } = input else { return None };
+        LoadMeter::sample_of(now, requests)
+    }
+
+    pub fn sample_of(now: Time, requests: &[quorate_node::RedisRequest]) -> Option<u8> {
         let mut rng = Rng::new(now.0);
         let mut below = |count: usize| rng.below(count.max(1) as u64) as usize;
         let (ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. }) =

@@ -3,7 +3,7 @@
 //! During a sync, new appends of all groups wait in the channel. The next sync covers all of them. So the slower the
 //! disk is, the larger are the batches.
 
-use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
+use crate::actors::{self, Actor};
 use crate::clock::Clock;
 use crate::inbox::{Done, Event, Inbox};
 use crate::job_queue::JobQueue;
@@ -32,6 +32,10 @@ const MAX_LEN_BYTES_PER_SYNC: usize = 64 << 20;
 const BATCHES_PER_STEP: u32 = 32;
 /// The log counts as idle after this time without work.
 const IDLE_BEFORE_HOUSEKEEPING: Duration = Duration::from_millis(20);
+
+/// The thread of a lone client writes a short batch itself, while the disk is faster than this.
+const INLINE_WRITE_MAX: Duration = Duration::from_millis(1);
+const INLINE_LEN_MAX_BYTES: usize = 256 << 10;
 
 /// Appends that nobody awaits are collected for this long.
 const DELAY: Duration = Duration::from_millis(10);
@@ -89,7 +93,7 @@ impl LogSender {
         if is_awaited {
             self.log.has_awaited.store(true, Ordering::SeqCst);
         }
-        if !self.log.may_wait() {
+        if !self.log.has_only_delayed() {
             actors::notify(&self.actor, 1);
         }
     }
@@ -134,7 +138,7 @@ impl SharedLog {
         actors::wake_notified();
     }
 
-    fn may_wait(&self) -> bool {
+    fn has_only_delayed(&self) -> bool {
         self.has_delayed.load(Ordering::SeqCst) && !self.has_awaited.load(Ordering::SeqCst)
     }
 
@@ -148,7 +152,7 @@ impl SharedLog {
     /// stopped.
     fn run_on_own_thread(&self) -> Option<Duration> {
         let begun_at = Instant::now();
-        while self.may_wait()
+        while self.has_only_delayed()
             && let Some(left) = DELAY.checked_sub(begun_at.elapsed())
         {
             thread::park_timeout(left);
@@ -182,16 +186,19 @@ fn checked<T>(writer: &mut Option<LogWriter>, done: Result<T, WalError>) -> Opti
 }
 
 impl Actor for SharedLog {
-    fn try_run(&self, help: InlinePolicy) -> bool {
+    fn try_run(&self, may_wait: bool) -> bool {
+        if !may_wait || self.has_only_delayed() {
+            return false;
+        }
         let Ok(mut locked) = self.writer.try_lock() else { return false };
-        let Some(writer) = locked.as_mut().filter(|_| help == InlinePolicy::All) else { return false };
-        let begun_at = writer.clock.now();
-        if self.may_wait() || !writer.inline_runs.may_run(begun_at) {
+        let Some(writer) = locked.as_mut().filter(|writer| writer.write_time < INLINE_WRITE_MAX) else {
+            return false;
+        };
+        if self.jobs.sum(LogJob::len_bytes) > INLINE_LEN_MAX_BYTES {
             return false;
         }
         let is_maintained = writer.needs_maintenance;
         let done = self.write(writer);
-        writer.inline_runs.note(begun_at, writer.clock.now());
         let must_stop = writer.must_stop;
         checked(&mut locked, done).is_some() && is_maintained && !must_stop
     }
@@ -209,7 +216,8 @@ pub struct LogWriter {
     barriers: Vec<(Option<GroupId>, Done)>,
     clock: Clock,
     shared: Arc<NodeShared>,
-    inline_runs: InlineRuns,
+    /// The moving average over recent batches.
+    write_time: Duration,
     /// Under load, maintenance runs one step from time to time. When the log is idle, it runs completely.
     needs_maintenance: bool,
     batches_since: u32,
@@ -225,7 +233,7 @@ impl LogWriter {
             barriers: Vec::new(),
             clock,
             shared,
-            inline_runs: InlineRuns::default(),
+            write_time: Duration::ZERO,
             needs_maintenance: false,
             batches_since: 0,
             written_at: Time::default(),
@@ -280,6 +288,7 @@ impl LogWriter {
             appends: changes.len(),
             sync_begun_at: None,
         };
+        let begun_at = self.clock.now();
         self.log.write_batch(changes, &mut reporter)?;
         reads.into_iter().for_each(|job| locate(&mut self.log, job));
         for group in self.barriers.iter().filter_map(|(closed, _)| *closed) {
@@ -289,6 +298,7 @@ impl LogWriter {
         self.needs_maintenance = true;
         self.batches_since += 1;
         self.written_at = self.clock.now();
+        self.write_time = (3 * self.write_time + self.written_at.since(begun_at)) / 4;
         self.publish_sizes();
         Ok(())
     }

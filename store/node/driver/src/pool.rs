@@ -11,23 +11,13 @@
 use crate::clock::Clock;
 use crate::threads::Threads;
 use quorate_types::{GroupId, Lock, Time};
-use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 /// A thread ends after this time without work, unless it is the last one.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-
-thread_local! {
-    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether this thread belongs to a pool. Then no other work waits for it.
-pub fn is_worker() -> bool {
-    IS_WORKER.get()
-}
 
 pub trait Task: Send + Sync {
     /// Works until there is nothing to do.
@@ -50,6 +40,9 @@ struct Workers {
     ready: VecDeque<Arc<dyn Task>>,
     /// The one that has worked last is at the end. It gets the next task, so that the others can end.
     idle: Vec<Thread>,
+    /// Whether a thread is on its way to `ready`. It calls the next one if more tasks wait then. So a burst of short
+    /// tasks needs few wake-ups.
+    is_calling: bool,
     /// `None` once the pool has stopped.
     threads: Option<Threads>,
 }
@@ -58,7 +51,8 @@ impl Pool {
     /// # Errors
     /// The system starts no thread.
     pub fn start(clock: Clock, threads: Threads) -> std::io::Result<Arc<Pool>> {
-        let workers = Mutex::new(Workers { ready: VecDeque::new(), idle: Vec::new(), threads: None });
+        let workers =
+            Mutex::new(Workers { ready: VecDeque::new(), idle: Vec::new(), is_calling: true, threads: None });
         let timers = Mutex::new(Some(Timers::new()));
         let pool = Arc::new(Pool { clock, workers, timers, timers_changed: Condvar::new() });
         let of_timers = pool.clone();
@@ -76,14 +70,24 @@ impl Pool {
     /// Runs `task` on a thread of its own.
     pub fn push(self: &Arc<Self>, task: Arc<dyn Task>) {
         let mut workers = self.workers.hold();
-        let Workers { ready, idle, threads: Some(threads) } = &mut *workers else { return };
-        ready.push_back(task);
+        if workers.threads.is_some() {
+            workers.ready.push_back(task);
+            self.call_worker(workers);
+        }
+    }
+
+    fn call_worker(self: &Arc<Self>, mut workers: MutexGuard<'_, Workers>) {
+        let Workers { ready, idle, is_calling, threads: Some(threads) } = &mut *workers else { return };
+        if ready.is_empty() || std::mem::replace(is_calling, true) {
+            return;
+        }
         if let Some(thread) = idle.pop() {
             drop(workers);
             return thread.unpark();
         }
         let pool = self.clone();
         if let Err(error) = threads.spawn("apply", move || pool.work()) {
+            *is_calling = false;
             tracing::warn!(%error, "a keyspace waits for the thread of another one");
         }
     }
@@ -110,21 +114,23 @@ impl Pool {
         threads.into_iter().for_each(|mut threads| threads.join());
     }
 
-    fn work(&self) {
-        IS_WORKER.set(true);
+    fn work(self: &Arc<Self>) {
+        self.workers.hold().is_calling = false;
         while let Some(task) = self.next_task() {
             task.run();
         }
     }
 
     /// `None` if this thread must end.
-    fn next_task(&self) -> Option<Arc<dyn Task>> {
+    fn next_task(self: &Arc<Self>) -> Option<Arc<dyn Task>> {
         let me = thread::current();
         let mut idle_since = None;
         loop {
             let mut workers = self.workers.hold();
             let place =
                 idle_since.and_then(|_| workers.idle.iter().rposition(|thread| thread.id() == me.id()));
+            // This thread was called if it is no longer listed as idle.
+            workers.is_calling &= idle_since.is_none() || place.is_some();
             match place {
                 // No task was pushed for this thread.
                 Some(place)
@@ -136,7 +142,9 @@ impl Pool {
                 }
                 Some(_) => {}
                 None if workers.threads.is_none() || !workers.ready.is_empty() => {
-                    return workers.ready.pop_front();
+                    let task = workers.ready.pop_front();
+                    self.call_worker(workers);
+                    return task;
                 }
                 None => {
                     workers.idle.push(me.clone());

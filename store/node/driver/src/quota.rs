@@ -40,6 +40,15 @@ impl Drop for Permit {
 #[derive(Debug, Default)]
 pub struct ConnectionPermits(Vec<Permit>);
 
+impl ConnectionPermits {
+    /// Whether the connection counts for this keyspace already.
+    #[must_use]
+    #[inline]
+    pub fn contains(&self, keyspace: GroupId) -> bool {
+        self.0.iter().any(|permit| permit.keyspace == keyspace)
+    }
+}
+
 impl Keyspace {
     fn usage(&self) -> &Usage {
         &self.hosted.shards[0].group.activity.usage
@@ -53,7 +62,7 @@ impl Keyspace {
         let keyspace = self.id();
         let usage = self.usage();
         let declared = self.shard().group.declaration.load();
-        if connection.0.iter().all(|permit| permit.keyspace != keyspace) {
+        if !connection.contains(keyspace) {
             let max = declared.quota_connections.map_or(u32::MAX, u32::from);
             let more = |open| (open < max).then_some(open + 1);
             let entered = usage.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);

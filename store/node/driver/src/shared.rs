@@ -59,6 +59,8 @@ pub struct GroupShared {
     pub data: Data,
     /// The newest view of the keys. Always empty in a keyspace with Redis data.
     view: ArcSwap<View>,
+    /// The users and roles of that view. Receivers notice a change with one atomic read.
+    pub auth: watch::Sender<quorate_kv::Auth>,
     /// The content of the machine's tables, for Redis data.
     stored: Mutex<Option<StoredState>>,
     /// [`Staleness::complete_until`] of the view in nanoseconds; 0 if nothing is proved.
@@ -115,6 +117,7 @@ impl GroupShared {
             data,
             declaration: keyspace,
             applied: watch::Sender::new(view.applied().0),
+            auth: watch::Sender::new(view.auth().clone()),
             view: ArcSwap::new(view),
             stored: Mutex::default(),
             clock_offset_ns: AtomicI64::new(0),
@@ -264,7 +267,12 @@ impl GroupShared {
     /// Publishes `view` as the newest one.
     pub fn publish(&self, view: Arc<View>, clock_offset_ns: i64) {
         let applied = view.applied().0;
+        let version = |auth: &quorate_kv::Auth| (auth.revision(), auth.is_enabled());
+        let changed = (version(view.auth()) != version(&self.auth.borrow())).then(|| view.auth().clone());
         self.view.store(view);
+        if let Some(auth) = changed {
+            self.auth.send_replace(auth);
+        }
         self.clock_offset_ns.store(clock_offset_ns, Ordering::Relaxed);
         self.applied.send_replace(applied);
     }

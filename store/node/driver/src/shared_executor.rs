@@ -1,6 +1,6 @@
 //! An executor that other threads can run, too.
 
-use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
+use crate::actors::{self, Actor};
 use crate::clock::Clock;
 use crate::executor::Executor;
 use quorate_types::Time;
@@ -19,16 +19,14 @@ struct Running {
     executor: Executor,
     /// When its own thread wakes up by itself.
     wakes_at: Time,
-    clock: Clock,
-    /// Only if it executes the commands of clients, which can take long.
-    inline_runs: Option<InlineRuns>,
+    /// Whether it executes the commands of clients, which can take long.
+    runs_commands: bool,
 }
 
 impl SharedExecutor {
     /// Runs on the executor's own thread until the node stops. Must run inside a `LocalSet`.
     pub async fn run(&self, executor: Executor, clock: Clock, runs_commands: bool) {
-        let inline_runs = runs_commands.then(InlineRuns::default);
-        self.set(Some(Running { executor, wakes_at: Time::default(), clock, inline_runs }));
+        self.set(Some(Running { executor, wakes_at: Time::default(), runs_commands }));
         let sleep = tokio::time::sleep(Duration::ZERO);
         tokio::pin!(sleep);
         while let Some((wakes_at, is_idle)) = self.run_on_own_thread() {
@@ -69,24 +67,15 @@ impl SharedExecutor {
 }
 
 impl Actor for SharedExecutor {
-    fn try_run(&self, help: InlinePolicy) -> bool {
+    fn try_run(&self, _: bool) -> bool {
         let mut running = match self.running.try_lock() {
             Ok(running) => running,
             Err(TryLockError::WouldBlock | TryLockError::Poisoned(_)) => return false,
         };
-        let Some(Running { executor, wakes_at, clock, inline_runs }) = running.as_mut() else { return false };
-        let begun_at = clock.now();
-        if inline_runs
-            .as_ref()
-            .is_some_and(|inline_runs| help != InlinePolicy::All || !inline_runs.may_run(begun_at))
-        {
+        let Some(Running { executor, wakes_at, runs_commands: false }) = running.as_mut() else {
             return false;
-        }
-        let is_done = executor.run_waiting() && executor.is_idle() && executor.next_deadline() >= *wakes_at;
-        if let Some(inline_runs) = inline_runs {
-            inline_runs.note(begun_at, clock.now());
-        }
-        is_done
+        };
+        executor.run_waiting() && executor.is_idle() && executor.next_deadline() >= *wakes_at
     }
 
     fn wake(&self) {

@@ -29,6 +29,10 @@ quorate_types::bugs! {
          durable up to there.";
     // Redis data.
     RESPONSE_BEFORE_COMMIT, "response-before-commit", "The response to a Redis command is sent before its effects are committed.";
+    TICKET_BEFORE_COMMIT, "ticket-before-commit", "A connection may send its replies as soon as their entry is proposed.";
+    TICKET_SURVIVES_UNDO, "ticket-survives-undo", "A later commit releases replies whose effects were undone.";
+    TICKET_REPEATED_EARLY, "ticket-repeated-early", "A deposed leader repeats writes whose entry can still commit.";
+    UNDONE_ROWS_DROPPED, "undone-rows-dropped", "Rows that were encoded with a lost entry never reach the tables.";
     LOST_EFFECTS_KEPT, "lost-effects-kept", "A node keeps the effects of a Redis command although they are in no log.";
     ENTRY_AFTER_GAP_APPLIED, "entry-after-gap-applied", "An entry with Redis effects is applied although the previous one was lost.";
     DUPLICATE_COMMAND_EXECUTED, "duplicate-command-executed", "A Redis command that arrives twice is executed twice.";
@@ -44,7 +48,7 @@ quorate_types::bugs! {
     WALL_CLOCK_OF_SENDER, "wall-clock-of-sender", "After a restart, a node compares its wall clock with the one in a snapshot of another node.";
     // Cross-shard transactions.
     LOCKS_IGNORED, "locks-ignored", "A command uses a key that a cross-shard transaction has locked.";
-    UNCOMMITTED_KEY_READ, "uncommitted-key-read", "A leader serves a stale read of a key that an uncommitted entry has changed.";
+    UNCOMMITTED_KEY_READ, "uncommitted-key-read", "A leader serves a read of a key that an uncommitted entry has changed.";
     FORWARDED_BOUND_IGNORED, "forwarded-bound-ignored", "A replica serves the stale read of another node, however old its data is.";
     FOLLOWER_IGNORES_LOCKS, "follower-ignores-locks", "A follower shows a key that a cross-shard transaction has locked.";
     DECISION_ANNOUNCED_EARLY, "decision-announced-early", "Other shards finish a transaction before the decision is committed.";

@@ -40,6 +40,8 @@ quorate_types::coverage_points! {
     VOID_ENTRY, "node: an entry with Redis effects was void because an earlier one was lost";
     READ_ON_FOLLOWER, "node: a follower served a Redis read";
     STALE_READ_OVERTOOK, "node: a leader served a stale Redis read while other requests waited for a quorum";
+    ALLOWANCE_EXCEEDED, "node: a Redis request was undone because it exceeded the allowance of its thread";
+    ROWS_UNDONE, "node: rows were encoded with an entry that was lost";
     FOLLOWER_BEHIND, "node: Redis reads went to the leader because the follower had not caught up in time";
     REQUESTS_FORWARDED, "node: Redis requests were forwarded to the leader";
     REQUEST_REPEATED, "node: a forwarded Redis request arrived twice";

@@ -59,12 +59,13 @@ pub use machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, Write
 pub use machine::keys::KeysMachine;
 pub use machine::maintenance::MaintenanceOptions;
 pub use machine::redis::{
-    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, LocalReads, Offers, RangeEnd,
-    RedisEntry, RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, Split, WhileBusy,
-    is_deleted, last_entry, splits, wall_clock_ahead_ms,
+    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, INLINE_STEPS, LocalReads, Offers,
+    RangeEnd, RedisEntry, RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, Split,
+    WhileBusy, is_deleted, last_entry, splits, wall_clock_ahead_ms,
 };
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
+pub use machine::ticket::{Executed, Ticket, TicketOutcome};
 pub use node::Node;
 pub use peer::PeerMessage;
 pub use quorate_consensus::raft::CatchUp;

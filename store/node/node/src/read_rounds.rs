@@ -28,6 +28,11 @@ impl<T> ReadRounds<T> {
         self.started
     }
 
+    /// The number of the round that starts next.
+    pub fn next(&self) -> u64 {
+        self.started + 1
+    }
+
     /// Lets reads wait for the round that has just started.
     pub fn hold(&mut self, now: Time, reads: Vec<T>) {
         self.len += reads.len();

@@ -6,6 +6,7 @@
 //!
 //! | module | what it routes |
 //! |---|---|
+//! | `shortcut` | what one shard of this node executes at once, without a router |
 //! | `pipeline`, `batch`, `fan_out` | commands that arrived together |
 //! | `plan`, `transaction`, `commit` | `MULTI`, and a command with keys in several shards |
 //! | `strict` | `EXEC.STRICT`, which does nothing if a command fails |
@@ -53,6 +54,7 @@ mod router;
 mod script_search;
 mod shard_map;
 mod shard_positions;
+mod shortcut;
 mod strict;
 #[cfg(test)]
 mod tests;
@@ -69,3 +71,4 @@ pub use retry::Retry;
 pub use router::Router;
 pub use shard_map::{ShardMap, UNSHARDED};
 pub use shard_positions::ShardPositions;
+pub use shortcut::Shortcut;

@@ -180,6 +180,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
         None => links::broken_link(seed, options).unwrap_or_else(|| {
             let mut scenario = draw_product(seed, options);
             scenario.settings.detours = links::has_detours(seed, options);
+            scenario.settings.inline_steps = inline_steps(seed);
             if options.faults.contains(&FaultClass::Wipe) {
                 lost_disk::add(seed, &mut scenario);
             }
@@ -195,6 +196,17 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
             }
             scenario
         }),
+    }
+}
+
+/// Simulated commands need 10 to 300 steps. So small allowances stop some of them halfway.
+fn inline_steps(seed: u64) -> u64 {
+    const STREAM: u64 = 0x696e_6c69_6e65_0000;
+    let mut rng = Rng::new(Rng::new(seed ^ STREAM).next_u64());
+    match rng.below(4) {
+        0 => 0,
+        1 => 10 + rng.below(100),
+        _ => quorate_node::INLINE_STEPS,
     }
 }
 

@@ -30,6 +30,7 @@ impl Default for Settings {
             stalls: false,
             failure_detector: false,
             detours: false,
+            inline_steps: 0,
             backup: false,
             healing: false,
             repair_after_ms: 0,

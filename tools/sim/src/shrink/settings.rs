@@ -62,6 +62,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.settings.stalls = false);
     attempt(search, |scenario| scenario.settings.failure_detector = false);
     attempt(search, |scenario| scenario.settings.detours = false);
+    attempt(search, |scenario| scenario.settings.inline_steps = 0);
     attempt(search, |scenario| scenario.settings.lease_reads_ppm = None);
     attempt(search, |scenario| scenario.settings.network.regions.clear());
 }

@@ -285,6 +285,9 @@ impl World {
         let installs = installs_snapshot(&input);
         let (running, disk) = host.up_with_disk();
         let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else { return };
+        if let Some(repeated) = running.machine(group).inline.take_repeated() {
+            host.send_to_redis(group, repeated, &mut self.env);
+        }
         self.count_step();
         self.counts.snapshots += u64::from(installs);
         if installs && self.network.is_partitioned() {
@@ -321,6 +324,7 @@ impl World {
             }
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}
+            MachineEffect::EndTicket { .. } => unreachable!("it has become responses"),
             MachineEffect::ExpiryPostponed { .. } => unreachable!("these tables always have spare capacity"),
             MachineEffect::Skipped { index, source } => {
                 env.report_violation(

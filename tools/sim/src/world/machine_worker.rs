@@ -4,6 +4,7 @@
 use super::disk::HostDisk;
 use super::environment::Environment;
 use super::event::{Incarnation, Local, Timer};
+use super::inline::InlineThreads;
 use super::noise::Topic;
 use super::{MS, coverage_points};
 use crate::trace::EventKind;
@@ -57,6 +58,7 @@ pub struct MachineWorker {
     /// Reports arrive in order, none before this time.
     reports_at: Time,
     pub timer: Timer,
+    pub inline: InlineThreads,
 }
 
 impl MachineWorker {
@@ -82,6 +84,7 @@ impl MachineWorker {
             persisting: None,
             reports_at: env.now(),
             timer: Timer::default(),
+            inline: InlineThreads::default(),
         }
     }
 
@@ -122,7 +125,7 @@ impl MachineWorker {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let machine = self.machine.as_ref()?;
-        *self.deadline.get_or_init(|| machine.next_deadline())
+        *self.deadline.get_or_init(|| machine.next_deadline().map(|deadline| self.inline.tick_at(deadline)))
     }
 
     fn machine_mut(&mut self) -> Option<&mut Machine> {
@@ -190,7 +193,8 @@ impl MachineWorker {
         let now = env.now();
         let id = self.owner.node;
         let group = self.group;
-        let machine = self.machine_mut()?;
+        self.deadline.take();
+        let machine = self.machine.as_mut()?;
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
                 env.on_apply(id, group, entry);
@@ -207,7 +211,9 @@ impl MachineWorker {
             _ => None,
         };
         let mut effects = Vec::new();
-        if let Err(failure) = machine.step(local, input, &mut effects) {
+        let allowance = env.scenario.settings.inline_steps;
+        let rng = &mut env.timeline.decide(Topic::Inline, id);
+        if let Err(failure) = self.inline.step(machine, local, input, allowance, rng, &mut effects) {
             self.on_failure(&failure.to_string(), disk, env);
             return None;
         }

@@ -33,6 +33,7 @@ mod faults;
 mod healing;
 mod host;
 mod hosts;
+mod inline;
 mod keyspaces;
 mod kv;
 mod lifecycle;

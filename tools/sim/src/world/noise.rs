@@ -9,7 +9,7 @@ use quorate_types::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64);
 
-pub const TOPICS: usize = Topic::Control as usize + 1;
+pub const TOPICS: usize = Topic::Inline as usize + 1;
 
 /// The subject of a decision.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +60,8 @@ pub enum Topic {
     Backup,
     /// The seed and the delays of a controller.
     Control,
+    /// Whether a thread with other work runs a state machine, and when its turn ends.
+    Inline,
 }
 
 impl Noise {

@@ -98,6 +98,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         snapshot_retry_ms: 1,
     };
     let settings = Settings {
+        inline_steps: 0,
         heartbeat_ms: 50,
         election_min_ms: 100,
         election_max_ms: 200,

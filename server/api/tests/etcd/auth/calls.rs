@@ -386,3 +386,26 @@ async fn a_watch_ends_with_its_user_but_not_with_other_changes() {
     assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
     guarded.close().await;
 }
+
+#[tokio::test]
+async fn idle_streams_end_when_their_permission_is_revoked() {
+    let guarded = Guarded::start().await;
+    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let requests =
+        tokio_stream::iter([pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }]);
+    let mut watches = pb::watch_client::WatchClient::new(guarded.front.channel().await);
+    let mut events = watches.watch(by(&guarded.ann, requests)).await.unwrap().into_inner();
+    assert!(events.message().await.unwrap().unwrap().created);
+    guarded.kv().await.put(by(&guarded.ann, put("b/1", "leader"))).await.unwrap();
+    let mut elections = ElectionClient::new(guarded.front.channel().await);
+    let mut leaders =
+        elections.observe(by(&guarded.ann, LeaderRequest { name: "b".into() })).await.unwrap().into_inner();
+    assert!(leaders.message().await.unwrap().is_some());
+    let revoke = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ab".into() };
+    guarded.auth().await.user_revoke_role(by(&guarded.root, revoke)).await.unwrap();
+    let ends = async { [events.message().await.unwrap_err(), leaders.message().await.unwrap_err()] };
+    for status in tokio::time::timeout(TTL, ends).await.unwrap() {
+        assert!(status.message().contains("permission"), "{status}");
+    }
+    guarded.close().await;
+}

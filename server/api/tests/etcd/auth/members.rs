@@ -63,8 +63,12 @@ async fn a_login_without_a_majority_shows_only_the_state_of_the_cluster() {
     let local = |key| by(&ann, pb::RangeRequest { serializable: true, ..get(key) });
     kv.range(local("a")).await.unwrap();
     check(kv.range(local("z")).await, Code::PermissionDenied, DENIED);
-    let refused = kv.range(by(&root, pb::RangeRequest { serializable: true, ..get("a") })).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    // The second one is `root:rootpw`.
+    for credentials in [&root, "Basic cm9vdDpyb290cHc="] {
+        let refused =
+            kv.range(by(credentials, pb::RangeRequest { serializable: true, ..get("a") })).await.unwrap_err();
+        assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    }
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(front.channel().await);
     maintenance.status(by(&root, pb::StatusRequest {})).await.unwrap();
     let header = format!("authorization: {root}\r\n");

@@ -197,13 +197,16 @@ async fn a_blocked_client_gets_nothing_once_the_permission_or_the_user_is_gone()
     let mut ann = Line::open(address, "AUTH ann annpw").await;
     let mut auth = guarded.auth().await;
 
+    let mut subscriber = Line::open(address, "AUTH ann annpw").await;
+    assert!(subscriber.send_request("SUBSCRIBE a").await.contains("subscribe"));
     ann.send("BLPOP a 0").await;
     root.until_waiting(1).await;
     let user = || "ann".to_owned();
     let role = pb::AuthUserRevokeRoleRequest { name: user(), role: "ab".into() };
     auth.user_revoke_role(by(&guarded.root, role)).await.unwrap();
-    assert_eq!(root.send_request("RPUSH a x").await, ":1\r\n");
+    assert_eq!(subscriber.reply().await, "", "it is closed without a message");
     let refusal = ann.reply().await;
+    assert_eq!(root.send_request("RPUSH a x").await, ":1\r\n");
     assert!(refusal.starts_with("-NOPERM"), "{refusal}");
     assert_eq!(root.send_request("LRANGE a 0 -1").await, "*1\r\n$1\r\nx\r\n");
 

@@ -228,3 +228,29 @@ async fn each_right_for_sagas_is_separate_and_belongs_to_a_definition() {
     front.close().await;
     guarded.close().await;
 }
+
+#[tokio::test]
+async fn a_password_has_the_rights_of_a_token_on_every_api() {
+    let guarded = Guarded::with(KEYSPACES, TTL).await;
+    // These are `ann:annpw`, `root:rootpw` and `root:wrong`.
+    let users =
+        [(&*guarded.ann, "YW5uOmFubnB3"), (&guarded.root, "cm9vdDpyb290cHc="), ("wrong", "cm9vdDp3cm9uZw==")];
+    for (line, body) in [
+        ("GET /v1/keyspaces", ""),
+        ("GET /v1/keyspaces/default/keys/a", ""),
+        ("GET /v1/keyspaces/default/keys/secret", ""),
+        ("GET /v1/leaderboards/secret", ""),
+        ("GET /v1/limits/secret", ""),
+        ("POST /v3/kv/range", r#"{"key": "YQ=="}"#),
+        ("POST /v3/auth/user/list", "{}"),
+    ] {
+        for (token, login) in users {
+            let by_token = http(&guarded.front, line, &format!("Authorization: {token}\r\n"), body).await;
+            let by_password =
+                http(&guarded.front, line, &format!("Authorization: Basic {login}\r\n"), body).await;
+            assert_eq!(by_password.0, by_token.0, "{line} {login}: {}", by_password.1);
+            assert_eq!(by_password.0 == 401, token == "wrong", "{line} {login}");
+        }
+    }
+    guarded.close().await;
+}

@@ -133,3 +133,17 @@ async fn a_request_whose_response_is_lost_does_not_run_again() {
     assert_eq!(run(&guarded, ann, "read", r#"["GET", "bb"]"#).await.json()["result"], "1");
     guarded.close().await;
 }
+
+#[tokio::test]
+async fn a_waiting_command_ends_with_its_permission() {
+    let guarded = Guarded::with(KEYSPACES, TTL).await;
+    let mut socket = begin_waiting(&guarded, r#"["BLPOP", "a", 60]"#).await;
+    let role = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ab".into() };
+    guarded.auth().await.user_revoke_role(by(&guarded.root, role)).await.unwrap();
+    run(&guarded, &guarded.root, "push", r#"["RPUSH", "a", "secret"]"#).await;
+    let mut start = [0; 12];
+    tokio::io::AsyncReadExt::read_exact(&mut socket, &mut start).await.unwrap();
+    assert_eq!(&start, b"HTTP/1.0 403");
+    assert!(run(&guarded, &guarded.root, "pop", r#"["LPOP", "a"]"#).await.body.contains("secret"));
+    guarded.close().await;
+}

@@ -2,12 +2,14 @@
 //!
 //! A [router](quorate_router) decides which shards get them. This module runs it, and reports the state of the data.
 
+mod inline;
 mod routed;
 
 use crate::inbox::Event;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
+pub use inline::{Pending, SessionPosition};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
 use quorate_node::{Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus};
 use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardResponse, ShardUsage};
@@ -23,7 +25,7 @@ use routed::Routed;
 use std::collections::BTreeSet;
 use std::ops::Add;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// How to execute a Redis request. By default as the keyspace declares, for a client without a session.
@@ -46,6 +48,16 @@ pub struct RedisOptions<'a> {
     pub unblocked: Option<oneshot::Receiver<()>>,
     /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
     pub only_shards: Option<Vec<usize>>,
+}
+
+impl RedisOptions<'_> {
+    fn position(&mut self) -> SessionPosition<'_> {
+        SessionPosition {
+            seen: &mut self.seen,
+            positions: self.positions.as_deref_mut(),
+            max_staleness: self.max_staleness,
+        }
+    }
 }
 
 /// The Redis data of one shard on this node.
@@ -90,8 +102,23 @@ impl Keyspace {
     pub async fn execute_redis(
         &self,
         request: Request,
-        options: RedisOptions<'_>,
+        mut options: RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
+        let mut request = request;
+        match self.begin_redis(Instant::now(), &mut request, options.position()) {
+            Ok((body, _)) => Ok(RoutedResponse { seen: options.seen, ..RoutedResponse::new(body) }),
+            Err(pending) => self.finish_redis(pending, request, &mut options).await.0,
+        }
+    }
+
+    /// Continues after [`Keyspace::begin_redis`]. Returns the result of [`Keyspace::execute_redis`], and how long it
+    /// took.
+    pub async fn finish_redis(
+        &self,
+        mut pending: Pending,
+        mut request: Request,
+        options: &mut RedisOptions<'_>,
+    ) -> (Result<RoutedResponse, RequestFailure>, Duration) {
         let count = match &request {
             // The latency of a blocking command is not meaningful.
             _ if request.waiting().is_some() => 0,
@@ -101,27 +128,28 @@ impl Keyspace {
         // A script can return any error, and a client can demand more nodes than there are.
         let runs_script = request.commands().iter().any(Command::runs_script);
         let demands_quorum = options.quorum != Quorum::default();
-        let begun_at = self.node.clock.now();
-        let mut options = options;
-        let response = if self.hosted.routing.needs_retry(begun_at, &request) {
-            Box::pin(self.execute_across_fences(request, options)).await
-        } else {
-            self.execute_once(begun_at, request, &mut options).await
+        let response = match self.finish_inline(&mut pending, &mut request, options.position()).await {
+            Some(response) => response,
+            None if self.hosted.routing.needs_retry(pending.begun_at, &request) => {
+                Box::pin(self.execute_across_fences(request, std::mem::take(options))).await
+            }
+            None => self.execute_once(pending.begun_at, request, options).await,
         };
+        let took = pending.arrived_at.elapsed();
         let count_failed = |count, failure| {
             if !(demands_quorum && failure == RequestFailure::TooFewReplicas) {
-                self.count(begun_at, count, Some(failure));
+                self.count(took, count, Some(failure));
             }
         };
         match &response {
             Ok(RoutedResponse { body, failures, .. }) => {
                 failures.iter().for_each(|(_, failure)| count_failed(1, *failure));
                 let refused = if runs_script { 0 } else { self.count_refusals_in(body) };
-                self.count(begun_at, count.saturating_sub(failures.len() + refused), None);
+                self.count(took, count.saturating_sub(failures.len() + refused), None);
             }
             Err(failure) => count_failed(count.max(1), *failure),
         }
-        response
+        (response, took)
     }
 
     async fn execute_once(
@@ -320,6 +348,7 @@ impl Keyspace {
     /// The state of the Redis data on this node. All fields are 0 if the keyspace holds etcd keys.
     #[must_use]
     pub fn redis_status(&self) -> RedisStatus {
+        self.hosted.shards.iter().for_each(|shard| shard.apply.update_status());
         let shards = self.hosted.shards.iter().map(|shard| shard.group.redis().status);
         shards.reduce(RedisStatus::add).expect("every keyspace has a shard")
     }

@@ -1,5 +1,6 @@
 //! The inputs and effects of a state machine.
 
+use super::ticket::{Ticket, TicketOutcome};
 use crate::declaration::Keyspace;
 use crate::input::{Input, SnapshotChunk};
 use crate::machine::tables::StoredState;
@@ -127,6 +128,8 @@ pub enum MachineEffect {
     Watch { stream: StreamId, message: WatchMessage },
     /// The response to a request of a Redis client of this node.
     Respond { sequence: u64, response: Result<RedisResponse, RequestFailure> },
+    /// Pass this outcome to all requests with this ticket.
+    EndTicket { ticket: Ticket, outcome: TicketOutcome },
     /// Send these messages to all subscribers.
     PublishMessages { messages: Vec<Message> },
     /// Report that a committed entry is invalid. It changes nothing on any member.

@@ -44,6 +44,8 @@ const COMPACTION_PAUSE: Duration = Duration::from_millis(2);
 
 /// A batch is committed when its changes have this size. Short entries can make large changes.
 const BATCH_LEN_BYTES: usize = 16 << 20;
+/// A thread with other work applies no longer entry.
+const INLINE_LEN_MAX_BYTES: usize = 64 << 10;
 /// An upper bound for the number of requests between two starts of a node.
 const REQUESTS_MAX: u64 = 1 << 48;
 
@@ -141,6 +143,19 @@ impl KeysMachine {
     #[must_use]
     pub fn slow_watchers(&self) -> usize {
         self.hub.slow_watchers()
+    }
+
+    /// The work of most commands is known only afterwards, and cannot be undone.
+    pub(crate) fn can_step_inline(&self, input: &MachineInput, may_wait: bool) -> bool {
+        match input {
+            MachineInput::Apply { entries } if may_wait => {
+                let [Entry { payload: Payload::Command(command), .. }] = &entries[..] else { return false };
+                let is_put = |envelope: Envelope| matches!(envelope.command, Command::Put(_));
+                command.len() <= INLINE_LEN_MAX_BYTES && Envelope::decode(command.clone()).is_ok_and(is_put)
+            }
+            MachineInput::Consumed { .. } | MachineInput::OpenStream { .. } => self.hub.slow_watchers() == 0,
+            _ => false,
+        }
     }
 
     pub(crate) fn step(

@@ -16,6 +16,7 @@ pub(crate) mod maintenance;
 pub(crate) mod redis;
 pub(crate) mod snapshot;
 pub(crate) mod tables;
+pub(crate) mod ticket;
 
 use crate::input::{Input, SnapshotChunk};
 use failure::MachineFailure;
@@ -46,6 +47,24 @@ impl Machine {
         input: MachineInput,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
+        self.step_within(now, input, None, out)
+    }
+
+    /// The same, with an allowance if the thread has other work and [`Machine::can_step_inline`] agrees. Work beyond
+    /// that many steps is left to a [`MachineInput::Tick`] without an allowance, which is then due at once.
+    ///
+    /// # Errors
+    /// As [`Machine::step`].
+    pub fn step_within(
+        &mut self,
+        now: Time,
+        input: MachineInput,
+        allowance: Option<u64>,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), MachineFailure> {
+        if let Machine::Redis(machine) = self {
+            machine.begin_step(now, allowance, out);
+        }
         let input = match input {
             MachineInput::StoreSnapshot { chunk } => {
                 self.store_snapshot(now, &chunk, out)?;
@@ -101,19 +120,14 @@ impl Machine {
         }
     }
 
-    /// Whether the next step needs a thread without other work.
+    /// Whether a thread with other work can process this input within an allowance. Only if it `may_wait` does that
+    /// include a write to the tables.
     #[must_use]
-    pub fn has_long_script(&self) -> bool {
+    pub fn can_step_inline(&self, input: &MachineInput, allowance: u64, may_wait: bool) -> bool {
         match self {
-            Machine::Keys(_) => false,
-            Machine::Redis(machine) => machine.has_long_script(),
+            Machine::Keys(machine) => machine.can_step_inline(input, may_wait),
+            Machine::Redis(machine) => machine.can_step_inline(input, allowance),
         }
-    }
-
-    /// Whether [`MachineInput::Apply`] takes no longer than sending responses that are ready.
-    #[must_use]
-    pub fn only_commits(&self) -> bool {
-        matches!(self, Machine::Redis(machine) if machine.only_commits())
     }
 
     /// The content of the tables.

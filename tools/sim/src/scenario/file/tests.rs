@@ -184,6 +184,7 @@ first_index = 0
 snapshot_chunk_bytes = 65536
 watch_window_bytes = 1048576
 sessions_max = 10000
+inline_steps = 0
 
 [network]
 base_us = 500

@@ -12,7 +12,7 @@
 //! proposed after the lost one may be in the log, and are void on every replica.
 
 use super::causes::Causes;
-use quorate_redis_data::{Effect, UnixMs, decode_effects, encode_effects};
+use quorate_redis_data::{Effect, EncodedEffects, UnixMs, decode_effects};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, bug, layout};
 
@@ -71,16 +71,18 @@ impl EntrySequence {
     }
 }
 
-/// What a restore needs to know about an entry.
+/// What restores and followers need to know about an entry, without decoding its effects.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct EntryStamp {
     /// How far the wall clock of the leader was ahead of [`RedisEntry::at`].
     pub ahead_ms: i64,
     /// Those that no earlier entry may have.
     pub causes: Causes,
+    /// About how much work it is to apply the entry. `u64::MAX` if that is not known.
+    pub steps: u64,
 }
 
-layout! { struct EntryStamp { ahead_ms, causes } }
+layout! { struct EntryStamp { ahead_ms, causes, steps } }
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct RedisEntry {
@@ -96,15 +98,16 @@ pub(crate) fn encode(
     at: UnixMs,
     sequence: EntrySequence,
     stamp: &EntryStamp,
+    first: &EncodedEffects,
     effects: &[Effect],
 ) -> Bytes {
-    let mut out = Vec::with_capacity(HEAD_LEN_BYTES + EFFECT_LEN_BYTES * effects.len());
+    let mut out = Vec::with_capacity(HEAD_LEN_BYTES + first.len_bytes() + EFFECT_LEN_BYTES * effects.len());
     kind.encode(&mut out);
     out.put_signed(at.0);
     out.put_varint(sequence.epoch);
     out.put_varint(sequence.number);
     stamp.encode(&mut out);
-    encode_effects(effects, &mut out);
+    first.encode_with(effects, &mut out);
     Bytes::from(out)
 }
 
@@ -127,7 +130,7 @@ pub(crate) fn peek(bytes: &Bytes) -> Result<(EntryKind, RedisEntry), DecodeError
 /// The same entry without its effects. `None` if it is not a valid entry.
 pub(crate) fn without_effects(bytes: &Bytes) -> Option<Bytes> {
     let (kind, entry) = peek(bytes).ok()?;
-    Some(encode(kind, entry.at, entry.sequence, &entry.stamp, &[]))
+    Some(encode(kind, entry.at, entry.sequence, &entry.stamp, &EncodedEffects::default(), &[]))
 }
 
 impl RedisEntry {
@@ -175,19 +178,19 @@ impl RedisEntry {
 #[cfg(test)]
 mod tests {
     use super::{Causes, EntryKind, EntrySequence, EntryStamp, RedisEntry, encode, peek};
-    use quorate_redis_data::{Change, Effect, UnixMs};
+    use quorate_redis_data::{Change, Effect, EncodedEffects, UnixMs};
     use quorate_types::{Bytes, LogIndex};
 
     #[test]
     fn entries_can_be_decoded() {
         let effects = vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
         let at = EntrySequence { epoch: 300, number: 7 };
-        let stamp = EntryStamp { ahead_ms: -3, causes: Causes([(2, LogIndex(900))].into()) };
+        let stamp = EntryStamp { ahead_ms: -3, steps: 7, causes: Causes([(2, LogIndex(900))].into()) };
         let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, stamp, effects };
         let kinds =
             [EntryKind::Plain, EntryKind::Synced, EntryKind::Barrier(300), EntryKind::EndBarrier(300)];
         for (kind, first) in kinds.into_iter().zip(3..) {
-            let bytes = encode(kind, entry.at, at, &entry.stamp, &entry.effects);
+            let bytes = encode(kind, entry.at, at, &entry.stamp, &EncodedEffects::default(), &entry.effects);
             assert!(bytes[0] == first && RedisEntry::is_one(&bytes));
             assert_eq!(RedisEntry::needs_disk(&bytes), kind != EntryKind::Plain);
             assert_eq!(peek(&bytes), Ok((kind, RedisEntry { effects: Vec::new(), ..entry.clone() })));

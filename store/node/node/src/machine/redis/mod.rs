@@ -45,20 +45,22 @@ pub(crate) use rows::restored_rows;
 pub use rows::{is_deleted, last_entry, splits, wall_clock_ahead_ms};
 pub use script_supervisor::{CONFIRMATION_INTERVAL, EndedScript, ScriptSupervisor, WhileBusy};
 pub use sole_leader::SoleLeader;
+pub use speculative_replica::INLINE_STEPS;
 pub use split::{Offers, RangeEnd, Split};
 pub use status::RedisStatus;
 
+use super::ticket::Executed;
 use crate::declaration::Keyspace;
 use crate::input::Input;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
 use crate::machine::tables::{StoredState, TableSpace};
-use crate::redis_messages::{ToGroup, ToMachine};
+use crate::redis_messages::{RedisRequest, ToGroup, ToMachine};
 use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
 use quorate_redis_data::pubsub::SubscriberInterest;
-use quorate_redis_data::{DatabaseSize, Dataset, MemoryMeter};
+use quorate_redis_data::{DatabaseSize, Dataset, MemoryMeter, ShardRequest, UnixMs};
 use quorate_table::{Persist, ShardEngine, TableError, Tables};
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, StateHash, Term, Time};
 use rows::Position;
@@ -175,12 +177,56 @@ impl RedisMachine {
         self.replica.check_invariants();
     }
 
-    pub(crate) fn has_long_script(&self) -> bool {
-        self.replica.has_long_script()
+    /// The work of all requests so far.
+    #[must_use]
+    #[inline]
+    pub fn steps(&self) -> u64 {
+        self.replica.steps()
     }
 
-    pub(crate) fn only_commits(&self) -> bool {
-        self.replica.only_commits()
+    /// Sets the wall clock for [`RedisMachine::execute_inline`].
+    pub fn set_unix_time(&mut self, now: Time, unix: UnixMs) {
+        self.replica.set_unix_time(now, unix);
+    }
+
+    /// Executes a request of this node at once, within an `allowance` of steps. It may overtake all waiting inputs
+    /// except [`MachineInput::Declare`]. `None`: it was not executed, so send it as [`ToMachine::Execute`].
+    pub fn execute_inline(
+        &mut self,
+        now: Time,
+        request: &mut RedisRequest,
+        allowance: u64,
+        out: &mut Vec<MachineEffect>,
+    ) -> Option<Executed> {
+        self.replica.set_allowance(Some(allowance));
+        self.replica.execute_inline(now, request, out)
+    }
+
+    /// Whether requests that were executed inline wait for the next step, which proposes their entry or starts their
+    /// round. A [`MachineInput::Tick`] is due then. The later it comes, the more requests share it.
+    #[must_use]
+    pub fn has_open_work(&self) -> bool {
+        self.replica.has_open_work()
+    }
+
+    pub(crate) fn can_step_inline(&self, input: &MachineInput, allowance: u64) -> bool {
+        match input {
+            MachineInput::Apply { entries } => self.replica.can_apply_inline(entries, allowance),
+            MachineInput::Redis { message: ToMachine::Execute { requests }, .. } => {
+                // Those of backups read the tables.
+                !requests.iter().any(|request| matches!(request.body, ShardRequest::Barrier(_)))
+                    && !self.replica.has_postponed()
+            }
+            MachineInput::Redis { message, .. } => {
+                matches!(message, ToMachine::ReadConfirmed { .. } | ToMachine::Responded { .. })
+            }
+            other => matches!(other, MachineInput::Tick),
+        }
+    }
+
+    pub(crate) fn begin_step(&mut self, now: Time, allowance: Option<u64>, out: &mut Vec<MachineEffect>) {
+        self.replica.set_allowance(allowance);
+        self.replica.close_open_work(now, out);
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Time> {
@@ -203,6 +249,9 @@ impl RedisMachine {
                             self.backups.keep(now, backup, self.stored());
                         }
                         Some(EntryKind::Split(at)) => self.split(now, at, out)?,
+                        _ if self.replica.rows().has_undone() && self.replica.may_stage() => {
+                            self.store(now, out)?;
+                        }
                         _ if entries.peek().is_some() => drop(self.write_rows(now, out)?),
                         _ => {}
                     }
@@ -247,8 +296,8 @@ impl RedisMachine {
         Ok(())
     }
 
-    /// Applies entries until rows must be written: at a barrier or a split, which it returns, or because short entries
-    /// have created long strings.
+    /// Applies entries until rows must be written: at a barrier or a split, which it returns, after an undo of rows,
+    /// or because short entries have created long strings.
     fn on_apply(
         &mut self,
         now: Time,
@@ -278,11 +327,15 @@ impl RedisMachine {
                 Payload::Damaged => unreachable!("a damaged entry is never applied"),
                 Payload::NoOp => self.replica.on_other(index, term, out),
             }
+            self.replica.complete_rows(now, &self.configuration);
             if index.0 % CHECKPOINT_INTERVAL == 0 {
                 let hash = self.replica.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
-            if stop.is_some() || self.replica.has_long_rows() && self.replica.may_stage() {
+            if stop.is_some()
+                || self.replica.may_stage()
+                    && (self.replica.rows().has_undone() || self.replica.has_long_rows())
+            {
                 break;
             }
         }
@@ -299,23 +352,57 @@ impl RedisMachine {
         if self.replica.applied().0 != self.stored.index || self.replica.shares_pages() {
             self.replica.wake(now);
         }
-        if !self.replica.must_stage(now) || !self.replica.may_stage() {
+        let is_due =
+            self.replica.must_stage(now) && (self.replica.may_stage() || self.replica.may_stage_ahead());
+        if !is_due && !self.replica.rows().has_committed() {
+            return Ok(false);
+        }
+        if self.replica.is_inline() {
+            self.replica.postpone();
             return Ok(false);
         }
         let before = out.len();
         self.replica.release(out);
         if out.len() > before {
-            self.replica.hurry(now);
+            self.replica.postpone();
             return Ok(true);
         }
-        self.store(now, out).map(|()| false)
+        if is_due {
+            self.store(now, out)?;
+        } else {
+            self.store_committed(now, out)?;
+        }
+        Ok(false)
     }
 
-    /// Writes rows now.
+    /// Writes rows now, or encodes them if entries are in flight.
     fn store(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), TableError> {
+        self.store_committed(now, out)?;
         let spare_bytes = self.tables.spare_len_bytes();
         self.replica.sweep_pages(&*self.tables, spare_bytes)?;
+        if !self.replica.may_stage() {
+            self.replica.stage_ahead(now, spare_bytes);
+            return Ok(());
+        }
         let (at, batch) = self.replica.stage(now, self.configuration.clone(), spare_bytes);
+        self.commit_rows(now, at, batch, out)
+    }
+
+    /// Writes the rows that were encoded ahead, if their entries are committed.
+    fn store_committed(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), TableError> {
+        self.replica
+            .rows()
+            .take_committed()
+            .map_or(Ok(()), |(at, batch)| self.commit_rows(now, at, batch, out))
+    }
+
+    fn commit_rows(
+        &mut self,
+        now: Time,
+        at: SnapshotMeta,
+        batch: quorate_table::Batch,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), TableError> {
         self.tables.commit(batch)?;
         self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));

@@ -25,6 +25,7 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
         let SnapshotMeta { index, term, configuration } = order.meta();
+        self.store_committed(now, out)?;
         self.replica.on_other(index, term, out);
         let upper = order.next.filter(|next| u16::from(*next) < self.replica.range_end()).map(|next| {
             self.replica.abort_locks_from(next);

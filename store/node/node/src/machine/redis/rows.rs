@@ -2,6 +2,9 @@
 //!
 //! The log makes data durable. The tables only follow it, so that the log can be compacted and a restart has little to
 //! apply again. Changes are collected and written together: ten updates of one member are one row.
+//!
+//! A busy leader always has entries in flight. So it encodes rows *ahead*, and stores them when their last entry is
+//! committed. If that entry is lost, they are stored together with the rows that undo it.
 
 use super::causes::Causes;
 use super::entry::{EntryKind, EntrySequence};
@@ -21,7 +24,7 @@ const POSITION: &[u8] = b"standing";
 /// The row that says that the data was deleted, because other nodes keep the group.
 const DELETED: &[u8] = b"deleted";
 /// Rows are written after this many effects. Writing them delays everything else for a millisecond or two.
-const EFFECTS_MAX: usize = 4_096;
+const EFFECTS_MAX: usize = 16_384;
 /// Rows are also written when the changed strings have this size, because their rows are copies.
 pub(super) const UNWRITTEN_LEN_BYTES: usize = 32 << 20;
 /// Rows are written at the latest after this time.
@@ -38,6 +41,19 @@ pub(super) struct Rows {
     is_deleted: bool,
     /// The last valid entry that was applied, if it is the barrier of a backup.
     barrier: Option<LogIndex>,
+    ahead: Option<(Batch, Ahead)>,
+}
+
+/// The state of rows that were encoded with entries in flight.
+#[derive(Debug)]
+enum Ahead {
+    /// The number of their last entry, and the fence as of then.
+    InFlight {
+        entry: u64,
+        fence: u64,
+    },
+    Committed(SnapshotMeta),
+    Undone,
 }
 
 impl Rows {
@@ -68,9 +84,65 @@ impl Rows {
         self.due_at.get_or_insert(now + INTERVAL);
     }
 
-    /// Rows must be written in the next step.
-    pub fn hurry(&mut self, now: Time) {
-        self.due_at = Some(now);
+    pub fn is_ahead(&self) -> bool {
+        self.ahead.is_some()
+    }
+
+    pub fn has_undone(&self) -> bool {
+        matches!(self.ahead, Some((_, Ahead::Undone)))
+    }
+
+    pub fn has_committed(&self) -> bool {
+        matches!(self.ahead, Some((_, Ahead::Committed(_))))
+    }
+
+    /// Whether rows wait for the commit of the entry with this number.
+    pub fn await_entry(&self, number: u64) -> bool {
+        matches!(self.ahead, Some((_, Ahead::InFlight { entry, .. })) if entry == number)
+    }
+
+    /// Encodes everything that has changed, up to the `entry` in flight.
+    pub fn stage_ahead(
+        &mut self,
+        now: Time,
+        dataset: &mut Dataset,
+        entry: u64,
+        fence: u64,
+        spare_bytes: u64,
+    ) {
+        assert!(self.ahead.is_none(), "rows reach the tables in order");
+        self.ahead = Some((self.encode(now, dataset, spare_bytes), Ahead::InFlight { entry, fence }));
+    }
+
+    /// The entry that the rows wait for is committed, at this position.
+    pub fn on_committed(&mut self, position: Position) {
+        let Some((mut batch, Ahead::InFlight { fence, .. })) = self.ahead.take() else {
+            unreachable!("rows wait for it")
+        };
+        let position = Position { fence, ..position };
+        batch.put(TABLE, Bytes::from_static(POSITION), position.encode());
+        self.ahead = Some((batch, Ahead::Committed(position.at)));
+    }
+
+    /// This entry and all later ones were undone.
+    pub fn on_undone(&mut self, first: u64) {
+        if let Some((_, ahead)) = &mut self.ahead
+            && matches!(ahead, Ahead::InFlight { entry, .. } if *entry >= first)
+        {
+            crate::coverage_points::ROWS_UNDONE.reach();
+            *ahead = Ahead::Undone;
+            quorate_types::bug!(UNDONE_ROWS_DROPPED, self.ahead = None);
+        }
+    }
+
+    pub fn take_committed(&mut self) -> Option<(SnapshotMeta, Batch)> {
+        match self.ahead.take() {
+            Some((batch, Ahead::Committed(at))) => Some((at, batch)),
+            other => {
+                self.ahead = other;
+                None
+            }
+        }
     }
 
     pub fn next_deadline(&self) -> Option<Time> {
@@ -78,7 +150,7 @@ impl Rows {
     }
 
     pub fn is_due(&self, now: Time) -> bool {
-        self.effects >= EFFECTS_MAX || self.due_at.is_some_and(|at| at <= now)
+        self.has_undone() || self.effects >= EFFECTS_MAX || self.due_at.is_some_and(|at| at <= now)
     }
 
     /// Everything that changed, and its position. The disk has space for a cleanup of `spare_bytes`.
@@ -89,12 +161,17 @@ impl Rows {
         position: &Position,
         spare_bytes: u64,
     ) -> Batch {
-        let mut batch = Batch::new();
+        let mut batch = self.encode(now, dataset, spare_bytes);
+        batch.put(TABLE, Bytes::from_static(POSITION), position.encode());
+        batch
+    }
+
+    fn encode(&mut self, now: Time, dataset: &mut Dataset, spare_bytes: u64) -> Batch {
+        let mut batch = self.ahead.take().map(|(batch, _)| batch).unwrap_or_default();
         let has_work = dataset.stage(&mut batch, spare_bytes);
-        let interval = if self.effects < EFFECTS_MAX / 16 { CLEANUP_INTERVAL } else { INTERVAL };
+        let interval = if self.effects < EFFECTS_MAX / 64 { CLEANUP_INTERVAL } else { INTERVAL };
         self.effects = 0;
         self.due_at = has_work.then_some(now + interval);
-        batch.put(TABLE, Bytes::from_static(POSITION), position.encode());
         batch
     }
 }

@@ -13,6 +13,11 @@ pub trait ScriptSupervisor: Supervisor {
     /// [`ToGroup::ScriptRuns`](crate::ToGroup::ScriptRuns) at least every [`CONFIRMATION_INTERVAL`].
     fn begin(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>);
 
+    /// A request with scripts begins on a thread with other work, so it has even less time.
+    fn begin_inline(&self, origin: Origin) {
+        self.begin(origin, None);
+    }
+
     /// The request has ended.
     fn end(&self) -> EndedScript;
 

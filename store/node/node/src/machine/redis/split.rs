@@ -82,6 +82,7 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
         coverage_points::SHARD_SPLIT.reach();
+        self.store_committed(now, out)?;
         let mut members = self.configuration.clone();
         bug!(CHILD_WITH_OLD_MEMBERS, members = self.stored.configuration.clone());
         let half = self.replica.split_off(now, at, members, out);

@@ -251,7 +251,7 @@ impl SpeculativeReplica {
 
     /// Adds the effects that forget the decisions which all shards have carried out.
     pub(super) fn forget_decisions(&mut self, batch: &mut Batch) {
-        if !batch.effects.is_empty() || self.coordinator.must_forget() {
+        if batch.effect_count() > 0 || self.coordinator.must_forget() {
             for id in self.coordinator.take_finished() {
                 batch.effects.push(self.dataset.forget_decision(id));
             }

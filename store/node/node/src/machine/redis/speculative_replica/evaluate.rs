@@ -3,6 +3,7 @@
 use super::SpeculativeReplica;
 use super::execution::Batch;
 use super::held_responses::{Condition, HeldResponse};
+use super::tickets::Wait;
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
@@ -10,18 +11,20 @@ use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{
-    Change, ENTRY_LEN_MAX_BYTES, Effect, Savepoint, ShardRequest, ShardResponse, TOGETHER, UnixMs,
+    Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Term, Time};
 use std::time::Duration;
 
 /// An entry is closed after this many effects.
-const EFFECTS_PER_ENTRY: usize = 8_192;
+pub(super) const EFFECTS_PER_ENTRY: usize = 8_192;
 /// An entry is also closed after this many bytes of requests.
-const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
+pub(super) const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
 /// After this much work for one entry, the replica first handles its other inputs: about ten milliseconds.
 pub(super) const STEPS_PER_TURN: u64 = 1_000_000;
+/// The work to apply an effect that no request has charged.
+const EFFECT_STEPS: u64 = 30;
 /// How many expired keys one entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 1_000;
 /// While there are keys with a time to live, an entry is proposed at least this often, so that the next leader knows
@@ -39,7 +42,7 @@ pub(super) struct Timers {
     /// When this node last proposed an entry. Each entry contains the time.
     proposed_at: Time,
     /// When deadlines are checked next.
-    sweep_at: Option<Time>,
+    pub sweep_at: Option<Time>,
 }
 
 impl SpeculativeReplica {
@@ -66,13 +69,23 @@ impl SpeculativeReplica {
         if !self.leads() {
             self.follow(now, out);
         } else if let Some(term) = self.leadership.evaluating() {
-            self.clock.lead(now, term);
+            self.take_lead(now, term);
             self.take_proof(now);
-            self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
+            self.serve_postponed_reads(now, out);
             self.try_split(now, term, out);
-            while self.may_evaluate(now) {
+            // This is decided once, so that all requests that have waited together also commit together.
+            let awaits_rows = self.awaits_rows(now);
+            while !awaits_rows && self.may_evaluate(now) {
+                if self.inline.is_exhausted
+                    || self.is_inline() && !self.queue.is_empty() && !self.is_next_inline(now)
+                {
+                    self.postpone();
+                    break;
+                }
                 self.evaluate(now, term, out);
                 self.try_split(now, term, out);
+                // The allowance does not count expiry and eviction, but each entry limits them.
+                self.inline.is_exhausted = self.inline.is_active;
             }
         }
         self.release(out);
@@ -80,8 +93,16 @@ impl SpeculativeReplica {
         self.sweep(now, out);
     }
 
+    pub(super) fn take_lead(&mut self, now: Time, term: Term) {
+        self.clock.lead(now, term);
+        self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
+    }
+
     /// When there is work even if no input arrives.
     pub fn next_deadline(&self) -> Option<Time> {
+        if self.inline.has_postponed || self.has_open_work() {
+            return Some(Time(0));
+        }
         let expiry = self.leadership.evaluating().and_then(|_| self.dataset.next_removal());
         let expiry = expiry.filter(|_| self.held.has_capacity() && !self.fence.is_closed());
         let expiry = expiry.map(|at| {
@@ -100,24 +121,27 @@ impl SpeculativeReplica {
             .min()
     }
 
-    fn may_evaluate(&self, now: Time) -> bool {
-        // Rows can be written only while no entry is in flight. If they are due, new entries wait.
-        let has_capacity = self.in_flight.has_capacity()
+    pub(super) fn can_begin_entry(&self) -> bool {
+        self.queue.paused_until().is_none()
+            && self.in_flight.has_capacity()
             && !self.is_split_in_flight()
             && self.held.has_capacity()
-            && (self.may_stage() || !self.must_stage(now))
-            && (!self.queue.must_be_alone() || self.is_alone());
+            && (self.may_stage() || !self.has_long_rows())
+            && (!self.queue.must_be_alone() || self.is_alone())
+    }
+
+    fn may_evaluate(&self, now: Time) -> bool {
         let has_work = !self.queue.is_empty()
             || self.is_expiry_due(now)
             || self.is_time_due(now)
             || self.coordinator.must_forget()
             // Locked keys cannot be evicted. Each entry tries it nevertheless.
             || self.dataset.must_evict() && !self.dataset.has_locks() && !self.fence.is_closed();
-        has_capacity && self.queue.paused_until().is_none() && has_work
+        has_work && self.can_begin_entry()
     }
 
     fn is_time_due(&self, now: Time) -> bool {
-        self.dataset.next_expiry().is_some() && now.since(self.timers.proposed_at) >= TIME_INTERVAL
+        now.since(self.timers.proposed_at) >= TIME_INTERVAL && self.dataset.next_expiry().is_some()
     }
 
     pub(super) fn is_expiry_due(&self, now: Time) -> bool {
@@ -128,14 +152,9 @@ impl SpeculativeReplica {
     fn evaluate(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
         let at = self.clock.now(now);
         let before = self.dataset.savepoint();
-        let mut batch = Batch::new(at, term.0, before, self.due(at));
+        let mut batch = Batch::new(at, term.0, before, Vec::new());
         self.dataset.begin_entry();
-        for effect in &batch.effects {
-            let _ = self.dataset.apply(effect);
-        }
-        batch.has_expired_keys = !batch.effects.is_empty() && self.is_expiry_due(now);
-        let admits = self.fence.is_closed() || self.evict(&mut batch);
-        self.dataset.notify(None, &batch.effects);
+        let admits = self.remove_due(now, &mut batch);
         let mut len_bytes = 0;
         let mut read_ahead = 0;
         let steps = self.dataset.steps();
@@ -144,6 +163,7 @@ impl SpeculativeReplica {
             && len_bytes < REQUESTS_PER_ENTRY_LEN_BYTES
             && self.dataset.steps() - steps < STEPS_PER_TURN
             && !(len_bytes > 0 && (self.queue.is_split() || self.has_long_rows()))
+            && (!self.is_inline() || self.is_next_inline(now))
             && let Some(request) = self.queue.pop()
         {
             if read_ahead == 0 {
@@ -171,6 +191,40 @@ impl SpeculativeReplica {
         self.end_entry(now, term, batch, steps, out);
     }
 
+    fn is_next_inline(&self, now: Time) -> bool {
+        !self.queue.must_be_alone()
+            && self.queue.iter().next().is_some_and(|next| self.may_try_inline(now, &next.body))
+    }
+
+    /// Removes expired keys, and evicts keys. Returns whether requests may be executed in this batch.
+    pub(super) fn remove_due(&mut self, now: Time, batch: &mut Batch) -> bool {
+        let first = batch.effects.len();
+        batch.has_expired_keys = false;
+        if self.is_expiry_due(now) {
+            for effect in self.due(batch.at) {
+                let _ = self.dataset.apply(&effect);
+                batch.effects.push(effect);
+            }
+            batch.has_expired_keys = self.is_expiry_due(now);
+        }
+        let admits = self.fence.is_closed() || self.evict(batch);
+        if batch.effects.len() > first {
+            self.dataset.notify(None, &batch.effects[first..]);
+        }
+        admits
+    }
+
+    fn stamp(&self, now: Time, batch: &Batch, steps: u64) -> entry::EntryStamp {
+        let ahead_ms = self.clock.unix(now).map_or(0, |unix| unix.0.saturating_sub(batch.at.0));
+        let is_of_job = batch
+            .responses
+            .last()
+            .is_some_and(|(request, _)| matches!(request.body, ShardRequest::Transfer(_)));
+        let is_charged = batch.kind == EntryKind::Plain && !is_of_job && !self.dataset.has_large_to_forget();
+        let steps = if is_charged { steps + EFFECT_STEPS * batch.effect_count() as u64 } else { u64::MAX };
+        entry::EntryStamp { ahead_ms, causes: self.causes.heard.clone(), steps }
+    }
+
     /// Proposes the effects of a batch that has needed these steps, and holds its responses.
     pub(super) fn end_entry(
         &mut self,
@@ -183,36 +237,47 @@ impl SpeculativeReplica {
         if self.dataset.is_entry_full() {
             return self.divide(batch, out);
         }
-        let Batch { at, before, .. } = batch;
+        let at = batch.at;
         self.forget_decisions(&mut batch);
         // Steps of transactions are marked with either durability, because another replica may already have the other
         // one. Without effects, they need an entry only to get earlier ones from memory to disk.
         let is_step =
             batch.kind == EntryKind::Synced && self.durability == crate::declaration::Durability::Disk;
         let needs_entry = batch.kind != EntryKind::Plain && !is_step;
-        let round = if !batch.effects.is_empty() || needs_entry || self.is_time_due(now) {
-            let count = batch.effects.len();
+        let count = batch.effect_count();
+        let round = if count > 0 || needs_entry || self.is_time_due(now) {
             if count > 0 {
                 batch.effects.push(outcomes::effect(self.dataset.library_database(), &batch.responses));
             }
-            let ahead_ms = self.clock.unix(now).map_or(0, |unix| unix.0.saturating_sub(at.0));
-            let stamp = entry::EntryStamp { ahead_ms, causes: self.causes.heard.clone() };
-            let entry = entry::encode(batch.kind, at, self.in_flight.next_sequence(), &stamp, &batch.effects);
+            let stamp = self.stamp(now, &batch, steps);
+            let entry = entry::encode(
+                batch.kind,
+                at,
+                self.in_flight.next_sequence(),
+                &stamp,
+                &batch.encoded,
+                &batch.effects,
+            );
             if entry.len() > ENTRY_LEN_MAX_BYTES {
                 return self.divide(batch, out);
             }
             self.note_effects(count);
             self.timers.proposed_at = now;
-            self.propose(term, before, entry, out);
+            self.propose(term, &batch, entry, out);
             self.coordinator.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind, out);
             None
-        } else if batch.responses.is_empty() || self.leadership.is_sole_in(term) {
+        } else if self.leadership.is_sole_in(term) {
+            None
+        } else if self.tickets.await_open_entry() {
+            Some(self.prove_leadership(now, term, out))
+        } else if batch.responses.is_empty() {
             None
         } else {
             self.confirm_responses(now, term, &batch.responses, out)
         };
         let until = Condition { after: self.in_flight.newest(), round };
+        self.tickets.on_closed(Wait::For { entry: until.after, round });
         self.held.hold(batch.responses, self.dataset.take_published(), until, Some(term));
         self.held.note_steps(steps);
     }
@@ -234,9 +299,6 @@ impl SpeculativeReplica {
 
     /// Effects that remove expired keys, as many as fit into an entry beside the requests.
     fn due(&self, at: UnixMs) -> Vec<Effect> {
-        if self.fence.is_closed() {
-            return Vec::new();
-        }
         let mut due = self.dataset.due(at, EXPIRED_PER_ENTRY_MAX);
         let mut len_bytes = 0;
         let fits = |effect: &&Effect| {
@@ -256,10 +318,11 @@ impl SpeculativeReplica {
         round
     }
 
-    /// Proposes an entry. `before` is the data before its effects.
-    fn propose(&mut self, term: Term, before: Savepoint, entry: Bytes, out: &mut Vec<MachineEffect>) {
+    /// Proposes the entry with the effects of `batch`.
+    fn propose(&mut self, term: Term, batch: &Batch, entry: Bytes, out: &mut Vec<MachineEffect>) {
         let hash = self.dataset.state_hash();
-        let number = self.in_flight.push(term, entry.clone(), before, hash);
+        let number = self.in_flight.push(term, entry.len(), batch.before, hash);
+        self.written.note(number, &batch.effects, self.dataset.databases());
         out.push(self.to_group(ToGroup::Propose { entry, number, term }));
     }
 
@@ -268,6 +331,7 @@ impl SpeculativeReplica {
     fn divide(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
         coverage_points::ENTRY_TOO_LONG.reach();
         self.dataset.retract(batch.before);
+        self.tickets.on_undone(self.in_flight.next_number());
         self.coordinator.on_too_long(batch.taken == 1);
         let mut responses = batch.responses;
         if batch.taken == 1
@@ -305,6 +369,7 @@ impl SpeculativeReplica {
             );
         }
         match &request.body {
+            _ if self.is_inline() => return self.execute_queued_inline(now, request, batch, out),
             body if body.runs_scripts() => return self.execute_scripts(now, request, batch, out),
             ShardRequest::Barrier(step) => {
                 let response = self.execute_barrier(step, batch);
@@ -337,7 +402,20 @@ impl SpeculativeReplica {
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) {
-        if let Err(origin) = self.execution(batch).execute(now, request) {
+        let response = self.execution(batch).respond_to(now, &request);
+        self.hold_or_block(request, response, batch, out);
+    }
+
+    pub(super) fn hold_or_block(
+        &mut self,
+        request: RedisRequest,
+        response: Option<ShardResponse>,
+        batch: &mut Batch,
+        out: &mut Vec<MachineEffect>,
+    ) {
+        if let Some(response) = response {
+            batch.responses.push((request, response));
+        } else if let Err(origin) = self.waiters.wait(&self.dataset, request) {
             coverage_points::REFUSED_OVERLOADED.reach();
             self.respond(origin, Err(RequestFailure::Overloaded), out);
         }
@@ -350,6 +428,7 @@ impl SpeculativeReplica {
         while let Some(messages) = self.held.take_messages(committed, confirmed) {
             out.push(MachineEffect::PublishMessages { messages });
         }
+        self.end_tickets(out);
         while let Some(HeldResponse { request, response, term, .. }) =
             self.held.take_response(committed, confirmed)
         {
@@ -377,6 +456,8 @@ impl SpeculativeReplica {
                     && request.deadline.0 != u64::MAX
                     && request.deadline + last_check <= now
             };
+            self.tickets.give_up(now);
+            self.end_tickets(out);
             let mut late = Vec::new();
             self.queue.retain(|request| {
                 late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
@@ -402,7 +483,7 @@ impl SpeculativeReplica {
             self.timers.sweep_at = None;
         }
         let is_idle = self.queue.is_empty() && self.held.is_empty() && self.fresh_reads.len() == 0;
-        let is_idle = is_idle && !self.has_transactions();
+        let is_idle = is_idle && self.tickets.len() == 0 && !self.has_transactions();
         if self.timers.sweep_at.is_none() && !is_idle {
             self.timers.sweep_at = Some(now + SWEEP_INTERVAL);
         }
@@ -438,6 +519,8 @@ mod tests {
         index: u64,
         longest_entry_len_bytes: usize,
         published: Vec<(Bytes, Bytes)>,
+        /// Of requests that were sent since the last step.
+        effects: Vec<MachineEffect>,
     }
 
     impl Leader {
@@ -445,7 +528,13 @@ mod tests {
             let mut replica = SpeculativeReplica::of(&MemoryTables::default());
             replica.on_role(Term(1), true, &mut Vec::new());
             replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
-            Leader { replica, index: 1, longest_entry_len_bytes: 0, published: Vec::new() }
+            Leader {
+                replica,
+                index: 1,
+                longest_entry_len_bytes: 0,
+                published: Vec::new(),
+                effects: Vec::new(),
+            }
         }
 
         fn of_cache(policy: EvictionPolicy, max_memory_bytes: u64) -> Leader {
@@ -480,12 +569,12 @@ mod tests {
                 max_staleness: None,
                 is_repeated: false,
             }];
-            self.replica.on_message(now, ToMachine::Execute { requests }, &mut Vec::new());
+            self.replica.on_message(now, ToMachine::Execute { requests }, &mut self.effects);
         }
 
         /// Returns the replies to clients after all work is done.
         fn work(&mut self, now: Time) -> Vec<(u64, Reply)> {
-            let mut effects = Vec::new();
+            let mut effects = std::mem::take(&mut self.effects);
             self.replica.work(now, &mut effects);
             self.run(now, effects)
         }
@@ -508,6 +597,7 @@ mod tests {
                     ToGroup::Respond { to: NodeId(1), number: sequence, response }
                 }
                 MachineEffect::ToNode(Input::FromMachine { message, .. }) => message,
+                MachineEffect::EndTicket { .. } => return,
                 MachineEffect::PublishMessages { messages } => {
                     return self
                         .published
@@ -585,9 +675,10 @@ mod tests {
         let now = Time::from_millis(1);
         leader.request(now, 1, &[b"SADD", b"s", b"x"]);
         let costly = || command(&[b"SRANDMEMBER", b"s", b"-50000"]);
-        for client in [1, 2] {
-            leader.send(now, Origin::Here(client), ShardRequest::Commands(vec![costly(), costly()]));
-        }
+        let pipeline = || ShardRequest::Commands(vec![costly(), costly()]);
+        let requests =
+            [1, 2].map(|client| RedisRequest::new(Origin::Here(client), pipeline(), Time(u64::MAX))).into();
+        leader.replica.on_message(now, ToMachine::Execute { requests }, &mut leader.effects);
         let clients =
             |replies: Vec<(u64, Reply)>| Vec::from_iter(replies.into_iter().map(|(client, _)| client));
         assert_eq!(clients(leader.work(now)), [1]);
@@ -727,7 +818,7 @@ mod tests {
         assert_eq!(leader.request(now, 9, &[b"BLPOP", b"l", b"0"]), []);
         // Its first attempt serves the client that waits, which must be undone.
         let script = b"redis.call('RPUSH', 'l', 'x', 'y') return redis.call('INCR', 'a')";
-        let requests: [&[&[u8]]; 3] = [&[b"SET", b"a", b"1"], &[b"EVAL", script, b"0"], &[b"GET", b"a"]];
+        let requests: [&[&[u8]]; 3] = [&[b"SET", b"a", b"1"], &[b"EVAL", script, b"0"], &[b"GETEX", b"a"]];
         for (client, args) in (1..).zip(requests) {
             leader.send(now, Origin::Here(client), ShardRequest::Commands(vec![command(args)]));
         }

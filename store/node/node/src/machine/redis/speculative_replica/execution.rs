@@ -4,10 +4,10 @@ use crate::coverage_points;
 use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::waiters::Waiters;
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::redis_messages::RedisRequest;
 use quorate_redis_data::{
-    Command, Dataset, Effect, Evaluated, Group, Outcome, Refusal, ResourceLimit, Savepoint, ShardRequest,
-    ShardResponse, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
+    Command, Dataset, Effect, EncodedEffects, Evaluated, Group, Outcome, Refusal, ResourceLimit, Savepoint,
+    ShardRequest, ShardResponse, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
@@ -31,6 +31,8 @@ pub(super) struct Batch {
     /// The data before them.
     pub before: Savepoint,
     pub effects: Vec<Effect>,
+    /// The effects before those, in an open entry.
+    pub encoded: EncodedEffects,
     pub kind: EntryKind,
     /// Whether keys have expired that no effect has removed yet.
     pub has_expired_keys: bool,
@@ -40,6 +42,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    pub fn effect_count(&self) -> usize {
+        self.encoded.count() + self.effects.len()
+    }
+
     /// A batch without requests.
     pub fn new(at: UnixMs, epoch: u64, before: Savepoint, effects: Vec<Effect>) -> Batch {
         Batch {
@@ -50,6 +56,7 @@ impl Batch {
             kind: EntryKind::Plain,
             has_expired_keys: false,
             taken: 0,
+            encoded: EncodedEffects::default(),
             responses: Vec::new(),
         }
     }
@@ -64,21 +71,15 @@ pub(super) struct Execution<'a> {
 }
 
 impl Execution<'_> {
-    /// Executes one request. Either its response joins the batch, or its client waits for elements.
-    ///
-    /// # Errors
-    /// The origin of a request that cannot wait, because too many clients do. It has changed nothing.
-    pub fn execute(&mut self, now: Time, request: RedisRequest) -> Result<(), Origin> {
+    /// Executes one request. `None`: its client must wait for elements, and nothing has changed.
+    pub fn respond_to(&mut self, now: Time, request: &RedisRequest) -> Option<ShardResponse> {
         let mut reply_limit = ReplyLimit::new(request.origin, self.dataset);
         let at = self.batch.at;
         let response = match &request.body {
             ShardRequest::Commands(commands) => {
                 // A blocking command is alone in its request, so that no other response waits for it.
                 let may_wait = request.may_wait() && request.deadline > now;
-                match self.run_all(commands, may_wait, &mut reply_limit) {
-                    Some(response) => response,
-                    None => return self.waiters.wait(self.dataset, request),
-                }
+                self.run_all(commands, may_wait, &mut reply_limit)?
             }
             ShardRequest::Watch(keys) => self.watch(keys),
             ShardRequest::Transaction { watched, commands } => {
@@ -108,8 +109,7 @@ impl Execution<'_> {
             // Other modules execute the rest, except what only replicas without a leader understand.
             other => other.refusal(Reply::error("ERR this keyspace has a leader")),
         };
-        self.batch.responses.push((request, response));
-        Ok(())
+        Some(response)
     }
 
     /// The response to independent commands. `None` if the only one blocks, and may.
@@ -121,7 +121,8 @@ impl Execution<'_> {
     ) -> Option<ShardResponse> {
         let mut replies = Vec::with_capacity(commands.len());
         for (at, command) in commands.iter().enumerate() {
-            if at > 0 && !reply_limit.is_left_for(command, self.dataset) {
+            if at > 0 && (!reply_limit.is_left_for(command, self.dataset) || self.dataset.is_over_allowance())
+            {
                 break;
             }
             if at > 0 && at % TOGETHER == 0 {
@@ -289,7 +290,10 @@ mod tests {
             let request = RedisRequest::new(origin, body, deadline);
             let mut execution =
                 Execution { dataset, waiters: &mut waiters, rng: &mut rng, batch: &mut batch };
-            execution.execute(Time(1), request).unwrap();
+            match execution.respond_to(Time(1), &request) {
+                Some(response) => batch.responses.push((request, response)),
+                None => waiters.wait(dataset, request).unwrap(),
+            }
         }
         let responses = batch.responses.into_iter().map(|(request, response)| (request.origin, response));
         (responses.collect(), batch.effects.len())

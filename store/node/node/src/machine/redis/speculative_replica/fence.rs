@@ -40,7 +40,7 @@ impl Fence {
     }
 
     #[inline]
-    fn refusal(&self, request: &ShardRequest) -> Option<RequestFailure> {
+    pub fn refusal(&self, request: &ShardRequest) -> Option<RequestFailure> {
         if self.is_behind() {
             coverage_points::FENCE_AHEAD_OF_CATALOG.reach();
             return request.client_commands().map(|_| RequestFailure::Fenced);

@@ -2,19 +2,20 @@
 //!
 //! **Problem:** a replica does not know how far it is behind. **Idea:** reads that arrive together request one read
 //! index. Once the replica has applied the log up to there, it shows everything that was acknowledged before they
-//! arrived. So the leader does not execute them. They are also faster than on the leader, whose data is ahead of the
-//! log: there, a read waits until what it saw is committed. **Invariant:** a read is executed here only after a round
-//! that started when the read had arrived.
+//! arrived. So the leader does not execute them.
+//!
+//! **Invariant:** a read is executed here only after a round that started when the read had arrived.
 //!
 //! If this takes too long, reads go to the leader until a round shows that this replica has caught up.
 //!
 //! The leader needs a round too, because another one may have replaced it. If the keyspace permits stale reads, it
-//! serves them without one, like any replica. They wait for a commit only if an entry in flight changes their keys.
+//! serves them without one, like any replica. A read waits for a commit only if an entry in flight changes its keys.
 //!
 //! Source: Raft dissertation §6.4 (read index, followers).
 
 use super::SpeculativeReplica;
 use super::evaluate::STEPS_PER_TURN;
+use super::tickets::Wait;
 use crate::coverage_points;
 use crate::declaration::Keyspace;
 use crate::input::Input;
@@ -25,7 +26,7 @@ use crate::machine::redis::used_keys::UsedKeys;
 use crate::read_rounds::ReadRounds;
 use crate::redis_messages::RedisResponse;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
-use quorate_redis_data::{Eviction, ShardRequest, ShardResponse, TOGETHER, UnixMs};
+use quorate_redis_data::{Command, Eviction, ShardRequest, ShardResponse, TOGETHER, UnixMs};
 use quorate_types::{Term, Time, bug};
 use std::time::Duration;
 
@@ -39,19 +40,31 @@ pub(super) struct FreshReads {
     local: LocalReads,
     /// The keys that clients have read here, for a leader that evicts the least used keys.
     used_keys: Option<UsedKeys>,
-    /// The leader uses them too, but holds its responses elsewhere.
+    /// The leader also uses them for the responses that it holds.
     pub rounds: ReadRounds<RedisRequest>,
     /// Whether the last round took too long.
     is_behind: bool,
     /// The oldest unconfirmed round of this node as the leader, and when it started.
     proof: Option<(u64, Time)>,
+    /// Whether reads that the leader has executed wait for a round that has not started.
+    pub needs_round: bool,
+    /// Reads that wait for the next step without an allowance. On a follower, they need no further round.
+    postponed: Vec<RedisRequest>,
 }
 
 impl FreshReads {
     pub fn new(local: LocalReads, eviction: Option<Eviction>) -> FreshReads {
         let used_keys =
             eviction.filter(|eviction| eviction.policy.depends_on_use()).map(|_| UsedKeys::default());
-        FreshReads { local, used_keys, rounds: ReadRounds::default(), is_behind: false, proof: None }
+        FreshReads {
+            local,
+            used_keys,
+            rounds: ReadRounds::default(),
+            is_behind: false,
+            proof: None,
+            needs_round: false,
+            postponed: Vec::new(),
+        }
     }
 
     pub fn declare(&mut self, keyspace: &Keyspace) {
@@ -72,7 +85,7 @@ impl FreshReads {
 
     /// How many reads wait.
     pub fn len(&self) -> usize {
-        self.rounds.len()
+        self.rounds.len() + self.postponed.len()
     }
 
     /// When the oldest round has taken too long.
@@ -84,7 +97,7 @@ impl FreshReads {
     pub fn take_all(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
         self.is_behind = false;
         self.proof = None;
-        self.rounds.take(..).1.into_iter()
+        std::mem::take(&mut self.postponed).into_iter().chain(self.rounds.take(..).1)
     }
 
     /// Removes the reads whose round has taken too long.
@@ -95,7 +108,7 @@ impl FreshReads {
     }
 }
 
-fn is_read(request: &RedisRequest) -> bool {
+pub(super) fn is_read(request: &RedisRequest) -> bool {
     matches!(request.body, ShardRequest::Commands(_)) && request.body.is_read()
 }
 
@@ -114,16 +127,16 @@ impl SpeculativeReplica {
         if is_hopeless {
             forwarded.extend(self.fresh_reads.take_all());
         }
-        if let (Some(at), requests) = self.fresh_reads.rounds.take(..=self.fresh_reads.rounds.confirmed()) {
+        let (proved_at, mut confirmed) = self.fresh_reads.rounds.take(..=self.fresh_reads.rounds.confirmed());
+        if let Some(at) = proved_at {
             self.fresh_reads.is_behind = false;
             self.fresh_reads.local.on_proved(now, at);
-            if self.in_flight.is_empty() && has_copy {
-                forwarded.extend(self.execute_here(now, requests, out));
-            } else {
-                forwarded.extend(requests);
-            }
+        }
+        if !self.is_inline() {
+            confirmed.append(&mut self.fresh_reads.postponed);
         }
         let may_read = has_copy && self.in_flight.is_empty();
+        forwarded.extend(if may_read { self.execute_here(now, confirmed, out) } else { confirmed });
         let may_wait = has_copy && !self.fresh_reads.is_behind && self.fresh_reads.len() < WAITING_MAX;
         let mut ready = Vec::new();
         let mut waiting = Vec::new();
@@ -189,47 +202,156 @@ impl SpeculativeReplica {
     }
 
     /// Starts a round that confirms that this node still leads, and returns its number.
-    fn prove_leadership(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) -> u64 {
+    pub(super) fn prove_leadership(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) -> u64 {
+        self.fresh_reads.needs_round = false;
         self.fresh_reads.local.request_proof(now);
         let round = self.confirm_read(Some(term), out);
         self.fresh_reads.proof.get_or_insert((round, now));
         round
     }
 
-    /// On the leader: executes and removes the stale reads whose keys are committed. In the queue, they would wait for
-    /// the requests of other clients, and so for a round trip to another replica.
-    pub(super) fn serve_stale_reads(
+    /// On the leader: executes reads, and returns the other requests. In the queue, reads would wait for the writes of
+    /// other clients.
+    pub(super) fn serve_reads(
         &mut self,
         now: Time,
-        requests: &mut Vec<RedisRequest>,
+        requests: Vec<RedisRequest>,
         out: &mut Vec<MachineEffect>,
-    ) {
-        let would_wait = !self.in_flight.is_empty() || !self.held.is_empty();
-        let Some(term) = self.leadership.evaluating().filter(|_| would_wait && !self.is_split_in_flight())
-        else {
-            return;
+    ) -> Vec<RedisRequest> {
+        let Some(term) = self.leadership.evaluating().filter(|_| requests.iter().any(is_read)) else {
+            return requests;
         };
-        let is_ready = |read: &mut RedisRequest| {
-            self.is_recent(now, read) && is_read(read) && self.reads_only_committed_keys(read)
-        };
-        let reads: Vec<RedisRequest> = requests.extract_if(.., is_ready).collect();
-        if reads.is_empty() {
-            return;
+        let steps_end = self.dataset.steps() + STEPS_PER_TURN;
+        let mut others = Vec::new();
+        for request in requests {
+            let steps = self.dataset.steps();
+            let is_next = is_read(&request) && steps < steps_end && now < request.deadline;
+            match is_next.then(|| self.read_as_leader(now, term, &request)).flatten() {
+                Some((body, None)) => {
+                    self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
+                }
+                Some((body, Some(wait))) => self
+                    .tickets
+                    .issue(wait, request.deadline, self.dataset.steps() - steps)
+                    .reads
+                    .push((request, body)),
+                None if is_next && self.dataset.is_over_allowance() => self.postpone_reads([request]),
+                None => others.push(request),
+            }
         }
-        coverage_points::STALE_READ_OVERTOOK.reach();
-        if reads.iter().any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness)) {
-            self.prove_leadership(now, term, out);
+        if self.dataset.steps() >= steps_end && !others.is_empty() {
+            // The turn is over. Else, the next request would delay these responses.
+            self.queue.pause_until(now + Duration::from_nanos(1));
         }
-        requests.extend(self.execute_here(now, reads, out));
+        self.close_open_work(now, out);
+        others
     }
 
-    fn reads_only_committed_keys(&self, read: &RedisRequest) -> bool {
-        bug!(UNCOMMITTED_KEY_READ, return true);
-        read.commands().iter().all(|command| {
-            let mut keys = command.keys().peekable();
-            let names_its_keys = keys.peek().is_some() && !command.reads_computed_keys();
-            names_its_keys && !keys.any(|key| self.in_flight.changes(key, &self.dataset))
-        })
+    /// On the leader: continues the reads that have exceeded an allowance.
+    pub(super) fn serve_postponed_reads(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
+        if !self.is_inline() && !self.fresh_reads.postponed.is_empty() {
+            let reads = std::mem::take(&mut self.fresh_reads.postponed);
+            let others = self.serve_reads(now, reads, out);
+            self.queue.extend(others);
+        }
+    }
+
+    fn postpone_reads(&mut self, reads: impl IntoIterator<Item = RedisRequest>) {
+        self.fresh_reads.postponed.extend(reads);
+        self.postpone();
+    }
+
+    /// Executes a read. Returns its response and what that must wait for, or `None` if the read must take the queue.
+    pub(super) fn read_as_leader(
+        &mut self,
+        now: Time,
+        term: Term,
+        read: &RedisRequest,
+    ) -> Option<(ShardResponse, Option<Wait>)> {
+        // A request without commands observes the position of the shard.
+        let names_its_keys =
+            !read.commands().is_empty() && read.commands().iter().all(Command::names_its_keys);
+        if !names_its_keys || self.is_split_in_flight() || read.seen > self.applied().0 {
+            return None;
+        }
+        let may_be_stale = self.is_recent(now, read);
+        let mut at = self.clock.now(now);
+        if read.commands().iter().any(|command| self.dataset.may_find_expired(command, at)) {
+            at = self.dataset.next_expiry().filter(|_| may_be_stale)?;
+        }
+        let mut needs_round = !may_be_stale && !self.leadership.is_sole_in(term);
+        bug!(REDIS_READ_WITHOUT_ROUND, needs_round = false);
+        let entry = self.last_write(read);
+        let round = needs_round.then(|| self.fresh_reads.rounds.next());
+        let wait = (needs_round || entry > self.in_flight.committed()).then_some(Wait::For { entry, round });
+        let may_wait = self.tickets.has_capacity() && !self.queue.must_be_alone();
+        if wait.is_some() && !may_wait || self.needs_leader(read, at) {
+            return None;
+        }
+        let body = self.read(at, read)?;
+        if may_be_stale && wait.is_none() && !self.in_flight.is_empty() {
+            coverage_points::STALE_READ_OVERTOOK.reach();
+        }
+        self.fresh_reads.needs_round |=
+            needs_round || may_be_stale && self.fresh_reads.local.need_proof(now, read.max_staleness);
+        Some((body, wait))
+    }
+
+    /// The last entry that can have changed the keys of a read. It may be the open one.
+    fn last_write(&mut self, read: &RedisRequest) -> u64 {
+        bug!(UNCOMMITTED_KEY_READ, return 0);
+        let next = self.in_flight.next_number();
+        let has_open = self.inline.open.as_ref().is_some_and(|open| open.batch.effect_count() > 0);
+        if !has_open && self.in_flight.is_empty() {
+            return self.in_flight.committed();
+        }
+        let keys = read.commands().iter().flat_map(Command::keys);
+        let last = keys.map(|key| self.written.last_entry(key)).max().unwrap_or(0);
+        if has_open && last == next { next } else { self.in_flight.last_upto(last) }
+    }
+
+    /// Executes a request if it is a read for which this replica is recent enough, and which causes no message.
+    pub(super) fn read_as_follower(&mut self, now: Time, read: &RedisRequest) -> Option<ShardResponse> {
+        let may_read = !self.leads() && self.has_copy() && self.in_flight.is_empty();
+        if !may_read || !self.is_recent(now, read) || !is_read(read) {
+            return None;
+        }
+        let at = self.time_of_follower(now);
+        let has_messages = self.fresh_reads.used_keys.is_some()
+            || self.fresh_reads.local.need_proof(now, read.max_staleness);
+        if has_messages || self.needs_leader(read, at) {
+            return None;
+        }
+        self.read(at, read).inspect(|_| self.counted.local_reads += 1)
+    }
+
+    /// Only an entry removes an expired key, so a follower shows no key as expired before that.
+    fn time_of_follower(&self, now: Time) -> UnixMs {
+        self.dataset.next_expiry().unwrap_or(UnixMs(i64::MAX)).min(self.clock.now(now))
+    }
+
+    /// `None` if the allowance is not enough.
+    fn read(&mut self, at: UnixMs, read: &RedisRequest) -> Option<ShardResponse> {
+        let mut reply_limit = ReplyLimit::new(read.origin, &self.dataset);
+        let mut replies = Vec::with_capacity(read.commands().len());
+        let lookups = self.dataset.lookups();
+        for commands in read.commands().chunks(TOGETHER) {
+            if commands.len() > 1 {
+                self.dataset.read_ahead(commands.iter());
+            }
+            for command in commands {
+                if !replies.is_empty() && !reply_limit.is_left_for(command, &self.dataset) {
+                    return Some(ShardResponse::Replies(replies));
+                }
+                let reply = self.dataset.read(at, self.rng.next_u64(), command);
+                if self.dataset.is_over_allowance() {
+                    self.give_up_inline(lookups);
+                    return None;
+                }
+                replies.push(reply_limit.take(&reply, &self.dataset).err().unwrap_or(reply));
+            }
+        }
+        Some(ShardResponse::Replies(replies))
     }
 
     /// On the leader: a round has confirmed that nobody acknowledged newer data before it started.
@@ -262,45 +384,32 @@ impl SpeculativeReplica {
         if requests.is_empty() {
             return requests;
         }
-        let follows = !self.leads();
-        // Only an entry removes an expired key, so a follower shows no key as expired before that.
-        let at = self.dataset.next_expiry().map_or(UnixMs(i64::MAX), |at| at).min(self.clock.now(now));
+        let at = self.time_of_follower(now);
         let (blocked, requests): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|request| self.needs_leader(request, at));
         let steps = self.dataset.steps();
         let mut done = 0;
-        for requests in requests.chunks(TOGETHER) {
-            self.dataset.read_ahead(requests.iter().flat_map(RedisRequest::commands).take(TOGETHER));
-            for request in requests {
-                if self.dataset.steps() - steps >= STEPS_PER_TURN {
-                    break;
-                }
-                done += 1;
-                if let Some(used) = self.fresh_reads.used_keys.as_mut().filter(|_| follows) {
-                    let touching = request.commands().iter().filter(|command| command.touches());
-                    touching.for_each(|command| used.note(now, command));
-                }
-                let mut reply_limit = ReplyLimit::new(request.origin, &self.dataset);
-                let mut replies = Vec::new();
-                for command in request.commands() {
-                    if !replies.is_empty() && !reply_limit.is_left_for(command, &self.dataset) {
-                        break;
-                    }
-                    let reply = self.dataset.read(at, self.rng.next_u64(), command);
-                    replies.push(reply_limit.take(&reply, &self.dataset).err().unwrap_or(reply));
-                }
-                let body = ShardResponse::Replies(replies);
-                self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
+        for (position, request) in requests.iter().enumerate() {
+            if position % TOGETHER == 0 && request.commands().len() == 1 {
+                self.dataset
+                    .read_ahead(requests[position..].iter().flat_map(RedisRequest::commands).take(TOGETHER));
             }
+            if self.dataset.steps() - steps >= STEPS_PER_TURN {
+                break;
+            }
+            let Some(body) = self.read(at, request) else { break };
+            done += 1;
+            if let Some(used) = &mut self.fresh_reads.used_keys {
+                let touching = request.commands().iter().filter(|command| command.touches());
+                touching.for_each(|command| used.note(now, command));
+            }
+            self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
         }
-        if follows {
-            coverage_points::READ_ON_FOLLOWER.reach();
-            self.counted.local_reads += done as u64;
-        }
+        coverage_points::READ_ON_FOLLOWER.reach();
+        self.counted.local_reads += done as u64;
         if done < requests.len() {
             // The clients get the replies so far first.
-            self.queue.put_first(requests.into_iter().skip(done));
-            self.queue.pause_until(now + Duration::from_nanos(1));
+            self.postpone_reads(requests.into_iter().skip(done));
         }
         blocked
     }
@@ -403,6 +512,27 @@ mod tests {
         ] {
             assert!(!is_served(write, read, Some(9)), "{write}, {read}");
         }
+    }
+
+    #[test]
+    fn a_linearizable_read_on_the_leader_waits_for_its_round_and_for_writes_to_its_keys() {
+        let is_served = |before, meanwhile| {
+            let mut replica = follower();
+            let now = Time::from_millis(1);
+            let responds = |effects: Vec<MachineEffect>| {
+                effects.iter().any(|effect| matches!(effect, MachineEffect::Respond { .. }))
+            };
+            replica.on_role(Term(1), true, &mut Vec::new());
+            step(&mut replica, now, send(1, before, None));
+            assert!(!responds(step(&mut replica, now, get(2))));
+            assert!(!responds(step(&mut replica, now, send(3, meanwhile, None))));
+            responds(step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: 1 })))
+        };
+        assert!(is_served("SET b 1", "SET c 1"));
+        assert!(!is_served("SET a 1", "SET c 1"));
+        // The read was executed before these writes.
+        assert!(is_served("SET b 1", "SET a 1"));
+        assert!(is_served("SET b 1", "FLUSHDB"));
     }
 
     fn started_round(effects: &[MachineEffect]) -> u64 {

@@ -9,9 +9,9 @@ use quorate_types::{Term, bug};
 use std::collections::VecDeque;
 
 /// How many responses can wait at a time. While there are more, nothing is executed.
-const COUNT_MAX: usize = 65_536;
+pub(super) const COUNT_MAX: usize = 65_536;
 /// The same limit for the work of their requests, in steps. It corresponds to at most 64 MiB of replies and new data.
-const STEPS_MAX: u64 = 2 << 20;
+pub(super) const STEPS_MAX: u64 = 2 << 20;
 
 /// The condition for releasing a response or a message.
 #[derive(Clone, Copy)]

@@ -3,11 +3,10 @@
 //! **Invariant:** they are committed in the order in which they were proposed. If one is lost, all later ones are lost
 //! too.
 
-use crate::machine::redis::entry::{EntrySequence, RedisEntry};
-use quorate_redis_data::{Dataset, Savepoint};
-use quorate_types::{Bytes, StateHash, Term};
-use std::cell::OnceCell;
-use std::collections::{BTreeSet, VecDeque};
+use crate::machine::redis::entry::EntrySequence;
+use quorate_redis_data::Savepoint;
+use quorate_types::{StateHash, Term};
+use std::collections::VecDeque;
 
 /// Maximum number of entries in flight.
 const COUNT_MAX: usize = 32;
@@ -19,9 +18,7 @@ struct InFlightEntry {
     number: u64,
     sequence: EntrySequence,
     term: Term,
-    encoded: Bytes,
-    /// The keys that it changes; `None` for all. Only stale reads need them, so the first one decodes them.
-    keys: OnceCell<Option<BTreeSet<Bytes>>>,
+    len_bytes: usize,
     /// The data before it.
     before: Savepoint,
     /// The state hash after it.
@@ -101,19 +98,18 @@ impl InFlight {
         self.entries.front().map(|entry| entry.before)
     }
 
-    /// Whether one of the entries changes a key with this name, in any database of `dataset`. A leaderboard has its
-    /// scores in keys that begin with its name and `@`, so these count, too.
-    pub fn changes(&self, key: &Bytes, dataset: &Dataset) -> bool {
-        let seasons = [b"@", b"A"].map(|end| Bytes::from([&key[..], end].concat()));
-        self.entries.iter().any(|entry| {
-            let keys = entry.keys.get_or_init(|| {
-                let effects = RedisEntry::decode(entry.encoded.clone()).ok()?.effects;
-                dataset.changed_keys(&effects).map(BTreeSet::from_iter)
-            });
-            keys.as_ref().is_none_or(|keys| {
-                keys.contains(key) || keys.range::<Bytes, _>(&seasons[0]..&seasons[1]).next().is_some()
-            })
-        })
+    /// The number of the next entry.
+    pub fn next_number(&self) -> u64 {
+        self.last_proposed + 1
+    }
+
+    /// The last entry up to this number that was not lost.
+    pub fn last_upto(&self, number: u64) -> u64 {
+        self.entries
+            .iter()
+            .map(|entry| entry.number)
+            .rfind(|other| *other <= number)
+            .unwrap_or(self.committed)
     }
 
     /// This node begins to lead, and has applied all earlier entries.
@@ -127,13 +123,13 @@ impl InFlight {
     }
 
     /// Adds an entry with [`InFlight::next_sequence`]. Returns its number.
-    pub fn push(&mut self, term: Term, encoded: Bytes, before: Savepoint, hash: StateHash) -> u64 {
+    pub fn push(&mut self, term: Term, len_bytes: usize, before: Savepoint, hash: StateHash) -> u64 {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
-        self.len_bytes += encoded.len();
+        self.len_bytes += len_bytes;
         let number = self.last_proposed;
         let sequence = self.proposed;
-        let entry = InFlightEntry { number, sequence, term, encoded, keys: OnceCell::new(), before, hash };
+        let entry = InFlightEntry { number, sequence, term, len_bytes, before, hash };
         self.entries.push_back(entry);
         number
     }
@@ -153,7 +149,7 @@ impl InFlight {
             return Committed::Other;
         }
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
-        self.len_bytes -= entry.encoded.len();
+        self.len_bytes -= entry.len_bytes;
         self.last = sequence;
         self.hash = entry.hash;
         self.committed = entry.number;
@@ -190,7 +186,7 @@ impl InFlight {
 
     fn take_from(&mut self, at: usize) -> (u64, Savepoint) {
         let InFlightEntry { number, before, .. } = self.entries[at];
-        self.len_bytes -= self.entries.drain(at..).map(|entry| entry.encoded.len()).sum::<usize>();
+        self.len_bytes -= self.entries.drain(at..).map(|entry| entry.len_bytes).sum::<usize>();
         (number, before)
     }
 
@@ -222,7 +218,7 @@ mod tests {
         let sequence = in_flight.next_sequence();
         let mut data = Dataset::new(1);
         data.record();
-        (in_flight.push(Term(2), vec![0; len_bytes].into(), data.savepoint(), StateHash::default()), sequence)
+        (in_flight.push(Term(2), len_bytes, data.savepoint(), StateHash::default()), sequence)
     }
 
     #[test]

@@ -24,14 +24,9 @@ impl SpeculativeReplica {
         self.supervisor = Some(supervisor);
     }
 
-    /// Whether the next request has a long-running script.
-    pub fn has_long_script(&self) -> bool {
-        self.queue.must_be_alone()
-    }
-
     /// Whether a long-running script can run now: all earlier responses are sent.
     pub(super) fn is_alone(&self) -> bool {
-        self.in_flight.is_empty() && self.held.is_empty()
+        self.in_flight.is_empty() && self.held.is_empty() && self.tickets.len() == 0
     }
 
     /// Executes a request with scripts. Returns whether others can join the batch.
@@ -78,10 +73,14 @@ impl SpeculativeReplica {
         !runs_alone
     }
 
+    pub(super) fn has_met_lock(&mut self, before: &Point, batch: &Batch) -> bool {
+        self.dataset.take_met_lock() || self.participant.is_violated_by(&batch.effects[before.effects..])
+    }
+
     /// A script can use keys that it does not declare. If a transaction or a router has locked one of them, undoes the
     /// script, which then waits.
-    fn undo_if_locked(&mut self, before: &Point, batch: &mut Batch, out: &mut Vec<MachineEffect>) {
-        if self.dataset.take_met_lock() || self.participant.is_violated_by(&batch.effects[before.effects..]) {
+    pub(super) fn undo_if_locked(&mut self, before: &Point, batch: &mut Batch, out: &mut Vec<MachineEffect>) {
+        if self.has_met_lock(before, batch) {
             coverage_points::SCRIPT_MET_LOCK.reach();
             let mut undone = before.undo(&mut self.dataset, batch);
             let script = undone.pop();

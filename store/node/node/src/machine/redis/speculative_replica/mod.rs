@@ -14,7 +14,8 @@
 //! | module | what it does |
 //! |---|---|
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
-//! | `fresh_reads` | executes reads on other replicas, and stale reads on the leader |
+//! | `fresh_reads`, `written_keys` | execute reads on other replicas, and reads of committed keys on the leader |
+//! | `inline`, `tickets` | execute requests on the thread of their client, which keeps the responses |
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
 //! | `range` | checks the range of requests, and proposes splits |
@@ -38,13 +39,16 @@ mod fence;
 mod fresh_reads;
 mod held_responses;
 mod in_flight;
+mod inline;
 mod leadership;
 mod long_scripts;
 mod range;
 mod request_queue;
 mod senders;
 mod storage;
+mod tickets;
 mod tracking;
+mod written_keys;
 
 use super::RedisOptions;
 use super::causes::CauseTracker;
@@ -78,6 +82,8 @@ use request_queue::RequestQueue;
 use std::sync::Arc;
 use tracking::Tracking;
 
+pub use inline::INLINE_STEPS;
+
 pub(crate) struct SpeculativeReplica {
     group: GroupId,
     fresh_reads: FreshReads,
@@ -89,6 +95,9 @@ pub(crate) struct SpeculativeReplica {
     queue: RequestQueue,
     in_flight: InFlight,
     held: HeldResponses,
+    inline: inline::Inline,
+    tickets: tickets::Tickets,
+    written: written_keys::WrittenKeys,
     waiters: Waiters,
     coordinator: Coordinator,
     participant: Participant,
@@ -130,6 +139,9 @@ impl SpeculativeReplica {
             timers: Timers::default(),
             queue: RequestQueue::default(),
             held: HeldResponses::default(),
+            inline: inline::Inline::default(),
+            tickets: tickets::Tickets::default(),
+            written: written_keys::WrittenKeys::default(),
             waiters: Waiters::new(),
             coordinator: Coordinator::new(group.number()),
             participant: Participant::default(),
@@ -196,12 +208,6 @@ impl SpeculativeReplica {
         self.dataset.set_wall_clock_ahead(self.clock.wall_clock_ahead_ms());
     }
 
-    /// Whether the next committed entries only release responses: they are those in flight, and no request waits.
-    pub fn only_commits(&self) -> bool {
-        let releases = !self.in_flight.is_empty() && !self.held.is_empty() && self.queue.is_empty();
-        self.leads() && releases && !self.dataset.has_large_to_forget()
-    }
-
     pub fn leads(&self) -> bool {
         self.leadership.term().is_some()
     }
@@ -210,8 +216,7 @@ impl SpeculativeReplica {
         match message {
             ToMachine::Execute { mut requests } => {
                 self.tracking.require_heard(&mut requests);
-                self.serve_stale_reads(now, &mut requests, out);
-                for request in requests {
+                for request in self.serve_reads(now, requests, out) {
                     if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
                         self.queue.resume();
                         self.queue.push_first(request);
@@ -286,6 +291,7 @@ impl SpeculativeReplica {
         self.dataset.keep_export_to(None);
         // It can no longer be confirmed that this node was the leader when it executed these requests. They have
         // changed nothing. Blocking commands cannot wait here either.
+        self.tickets.on_leadership_ended();
         let unconfirmed = self.held.take_unconfirmed();
         let waiting = self.waiters.take_all().chain(self.fresh_reads.take_all());
         let cross_shard = self.participant.clear().into_iter().chain(self.coordinator.clear());
@@ -340,6 +346,7 @@ impl SpeculativeReplica {
                 self.kept_responses.note_own();
                 let kept = self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
+                self.written.forget(self.in_flight.committed());
                 self.rows.on_entry(index, kind);
                 return Ok(Some(kind));
             }
@@ -377,6 +384,7 @@ impl SpeculativeReplica {
         match self.leadership.poll() {
             Evaluation::Begins => {
                 self.in_flight.begin_leadership();
+                self.written = written_keys::WrittenKeys::default();
                 self.dataset.record();
             }
             Evaluation::None if self.in_flight.is_empty() => self.dataset.stop_recording(),
@@ -419,6 +427,8 @@ impl SpeculativeReplica {
 
     /// Undoes this entry and all later ones, and returns their requests. Their messages are published again.
     fn undo(&mut self, number: u64, before: Savepoint) -> impl Iterator<Item = RedisRequest> + use<> {
+        self.tickets.on_undone(number);
+        self.rows.on_undone(number);
         bug!(LOST_EFFECTS_KEPT, return self.held.take_from(number));
         self.dataset.retract(before);
         self.coordinator.undo_from(number);
@@ -476,6 +486,7 @@ impl SpeculativeReplica {
         // The snapshot also contains entries of the current term, whose requests have no outcome yet.
         self.kept_responses.skip_entries();
         self.in_flight.replace(last, self.dataset.state_hash());
+        self.tickets.give_up(Time(u64::MAX));
         for request in self.held.take_all() {
             // The snapshot may contain its effects.
             if request.body.can_repeat() {
@@ -492,7 +503,7 @@ impl SpeculativeReplica {
     pub fn status(&self) -> RedisStatus {
         RedisStatus {
             queued: self.queue.len() + self.participant.len(),
-            held: self.held.len() + self.fresh_reads.len(),
+            held: self.held.len() + self.tickets.len() + self.fresh_reads.len(),
             waiting: self.waiters.len(),
             locked_out: self.participant.len(),
             up_to_date_at: self.fresh_reads.up_to_date_at(),
@@ -509,7 +520,7 @@ impl SpeculativeReplica {
     /// Checks the invariants in O(n), for tests and the simulator.
     pub fn check_invariants(&self) {
         self.dataset.check_invariants();
-        let mut is_committed = self.in_flight.is_empty();
+        let mut is_committed = self.in_flight.is_empty() && self.inline.open.is_none();
         bug!(LOST_EFFECTS_KEPT, is_committed = false);
         if is_committed {
             assert_eq!(
@@ -576,6 +587,7 @@ mod tests {
             UnixMs(STOPPED + 20),
             EntrySequence { epoch: 1, number: 1 },
             &entry::EntryStamp::default(),
+            &quorate_redis_data::EncodedEffects::default(),
             &[],
         );
         replica.on_entry(now, LogIndex(1), Term(1), old, &mut Vec::new()).unwrap();

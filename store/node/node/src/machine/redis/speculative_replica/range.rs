@@ -173,7 +173,9 @@ impl SpeculativeReplica {
     /// Proposes the split, if one is wanted and no key that moves is locked.
     pub(super) fn try_split(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
         // A backup may have paused the shard.
-        let Some((at, _)) = self.splitting.attempt.filter(|_| self.queue.paused_until().is_none()) else {
+        let Some((at, _)) =
+            self.splitting.attempt.filter(|_| self.queue.paused_until().is_none() && !self.rows.has_undone())
+        else {
             return;
         };
         let mut is_locked = self.dataset.has_locks_from(at);

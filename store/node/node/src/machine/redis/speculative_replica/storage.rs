@@ -1,5 +1,6 @@
 //! How the data gets into the tables.
 
+use super::super::rows::Rows;
 use super::SpeculativeReplica;
 use crate::machine::redis::rows::{Position, UNWRITTEN_LEN_BYTES};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
@@ -18,9 +19,47 @@ impl SpeculativeReplica {
         self.rows.wake(now);
     }
 
-    /// Rows must be written in the next step.
-    pub fn hurry(&mut self, now: Time) {
-        self.rows.hurry(now);
+    /// Whether rows can be encoded although entries are in flight.
+    pub fn may_stage_ahead(&self) -> bool {
+        let can_be_undone = self
+            .in_flight
+            .oldest_savepoint()
+            .is_some_and(|committed| self.dataset.can_stage_beyond(committed));
+        can_be_undone && !self.rows.is_ahead() && !self.is_split_in_flight() && !self.has_long_rows()
+    }
+
+    /// Whether new entries wait, because rows are due that can be written only while no entry is in flight.
+    pub(super) fn awaits_rows(&self, now: Time) -> bool {
+        if self.rows.is_ahead() {
+            return self.rows.has_undone();
+        }
+        self.must_stage(now)
+            && if self.may_stage() { self.inline.has_postponed } else { !self.may_stage_ahead() }
+    }
+
+    pub fn stage_ahead(&mut self, now: Time, spare_bytes: u64) {
+        self.compare_halves();
+        self.rows.stage_ahead(
+            now,
+            &mut self.dataset,
+            self.in_flight.newest(),
+            self.fence.version,
+            spare_bytes,
+        );
+    }
+
+    /// Call this after each entry. If rows wait for it, they get its position.
+    pub fn complete_rows(&mut self, now: Time, configuration: &Configuration) {
+        if self.rows.await_entry(self.in_flight.committed()) {
+            let (index, term) = self.applied();
+            self.rows.on_committed(
+                self.position(now, SnapshotMeta { index, term, configuration: configuration.clone() }),
+            );
+        }
+    }
+
+    pub(in super::super) fn rows(&mut self) -> &mut Rows {
+        &mut self.rows
     }
 
     /// Whether rows must be written as soon as possible.
@@ -77,7 +116,8 @@ impl SpeculativeReplica {
 
     /// Runs [`quorate_redis_data::Dataset::sweep`].
     pub fn sweep_pages(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
-        self.dataset.sweep(tables, spare_bytes)
+        // The tables must have all earlier rows.
+        if self.rows.is_ahead() { Ok(()) } else { self.dataset.sweep(tables, spare_bytes) }
     }
 
     pub(super) fn position(&self, now: Time, at: SnapshotMeta) -> Position {

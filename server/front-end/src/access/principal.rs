@@ -1,0 +1,132 @@
+//! Who a client is, in all protocols.
+//!
+//! **Invariant:** a principal contains no rights. Each check uses the users and roles of its own moment.
+
+use crate::error;
+use quorate_driver::{AuditEvent, audit_name};
+use quorate_kv::{Auth, By, Need, Scope, User, View};
+use std::net::IpAddr;
+use tonic::Status;
+
+/// A client whose credentials were checked. Only this crate creates one.
+#[derive(Clone, Debug)]
+pub struct Principal {
+    pub(crate) address: IpAddr,
+    pub(crate) proof: Proof,
+}
+
+/// The result of that check.
+#[derive(Clone, Debug)]
+pub(crate) enum Proof {
+    /// The client has no credentials, or access control is disabled.
+    None,
+    /// Its token is forged, expired, or from before a change of the password.
+    InvalidToken,
+    /// With the user, if there is one. An unknown name may be a password in the wrong field.
+    WrongPassword(Option<String>),
+    /// The token of a login that no majority has confirmed. It counts only where a method says so.
+    Unconfirmed(Identity),
+    /// A password that matches this node's copy of the users.
+    Password(Identity),
+    /// A token or a certificate.
+    Signature(Identity),
+}
+
+/// The user that credentials stand for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Identity {
+    pub name: String,
+    /// The revision of users and roles at the time of the check.
+    pub admitted_at: u64,
+    /// The revision of users and roles that the token is bound to, if any.
+    pub bound_to: Option<u64>,
+    /// The user's [`User::since`], if the credentials end with a change of the password.
+    pub since: Option<u64>,
+}
+
+impl Identity {
+    /// The user with this name, until it is deleted or has another password.
+    pub fn of(auth: &Auth, name: &str) -> Identity {
+        let since = auth.user(name).map(|user| user.since);
+        Identity { name: name.to_owned(), admitted_at: auth.revision(), bound_to: None, since }
+    }
+
+    pub fn is_current(&self, auth: &Auth) -> bool {
+        self.since.is_none() || self.since == auth.user(&self.name).map(|user| user.since)
+    }
+}
+
+impl Principal {
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        match &self.proof {
+            Proof::Password(identity) | Proof::Signature(identity) => Some(identity),
+            Proof::None | Proof::InvalidToken | Proof::WrongPassword(_) | Proof::Unconfirmed(_) => None,
+        }
+    }
+
+    /// The name of its user. `None` for a stranger, and while access control is disabled.
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
+        self.identity().map(|identity| identity.name.as_str())
+    }
+
+    /// Its user, if access control is enabled and the credentials still count.
+    pub(crate) fn user<'a>(&self, auth: &'a Auth) -> Option<&'a User> {
+        let identity = self.identity().filter(|_| auth.is_enabled())?;
+        auth.user(&identity.name).filter(|user| identity.since.is_none_or(|since| since == user.since))
+    }
+
+    /// The same client, for whom an unconfirmed login counts.
+    pub(crate) fn confirmed(self) -> Principal {
+        let Proof::Unconfirmed(identity) = self.proof else { return self };
+        Principal { proof: Proof::Signature(identity), ..self }
+    }
+
+    /// The same client for a stream, which outlives its token, but not its password.
+    pub(crate) fn lasting(&self) -> Principal {
+        let lasting = |identity: &Identity| Proof::Signature(Identity { bound_to: None, ..identity.clone() });
+        Principal { address: self.address, proof: self.identity().map_or(Proof::None, lasting) }
+    }
+
+    /// The client in the form that the state machine checks permissions with.
+    pub(crate) fn by(&self, auth: &Auth) -> Option<By> {
+        let identity = self.identity()?;
+        let newest = auth.revision().max(identity.admitted_at);
+        Some(By::User { name: identity.name.clone(), auth_revision: identity.bound_to.unwrap_or(newest) })
+    }
+
+    /// Checks its permissions in a keyspace. `view` has the leases that `needs` names.
+    ///
+    /// # Errors
+    /// etcd's status for the refusal.
+    pub(crate) fn permit(
+        &self,
+        auth: &Auth,
+        view: &View,
+        scope: Scope<'_>,
+        needs: &[Need<'_>],
+    ) -> Result<(), Status> {
+        match &self.proof {
+            _ if !auth.is_enabled() => return Ok(()),
+            Proof::WrongPassword(_) => {
+                return Err(Status::unauthenticated("the user name or the password is wrong"));
+            }
+            Proof::None => {}
+            Proof::Password(identity) | Proof::Signature(identity) if identity.is_current(auth) => {}
+            _ => return Err(error::invalid_token()),
+        }
+        view.permit_with(auth, self.by(auth).as_ref(), scope, needs).map_err(|refused| error::read(&refused))
+    }
+
+    /// What the audit log says about a request of this client, without targets and outcome.
+    #[must_use]
+    pub fn audit_event(&self, action: &str) -> AuditEvent {
+        let user = if let Proof::WrongPassword(user) = &self.proof { user.as_deref() } else { self.name() };
+        AuditEvent {
+            user: user.map(str::to_owned),
+            from: self.address.to_canonical().to_string(),
+            action: audit_name(action.as_bytes()),
+            ..AuditEvent::default()
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The gate: no handler runs before its client is authenticated and has the declared right.
+//!
+//! **Problem:** a handler that checks credentials itself can forget to, or accept other ones than its neighbor.
+//!
+//! **Idea:** credentials become a [`Principal`] once. A handler reaches the node only through a value that contains
+//! one:
+//!
+//! | protocol | the value | where rights are declared |
+//! |---|---|---|
+//! | HTTP | [`Caller`] | with each route: [`routes`] and [`page`] |
+//! | gRPC | `Rpc` | `access::rights` |
+//! | Redis | [`RedisSession`](crate::RedisSession) | the keys and flags of each command |
+//!
+//! Source: ADR 55.
+
+#![expect(clippy::result_large_err, reason = "an error is the response for the client")]
+
+pub use crate::access::Right;
+use crate::access::{Principal, Proof, scope};
+use crate::call::KEYSPACE;
+use crate::credentials::{self, LOGIN_REQUIRED};
+use crate::page::Page;
+use crate::server::Server;
+use axum::extract::Request;
+use axum::routing::{MethodRouter, get};
+use http::HeaderMap;
+use http::request::Parts;
+use quorate_driver::{AuditEvent, audit_name};
+use quorate_http::{ErrorCode, Route, Routes, json_error, method_not_allowed};
+use quorate_kv::{Need, User};
+use quorate_node::declaration::DEFAULT_KEYSPACE;
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// An HTTP request before the gate. All connections share one router, so this is an extension of the request.
+#[derive(Clone)]
+pub struct Arrival {
+    server: Arc<Server>,
+    principal: Arc<OnceCell<Principal>>,
+}
+
+/// The client of an HTTP request, which has the right for its route.
+#[derive(Clone)]
+pub struct Caller {
+    pub server: Arc<Server>,
+    pub principal: Principal,
+}
+
+/// The keyspace that a request names, for the audit log.
+#[must_use]
+pub fn named_keyspace(headers: &HeaderMap) -> Option<String> {
+    headers.get(KEYSPACE).map(|name| audit_name(name.as_bytes()))
+}
+
+fn refusal(code: ErrorCode, text: &str) -> Page {
+    Page(json_error(code, text))
+}
+
+impl Arrival {
+    #[must_use]
+    pub fn new(server: Arc<Server>) -> Arrival {
+        Arrival { server, principal: Arc::default() }
+    }
+
+    /// # Panics
+    /// If it was not inserted before routing.
+    #[must_use]
+    pub fn of(request: &Parts) -> &Arrival {
+        request.extensions.get().expect("it is inserted before routing")
+    }
+
+    /// Authenticates the request unless that was done, and checks a right.
+    ///
+    /// # Errors
+    /// The refusal. Nothing was changed.
+    pub async fn pass(&self, request: &Parts, right: Right) -> Result<Caller, Page> {
+        let server = self.server.clone();
+        if right == Right::Open {
+            return Ok(Caller { principal: credentials::stranger(&server), server });
+        }
+        let users = server.default_keyspace().keyspace.local_view();
+        let authenticate =
+            || credentials::authenticate(&server, users.auth(), &request.headers, &request.extensions);
+        let principal = self.principal.get_or_try_init(authenticate).await;
+        let principal =
+            principal.map_err(|_| refusal(ErrorCode::Overloaded, "too many logins wait: try again"))?.clone();
+        let caller = Caller { server, principal };
+        if right == Right::Root {
+            caller.check(Right::User)?;
+            if let Err(failure) = caller.server.handle.sync_catalog().await {
+                let text =
+                    format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
+                return Err(refusal(ErrorCode::Unavailable, &text));
+            }
+        }
+        caller.check(right).map(|()| caller)
+    }
+
+    /// As [`Principal::audit_event`].
+    #[must_use]
+    pub fn audit_event(&self, action: &str) -> AuditEvent {
+        self.principal.get().unwrap_or(&credentials::stranger(&self.server)).audit_event(action)
+    }
+}
+
+impl Caller {
+    /// Checks a right with the users that this node has now.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub fn check(&self, right: Right) -> Result<(), Page> {
+        let denied = |text| Err(refusal(ErrorCode::PermissionDenied, &format!("permission denied: {text}")));
+        match right {
+            Right::Open => Ok(()),
+            Right::Observer => {
+                Caller { server: self.server.clone(), principal: self.principal.clone().confirmed() }
+                    .check(Right::Operator)
+            }
+            _ if !self.may(DEFAULT_KEYSPACE, &[Need::Anybody]) => {
+                Err(refusal(ErrorCode::Unauthenticated, LOGIN_REQUIRED))
+            }
+            Right::Operator if self.is_tenant() => {
+                denied("a user with a home keyspace can use only its own keyspaces")
+            }
+            Right::Root | Right::LocalRoot if !self.is_root() => {
+                denied("only a user with the role root can do this")
+            }
+            _ if !self.may(DEFAULT_KEYSPACE, right.needs()) => denied("the user may not use this keyspace"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Completes with the refusal when it has lost a right.
+    pub async fn revoked(&self, right: Right) -> Page {
+        let lasting = Caller { server: self.server.clone(), principal: self.principal.lasting() };
+        let mut users = self.server.default_keyspace().keyspace.users();
+        loop {
+            if let Err(refusal) = lasting.check(right) {
+                return refusal;
+            }
+            if users.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Whether it has these permissions in a keyspace. While access control is disabled, everybody has them.
+    #[must_use]
+    pub fn may(&self, keyspace: &str, needs: &[Need<'_>]) -> bool {
+        let users = self.server.default_keyspace().keyspace.local_view();
+        self.principal.permit(users.auth(), &users, scope(&self.server.handle, keyspace), needs).is_ok()
+    }
+
+    /// Whether it has the root role. Without a leader, a password may be out of date, and does not count.
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        let may_be_outdated = matches!(self.principal.proof, Proof::Password(_))
+            && !self.server.default_keyspace().has_leader();
+        !may_be_outdated && self.may(DEFAULT_KEYSPACE, &[Need::Root])
+    }
+
+    /// Whether it sees only its own keyspaces, or none because its user is gone.
+    #[must_use]
+    pub fn is_tenant(&self) -> bool {
+        let users = self.server.default_keyspace().keyspace.local_view();
+        users.auth().is_enabled() && self.principal.user(users.auth()).is_none_or(User::is_tenant)
+    }
+
+    /// Whether it may know of the keyspace with this name.
+    #[must_use]
+    pub fn may_see(&self, keyspace: &str) -> bool {
+        !self.is_tenant() || self.may(keyspace, &[Need::Admitted])
+    }
+}
+
+type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Page>> + Send + 'a>>;
+
+/// It is boxed, so that it is compiled once.
+fn pass(request: &Parts, right: Right) -> Pending<'_, Caller> {
+    Box::pin(Arrival::of(request).pass(request, right))
+}
+
+/// The paths of an API, each of whose actions needs a `right`.
+pub fn routes<A, F>(
+    api: &Routes<A>,
+    right: fn(A) -> Right,
+    handler: fn(Caller, Route<A>, Request) -> F,
+) -> Vec<(String, MethodRouter)>
+where
+    A: Copy + Debug + Send + Sync,
+    F: Future<Output = Result<Page, Page>> + Send + 'static,
+{
+    api.paths(move |route, request| async move {
+        let (parts, body) = request.into_parts();
+        let caller = pass(&parts, right(route.action)).await?;
+        handler(caller, route, Request::from_parts(parts, body)).await
+    })
+}
+
+/// A route for `GET` and `HEAD` that needs a `right`.
+pub fn page<F>(right: Right, handler: impl Fn(Caller, Parts) -> F + Send + Sync + 'static) -> MethodRouter
+where
+    F: Future<Output = Page> + Send + 'static,
+{
+    boxed_page(right, Arc::new(move |caller, request| Box::pin(handler(caller, request))))
+}
+
+type PageHandler = Arc<dyn Fn(Caller, Parts) -> Pin<Box<dyn Future<Output = Page> + Send>> + Send + Sync>;
+
+fn boxed_page(right: Right, handler: PageHandler) -> MethodRouter {
+    let respond = async move |request: Parts| match pass(&request, right).await {
+        Ok(caller) => handler(caller, request).await,
+        Err(refusal) => refusal,
+    };
+    get(respond).fallback(async || Page(method_not_allowed(&["GET", "HEAD"])))
+}

@@ -1,0 +1,108 @@
+//! The way of most requests: one shard executes all of it, so it needs no [`Router`](crate::Router).
+
+use crate::interface::Routing;
+use crate::plan::{self, Plan};
+use crate::shard_positions::ShardPositions;
+use quorate_redis_data::{Command, Request, Response, ShardRequest, ShardResponse};
+use quorate_types::{LogIndex, Time};
+use std::mem::take;
+use std::time::Duration;
+
+/// The only call of a request. Its fields are those of a [`ShardCall`](crate::ShardCall).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Shortcut {
+    pub shard: usize,
+    pub range_end: u16,
+    pub deadline: Time,
+    pub seen: LogIndex,
+    is_sharded: bool,
+}
+
+impl Routing {
+    /// The shortcut for a request of a client that has `seen` this log index, if there is one.
+    #[must_use]
+    #[inline]
+    pub fn shortcut(
+        &self,
+        now: Time,
+        request: &Request,
+        seen: LogIndex,
+        max_staleness: Option<Duration>,
+    ) -> Option<Shortcut> {
+        let shards = self.shards();
+        let is_sharded = shards.is_sharded;
+        // Stale reads of several shards renew the proofs of the others.
+        if !shards.have_leaders || is_sharded && max_staleness.is_some() || self.needs_retry(now, request) {
+            return None;
+        }
+        let shard = match request {
+            Request::Commands(commands) => plan::only_shard(shards, commands)?,
+            Request::Transaction { watched, commands, is_strict: false } => {
+                let may_be_refused =
+                    || Command::are_merged(commands) || commands.iter().any(Command::runs_script);
+                let Ok(Plan::Single(shard)) = plan::transaction(shards, watched, commands) else {
+                    return None;
+                };
+                (!is_sharded || !may_be_refused()).then_some(shard)?
+            }
+            _ => return None,
+        };
+        let seen = if is_sharded { LogIndex(0) } else { seen };
+        Some(Shortcut {
+            shard,
+            range_end: shards.range_end(shard),
+            deadline: now + self.timeout,
+            seen,
+            is_sharded,
+        })
+    }
+}
+
+impl Shortcut {
+    /// Moves the content of a request with a shortcut into what the shard gets.
+    #[must_use]
+    #[inline]
+    pub fn lend(request: &mut Request) -> ShardRequest {
+        match request {
+            Request::Commands(commands) => ShardRequest::Commands(take(commands)),
+            Request::Transaction { watched, commands, .. } => {
+                ShardRequest::Transaction { watched: take(watched), commands: take(commands) }
+            }
+            _ => unreachable!("it has no shortcut"),
+        }
+    }
+
+    /// The reverse.
+    #[inline]
+    pub fn give_back(body: ShardRequest, request: &mut Request) {
+        *request = match body {
+            ShardRequest::Commands(commands) => Request::Commands(commands),
+            ShardRequest::Transaction { watched, commands } => {
+                Request::Transaction { watched, commands, is_strict: false }
+            }
+            _ => unreachable!("it has no shortcut"),
+        };
+    }
+
+    /// The response for the client. The log index that it `shows` goes into `seen`, or with shards into `positions`.
+    #[inline]
+    pub fn finish(
+        self,
+        body: ShardResponse,
+        shows: LogIndex,
+        seen: &mut LogIndex,
+        positions: Option<&mut ShardPositions>,
+    ) -> Response {
+        if !self.is_sharded {
+            *seen = shows.max(*seen);
+        } else if let Some(positions) = positions {
+            positions.on_response(self.shard, &body, shows);
+        }
+        let replies = match body {
+            ShardResponse::Replies(replies) => replies,
+            ShardResponse::Refused(refusal) => vec![refusal.reply()],
+            other => crate::context::unexpected(&other),
+        };
+        Response::Replies(replies)
+    }
+}
