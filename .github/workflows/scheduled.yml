@@ -53,6 +53,7 @@ jobs:
           - jobs
           - healing
           - split-speed
+          - instructions
           - saga-timers
           - soak --minutes 45
           - teams programs

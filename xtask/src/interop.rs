@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 31] = [
+pub const INTEROP_TESTS: [Trial; 32] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -53,6 +53,10 @@ pub const INTEROP_TESTS: [Trial; 31] = [
     Trial {
         name: "health",
         about: "cause faults on real clusters, and check their findings; `--quiet-for 10m` expects none under load and in a rolling restart",
+    },
+    Trial {
+        name: "instructions",
+        about: "count the instructions of Redis commands, and fail above their limits",
     },
     Trial {
         name: "jobs",

@@ -18,7 +18,8 @@ enum Sign {
     Exists(&'static str),
 }
 
-const PACKAGES: [Package; 23] = [
+const PACKAGES: [Package; 24] = [
+    Package { name: "valgrind", sign: Sign::Runs(&["valgrind", "--version"]) },
     Package { name: "faketime", sign: Sign::Runs(&["faketime", "--version"]) },
     Package { name: "haproxy", sign: Sign::Runs(&["haproxy", "-v"]) },
     Package { name: "nginx-light", sign: Sign::Runs(&["nginx", "-v"]) },

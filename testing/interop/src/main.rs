@@ -20,6 +20,7 @@ mod faults;
 mod gateway_speed;
 mod healing;
 mod health;
+mod instructions;
 mod jobs;
 mod kafka;
 mod launcher;
@@ -46,7 +47,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 31] = [
+const COMMANDS: [(&str, Run); 32] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -57,6 +58,7 @@ const COMMANDS: [(&str, Run); 31] = [
     ("gateway-speed", gateway_speed::run),
     ("healing", healing::run),
     ("health", health::run),
+    ("instructions", instructions::run),
     ("jobs", jobs::run),
     ("kafka", kafka::run),
     ("openapi", openapi::run),
