@@ -152,6 +152,12 @@ impl World {
                 Invariant::Restart,
                 format!("node {id} finds damage that no fault has made: {damage}"),
             );
+        } else if opened.catalog.awaited().is_some() {
+            // Its peers would repair that, and so hide the mistake.
+            self.env.report_violation(
+                Invariant::Restart,
+                format!("node {id}, whose disk is undamaged, has lost its catalog"),
+            );
         }
     }
 
