@@ -477,10 +477,6 @@ impl Dataset {
         self.interpreter.libraries(self.state.library())
     }
 
-    pub(crate) fn has_loaded_libraries(&self) -> bool {
-        self.interpreter.has_loaded(self.state.library())
-    }
-
     /// Notes that a script has accessed a locked key.
     pub(crate) fn meet_lock(&mut self) {
         self.state.meet_lock();

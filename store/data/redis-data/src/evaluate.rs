@@ -339,9 +339,8 @@ impl Dataset {
                 response.map(BlockingResult::Done)
             }
             Run::Script(Script::Function { only_reads }) => {
-                if !edit.dataset.has_loaded_libraries() {
-                    edit.budget().expect(UNKNOWN_STEPS)?;
-                }
+                // An undo does not restore the variables of its library, so it must not be tried first.
+                edit.budget().expect(UNKNOWN_STEPS)?;
                 functions::call(&mut edit, only_reads, resource_limit, command.rights.as_ref())
                     .map(BlockingResult::Done)
             }

@@ -27,18 +27,15 @@ impl Interpreter {
         self.loaded_from = None;
     }
 
-    pub(crate) fn has_loaded(&self, database: &Database) -> bool {
-        // Stopping a function unloads all libraries.
-        self.loaded_from == Some(database.keys().hash()) && self.libraries.all().len() == database.len()
-    }
-
     /// The libraries in this database. Loads them if they have changed.
     pub(crate) fn libraries(&mut self, database: &Database) -> &mut Libraries {
-        if !self.has_loaded(database) {
+        let hash = Some(database.keys().hash());
+        // Stopping a function unloads all libraries.
+        if self.loaded_from != hash || self.libraries.all().len() != database.len() {
             // The codes are slices, so this copies none of them.
             let codes: Vec<Bytes> = codes(database);
             self.libraries.keep(codes.iter());
-            self.loaded_from = Some(database.keys().hash());
+            self.loaded_from = hash;
         }
         &mut self.libraries
     }

@@ -217,3 +217,22 @@ fn long_work_stops_before_it_exceeds_an_allowance() {
         assert!(matches!(outcome, Outcome::Reply(reply) if !reply.is_error()), "{line}");
     }
 }
+
+#[test]
+fn a_function_is_not_tried_with_an_allowance() {
+    let parse = |args: [&'static str; 3]| Command::parse(args.map(Into::into).into(), 0).unwrap();
+    let library = "#!lua name=l\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)";
+    let call = parse(["FCALL", "f", "0"]);
+    let mut dataset = Pair::new().dataset;
+    dataset.evaluate(UnixMs(1), 1, &parse(["FUNCTION", "LOAD", library]));
+    for calls in 1..3 {
+        dataset.set_allowance(Some(1_000_000));
+        dataset.evaluate(UnixMs(1), 1, &call);
+        assert!(dataset.is_over_allowance());
+        dataset.set_allowance(None);
+        assert_eq!(
+            dataset.evaluate(UnixMs(1), 1, &call).outcome,
+            Outcome::Reply(quorate_resp::Reply::Integer(calls))
+        );
+    }
+}
