@@ -1,4 +1,4 @@
-//! Who a client is, in all protocols.
+//! The authenticated identity of a client, for all protocols.
 //!
 //! **Invariant:** a principal contains no rights. Each check uses the users and roles of its own moment.
 

@@ -47,7 +47,7 @@ const LARGE_BYTES: usize = 256 << 10;
 /// The log keeps memory for this many steps after a burst of changes.
 const STEPS_KEPT: usize = 16 << 10;
 
-/// So many short values can wait to be freed.
+/// The maximum number of short values that wait to be freed.
 const GARBAGE_MAX: usize = 1_024;
 
 impl Before {

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const JOBS_MAX: usize = 64;
 /// A thread that never sleeps runs its actors after this time. It also spends no more time on them.
 const DELAY_MAX: Duration = Duration::from_millis(2);
-/// So many actors run without a look at the clock. One write needs them.
+/// The number of actor runs before the thread reads the clock. One write needs this many.
 const UNTIMED_RUNS: usize = 6;
 
 /// An actor of a node, with a queue of its own.
