@@ -71,7 +71,7 @@ impl ApplySender {
     /// number of watch streams, and by the request limit of each stream.
     pub fn send(&self, job: ApplyJob) {
         let is_request = matches!(job.input, MachineInput::Redis { message: ToMachine::Execute { .. }, .. });
-        if matches!(job.input, MachineInput::Declare(_)) {
+        if must_not_be_overtaken(&job.input) {
             self.machine.claims.fetch_add(1, Ordering::SeqCst);
         }
         self.machine.jobs.push(Some(job));
@@ -125,8 +125,8 @@ pub struct SharedMachine {
     this: Weak<SharedMachine>,
     /// [`IDLE`], [`RUNNING`] or [`WOKEN`].
     state: AtomicU8,
-    /// While this is not 0, no request is executed inline: its own thread needs the machine, or a declaration waits,
-    /// which no request may overtake.
+    /// While this is not 0, no request is executed inline: its own thread needs the machine, or a job waits that
+    /// [must not be overtaken](must_not_be_overtaken).
     claims: AtomicU32,
     /// When its timer in the pool expires, if it is set.
     timer: Mutex<Option<Time>>,
@@ -200,9 +200,9 @@ impl SharedMachine {
         let applier = applier.as_mut()?;
         if let Some(job) = self.jobs.pop() {
             let job = join(job?, &self.jobs);
-            let declares = matches!(job.input, MachineInput::Declare(_));
+            let has_claim = must_not_be_overtaken(&job.input);
             applier.step(job);
-            self.claims.fetch_sub(declares.into(), Ordering::SeqCst);
+            self.claims.fetch_sub(has_claim.into(), Ordering::SeqCst);
         }
         // Runs after every job, so that a constantly full queue delays neither watchers nor leases.
         if applier.next_deadline().is_some_and(|deadline| deadline <= applier.clock.now()) {
@@ -252,7 +252,11 @@ impl Actor for SharedMachine {
         for taken in 0.. {
             let Some(job) = self.jobs.pop() else { break };
             match job.map(|job| join(job, &self.jobs)) {
-                Some(job) if taken < INLINE_JOBS_MAX && applier.can_step_inline(&job.input, may_wait) => {
+                Some(job)
+                    if taken < INLINE_JOBS_MAX
+                        && !must_not_be_overtaken(&job.input)
+                        && applier.can_step_inline(&job.input, may_wait) =>
+                {
                     applier.run(job, Some(INLINE_STEPS));
                 }
                 job => {
@@ -320,6 +324,11 @@ pub struct InlineState {
     now: Time,
     wall_clock_due_at: Time,
     requests: u32,
+}
+
+/// Whether later requests must wait for this input. A push that overtakes a cancellation serves a client that has left.
+fn must_not_be_overtaken(input: &MachineInput) -> bool {
+    matches!(input, MachineInput::Declare(_) | MachineInput::Redis { message: ToMachine::Cancel { .. }, .. })
 }
 
 /// Whether this input can replace all data. That can take seconds.

@@ -73,7 +73,10 @@ impl Keyspace {
             return Err(Progress::NeedsRouter);
         };
         let shard = &self.hosted.shards[shortcut.shard];
-        self.check_serving_in(shard).map_err(|_| Progress::NeedsRouter)?;
+        // During a reload, requests and cancellations pass the group. This request must not overtake them.
+        if shard.group.is_reloading() || self.check_serving_in(shard).is_err() {
+            return Err(Progress::NeedsRouter);
+        }
         let mut call = RedisRequest {
             origin: Origin::Here(NO_WAITER),
             body: Shortcut::lend(request),

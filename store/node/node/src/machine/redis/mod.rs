@@ -190,7 +190,7 @@ impl RedisMachine {
     }
 
     /// Executes a request of this node at once, within an `allowance` of steps. It may overtake all waiting inputs
-    /// except [`MachineInput::Declare`]. `None`: it was not executed, so send it as [`ToMachine::Execute`].
+    /// except declarations and cancellations. `None`: it was not executed, so send it as [`ToMachine::Execute`].
     pub fn execute_inline(
         &mut self,
         now: Time,
