@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 32] = [
+pub const INTEROP_TESTS: [Trial; 33] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -65,6 +65,10 @@ pub const INTEROP_TESTS: [Trial; 32] = [
     Trial {
         name: "kafka",
         about: "send scores from a database through Kafka into a leaderboard, while all programs are killed; `--tansu` uses a real broker",
+    },
+    Trial {
+        name: "neighbor",
+        about: "send every command, RPC and route in harmful shapes while another tenant works; `--minutes 60`, `--only REGEX`, `--smoke`",
     },
     Trial {
         name: "openapi",

@@ -26,6 +26,7 @@ mod kafka;
 mod launcher;
 mod libraries;
 mod namespaces;
+mod neighbor;
 mod openapi;
 mod performance;
 mod process;
@@ -47,7 +48,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 32] = [
+const COMMANDS: [(&str, Run); 33] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -61,6 +62,7 @@ const COMMANDS: [(&str, Run); 32] = [
     ("instructions", instructions::run),
     ("jobs", jobs::run),
     ("kafka", kafka::run),
+    ("neighbor", neighbor::run),
     ("openapi", openapi::run),
     ("performance", performance::run),
     ("redis-diff", redis_diff::run),

@@ -1,0 +1,23 @@
+//! `cargo xtask neighbor`: a hostile client beside a well-behaved tenant. `trial.py` describes the checks.
+
+use crate::cluster::empty_dir;
+use crate::launcher;
+use std::path::{Path, PathBuf};
+use xtask::{binary, steps};
+
+/// # Errors
+/// What has failed, or an invalid argument.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let (quorate, options) = match arguments {
+        [flag, file, options @ ..] | [options @ .., flag, file] if flag == "--binary" => {
+            (PathBuf::from(file), options)
+        }
+        options => (binary::build_optimized(root, "release")?, options),
+    };
+    let quorate = quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
+    let dir = root.join("target/neighbor");
+    empty_dir(&dir)?;
+    let mut python = launcher::python(root, "python3");
+    python.arg(root.join("testing/interop/src/neighbor/trial.py")).arg(quorate).args(options);
+    steps::run(python.current_dir(dir))
+}
